@@ -39,9 +39,9 @@ pub enum Verb {
     Download(download::DownloadArgs),
     /// Print files
     Cat(cat::CatArgs),
-    /// List one level of a directory
+    /// List the contents of a directory
     Ls(list::LsArgs),
-    /// List all files below a directory, or deleted files
+    /// List files recursively, or list deleted files
     List(list::ListArgs),
     /// Show the details of a file or directory
     Stat(stat::StatArgs),
@@ -62,22 +62,22 @@ pub enum Verb {
     Undelete(undelete::UndeleteArgs),
     /// Take, schedule, compare and restore snapshots of directories
     Snapshot(snapshot::SnapshotArgs),
-    /// Free the space of deleted files now, for good
+    /// Permanently remove deleted files to free their space
     Purge(purge::PurgeArgs),
     /// Show or change the number of copies of files
     Replication(replication::ReplicationArgs),
     /// Show how much space directories use
     #[command(alias = "size")]
     Du(du::DuArgs),
-    /// Show or change the limits of a directory
+    /// Show or change a directory's quota
     Quota(quota::QuotaArgs),
-    /// Abandon unfinished uploads
+    /// Abort unfinished uploads
     Abort(abort::AbortArgs),
-    /// Check every copy of files, and replace those that are damaged
+    /// Check every copy of each file and replace damaged ones
     Verify(verify::VerifyArgs),
-    /// List the files that lack copies
+    /// List files with missing copies
     Fsck(fsck::FsckArgs),
-    /// End the alarm for files and versions whose bytes are lost
+    /// Write off lost files and versions, and clear the alert
     GiveUp(give_up::GiveUpArgs),
     /// Create a directory
     Mkdir(directory::MakeDirectoryArgs),
@@ -85,22 +85,22 @@ pub enum Verb {
     Rmdir(directory::RemoveDirectoryArgs),
     /// Mount the cluster as a directory
     Mount(mount::MountArgs),
-    /// Unmount the cluster when everything is stored
+    /// Unmount the cluster once all changes are stored
     #[command(alias = "unmount")]
     Umount(umount::UmountArgs),
-    /// Show who you are, and what you may use
+    /// Show who you are and what you can access
     Whoami(whoami::WhoamiArgs),
     /// Add, list and remove users, and issue their client files
     Users(users::UsersArgs),
-    /// Change and list the members of groups
+    /// Manage groups and their members
     Groups(groups::GroupsArgs),
-    /// Give a user or group rights on a directory
+    /// Give a user or group access to a directory
     Grant(grant::GrantArgs),
-    /// Take rights on a directory away
+    /// Revoke access to a directory
     Revoke(grant::RevokeArgs),
-    /// Show who has rights on a file or directory, and why
+    /// Show who can access a file or directory, and why
     Grants(grant::GrantsArgs),
-    /// Manage access keys and buckets of the S3 gateway
+    /// Manage S3 access keys and buckets
     S3(s3::S3Args),
     /// Show the state of the cluster
     Status(status::StatusArgs),
@@ -110,9 +110,9 @@ pub enum Verb {
     Nodes(nodes::NodesArgs),
     /// Explain the state of a file, chunk or storage node
     Why(why::WhyArgs),
-    /// List what the cluster has decided, and why
+    /// List cluster events and their causes
     Events(events::EventsArgs),
-    /// List the locks of all mounts, or end a session
+    /// List the locks held by mounts, or end a session
     Locks(locks::LocksArgs),
     /// Show the progress of scrubbing and other scans
     Scans(scans::ScansArgs),
@@ -124,7 +124,7 @@ pub enum Verb {
     Drain(nodes::mode::DrainArgs),
     /// Wait until data is spread evenly over nodes and zones
     Rebalance(rebalance::RebalanceArgs),
-    /// Let a node, host or zone be offline without repair
+    /// Let a node, host or zone go offline without starting repair
     Maintenance(nodes::mode::MaintenanceArgs),
     /// Store large files in half the space, with erasure coding
     Erasure(erasure::ErasureArgs),
@@ -132,33 +132,33 @@ pub enum Verb {
     Mirror(mirror::MirrorArgs),
     /// Add, remove, back up and recover metadata nodes
     Meta(meta::MetaArgs),
-    /// Show the builds of the nodes, or finalize an upgrade
+    /// Show node versions, or finalize an upgrade
     Upgrade(upgrade::UpgradeArgs),
     /// Show or change cluster-wide settings
     Settings(settings::SettingsArgs),
     /// Measure the performance of a cluster or a mount
     Bench(bench::BenchArgs),
-    /// Create a cluster, with this machine as its first
+    /// Create a new cluster on this machine
     Init(init::InitArgs),
-    /// Let a machine or user join; list and revoke invitations
+    /// Invite a machine or user; list and revoke invitations
     Invite(invite::InviteArgs),
     /// Join a cluster with an invitation
     Join(join::JoinArgs),
-    /// Run the nodes of this machine
+    /// Run this machine's nodes
     Serve(serve::ServeArgs),
-    /// List, add, replace and remove the disks of this machine
+    /// List, add, replace and remove this machine's disks
     Disks(disks::DisksArgs),
-    /// Change the address of this machine
+    /// Change this machine's address
     SetAddress(set_address::SetAddressArgs),
-    /// Move all data off this machine, and leave the cluster
+    /// Move all data off this machine and leave the cluster
     Leave(leave::LeaveArgs),
-    /// Check this machine and its way to the cluster
+    /// Check this machine and its connection to the cluster
     Doctor(doctor::DoctorArgs),
     /// Provide volumes for Kubernetes
     Csi(csi::CsiArgs),
-    /// Run a local cluster, and name clusters
+    /// Run a local cluster, or manage cluster names
     Cluster(cluster::ClusterVerbArgs),
-    /// Inject faults into a local cluster, and measure its recovery
+    /// Inject faults into a local cluster and measure its recovery
     Chaos(chaos::ChaosArgs),
     /// Run one node of a cluster, or an S3 gateway
     Node(Box<run::NodeArgs>),

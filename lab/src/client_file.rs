@@ -101,7 +101,7 @@ pub struct IssuedClientFile {
     pub path: String,
     /// The id of its key, for `certs revoke`.
     pub key: String,
-    /// When its certificate expires, as in RFC 3339.
+    /// When its certificate expires, in RFC 3339 format.
     pub expires: String,
 }
 

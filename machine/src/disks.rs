@@ -34,8 +34,8 @@ pub struct DiskReport {
     pub port: u16,
     /// Its state as in `nodes`, or `not in the cluster`; absent for a gateway.
     pub state: Option<String>,
-    /// The result of a test of its directory: `ok`, `no data`, `of NODE` if it has the disk of
-    /// another node, `fails`, `no response` or `unknown`. `doctor` has the details.
+    /// The result of testing its directory: `ok`, `no data`, `of NODE` if it holds another node's
+    /// disk, `fails`, `no response` or `unknown`. `doctor` gives the details.
     pub disk: Option<String>,
     /// The size of its chunks.
     pub used_bytes: Option<u64>,

@@ -29,7 +29,7 @@ const REPLACE_KEYS: &str = "if the machine was removed, run `dfs-cli leave --for
 pub enum CheckResult {
     /// Nothing needs to be done.
     Ok,
-    /// It works, but slowly or not for everything.
+    /// It works, but slowly or with limitations.
     Warning,
     /// Something does not work.
     Problem,
@@ -41,11 +41,11 @@ pub struct Finding {
     /// What was checked: `buffers`, `offload`, `limits`, `fuse`, `service`, `address`, `disk`,
     /// `certificate`, `cluster`, `nodes`, `ports out`, `ports in`, `mtu` or `clock`.
     pub check: &'static str,
-    /// How bad it is.
+    /// The severity of the finding.
     pub result: CheckResult,
     /// What was found, in one line.
     pub text: String,
-    /// What to do, unless nothing is wrong.
+    /// What to do, if anything is wrong.
     pub fix: Option<String>,
 }
 

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: dfs
-description: Volumes that many nodes can write at once, from a dfs cluster outside of Kubernetes
+description: ReadWriteMany volumes backed by a dfs cluster that runs outside Kubernetes
 type: application
 version: 0.2.0
 appVersion: 0.2.0

@@ -1,9 +1,9 @@
-# The image with dfs-cli. docs/guides/kubernetes.md says how to build it.
+# The image that contains dfs-cli. docs/guides/kubernetes.md explains how to build it.
 image: dfs:latest
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The --root-dir of the kubelet. k0s has /var/lib/k0s/kubelet, and MicroK8s /var/snap/microk8s/common/var/lib/kubelet.
+# The kubelet's --root-dir. k0s uses /var/lib/k0s/kubelet, and MicroK8s uses /var/snap/microk8s/common/var/lib/kubelet.
 kubeletDir: /var/lib/kubelet
 
 sidecars:
@@ -12,11 +12,11 @@ sidecars:
   snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.3.0
   registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.14.0
 
-# true, false, or auto: on if Kubernetes has the resources for volume snapshots.
+# true, false, or auto (enabled if the volume snapshot CRDs are installed).
 snapshots: auto
 
 controller:
-  # Needed if the network of the pods does not reach the storage cluster.
+  # Enable this if the pod network cannot reach the storage cluster.
   hostNetwork: false
   priorityClassName: system-cluster-critical
   nodeSelector: {}
@@ -33,8 +33,8 @@ node:
   resources: {}
 
 mounter:
-  # All mounts of a node share these. A limit for memory that is reached kills mounts.
+  # All mounts on a node share these resources. If you set a memory limit, mounts are killed when they reach it.
   resources:
     requests: {cpu: 100m, memory: 256Mi}
-  # How long it may wait for files that are not stored yet, when its pod is deleted.
+  # How long the mounter can wait for pending writes to be stored when its pod is deleted.
   terminationGracePeriodSeconds: 120

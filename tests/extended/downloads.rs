@@ -115,7 +115,7 @@ fn a_directory_is_downloaded_and_failures_are_reported() {
     };
     assert_eq!(verify("tree").code, 7);
     verify("trees").succeeds();
-    verify("alone").fails(3, "no file below alone/");
+    verify("alone").fails(3, "no files under alone/");
     verify("a/../b").fails(2, "a/../b");
 }
 
@@ -137,7 +137,7 @@ fn many_small_files_are_downloaded_correctly() {
     command.current_dir(scratch.path());
     let result = CommandResult::run(command).succeeds();
     assert!(
-        result.stderr.contains(&format!("downloaded {count} files below many/")),
+        result.stderr.contains(&format!("downloaded {count} files under many/")),
         "{}",
         result.stderr
     );

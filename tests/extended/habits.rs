@@ -182,7 +182,7 @@ fn a_cluster_has_one_name_for_all_commands_and_the_shell_completes_names() {
         fails 2 "write '--cluster prod'" dfs-cli status prod:; fails 3 wildcards dfs-cli rm 'prod:named/*'
         fails 3 'dfs:prdo:x' dfs-cli put x prdo:x --cluster prod; fails 3 prdo dfs-cli mkdir prdo:a --cluster prod
         dfs-cli cluster forget prod; fails 3 'no cluster has the name' dfs-cli ls --cluster prod
-        fails 2 metadata dfs-cli cluster up -m 2 --cluster new; [[ $(dfs-cli cluster list) == 'no cluster has'* ]]"#,
+        fails 2 metadata dfs-cli cluster up -m 2 --cluster new; [[ $(dfs-cli cluster list) == *'no named'* ]]"#,
     );
 }
 

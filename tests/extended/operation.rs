@@ -33,7 +33,7 @@ fn a_taken_port_stops_one_node_and_not_the_cluster() {
     for text in [
         "metadata-3 exited during startup; last log message: cannot listen on 127.0.0.1",
         "storage-1 exited during startup; last log message: cannot listen on 127.0.0.1",
-        "the cluster works, but metadata-3, storage-1 did not start",
+        "the cluster is running, but metadata-3, storage-1 did not start",
         "dfs-cli cluster restart NODE --cluster",
     ] {
         assert!(result.stderr.contains(text), "{text:?} is not in:\n{}", result.stderr);

@@ -24,7 +24,7 @@ fn an_interrupted_upload_says_how_to_resume_and_starts_over_if_the_source_change
     std::fs::write(&file, &content[..CHUNKS * CHUNK - 1]).unwrap();
     let result = cluster.run(&arguments(&file, "a13")).succeeds();
     assert!(
-        result.stderr.contains("the size of the file has changed; starting over"),
+        result.stderr.contains("the file's size has changed; starting over"),
         "{}",
         result.stderr
     );
@@ -105,7 +105,7 @@ fn a_file_that_changes_while_it_is_uploaded_is_refused_unless_it_only_grows() {
     let grow = || open().set_len((CHUNKS * CHUNK + 1) as u64).unwrap();
     let result = upload_with_pause(&cluster, &file, "growing", |_| grow()).succeeds();
     assert!(
-        result.stderr.contains("has grown in the meantime; its first 50 MiB are stored"),
+        result.stderr.contains("grew during the upload; its first 50 MiB were stored"),
         "{}",
         result.stderr
     );

@@ -150,7 +150,7 @@ fn empty_standard_input_replaces_a_file_only_if_asked_to() {
         CommandResult::wait(command.stdin(Stdio::null()).spawn().unwrap())
     };
 
-    upload(&[]).fails(8, "standard input is empty; a78/dump is not replaced");
+    upload(&[]).fails(8, "standard input is empty; a78/dump was not replaced");
     assert_eq!(cluster.get("a78/dump"), b"a good dump");
 
     upload(&["--allow-empty"]).succeeds();

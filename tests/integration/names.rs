@@ -33,7 +33,7 @@ fn files_and_directories_can_be_moved() {
     rename("a11/d", "a11/y/z").fails(4, "a11/y/z already exists");
     rename("a11/d", "a11/p").fails(4, "a11/p already exists");
     rename("a11/p", "a11/p/q/r").fails(6, "cannot be moved into itself");
-    rename("a11/p", "a11/d/e").fails(4, "parents is a file");
+    rename("a11/p", "a11/d/e").fails(4, "under a file");
     let long_name = vec!["n".repeat(255); 128].join("/");
     rename("a11/p", &long_name).fails(6, "exceed 32768 bytes");
     rename("a11/p", &["n"; 510].join("/")).fails(6, "more than 512 components");

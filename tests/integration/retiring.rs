@@ -24,7 +24,7 @@ fn a_drained_node_is_removed_and_nothing_is_missing() {
 
     cluster.run(&["replication", "--name", "a", "--copies", "3"]).succeeds();
     let drain = cluster.run(&["drain", node]).succeeds();
-    assert!(drain.stderr.contains("may be switched off"), "{}", drain.stderr);
+    assert!(drain.stderr.contains("can be switched off"), "{}", drain.stderr);
     cluster.run(&["drain", other]).fails(6, "only 2 would be left");
 
     cluster.launcher(&["kill", node]).succeeds();

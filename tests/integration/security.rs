@@ -124,8 +124,8 @@ fn an_admin_revokes_one_key_and_only_an_admin_gets_a_backup() {
     cluster.run(&["certs", "revoke", &admin_certificate]).fails(6, "cannot lock yourself out");
     cluster
         .run(&["certs", "revoke", &text(&certs.join("ca.pem"))])
-        .fails(2, "the authority cannot be revoked");
-    cluster.run(&["certs", "revoke", "robbed"]).fails(3, "neither a file nor the id of a key");
+        .fails(2, "authority cannot be revoked");
+    cluster.run(&["certs", "revoke", "robbed"]).fails(3, "neither a file nor a 32-digit key id");
 
     // The administrator revokes the client's key, so the command that worked before is refused.
     assert!(

@@ -56,7 +56,7 @@ fn a_directory_is_uploaded_and_failures_are_reported() {
     create_tree(&root);
 
     let result = upload(&cluster, &root, &[]).succeeds();
-    assert!(result.stderr.contains("uploaded 121 files below tree/of"), "{}", result.stderr);
+    assert!(result.stderr.contains("uploaded 121 files under tree/of"), "{}", result.stderr);
     assert_eq!(cluster.names("tree/of/").len(), FILES + 1);
     assert!(cluster.get("tree/of/d3/f45") == bytes(45 * 50, 45));
     assert!(cluster.get("tree/of/large") == bytes(300_000, 7));
@@ -304,7 +304,7 @@ fn a_tree_with_empty_directories_comes_back_the_same() {
             .succeeds()
     };
     let stderr = download(&[]).stderr;
-    assert!(stderr.contains("skipped 1 symbolic link to outside"), "{stderr}");
+    assert!(stderr.contains("skipped 1 symbolic link pointing outside"), "{stderr}");
     assert_eq!(copy.join("inside").read_link().unwrap(), Path::new("a/file"));
     assert!(copy.join("outside").symlink_metadata().is_err());
 

@@ -24,8 +24,8 @@ pub struct TransferArgs {
 /// The option `--bwlimit`.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct BandwidthArgs {
-    /// Send at most this much per second, and receive as much, such as 500K or 10MiB; a plain
-    /// number is KiB
+    /// Bandwidth limit per second in each direction, such as 500K or 10MiB; a plain number means
+    /// KiB
     #[arg(long, value_name = "RATE")]
     bwlimit: Option<RateLimit>,
 }

@@ -23,7 +23,7 @@ pub struct ClientFileArgs {
     /// Number of days for which the certificate is valid
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
-    /// Directory with ca.pem and ca.key [default: that of `ca` in the cluster file]
+    /// Directory containing ca.pem and ca.key [default: where the cluster file's `ca` is]
     #[arg(long, value_name = "DIR")]
     ca_dir: Option<PathBuf>,
 }

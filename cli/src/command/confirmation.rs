@@ -14,7 +14,7 @@ pub fn check_can_confirm(is_confirmed: bool) -> Result<(), Failure> {
         FailureKind::Usage,
         "cannot ask for confirmation: standard input is not a terminal",
     )
-    .hint("use --yes to go on without confirmation"))
+    .hint("use --yes to continue without confirmation"))
 }
 
 /// Asks the user a yes-or-no question on the terminal, without blocking other tasks.

@@ -23,8 +23,8 @@ pub const CLUSTER_VARIABLE: &str = "DFS_CLUSTER";
 /// The option with which every command selects its cluster.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ClusterChoice {
-    /// Name of the cluster, or path of its directory or file [default: $DFS_CLUSTER, the local
-    /// cluster, or the joined one]
+    /// Cluster name, or path to a cluster directory or file [default: $DFS_CLUSTER, the local
+    /// cluster, or the one you joined]
     #[arg(long, value_name = "NAME|PATH")]
     pub cluster: Option<PathBuf>,
 }

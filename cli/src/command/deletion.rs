@@ -33,7 +33,7 @@ impl DeletionArgs {
             failure
                 .hint("nothing was changed; use --yes only if you no longer need the listed data")
         })?;
-        if confirmed(world, "delete this data for good? [y/N] ".to_owned()).await? {
+        if confirmed(world, "permanently delete this data? [y/N] ".to_owned()).await? {
             Ok(())
         } else {
             Err(Failure::new(FailureKind::Other, "nothing was changed"))
@@ -63,7 +63,7 @@ fn lines(deletion: &Deletion) -> Vec<String> {
         ),
         Deletion::ExcessTrash { directory, excess, oldest } => (
             format!(
-                "at least {} from the trash of {}, the oldest first",
+                "at least {} from the trash of {}, oldest first",
                 amount_text(*excess),
                 directory.or_root()
             ),

@@ -16,8 +16,8 @@ use dfs_core::wire::metadata::{Credential, CredentialInfo, Maker};
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct DescentArgs {
-    /// Also end all that descends from it and was made since then: a time in UTC such as
-    /// "2026-11-22 08:30", or an age such as 12h
+    /// Also revoke all credentials derived from it since this time: a UTC time such as "2026-11-22
+    /// 08:30", or an age such as 12h
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     made_since: Option<Moment>,
 }
@@ -65,14 +65,15 @@ pub async fn finish(client: &Client, prepared: PreparedDescent) -> Result<(), Fa
 
     let descendants = client.admin().end_descendants(prepared).await;
     let add_hint = |error| {
-        Failure::from(error).hint("not all that descends from it has ended; run this again")
+        Failure::from(error)
+            .hint("some derived credentials were not revoked; run this command again")
     };
-    report(&descendants.map_err(add_hint)?, "has ended");
+    report(&descendants.map_err(add_hint)?, "revoked");
 
     if unknown_count > 0 {
-        let keys = count(unknown_count, "key of a user is", "keys of users are");
+        let keys = count(unknown_count, "user key is", "user keys are");
         note(format_args!(
-            "{keys} from before format level 2, with maker unknown: check `dfs-cli certs list`"
+            "{keys} from before format level 2, with no known creator: check `dfs-cli certs list`"
         ));
     }
 
@@ -82,21 +83,21 @@ pub async fn finish(client: &Client, prepared: PreparedDescent) -> Result<(), Fa
 /// Prints a line for each credential that a removed key, user or host created.
 ///
 /// The line says who made it and whether it stays valid. `revoked_label` is the text for a revoked
-/// credential, such as `has ended` or `would end`.
+/// credential, such as `revoked` or `would be revoked`.
 pub fn report(descendants: &[Descendant], revoked_label: &str) {
     for Descendant { info, fate } in descendants {
         let outcome = match fate {
             Fate::EndsWithAncestor | Fate::EndsByTime => revoked_label,
-            Fate::Stays => "stays",
-            Fate::OwnKey => "stays, because it is your own",
-            Fate::RunningNode => "stays, because its node may be running",
-            Fate::PresentIssuer => "stays until `dfs-cli certs rotate`",
+            Fate::Stays => "kept",
+            Fate::OwnKey => "kept, because it is your own",
+            Fate::RunningNode => "kept, because its node may be running",
+            Fate::PresentIssuer => "kept until `dfs-cli certs rotate`",
         };
         let maker = match &info.maker {
-            Maker::Unknown => "maker unknown".to_owned(),
-            Maker::RecoveryKey => "made with the recovery key".to_owned(),
-            Maker::Issuer(_) => "made outside the cluster with its signing key".to_owned(),
-            Maker::Key { name, .. } => format!("made by {name}"),
+            Maker::Unknown => "creator unknown".to_owned(),
+            Maker::RecoveryKey => "created with the recovery key".to_owned(),
+            Maker::Issuer(_) => "created outside the cluster with its signing key".to_owned(),
+            Maker::Key { name, .. } => format!("created by {name}"),
         };
 
         let creation_time = info
@@ -108,8 +109,8 @@ pub fn report(descendants: &[Descendant], revoked_label: &str) {
 
     if descendants.iter().any(|descendant| descendant.fate == Fate::Stays) {
         note(
-            "end what you do not trust with `certs revoke`, `s3 key revoke` and `revoke`, or all \
-             since a theft with --made-since TIME",
+            "remove anything you do not trust with `certs revoke`, `s3 key revoke` and `revoke`, \
+             or everything created since a theft with --made-since TIME",
         );
     }
 }

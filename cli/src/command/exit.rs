@@ -13,14 +13,14 @@ const CODES: [(u8, FailureKind, &str); 15] = [
     (6, FailureKind::Refused, "not possible: too few nodes, or a range outside the file"),
     (7, FailureKind::Integrity, "stored data is damaged or cannot be read"),
     (8, FailureKind::LocalFile, "a local file cannot be read or written"),
-    (9, FailureKind::SourceChanged, "a local file changed while it was uploaded"),
+    (9, FailureKind::SourceChanged, "a local file changed while it was being uploaded"),
     (
         10,
         FailureKind::Incomplete,
         "some nodes of the local cluster did not start, or copies are missing or misplaced",
     ),
-    (11, FailureKind::Denied, "access denied: you lack a right"),
-    (12, FailureKind::QuotaExceeded, "a quota is full"),
+    (11, FailureKind::Denied, "access denied"),
+    (12, FailureKind::QuotaExceeded, "a quota was exceeded"),
     (24, FailureKind::Vanished, "files vanished from the source during a sync or copy"),
     (130, FailureKind::Interrupted, "interrupted by Ctrl-C or SIGTERM"),
 ];

@@ -12,8 +12,7 @@ use std::path::PathBuf;
 /// The option with which commands select the directory of the machine.
 #[derive(Args, Clone, Debug, Default)]
 pub struct MachineArgs {
-    /// Directory with the settings and keys of this machine [default: $DFS_MACHINE, or
-    /// /var/lib/dfs]
+    /// Directory for this machine's settings and keys [default: $DFS_MACHINE, or /var/lib/dfs]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }
@@ -46,10 +45,11 @@ impl MachineArgs {
 /// The options that describe a machine when it first joins.
 #[derive(Args, Clone, Debug)]
 pub struct HostArgs {
-    /// Address at which others reach this machine [default: that of its route to the cluster]
+    /// Address that others use to reach this machine [default: its address on the route to the
+    /// cluster]
     #[arg(long, value_name = "IP")]
     pub address: Option<IpAddr>,
-    /// UDP port for a metadata node; each disk gets one of the next [default: 7001]
+    /// UDP port for a metadata node; disks use the following ports, one each [default: 7001]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..65_000))]
     port: Option<u16>,
     /// Name of this machine in the cluster [default: its host name]
@@ -58,10 +58,10 @@ pub struct HostArgs {
     /// Zone of this machine, such as a room or a site; copies are spread over zones first
     #[arg(long, value_name = "NAME", value_parser = domain_name)]
     zone: Option<String>,
-    /// Rack of this machine in its zone
+    /// Rack of this machine within its zone
     #[arg(long, value_name = "NAME", value_parser = domain_name)]
     rack: Option<String>,
-    /// Space to keep free on each disk [default: 1GiB or 5 %, whichever is more]
+    /// Space to keep free on each disk [default: 1GiB or 5%, whichever is larger]
     #[arg(long, value_name = "SIZE")]
     reserve_bytes: Option<ByteCount>,
 }
@@ -75,7 +75,7 @@ impl From<HostArgs> for HostOptions {
 /// The option of all commands that take a new disk.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct DiskArgs {
-    /// Accept several directories on one disk, or a disk that is not mounted, for a trial
+    /// For trials: allow several directories on one disk, or a disk that is not mounted
     #[arg(long)]
     pub same_disk: bool,
 }
@@ -85,7 +85,7 @@ pub struct DiskArgs {
 pub struct CheckArgs {
     #[command(flatten)]
     pub disks: DiskArgs,
-    /// Continue although the metadata leader cannot reach the new ports
+    /// Continue even if the metadata leader cannot reach the new ports
     #[arg(long)]
     no_port_check: bool,
 }

@@ -49,7 +49,7 @@ pub fn report(path: &Path, identity: &Identity) {
     };
 
     note(format_args!(
-        "wrote the client file of {} to {}; {usage}",
+        "wrote the client file for {} to {}; {usage}",
         identity.peer().name,
         path.display()
     ));

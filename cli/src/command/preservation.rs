@@ -7,14 +7,14 @@ use dfs_transfer::SaveOptions;
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct PreservationArgs {
     /// Copy directories with owners, ACLs and extended attributes, like rsync -aHAXS; also sets
-    /// them on what exists, including the target itself
+    /// them on existing files and directories, including the target itself
     #[arg(short, long)]
     pub archive: bool,
-    /// In a local target, also create symbolic links that point outside of it
+    /// In a local target, also create symbolic links that point outside it
     #[arg(long)]
     all_links: bool,
-    /// In a local target, also restore set-ID bits and device nodes, and with --archive the
-    /// attributes security.* and trusted.*
+    /// In a local target, also restore set-ID bits and device nodes, and with --archive security.*
+    /// and trusted.* attributes
     #[arg(long)]
     privileged: bool,
 }

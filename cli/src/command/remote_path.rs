@@ -52,7 +52,7 @@ impl ClusterArgs {
                 FailureKind::Usage,
                 "this command works on one cluster at a time",
             )
-            .hint("write the same CLUSTER: before all names, or use --cluster"));
+            .hint("prefix every name with the same CLUSTER:, or use --cluster"));
         }
 
         match first {

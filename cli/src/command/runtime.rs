@@ -143,7 +143,7 @@ async fn show_assessments(client: &Client) -> std::convert::Infallible {
         if let Some(progress) = client.admin().take_assessment_progress() {
             let total = progress.expected_groups.map(|groups| format!(" of about {groups}"));
             let total = total.unwrap_or_default();
-            note(format_args!("checked {}{total} groups of chunks", progress.read_groups));
+            note(format_args!("checked {}{total} chunk groups", progress.read_groups));
         }
     }
 }
@@ -153,7 +153,7 @@ pub fn warn_of_filled_holes(client: &Client) {
     let files = client.files_with_filled_holes();
     if files > 0 {
         note(format_args!(
-            "warning: holes of {} were sent as zeros, which need space; until `dfs-cli upgrade \
+            "warning: holes in {} were sent as zeros, which take up space; until `dfs-cli upgrade \
              finalize`, a file keeps only its {COMMIT_HOLES_MAX} largest holes",
             count(files, "file", "files")
         ));

@@ -47,16 +47,19 @@ const UPDATE_VARIABLE: &str = "DFS_UPDATE_DOCS";
 
 const INTRODUCTION: &str = r"# JSON output
 
-What the commands of `dfs-cli` print with `--json`. `null` means that a value is unknown or does not apply. Names of fields end
-with their unit: `_bytes`, `_ms`. A field such as `last_contact_ms` says how many milliseconds ago something happened.
-A replica is a stored copy of a chunk, and the names of fields call it a copy.
+This page describes what `dfs-cli` commands print with `--json`. `null` means that a value is
+unknown or does not apply. Field names end with their unit: `_bytes`, `_ms`. A field such as
+`last_contact_ms` says how many milliseconds ago something happened. A replica is a stored copy of a
+chunk, although field names call it a copy.
 
-The tables name fields by their paths, as `jq` does: `leader.name` is a field of the object `leader`, and `problems[].kind` is a
-field of each object in the array `problems`.
+The tables name fields by their paths, as `jq` does: `leader.name` is a field of the object
+`leader`, and `problems[].kind` is a field of each object in the array `problems`.
 
-A name in the cluster can have any bytes but NUL. In JSON, as in terminals and logs, `\xNN` stands for one byte with that hexadecimal
-value. This form is used for bytes that are not valid UTF-8, for control characters, and for a backslash that is followed by `x` and two
-hexadecimal digits. To get the name back, replace every `\xNN` in one pass. Commands take the bytes themselves: `--name $'caf\xe9'`.
+A name in the cluster can contain any byte except NUL. In JSON, as in terminals and logs, `\xNN`
+stands for one byte with that hexadecimal value. This form is used for bytes that are not valid
+UTF-8, for control characters, and for a backslash that is followed by `x` and two hexadecimal
+digits. To get the name back, replace every `\xNN` in one pass. Commands take the raw bytes: `--name
+$'caf\xe9'`.
 ";
 
 /// The part of the page about one or several commands.
@@ -107,22 +110,23 @@ fn sections() -> Vec<Section> {
     vec![
         Section::new("upload, download")
             .prints::<TransferReport>("One line per file.")
-            .prints::<TransferTotalsReport>("With `-r`, a last line has the totals."),
+            .prints::<TransferTotalsReport>("With `-r`, a final line gives the totals."),
         Section::new("sync")
             .prints::<SyncChangeReport>(
-                "One line per change. Files that are up to date have no line.",
+                "One line per change. Files that are up to date are not listed.",
             )
-            .prints::<SyncTotalsReport>("A last line has the totals."),
+            .prints::<SyncTotalsReport>("A final line gives the totals."),
         Section::new("append")
             .prints::<FileReport>("One line: the file as in `list`, with its new size."),
         Section::new("list, ls").prints::<ListReport>("One object.").example(&example_listing()),
-        Section::new("list --all")
-            .prints::<UploadListReport>("The object of `list` has these fields in addition."),
+        Section::new("list --all").prints::<UploadListReport>(
+            "The same object as for `list`, with these additional fields.",
+        ),
         Section::new("list --deleted").prints::<DeletedListReport>("One object."),
         Section::new("certs list").prints::<CredentialReport>("One line per credential."),
         Section::new("snapshot list").prints::<SnapshotRootReport>("One line per directory."),
         Section::new("snapshot diff")
-            .prints::<DifferenceReport>("One line per difference, by name."),
+            .prints::<DifferenceReport>("One line per difference, sorted by name."),
         Section::new("snapshot restore")
             .prints::<RollbackReport>("One line. `--dry-run` prints the lines of `snapshot diff`."),
         Section::new("erasure status").prints::<ErasureReport>("One object."),
@@ -133,17 +137,18 @@ fn sections() -> Vec<Section> {
         Section::new("stat FILE").prints::<StatReport>("One object."),
         Section::new("stat DIRECTORY").prints::<DirectoryStatReport>("One line."),
         Section::new("df").prints::<SpaceReport>("One object."),
-        Section::new("du")
-            .prints::<UsageReport>("One line per directory, each after those below it."),
+        Section::new("du").prints::<UsageReport>(
+            "One line per directory, with subdirectories before their parent.",
+        ),
         Section::new("du --keepers")
-            .prints::<ReferenceUsageReport>("One line per name and kind of keeper."),
+            .prints::<ReferenceUsageReport>("One line per name and kind of reference."),
         Section::new("quota").prints::<QuotaReport>("One line per quota."),
         Section::new("verify").prints::<VerifyReport>(
-            "One object. After an error or an interruption, it has the results so far.",
+            "One object. After an error or an interruption, it contains the results so far.",
         ),
         Section::new("fsck").prints::<FsckReport>("One object."),
         Section::new("give-up")
-            .prints::<GiveUpReport>("One line per file, version or other keeper."),
+            .prints::<GiveUpReport>("One line per file, version or other reference."),
         Section::new("status").prints::<StatusReport>("One object, if the cluster has a leader."),
         Section::new("status --actors").prints::<ProcessesReport>("One object."),
         Section::new("status and nodes without a leader")
@@ -153,18 +158,18 @@ fn sections() -> Vec<Section> {
             ),
         Section::new("nodes").prints::<NodesReport>("One object, if the cluster has a leader."),
         Section::new("nodes NODE").prints::<NodeDetailReport>(
-            "One object, with the fields that the node has in `nodes` and some more.",
+            "One object, with the same fields as in `nodes` and a few more.",
         ),
         Section::new("events").prints::<EventReport>(
-            "One line per event. Its field `type` says what has happened, and determines the \
-             other fields.",
+            "One line per event. The `type` field says what happened and determines the other \
+             fields.",
         ),
         Section::new("locks")
             .prints::<SessionReport>("One line per session.")
             .prints::<DelegationReport>("With `--delegations`, one line per delegation."),
         Section::new("scans").prints::<ScansReport>("One object."),
         Section::new("invite list").prints::<InvitationReport>("One line per invitation."),
-        Section::new("disks list").prints::<DiskReport>("One line per node of the machine."),
+        Section::new("disks list").prints::<DiskReport>("One line per node on the machine."),
         Section::new("doctor").prints::<Finding>("One line per check."),
         Section::new("whoami").prints::<WhoamiReport>("One object."),
         Section::new("users add, users issue").prints::<IssuedClientFile>("One object."),
@@ -176,7 +181,7 @@ fn sections() -> Vec<Section> {
         Section::new("s3 key list").prints::<AccessKeyReport>("One line per access key."),
         Section::new("s3 bucket list").prints::<BucketReport>("One line per bucket."),
         Section::new("why").prints::<WhyReport>(
-            "One object with the labels of the text output, each with its lines. For numbers, use \
+            "One object that maps each label in the text output to its lines. For numbers, use \
              `stat`, `nodes` and `fsck`.",
         ),
         Section::new("chaos").prints::<ChaosReport>("One object."),

@@ -21,7 +21,7 @@ pub fn principal_name(text: &str) -> Result<String, String> {
     if Principal::is_name(text) {
         return Ok(text.to_owned());
     }
-    Err(format!("a name must have 1 to {PRINCIPAL_NAME_BYTES_MAX} characters of A-Z a-z 0-9 . _ -"))
+    Err(format!("a name must be 1 to {PRINCIPAL_NAME_BYTES_MAX} characters from A-Z a-z 0-9 . _ -"))
 }
 
 /// Says how a home's owner or mode lets others than `user` and root change it in a shared mount.
@@ -33,7 +33,7 @@ fn home_exposure(home: FileAttributes, user: Option<FileOwner>) -> Option<String
     }
 
     let is_open = home.mode.is_some_and(|mode| u32::from(mode) & OTHER_WRITE != 0);
-    is_open.then(|| "is writable for all users".to_owned())
+    is_open.then(|| "is writable by all users".to_owned())
 }
 
 /// Refuses an existing directory as a new user's default home if others control it.
@@ -48,9 +48,9 @@ pub async fn check_default_home(
     };
 
     let failure =
-        Failure::new(FailureKind::AlreadyExists, format_args!("{home} exists, and {exposure}"));
+        Failure::new(FailureKind::AlreadyExists, format_args!("{home} exists and {exposure}"));
     Err(failure
-        .hint(format_args!("move it away, or accept it with `dfs-cli users add --home {home}`")))
+        .hint(format_args!("move it aside, or accept it with `dfs-cli users add --home {home}`")))
 }
 
 /// Names the other users and groups that have rights in a new user's home.

@@ -18,7 +18,7 @@ Examples:
   echo 'source <(dfs-cli completions zsh)' >> ~/.zshrc
   dfs-cli completions fish > ~/.config/fish/completions/dfs-cli.fish
 
-Names of clusters, of nodes, and of files and directories in the cluster, are completed too.";
+Completion also covers cluster names, node names and paths in the cluster.";
 
 const PROGRAM: &str = "dfs-cli";
 /// The environment variable with which a shell script requests completions.

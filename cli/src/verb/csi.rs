@@ -26,13 +26,13 @@ pub struct CsiArgs {
 
 #[derive(Debug, Subcommand)]
 enum CsiVerb {
-    /// Add the users of the driver, and print its Secrets and a StorageClass
+    /// Add the driver's users and print its Secrets and a StorageClass
     Setup(setup::SetupArgs),
     /// Create, expand, copy and delete volumes
     #[command(after_help = "Example:\n  dfs-cli csi controller --socket /csi/csi.sock --secret \
                             /secret/client.toml --state-dir /state")]
     Controller(KeyedPartArgs),
-    /// Run the mounts of this node
+    /// Run this node's mounts
     #[command(after_help = "Example:\n  dfs-cli csi mounter --socket /csi/mounter.sock --secret \
                             /secret/client.toml --state-dir /state --volumes-dir /csi/volumes")]
     Mounter {
@@ -42,11 +42,11 @@ enum CsiVerb {
         #[arg(long, value_name = "DIR")]
         volumes_dir: PathBuf,
     },
-    /// Serve the kubelet of this node
+    /// Serve this node's kubelet
     #[command(after_help = "Example:\n  dfs-cli csi node --socket /csi/csi.sock --mounter \
                             /csi/mounter.sock --name oak")]
     Node {
-        /// Unix socket on which to serve
+        /// Unix socket to listen on
         #[arg(long, value_name = "PATH")]
         socket: PathBuf,
         /// Unix socket of the mounter
@@ -60,10 +60,10 @@ enum CsiVerb {
 
 #[derive(Args, Debug)]
 struct KeyedPartArgs {
-    /// Unix socket on which to serve
+    /// Unix socket to listen on
     #[arg(long, value_name = "PATH")]
     socket: PathBuf,
-    /// Client file from `csi setup`; it is read again when it changes
+    /// Client file from `csi setup`; it is reloaded when it changes
     #[arg(long, value_name = "FILE")]
     secret: PathBuf,
     /// Private directory for copies of the client file, with renewed certificates

@@ -22,9 +22,9 @@ const GROUPS: [(&str, &[&str]); 9] = [
         ],
     ),
     ("Manage space", &["du", "quota", "erasure", "abort"]),
-    ("Users, rights and S3", &["whoami", "users", "groups", "grant", "revoke", "grants", "s3"]),
+    ("Users, access and S3", &["whoami", "users", "groups", "grant", "revoke", "grants", "s3"]),
     (
-        "Watch the cluster",
+        "Monitor the cluster",
         &["status", "dashboard", "df", "top", "nodes", "events", "why", "locks", "scans"],
     ),
     (

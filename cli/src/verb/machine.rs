@@ -42,7 +42,7 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
             && let Some(protected) = PROTECTED.iter().find(|protected| data.starts_with(protected))
         {
             note(format_args!(
-                "warning: under systemd, the service cannot write below {protected}; use /mnt or \
+                "warning: under systemd, the service cannot write under {protected}; use /mnt or \
                  /srv"
             ));
         }
@@ -53,7 +53,7 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
         network::ports_to_open(file)
     ));
     if directory.service_lock().is_held()? {
-        note("the service is running, and starts new nodes by itself");
+        note("the service is running and will start new nodes automatically");
     } else if runs_under_systemd {
         note("now start the service: systemctl enable --now dfs");
     } else {
@@ -74,7 +74,7 @@ fn explain_interruption(failure: Failure, nodes: &str) -> Failure {
     }
 
     failure.hint(format_args!(
-        "a drain that has begun goes on, and no disk can be wiped yet; run this again to finish, \
-         or go back with `dfs-cli drain {nodes} --cancel`"
+        "any drain already started will continue, so do not wipe a disk yet; run this again to \
+         finish, or cancel with `dfs-cli drain {nodes} --cancel`"
     ))
 }

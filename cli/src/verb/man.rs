@@ -11,7 +11,7 @@ use std::{fs, io};
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli man | man -l -                       read the main page
-  dfs-cli man --dir ~/.local/share/man/man1    install the pages of all commands";
+  dfs-cli man --dir ~/.local/share/man/man1    install the pages for all commands";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -30,9 +30,9 @@ enum S3Verb {
     Key(key::KeyArgs),
     /// Create, adopt, list and remove buckets
     Bucket(bucket::BucketArgs),
-    /// Print a URL with which anybody can read or write one object for a while
+    /// Print a temporary URL that lets anyone read or write one object
     Presign(presign::PresignArgs),
-    /// Export the secret behind all access keys, or import it after a recovery
+    /// Export the master secret for all access keys, or import it after a recovery
     Secret(secret::SecretArgs),
 }
 

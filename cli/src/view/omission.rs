@@ -25,7 +25,9 @@ pub fn note_omissions(omissions: Omissions, is_archive: bool) {
     if directory_modes > 0 {
         let directories =
             count(directory_modes, "existing directory is", "existing directories are");
-        note(format_args!("{directories} more open than in the source; check who may enter"));
+        note(format_args!(
+            "{directories} more permissive than in the source; check who has access"
+        ));
     }
 }
 

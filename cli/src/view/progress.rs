@@ -196,8 +196,8 @@ impl Progress for ProgressDisplay {
 
     fn restarted(&self, difference: UploadDifference) {
         let reason = match difference {
-            UploadDifference::Size => "the size of the file has changed",
-            UploadDifference::Modified => "the modification time of the file has changed",
+            UploadDifference::Size => "the file's size has changed",
+            UploadDifference::Modified => "the file's modification time has changed",
             UploadDifference::ChunkSize => "the chunk size is different",
             UploadDifference::Replication => "the number of copies is different",
         };
@@ -214,7 +214,7 @@ impl Progress for ProgressDisplay {
 
     fn restarted_for_other_bytes(&self) {
         self.remark(format_args!(
-            "cannot resume {}: the contents of the file have changed; starting over",
+            "cannot resume {}: the file's contents have changed; starting over",
             self.name
         ));
     }
@@ -268,7 +268,7 @@ impl SharedProgress {
             Event::ReplacedDirectory(name, files) => {
                 let files = count(files, "file", "files");
                 self.warn(format_args!(
-                    "deleted the directory {name} with {files}, because it is a file now"
+                    "deleted the directory {name} with {files}, because it is now a file"
                 ));
             }
             Event::TooManyHardLinks(limit) => self

@@ -153,8 +153,8 @@ impl TransferTotals {
         if self.done > 0 || had_nothing_to_do {
             let files = count(self.done, "file", "files");
             match &self.copy_paths {
-                // `finish` appends the directory's name, as in `uploaded 7 files below photos`.
-                None => progress.finish(&format!("{} {files} below", self.past_verb)),
+                // `finish` appends the directory's name, as in `uploaded 7 files under photos`.
+                None => progress.finish(&format!("{} {files} under", self.past_verb)),
                 Some(_) if progress.is_quiet() => {}
                 Some(paths) => note(format_args!(
                     "copied {paths} within the cluster: {files}, {}",
@@ -165,14 +165,14 @@ impl TransferTotals {
 
         if self.unchanged > 0 && !progress.is_quiet() {
             note(format_args!(
-                "skipped {} without changes",
+                "skipped {} with no changes",
                 count(self.unchanged, "file", "files")
             ));
         }
         if self.skipped_links > 0 && !progress.is_quiet() {
             let links = count(self.skipped_links, "symbolic link", "symbolic links");
             note(format_args!(
-                "skipped {links} to outside of the directory; --all-links restores them too"
+                "skipped {links} pointing outside the directory; --all-links restores them too"
             ));
         }
         if self.skipped_devices > 0 && !progress.is_quiet() {

@@ -25,13 +25,13 @@ pub use dfs_core::health::EXPIRY_WARNING;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// The leader has checked everything, and nothing needs an operator.
+    /// The leader has checked everything, and nothing needs attention.
     Healthy,
-    /// The cluster works, but redundancy or a safeguard is reduced, or was not checked yet.
+    /// The cluster works, but redundancy or a safeguard is reduced, or has not been checked yet.
     Degraded,
-    /// Some data cannot be read, or one more failure can lose it.
+    /// Some data cannot be read, or one more failure could destroy it.
     DataAtRisk,
-    /// The cluster serves no requests, or accepts no uploads.
+    /// The cluster cannot serve requests, or cannot accept uploads.
     Unavailable,
 }
 

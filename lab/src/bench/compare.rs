@@ -211,7 +211,7 @@ impl Comparison {
 /// The output of `bench --compare`.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ComparisonReport {
-    /// The kinds of operations that both files have.
+    /// The kinds of operations that appear in both files.
     work: Vec<ComparedWork>,
 }
 
@@ -236,7 +236,7 @@ struct Ratios {
     latency_ms_p99: Option<f64>,
     /// The ratio of the CPU time of all roles.
     cpu_ms_per_operation: Option<f64>,
-    /// The ratio of the bytes that all roles have sent.
+    /// The ratio of the bytes that all roles sent.
     sent_bytes_per_operation: Option<f64>,
     /// The ratio of the fsyncs of all roles.
     fsyncs_per_operation: Option<f64>,

@@ -12,7 +12,7 @@ pub struct BenchReport {
     pub work: Vec<WorkReport>,
     /// The highest memory use of a single process of each role since it started.
     pub memory_peak_bytes: ByRole<u64>,
-    /// The parts of an operation alone, and the CPU time that an operation needs at least; null
+    /// Each part of an operation measured separately, and the minimum CPU time per operation; null
     /// without `--floor`.
     pub floor: Option<FloorReport>,
 }
@@ -21,7 +21,7 @@ pub struct BenchReport {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct WorkReport {
     /// `upload`, `download`, `first byte`, `small write`, `small read`, `create`, `stat`, `list` or
-    /// `delete`. `bench snapshots` has further ones.
+    /// `delete`. `bench snapshots` adds more.
     pub work: &'static str,
     /// Number of operations in all rounds.
     pub operations: u64,
@@ -41,13 +41,13 @@ pub struct WorkReport {
     pub cpu_seconds_per_gib: ByRole<f64>,
     /// CPU time of all processes of each role.
     pub cpu_ms_per_operation: ByRole<f64>,
-    /// Bytes that all processes of each role have sent.
+    /// Bytes sent by all processes of each role.
     pub sent_bytes_per_operation: ByRole<f64>,
     /// Number of fsyncs, and of durable commits to key-value stores.
     pub fsyncs_per_operation: ByRole<f64>,
     /// Number of entries in the Raft log.
     pub log_entries_per_operation: Option<f64>,
-    /// Number of context switches of all processes on the machine of the client.
+    /// Number of context switches across all processes on the client machine.
     pub context_switches_per_operation: Option<f64>,
 }
 
@@ -83,7 +83,7 @@ impl LatencyReport {
 /// The results of `--floor`.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct FloorReport {
-    /// The parts of an operation, each measured alone.
+    /// The parts of an operation, each measured separately.
     pub parts: Vec<PartReport>,
     /// The CPU time of each kind of operation.
     pub work: Vec<WorkFloorReport>,
@@ -96,9 +96,9 @@ pub struct PartReport {
     pub part: &'static str,
     /// What the times refer to: `GiB` or `operation`.
     pub per: &'static str,
-    /// The median of the elapsed time.
+    /// The median elapsed time.
     pub seconds: f64,
-    /// The median of the CPU time.
+    /// The median CPU time.
     pub cpu_seconds: f64,
 }
 
@@ -109,9 +109,9 @@ pub struct WorkFloorReport {
     pub work: &'static str,
     /// What the times refer to: `GiB` or `operation`.
     pub per: &'static str,
-    /// The CPU time that is needed at least.
+    /// The minimum CPU time required.
     pub cpu_seconds: f64,
-    /// The CPU time that all processes have used.
+    /// The CPU time used by all processes.
     pub measured_cpu_seconds: Option<f64>,
     /// `measured_cpu_seconds` divided by `cpu_seconds`.
     pub ratio: Option<f64>,

@@ -115,9 +115,9 @@ impl Verdict {
 pub struct ChaosReport {
     /// The seed of the random choices.
     seed: u64,
-    /// The faults, and how the cluster has handled them.
+    /// The faults, and how the cluster handled them.
     faults: Vec<FaultReport>,
-    /// Number of operations of the workload.
+    /// Number of operations in the workload.
     operations: u64,
     /// Number of operations that failed.
     failed_operations: u64,
@@ -125,7 +125,7 @@ pub struct ChaosReport {
     slowest_ms: u64,
     /// Number of files that were checked.
     checked_files: u64,
-    /// The files that did not have what was acknowledged, or could not be read at the end.
+    /// The files that did not contain the acknowledged data, or that could not be read at the end.
     lost_files: Vec<String>,
 }
 
@@ -139,7 +139,8 @@ struct FaultReport {
     node: String,
     /// True if the node was the leader.
     leader: bool,
-    /// Time from the start of the fault until the leader knew of it; null if that was not seen.
+    /// Time from the start of the fault until the leader detected it; null if that was not
+    /// observed.
     detected_ms: Option<u64>,
     /// Time until repair or rebalancing made the next replica; null if there was none.
     first_repair_ms: Option<u64>,

@@ -17,7 +17,7 @@ pub struct LocalClusterReport {
 struct LocalNodeReport {
     /// The name, such as `metadata-1`.
     name: String,
-    /// Where the node listens: a TCP address for a gateway, else a UDP address.
+    /// Where the node listens: a TCP address for a gateway, otherwise a UDP address.
     address: String,
     /// The id of its process; null if the node is not running.
     pid: Option<i32>,

@@ -18,7 +18,7 @@ spec:
     spec:
       serviceAccountName: {{ .Release.Name }}-controller
       priorityClassName: {{ quote .Values.controller.priorityClassName }}
-      # It resolves the names of the storage cluster as the nodes do, like the mounters.
+      # Resolve the storage cluster's host names in the same way as the nodes and mounters.
       dnsPolicy: Default
       {{- if .Values.controller.hostNetwork }}
       hostNetwork: true

@@ -4,7 +4,7 @@ metadata:
   name: dfs.csi
 spec:
   attachRequired: false
-  # The kubelet passes fsGroup to the driver, and changes no files itself.
+  # The kubelet passes fsGroup to the driver instead of changing files itself.
   fsGroupPolicy: File
   volumeLifecycleModes: [Persistent]
 {{- if include "dfs.hasSnapshots" . }}

@@ -6,7 +6,7 @@ metadata:
   name: {{ .Release.Name }}-mounter
   namespace: {{ .Release.Namespace }}
 spec:
-  # All mounts of a node exit with this pod. So an upgrade leaves it alone; delete it when its node is drained.
+  # All mounts on a node exit with this pod, so an upgrade leaves it alone; delete it when its node is drained.
   updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {{- $labels | nindent 6 }}
@@ -15,7 +15,7 @@ spec:
       labels: {{- $labels | nindent 8 }}
     spec:
       {{- include "dfs.nodePod" . | nindent 6 }}
-      # A mount needs to see the processes that use it, and must not depend on the network of the pods.
+      # A mount needs to see the processes that use it, and must not depend on the pod network.
       hostPID: true
       hostNetwork: true
       terminationGracePeriodSeconds: {{ .Values.mounter.terminationGracePeriodSeconds }}

@@ -30,7 +30,7 @@ spec:
           image: {{ .Values.sidecars.registrar | quote }}
           imagePullPolicy: {{ .Values.imagePullPolicy }}
           args: [--csi-address=/csi/csi.sock, "--kubelet-registration-path={{ $plugin }}/csi.sock"]
-          # With SELinux, only a privileged container can use the socket of another one.
+          # With SELinux, only a privileged container can use another container's socket.
           securityContext: {privileged: true, runAsUser: 0}
           volumeMounts:
             - {name: plugin, mountPath: /csi}

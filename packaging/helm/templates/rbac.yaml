@@ -4,7 +4,7 @@ metadata:
   name: {{ .Release.Name }}-controller
   namespace: {{ .Release.Namespace }}
 ---
-# What the sidecars of the controller need. They cannot read Secrets.
+# Permissions for the controller's sidecars. They cannot read Secrets.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -83,7 +83,7 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
 
     // The rotation locks the thief out, and revokes the thief's access key.
     let old_client_file = fs::read_to_string(site.path("alice.toml")).unwrap();
-    assert!(site.admin("certs rotate").succeeds().stderr.contains("of admin admin has ended"));
+    assert!(site.admin("certs rotate").succeeds().stderr.contains("of admin admin was revoked"));
     assert!(!site.admin("s3 key list").succeeds().stdout.contains(&access_key_id));
     let error = thief.admin().status().await.unwrap_err();
     assert!(error.to_string().contains("its issuer was replaced"), "{error}");

@@ -39,8 +39,8 @@ fn what_a_stolen_key_has_made_is_listed_and_ends() {
 
     let report = site.admin("certs revoke carol.toml").succeeds().stderr;
     for line in [
-        format!("has ended: access key {direct_key}"),
-        format!("stays: access key {indirect_key}"),
+        format!("revoked: access key {direct_key}"),
+        format!("kept: access key {indirect_key}"),
         "of admin ghost".into(),
     ] {
         assert!(report.contains(&line), "{line}: {report}");
@@ -152,7 +152,7 @@ fn the_key_that_init_has_made_ends_with_its_machine() {
     let report = site.as_user("bob", "nodes remove --host m1").succeeds().stderr;
     for owner in ["of admin admin", "of client alice", &access_key_id] {
         assert!(
-            report.lines().any(|line| line.contains("has ended") && line.contains(owner)),
+            report.lines().any(|line| line.contains("revoked: ") && line.contains(owner)),
             "{owner}: {report}"
         );
     }

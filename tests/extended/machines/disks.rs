@@ -272,7 +272,7 @@ fn doctor_passes_only_a_gateway_that_works() {
         site.run(2, "leave --yes --force")
             .succeeds()
             .stderr
-            .contains("warning: gateway-1 ends with this machine")
+            .contains("warning: gateway-1 will be removed with this machine")
     );
 }
 

@@ -132,7 +132,7 @@ fn an_interrupted_join_or_init_is_repeated() {
     fs::remove_dir_all(site.path("m2/machine.toml.new")).unwrap();
     // The retry succeeds with the same invitation, and a further one changes nothing.
     assert!(site.join(2, &line, "--data a2").succeeds().stderr.contains("storage-3"));
-    assert!(site.join(2, &line, "--data a2").succeeds().stderr.contains("has joined already"));
+    assert!(site.join(2, &line, "--data a2").succeeds().stderr.contains("has already joined"));
     site.start(2);
     site.until_nodes_healthy(1, 3);
 
@@ -176,8 +176,9 @@ fn inviting_a_user_with_the_name_of_an_administrator_warns() {
     let site = Site::with_disks("a1");
     site.admin(&format!("join {} --client-file bob.toml", site.invite("admin bob"))).succeeds();
 
-    let warns =
-        |line| site.admin(line).succeeds().stderr.contains("warning: an administrator is called");
+    let warns = |line| {
+        site.admin(line).succeeds().stderr.contains("warning: an administrator is also called")
+    };
     assert_eq!(
         ["invite user admin", "users add bob", "invite user alice"].map(warns),
         [true, true, false]

@@ -141,7 +141,7 @@ fn locks_return_after_their_lease_if_nobody_has_used_the_files() {
             read -r _ <go; fails Input/output bash -c 'echo three >&8 && sync $ROOT/disk') &
         holder=$!; soon test -e locked; expire; kill -CONT {process}; echo >go; soon test -e stored
         is onetwo cat $OTHER/disk; fails '' flock -n $OTHER/disk true; [[ $("$DFS" events) == *'got its locks back'* ]]
-        expire; fails 'can no longer return' "$DFS" locks --end 1 --yes; kill -CONT {process}; echo >go; wait $holder
+        expire; fails 'longer be reclaimed' "$DFS" locks --end 1 --yes; kill -CONT {process}; echo >go; wait $holder
         is onetwo cat $OTHER/disk"#
     );
     first.run_with(&second, &script);

@@ -120,7 +120,7 @@ fn a_demotion_names_the_mount_whose_new_file_is_open() {
     let mut writer = mount.writer("new", b"not synced");
     wait_until("the mount is named", || {
         let demotion = mount.cluster.run(&["mirror", "demote", &mount.prefix, "--yes"]).succeeds();
-        demotion.stderr.contains("is writing files; the other site will lack")
+        demotion.stderr.contains("is writing files; changes that were not stored")
     });
     writer.kill().and_then(|()| writer.wait()).unwrap();
 }

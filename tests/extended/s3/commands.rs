@@ -259,7 +259,7 @@ fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
     });
 
     run_with_input(&cluster, "s3 secret import -", &"0".repeat(64))
-        .fails(6, "not made with this secret");
+        .fails(6, "not created with this secret");
     run(&cluster, &format!("s3 secret import {secret}")).succeeds();
     wait_until("the key works again", || get(&cluster, "notes/a") == (200, "text".to_owned()));
 }

@@ -100,7 +100,7 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
 
     let give_up_output =
         run(&format!("give-up vault/db --version-id {version} --yes")).succeeds().stdout;
-    assert!(give_up_output.contains("it is locked, so it stays"), "{give_up_output}");
+    assert!(give_up_output.contains("it is locked, so its remaining chunks"), "{give_up_output}");
     run("give-up --all --yes").succeeds();
 
     assert!(run("fsck").succeeds().stdout.contains(&format!("{}, given up", names[0])));

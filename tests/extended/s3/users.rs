@@ -22,7 +22,7 @@ fn the_quota_of_a_user_covers_its_home_and_all_its_buckets() {
     put(&s3.bucket("bounded-two")).fails(403, "QuotaExceeded");
     put("bounded-one").succeeds();
     assert_eq!(s3.cluster.json(&["quota", "bounded-two"])["used_bytes"], 800_000);
-    assert_eq!(run(&s3, "quota").succeeds().stdout.matches("all else of bounded").count(), 1);
+    assert_eq!(run(&s3, "quota").succeeds().stdout.matches("bounded's other data").count(), 1);
 
     // Giving a bucket to another owner frees its share of the quota.
     run(&s3, "s3 bucket set bounded-one --owner dev").succeeds();

@@ -166,7 +166,10 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     run(&second, "mirror resync projects").fails(6, "paused");
     run(&second, "mirror resume projects").succeeds();
     assert!(
-        run(&second, "mirror promote projects").succeeds().stderr.contains("nothing is missing")
+        run(&second, "mirror promote projects")
+            .succeeds()
+            .stderr
+            .contains("no synced data is missing")
     );
 
     // Mirror in the other direction.
@@ -191,7 +194,7 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     // Removing the mirror also deletes its client files from each site's machine.
     for cluster in [&first, &second] {
         run(cluster, "mirror remove projects --yes").succeeds();
-        run(cluster, "mirror status projects").fails(3, "no role");
+        run(cluster, "mirror status projects").fails(3, "not part of a mirror");
 
         let machine =
             fs::read_dir(cluster.path().join("hosts")).unwrap().next().unwrap().unwrap().path();

@@ -11,7 +11,7 @@ fn umount_waits_for_what_is_not_stored() {
     needs!();
     let mut mount = Mounted::shared();
     mount.run(
-        "fails 'programs still use' $DFS umount $ROOT; fails 'already mounted' $DFS mount -d $ROOT",
+        "fails 'is still in use' $DFS umount $ROOT; fails 'already mounted' $DFS mount -d $ROOT",
     );
 
     let writer = mount.writer("f", b"content");

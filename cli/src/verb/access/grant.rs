@@ -21,27 +21,27 @@ Examples:
   dfs-cli grant public --group everyone --allow list,read
   dfs-cli grant / --user backup --allow list,read
 
-The rights apply to the directory and to everything below it, in addition to those that are \
-                              granted above it. list shows names, read gives the bytes of files, \
-                              write creates, changes and deletes, and manage changes grants and \
-                              copies. list and read also cover the directory's snapshots, with \
-                              the files that were deleted since. See docs/guides/access.md.";
+The rights apply to the directory and everything under it, in addition to any granted on its \
+parents. `list` allows listing names, `read` allows reading files, `write` allows creating, \
+changing and deleting them, and `manage` allows changing grants and the number of copies. `list` \
+and `read` also cover the directory's snapshots, including files that have since been deleted. \
+See docs/guides/access.md.";
 
 const REVOKE_EXAMPLES: &str = "\
 Examples:
   dfs-cli revoke projects/x --group team
   dfs-cli revoke projects/x --user bob --rights write
 
-Only the grant on this directory changes. A program that is reading a file can go on for up to 15 \
-                               minutes.";
+Only the grant on this directory changes. A program that is already reading a file can continue \
+for up to 15 minutes.";
 
 const GRANTS_EXAMPLES: &str = "\
 Examples:
   dfs-cli grants projects/x/report.pdf
   dfs-cli grants /
 
-It lists the grants on this directory and on all above it. Without the right manage, it lists only \
-                               those that apply to you.";
+Lists the grants on this directory and all its parents. Without the `manage` right, you see only \
+the grants that apply to you.";
 
 /// The user or group whose grant changes.
 #[derive(Args, Debug)]
@@ -72,7 +72,7 @@ pub struct GrantArgs {
     path: RemotePath,
     #[command(flatten)]
     to: PrincipalArgs,
-    /// Some of list, read, write and manage, or all
+    /// One or more of list, read, write and manage, or all
     #[arg(long, value_name = "RIGHTS")]
     allow: Rights,
     #[command(flatten)]
@@ -100,7 +100,7 @@ impl GrantArgs {
                         client.users().show(name).await
                 {
                     note(format_args!(
-                        "note: no user {name} was added; the grant applies to any certificate of \
+                        "note: there is no user {name}; the grant applies to any certificate with \
                          that name"
                     ));
                 }
@@ -123,8 +123,8 @@ async fn note_snapshots(client: &Client, directory: InodeId) {
     let Some(first) = roots.first() else { return };
 
     note(format_args!(
-        "note: this also applies in the snapshots of {}{}, which can have files that were deleted \
-         or changed since",
+        "note: this also applies to the snapshots of {}{}, which may contain files that have \
+         since been deleted or changed",
         first.directory.or_root(),
         if roots.len() > 1 { " and of other directories" } else { "" },
     ));
@@ -146,7 +146,7 @@ pub struct RevokeArgs {
     path: RemotePath,
     #[command(flatten)]
     from: PrincipalArgs,
-    /// Some of list, read, write and manage
+    /// One or more of list, read, write and manage
     #[arg(long, visible_alias = "allow", value_name = "RIGHTS", default_value = "all")]
     rights: Rights,
     #[command(flatten)]
@@ -177,7 +177,7 @@ impl RevokeArgs {
             )
             .hint(format_args!("`dfs-cli grants {path}` shows where each right comes from")));
         } else if after.is_empty() {
-            note(format_args!("{principal} has no grant on {path} any more"));
+            note(format_args!("{principal} no longer has a grant on {path}"));
         } else {
             note(format_args!("{principal} has {after} on {path}"));
         }
@@ -239,7 +239,7 @@ impl GrantsArgs {
 /// It rejects an empty argument, so that an unset shell variable does not select the root.
 fn directory() -> impl TypedValueParser<Value = RemotePath> {
     remote_path().try_map(|path| {
-        if path == RemotePath::default() { Err("write / for the root") } else { Ok(path) }
+        if path == RemotePath::default() { Err("use / for the root") } else { Ok(path) }
     })
 }
 
@@ -247,15 +247,14 @@ fn directory() -> impl TypedValueParser<Value = RemotePath> {
 fn explain(error: ClientError, path: &RemotePath) -> Failure {
     match error {
         ClientError::NotFound { .. } => {
-            Failure::new(FailureKind::NotFound, format_args!("no such directory: {path}")).hint(
-                "see `dfs-cli ls` for the names that exist, or create it with `dfs-cli mkdir`",
-            )
+            Failure::new(FailureKind::NotFound, format_args!("no such directory: {path}"))
+                .hint("see `dfs-cli ls` for existing names, or create it with `dfs-cli mkdir`")
         }
         ClientError::Refused(Refusal::NotDirectory) => Failure::new(
             FailureKind::Refused,
             format_args!("{path} is a file, and only directories have grants"),
         )
-        .hint("name its directory, or move it to a directory of its own"),
+        .hint("specify its directory, or move it to a directory of its own"),
         other => other.into(),
     }
 }

@@ -17,9 +17,8 @@ Examples:
   dfs-cli groups add team alice bob
   dfs-cli groups list
 
-A group exists while it has members. All users are in the group everyone. Members of the group \
-                        observers can use status, nodes, events and fsck. See \
-                        docs/guides/access.md.";
+A group exists as long as it has members. All users are in the `everyone` group. Members of the \
+`observers` group can use status, nodes, events and fsck. See docs/guides/access.md.";
 
 const ADD_EXAMPLES: &str = "\
 Examples:
@@ -33,7 +32,7 @@ Examples:
 const REMOVE_EXAMPLES: &str = "\
 Examples:
   dfs-cli groups remove team bob
-  dfs-cli groups remove team          all its members, and all its grants";
+  dfs-cli groups remove team          removes all its members and grants";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -65,13 +64,13 @@ enum GroupsVerb {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
-    /// Remove users from a group, or the whole group
+    /// Remove users from a group, or remove the whole group
     #[command(after_help = REMOVE_EXAMPLES)]
     Remove {
         /// Name of the group
         #[arg(value_parser = principal_name)]
         group: String,
-        /// Names of the users [default: all, and the grants of the group]
+        /// Names of the users [default: all members, along with the group's grants]
         #[arg(value_name = "USER", value_parser = principal_name)]
         users: Vec<String>,
         /// Do not ask for confirmation

@@ -43,16 +43,16 @@ Examples:
   dfs-cli users add backup --no-home --ca-dir /root/dfs-ca
   dfs-cli users add app --no-home --no-file --buckets 5
 
-The user gets all rights on home/NAME. A cluster from `dfs-cli init` prints an invitation for \
-                            `dfs-cli join`. Others write a client file, which is used with \
-                            --cluster alice.toml. Hand both over in private.";
+The user gets full access to home/NAME. On a cluster created with `dfs-cli init`, the command \
+prints an invitation for `dfs-cli join`. On other clusters, it writes a client file for use with \
+--cluster alice.toml. Send either one over a secure channel.";
 
 const ISSUE_EXAMPLES: &str = "\
 Examples:
   dfs-cli users issue alice --output alice-laptop.toml
 
-Each client file has a key of its own, which `dfs-cli certs revoke` can withdraw. Earlier files \
-                              stay valid.";
+Each client file has its own key, which you can revoke with `dfs-cli certs revoke`. Earlier files \
+remain valid.";
 
 const SET_EXAMPLES: &str = "\
 Examples:
@@ -60,15 +60,15 @@ Examples:
   dfs-cli users set alice --uid 1001 --gid 100
   dfs-cli users set backup --object-lock 90d
 
-Existing files, buckets and retentions stay as they are.";
+Existing files, buckets and retention periods are not affected.";
 
 const DISABLE_EXAMPLES: &str = "\
 Examples:
   dfs-cli users disable alice
   dfs-cli users enable alice
 
-This covers the command line, mounts and S3, and also an administrator of this name. The files, \
-                                the grants and the keys of the user stay.";
+This covers the command line, mounts and S3, and also applies to an administrator with the same \
+name. The user's files, grants and keys are kept.";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -82,10 +82,9 @@ const REMOVE_EXAMPLES: &str = "\
 Examples:
   dfs-cli users remove alice
 
-All certificates with this name stop working at once, and the name cannot be used again. The \
-                               invitations and access keys that they have made end too; all else \
-                               that descends from them is listed, and ends only with \
-                               --made-since. The files of the user stay.";
+All certificates with this name stop working immediately, and the name cannot be reused. \
+Invitations and access keys created with them are revoked too. Other credentials derived from \
+them are listed, but are revoked only with --made-since. The user's files are kept.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -99,10 +98,10 @@ enum UsersVerb {
     /// Add a user with a home directory and a client file
     #[command(after_help = ADD_EXAMPLES)]
     Add(AddArgs),
-    /// Make another client file for a user
+    /// Issue another client file for a user
     #[command(after_help = ISSUE_EXAMPLES)]
     Issue(IssueArgs),
-    /// Change the uid, the quota or other limits of a user
+    /// Change a user's uid, quota or other limits
     #[command(after_help = SET_EXAMPLES, group = clap::ArgGroup::new("change").required(true).multiple(true)
         .args(["uid", "no_uid", "quota", "files", "buckets", "object_lock"]))]
     Set {
@@ -110,17 +109,18 @@ enum UsersVerb {
         user: UserArgs,
         #[command(flatten)]
         settings: SettingArgs,
-        /// Give new files the owner of their directory again
+        /// Clear the uid, so that new files inherit their directory's owner
         #[arg(long, conflicts_with = "uid")]
         no_uid: bool,
-        /// Directory that counts for the quota [default: the one from `users add`, or home/NAME]
+        /// Directory that counts towards the quota [default: the one from `users add`, or
+        /// home/NAME]
         #[arg(long, value_name = "DIRECTORY", value_parser = directory_name())]
         home: Option<FileName>,
     },
-    /// Refuse all requests of a user, until `users enable`
+    /// Refuse all requests from a user until `users enable`
     #[command(after_help = DISABLE_EXAMPLES)]
     Disable(UserArgs),
-    /// Let a disabled user in again
+    /// Re-enable a disabled user
     #[command(after_help = DISABLE_EXAMPLES)]
     Enable(UserArgs),
     /// List the users with their groups
@@ -132,7 +132,7 @@ enum UsersVerb {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
-    /// Show the groups and the rights of a user
+    /// Show a user's groups and rights
     #[command(after_help = SHOW_EXAMPLES)]
     Show {
         /// Name of the user
@@ -144,7 +144,7 @@ enum UsersVerb {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
-    /// Lock a user out for good
+    /// Remove a user permanently
     #[command(after_help = REMOVE_EXAMPLES)]
     Remove {
         /// Name of the user
@@ -153,8 +153,8 @@ enum UsersVerb {
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
-        /// Also accept a name that was never added, such as that of a certificate from
-        /// `certs issue`
+        /// Also accept a name that was never added, such as the name in a certificate from `certs
+        /// issue`
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -189,7 +189,7 @@ struct IssueArgs {
 
 #[derive(Args, Debug)]
 struct AddArgs {
-    /// Directory on which the user gets all rights [default: home/NAME]
+    /// Directory that the user gets full access to [default: home/NAME]
     #[arg(long, value_name = "DIRECTORY", value_parser = directory_name())]
     home: Option<FileName>,
     #[command(flatten)]
@@ -197,7 +197,7 @@ struct AddArgs {
     /// Give the user no directory and no rights
     #[arg(long, conflicts_with = "home")]
     no_home: bool,
-    /// Make no client file, because the user has a certificate
+    /// Do not create a client file, for a user who already has a certificate
     #[arg(long, conflicts_with = "json")]
     no_file: bool,
     #[command(flatten)]
@@ -284,7 +284,8 @@ impl AddArgs {
         match client.users().set_up(name, home.clone(), settings).await {
             Err(error @ ClientError::Refused(Refusal::Mirror(MirrorRefusal::ReadOnly))) => {
                 return Err(Failure::from(error).hint(
-                    "create the home at the mirror's source first, or use --home or --no-home",
+                    "create the home directory at the mirror's source first, or use --home or \
+                     --no-home",
                 ));
             }
             result => result?,
@@ -300,12 +301,12 @@ impl AddArgs {
                 note(format_args!("added {name}, with all rights on {home}{quota}"));
                 note_home_sharers(client, name, home).await;
             }
-            None => note(format_args!("added {name}; `dfs-cli grant` gives it rights")),
+            None => note(format_args!("added {name}; give them access with `dfs-cli grant`")),
         }
 
         if let Some(client_file) = client_file {
             let add_hint = |failure: Failure| {
-                failure.hint(format_args!("make the file with `dfs-cli users issue {name}`"))
+                failure.hint(format_args!("create the file with `dfs-cli users issue {name}`"))
             };
             self.issue.report(&client_file.issue(client).await.map_err(add_hint)?)?;
         }
@@ -348,8 +349,7 @@ impl IssueArgs {
                 "this cluster gives users an invitation instead of a client file",
             )
             .hint(
-                "leave out --output, --ca-dir and --json; the user then runs `dfs-cli join \
-                 INVITATION`",
+                "omit --output, --ca-dir and --json; the user then runs `dfs-cli join INVITATION`",
             ));
         }
         Ok(())
@@ -378,7 +378,7 @@ async fn set_disabled(client: &Client, name: &str, is_disabled: bool) -> Result<
 
     note(format_args!("{} is {}", name, if is_disabled { "disabled" } else { "enabled" }));
     if is_disabled && let Err(error) = note_remaining_keys(client, name).await {
-        note(format_args!("cannot list the keys that {name} made for others: {error}"));
+        note(format_args!("cannot list the keys that {name} created for others: {error}"));
     }
     Ok(())
 }
@@ -389,7 +389,7 @@ async fn note_remaining_keys(client: &Client, user: &str) -> Result<(), ClientEr
         let is_key = matches!(info.credential, Credential::UserKey(..) | Credential::AccessKey(_));
         let is_by_user = matches!(&info.maker, Maker::Key { name, .. } if name == user);
         if is_key && is_by_user && info.state == CredentialState::Valid {
-            note(format_args!("note: {user} made the {}, which stays valid", info.credential));
+            note(format_args!("note: {user} created the {}, which remains valid", info.credential));
         }
     }
     Ok(())
@@ -402,7 +402,7 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
         return print_lines(&users);
     }
     if users.is_empty() {
-        note("no user was added; see `dfs-cli users add --help`");
+        note("there are no users; see `dfs-cli users add --help`");
         return Ok(());
     }
 
@@ -458,7 +458,7 @@ async fn remove(
         // would keep access.
         Err(error @ ClientError::Refused(Refusal::UnknownUser { .. })) if !force => {
             return Err(Failure::from(error)
-                .hint("see `dfs-cli users list`; --force bars a name that was never added"));
+                .hint("see `dfs-cli users list`; --force blocks a name that was never added"));
         }
         // Accept an already removed user, because an earlier run may have exited before it revoked
         // the grants.
@@ -469,16 +469,16 @@ async fn remove(
 
     let descendants = descent.prepare(client, Ancestor::User(name.to_owned())).await?;
     if !is_confirmed {
-        descent::report(&descendants.plan(), "would end");
+        descent::report(&descendants.plan(), "would be revoked");
     }
     let question = format!(
-        "remove {name}? Its certificates stop working, and the name cannot be used again. [y/N] "
+        "remove {name}? Their certificates will stop working, and the name cannot be reused. [y/N] "
     );
     if !is_confirmed && !confirmed(world, question).await? {
         return Err(Failure::new(FailureKind::Other, "the user was not removed"));
     }
 
     client.users().remove(name).await?;
-    note(format_args!("removed {name}; its files stay"));
+    note(format_args!("removed {name}; their files were kept"));
     descent::finish(client, descendants).await
 }

@@ -63,7 +63,7 @@ fn text(WhoamiReport { rights, admin, key, .. }: &WhoamiReport, expires: String)
     let fields = labelled(fields.into_iter().chain(bucket_limit(&rights.user)));
 
     if *admin {
-        format!("{fields}\nAn administrator has all rights everywhere.\n")
+        format!("{fields}\nAdministrators have full access to everything.\n")
     } else if grants.is_empty() {
         format!("{fields}\nYou have no rights yet. Ask an administrator for a grant.\n")
     } else {

@@ -18,9 +18,9 @@ Examples:
   dfs-cli dashboard
   dfs-cli dashboard --port 8080
 
-It prints a link that opens the dashboard in one browser, and then a new link for the next one. It \
-                        listens on 127.0.0.1 only, changes nothing, and never shows the contents \
-                        of files. See docs/guides/dashboard.md.";
+Prints a single-use link to the dashboard, and a new link whenever one is used. The dashboard \
+listens on 127.0.0.1 only, is read-only, and never shows file contents. See \
+docs/guides/dashboard.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -61,7 +61,7 @@ impl DashboardArgs {
                     note("press Ctrl-C to stop it");
 
                     while tokens.changed().await.is_ok() {
-                        note("a browser has used the link; for another one:");
+                        note("the link was used; for another browser, use:");
                         // Ignore a closed standard output, so that the open pages keep working.
                         let _ = print(link(&tokens.borrow_and_update()));
                     }

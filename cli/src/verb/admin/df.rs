@@ -24,20 +24,19 @@ Examples:
   dfs-cli df --keepers
   dfs-cli df --json | jq .usable.free_bytes
 
-The first row is the space for files with the default number of copies. Its free space is what \
-                        fits, including the space of deleted files, for which a write may have to \
-                        wait; erasure coding frees more later. The second row is the \
-                        disks, with everything else that is on them. Only storage nodes that are \
-                        alive count; `dfs-cli nodes` shows each of them. The size of the files \
-                        includes older versions and parts; --keepers tells them apart.
+The first row shows the space for files at the default number of copies. Its free space is how \
+much more data fits, including space still being reclaimed from deleted files, which a write may \
+have to wait for; erasure coding frees more later. The second row shows the raw disks, including \
+anything else stored on them. Only live storage nodes are counted; `dfs-cli nodes` shows each of \
+them. The total file size includes older versions and parts; --keepers breaks it down.
 
-A user who may not observe the cluster gets the space of its own directories, within their quotas. \
-                        Its JSON has only `usable`, for its home.";
+Users who are not observers see only the space in their own directories, limited by their quotas. \
+Their JSON output contains only `usable`, for the home directory.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_flag = true)]
 pub struct DfArgs {
-    /// Also show the bytes of files, older versions, the trash and all other references
+    /// Also show the space used by files, older versions, the trash and all other references
     #[arg(long = "keepers")]
     references: bool,
     /// Print JSON (described in docs/reference/json.md)
@@ -87,7 +86,7 @@ impl DfArgs {
         let rows = own_spaces(client).await?;
         let Some((_, first)) = rows.first() else {
             return Err(Failure::new(FailureKind::Denied, "you have no grant on any directory")
-                .hint("an administrator gives one with `dfs-cli grant`"));
+                .hint("ask an administrator to run `dfs-cli grant`"));
         };
 
         // The JSON has only the first directory, while the table has all of them.

@@ -18,13 +18,13 @@ use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  dfs-cli erasure on --dry-run       what it would save, and what the cluster would survive
+  dfs-cli erasure on --dry-run       show the savings and the failures tolerated
   dfs-cli erasure on
   dfs-cli erasure status
-  dfs-cli erasure off                back to copies
+  dfs-cli erasure off                convert back to copies
 
-Large files then take 1.5 times their size instead of 3 times. It needs 6 disks on 3 hosts. See \
-                        docs/guides/erasure-coding.md.";
+With erasure coding, large files take up 1.5 times their size instead of 3 times. It requires at \
+least 6 disks on 3 hosts. See docs/guides/erasure-coding.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -35,13 +35,13 @@ pub struct ErasureArgs {
 
 #[derive(Debug, Subcommand)]
 enum ErasureVerb {
-    /// Replace the further copies of large files by parity, in the background
+    /// Replace the extra copies of large files with parity, in the background
     #[command(after_help = EXAMPLES)]
     On(OnArgs),
-    /// Show what is coded, what waits, and what is not worth it
+    /// Show how much data is coded, waiting, or not worth coding
     #[command(after_help = EXAMPLES)]
     Status(StatusArgs),
-    /// Give all files their copies back
+    /// Convert all files back to full copies
     #[command(after_help = EXAMPLES)]
     Off(ClusterArgs),
 }
@@ -51,7 +51,7 @@ struct OnArgs {
     /// Only show what would happen
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     /// At format level 2, do not wait for the 0.1.0 clients that release 0.2.0 recorded
@@ -157,7 +157,8 @@ impl ErasureState {
         let disagreements = match report.disagreements {
             0 => String::new(),
             times => format!(
-                "{times} times a node computed other bytes; `dfs-cli status` names it for a day"
+                "a node computed mismatching bytes {times} times; `dfs-cli status` reports it for \
+                 a day"
             ),
         };
 
@@ -174,10 +175,13 @@ impl ErasureState {
                 "building",
                 size_if_any(
                     report.building_bytes,
-                    "; its copies go when a backup of the metadata has its parity",
+                    "; its copies are removed once a metadata backup records its parity",
                 ),
             ),
-            ("leaving", size_if_any(report.leaving_bytes, "; it is getting its copies back")),
+            (
+                "leaving",
+                size_if_any(report.leaving_bytes, "; it is being converted back to copies"),
+            ),
             ("waiting", size_if_any(report.waiting_bytes, &waiting_remark)),
             ("not worth it", exclusions.join("\n")),
             ("disagreed", disagreements),
@@ -202,7 +206,7 @@ impl OnArgs {
         let report = &state.report;
         if let Some(shortage) = coding_shortage(&state.nodes) {
             return Err(Failure::new(FailureKind::Refused, shortage)
-                .hint("add disks or hosts; `dfs-cli nodes` shows the present ones"));
+                .hint("add disks or hosts; `dfs-cli nodes` shows the current ones"));
         }
 
         let data = ByteCount(report.waiting_bytes + report.building_bytes);
@@ -215,13 +219,13 @@ impl OnArgs {
             ("takes", state.duration()),
         ]))?;
         if report.coded_bytes > 0
-            && let Some(text) = survival_text("data that is coded already", state.survival)
+            && let Some(text) = survival_text("already coded data", state.survival)
         {
             note(text);
         }
         if report.leaving_bytes > 0 {
             note(format_args!(
-                "further {} are getting their copies back first",
+                "another {} must first be converted back to copies",
                 ByteCount(report.leaving_bytes)
             ));
         }
@@ -232,7 +236,7 @@ impl OnArgs {
 
         check_can_confirm(self.yes)?;
         if !self.yes
-            && !confirmed(world, "Replace further copies by parity? [y/N] ".to_owned()).await?
+            && !confirmed(world, "Replace extra copies with parity? [y/N] ".to_owned()).await?
         {
             return Err(Failure::new(FailureKind::Other, "nothing was changed"));
         }
@@ -256,7 +260,7 @@ async fn turn_off(
     // Full replicas need all the space that erasure coding now saves.
     if report.saved_bytes > free_bytes {
         let message = format!(
-            "the copies need {} more disk space, and {} can be used",
+            "the copies need {} more disk space, but only {} is available",
             ByteCount(report.saved_bytes),
             ByteCount(free_bytes)
         );
@@ -267,7 +271,7 @@ async fn turn_off(
     let is_forced = false;
     set_erasure(client, is_on, is_forced).await?;
     note(format_args!(
-        "erasure coding is off; {} get their copies back in the background",
+        "erasure coding is off; {} will be converted back to copies in the background",
         ByteCount(report.coded_bytes)
     ));
     Ok(())

@@ -18,21 +18,21 @@ Examples:
   dfs-cli fsck --full
   dfs-cli fsck --unavailable --json | jq -r '.files[].name'
 
-A copy that is known to be damaged or missing is not live. Exits with code 7 if a chunk has no \
-     live copy, otherwise with 10 if one has too few. Misplaced chunks share a failure domain \
-     although they need not, and move by themselves. `verify` also reads the bytes.
+A copy that is known to be damaged or missing does not count as live. Exits with code 7 if a \
+chunk has no live copy, or with code 10 if one has too few. Misplaced chunks share a failure \
+domain unnecessarily, and are moved automatically. To check the data itself, use `verify`.
 
-Older versions, parts and held files count like files. The trash, displaced bytes, open uploads \
-     and data abandoned with `give-up` are listed separately, and do not change the exit code.
+Older versions, parts and held files are treated like files. The trash, displaced bytes, open \
+uploads and data abandoned with `give-up` are listed separately and do not affect the exit code.
 
-On a large cluster, it reads only the records of chunks that may be at risk. --full reads all of \
-     them. For an administrator, a full check also recomputes the usage of all directories, and \
-     exits with code 7 if a recorded sum differs.";
+On a large cluster, fsck reads only the records of chunks that may be at risk. --full reads all \
+of them. When run by an administrator, a full check also recomputes the usage of all directories, \
+and exits with code 7 if a recorded total is wrong.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct FsckArgs {
-    /// List only the files that cannot be read now
+    /// List only the files that are currently unreadable
     #[arg(long)]
     unavailable: bool,
     /// Read the record of every chunk and directory, which can take hours
@@ -79,7 +79,7 @@ fn text(check: &MetadataCheck) -> String {
     let unchecked_note = match &check.unchecked_nodes[..] {
         [] => String::new(),
         nodes => format!(
-            "not checked since their start, so copies may be missing: {}\n",
+            "not checked since they started, so copies may be missing: {}\n",
             nodes.join(", ")
         ),
     };

@@ -30,14 +30,14 @@ Examples:
   dfs-cli give-up photos/cat.jpg
   dfs-cli give-up vault/db --version-id 000000000000002a
 
-Use this when the storage nodes that had the only copies of some chunks will not return. It \
-                        affects only what has a chunk without a copy, or with copies only on dead \
-                        nodes that are not in maintenance. `status` and `fsck` then no longer \
-                        fail because of it, and no drain waits for it.
+Use this when the storage nodes that held the only copies of some chunks will not return. It \
+affects only files with a chunk that has no copies, or whose only copies are on dead nodes that \
+are not in maintenance. `status` and `fsck` then no longer fail because of these files, and \
+drains no longer wait for them.
 
-A file or an older version goes to the trash, from where `undelete` restores it if a copy returns. \
-                        A locked version stays with its other chunks until its lock ends, and can \
-                        be read again if a copy returns. A part or an open upload is discarded.";
+A file or an older version goes to the trash, where `undelete` can restore it if a copy returns. \
+A locked version keeps its remaining chunks until its lock expires, and can be read again if a \
+copy returns. A part or an open upload is discarded.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -66,7 +66,7 @@ struct Target {
     /// File or directory, with its older versions, parts and trash
     #[arg(value_name = "NAME", value_parser = remote_path())]
     path: Option<RemotePath>,
-    /// The same, taken literally
+    /// File or directory, taken literally
     #[arg(short, long, value_parser = directory_name())]
     name: Option<FileName>,
     /// Everything that has lost a chunk
@@ -145,7 +145,7 @@ impl GiveUpArgs {
                 count(refusals, "was", "were")
             );
             return Err(Failure::new(FailureKind::Refused, message)
-                .hint("start its node; or wait until that is dead, and not in maintenance"));
+                .hint("start its node, or wait until the node is dead and not in maintenance"));
         }
 
         if handled_references.is_empty() {
@@ -196,7 +196,7 @@ fn question(losses: &[LostReference]) -> String {
     } else {
         String::new()
     };
-    format!("{lines}{remainder}give these up, and delete those that are not locked? [y/N] ")
+    format!("{lines}{remainder}give these up and delete the unlocked ones? [y/N] ")
 }
 
 /// Fails while a storage node may still report replicas or parity whose records a recovery lost.
@@ -213,7 +213,7 @@ async fn check_inventories(client: &Client) -> Result<(), Failure> {
         .any(|node| node.load.is_none_or(|load| load.is_unchecked || load.pending_copies > 0));
     if may_report_more {
         let message = "storage nodes are still reporting their chunks, so lost files may return";
-        return Err(Failure::new(FailureKind::Refused, message).hint("wait, and try again"));
+        return Err(Failure::new(FailureKind::Refused, message).hint("try again later"));
     }
     Ok(())
 }
@@ -225,11 +225,11 @@ fn describe(fate: ReferenceFate) -> (&'static str, &'static str) {
         ReferenceFate::Deleted => ("deleted", "given up, and moved to the trash"),
         ReferenceFate::Discarded => ("discarded", "discarded; its client must send it again"),
         ReferenceFate::Locked => {
-            ("locked", "given up; it is locked, so it stays with its other chunks")
+            ("locked", "given up; it is locked, so its remaining chunks are kept")
         }
         ReferenceFate::InSnapshot => {
-            ("in_snapshot", "given up; it stays in its snapshots, with its other chunks")
+            ("in_snapshot", "given up; its snapshots keep its remaining chunks")
         }
-        ReferenceFate::Expires => ("expires", "given up; it goes at its usual time"),
+        ReferenceFate::Expires => ("expires", "given up; it expires at the usual time"),
     }
 }

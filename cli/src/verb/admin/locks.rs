@@ -13,22 +13,22 @@ use dfs_client::{Client, SessionId, World};
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli locks
-  dfs-cli locks --end 7      release the locks of a mount that hangs
+  dfs-cli locks --end 7      release the locks of a hung mount
   dfs-cli locks --delegations --json
 
-A mount opens a session with its first lock. The session of a dead mount ends by itself, after \
-                        session_lease_ms.
+A mount opens a session when it takes its first lock. If the mount dies, its session expires \
+after session_lease_ms.
 
-When a session ends, the programs that had its locks get I/O errors, and lose what they have not \
-                        stored. Other programs go on.
+When a session ends, the programs that held its locks get I/O errors and lose any changes that \
+were not yet stored. Other programs are not affected.
 
-A mount that writes a burst has a delegation of its directories. That ends by itself, at most 5 s \
-                        after another client needs them, or 25 s with --write-back.";
+During a burst of writes, a mount holds a delegation on the directories involved. The delegation \
+ends automatically, at most 5 s after another client needs them, or 25 s with --write-back.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct LocksArgs {
-    /// End this session, and release its locks
+    /// End this session and release its locks
     #[arg(long, value_name = "SESSION")]
     end: Option<SessionId>,
     /// Do not ask for confirmation
@@ -114,13 +114,13 @@ impl LocksArgs {
                 FailureKind::NotFound,
                 format_args!("there is no session {id}"),
             )
-            .hint("see `dfs-cli locks`; if it has expired, its locks can no longer return"));
+            .hint("see `dfs-cli locks`; if it has expired, its locks can no longer be reclaimed"));
         };
 
         let label = session.label.escape_debug();
         let files = count(session.files.into(), "file", "files");
         let question = format!(
-            "end session {id} of {label}, which locks or holds {files}? Its programs get I/O \
+            "end session {id} of {label}, which locks or holds {files}? Its programs will get I/O \
              errors. [y/N] "
         );
         if !self.yes && !confirmed(world, question).await? {

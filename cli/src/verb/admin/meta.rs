@@ -20,9 +20,9 @@ Examples:
   dfs-cli meta backup metadata.backup
   dfs-cli meta recover --dry-run
 
-Machines that run the service join with `dfs-cli invite metadata`, and leave with `dfs-cli leave`. \
-                        A metadata node whose disk was replaced needs `dfs-cli disks replace`, or \
-                        a start with --join.";
+Machines that run the service join with `dfs-cli invite metadata`, and leave with `dfs-cli \
+leave`. A metadata node whose disk was replaced needs `dfs-cli disks replace`, or must be started \
+with --join.";
 
 const ADD_EXAMPLES: &str = "\
 Example:
@@ -36,9 +36,8 @@ const REMOVE_EXAMPLES: &str = "\
 Example:
   dfs-cli meta remove metadata-1
 
-The node keeps its data, and its number is barred until `dfs-cli meta add`. Stop its process \
-                               afterwards. If the machine is no longer trusted, also run `dfs-cli \
-                               certs revoke`.";
+The node keeps its data, and its number is blocked until you run `dfs-cli meta add`. Stop its \
+process afterwards. If the machine is no longer trusted, also run `dfs-cli certs revoke`.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -69,9 +68,9 @@ enum MetaVerb {
     },
     /// Write a backup of all metadata to a file
     Backup(backup::BackupArgs),
-    /// Recover the metadata after most metadata nodes have lost their disks
+    /// Recover the metadata after a majority of metadata nodes have lost their disks
     Recover(recover::RecoverArgs),
-    /// Delete the chunks of files that a recovery has lost
+    /// Delete the chunks of files that were lost in a recovery
     DiscardUnknown(discard::DiscardArgs),
 }
 

@@ -27,22 +27,24 @@ use target::{AddArgs, PaceArgs, PromoteArgs, ResyncArgs, VerifyArgs};
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli mirror allow projects site-b             at the source; prints an invitation
-  dfs-cli mirror add projects --from INVITATION    on a machine of the target, which pulls
-  dfs-cli mirror prepare projects                  at the target: users, grants, quotas and buckets
+  dfs-cli mirror add projects --from INVITATION    on a machine at the target site
+  dfs-cli mirror prepare projects                  at the target: users, grants, quotas and \
+buckets
   dfs-cli mirror status
-  dfs-cli mirror demote projects                   a planned switch: at the source, and then
-  dfs-cli mirror promote projects                  at the target; --force if the source is gone
+  dfs-cli mirror demote projects                   a planned switchover: first at the source,
+  dfs-cli mirror promote projects                  then at the target (--force if the source is \
+lost)
 
-The copy is read-only. Its last complete state is DIRECTORY/.snapshots/latest. \
-                        docs/guides/mirror.md has the runbooks.";
+The copy is read-only. Its last complete state is in DIRECTORY/.snapshots/latest. See \
+docs/guides/mirror.md for the runbooks.";
 
 const CONFIRM_HELP: &str = "\
 Example:
   dfs-cli mirror confirm projects
 
-A backup of the metadata has the roles of its time. Confirm only if the sites have not switched \
-                            since. Otherwise use `dfs-cli mirror promote --force` at the site \
-                            that is written to, and `dfs-cli mirror add` at the other.";
+A metadata backup records the roles as they were when it was taken. Confirm only if the sites \
+have not switched roles since then. Otherwise use `dfs-cli mirror promote --force` at the site \
+that receives writes, and `dfs-cli mirror add` at the other.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -56,9 +58,9 @@ enum MirrorVerb {
     /// Let another site copy a directory, and print its invitation
     #[command(after_help = EXAMPLES)]
     Allow(AllowArgs),
-    /// Make a directory the copy of one at another site
+    /// Mirror a directory from another site
     Add(AddArgs),
-    /// Give a target the users, groups, grants, quotas and buckets of its source
+    /// Copy the source's users, groups, grants, quotas and buckets to the target
     Prepare(PrepareArgs),
     /// Show the lag, the progress and the last error
     #[command(after_help = EXAMPLES)]
@@ -69,22 +71,22 @@ enum MirrorVerb {
     /// Stop copying until `resume`
     #[command(after_help = "Example:\n  dfs-cli mirror pause projects")]
     Pause(DirectoryArgs),
-    /// End a pause
+    /// Resume a paused mirror
     #[command(after_help = "Example:\n  dfs-cli mirror resume projects")]
     Resume(DirectoryArgs),
-    /// Compare the last snapshot of a target with its source
+    /// Compare a target's latest snapshot with its source
     Verify(VerifyArgs),
-    /// Compare both trees and copy what differs, if they have no snapshot in common
+    /// Compare both trees and copy the differences, if they have no snapshot in common
     Resync(ResyncArgs),
-    /// Make a source read-only, for a planned switch
+    /// Make a source read-only, for a planned switchover
     #[command(after_help = EXAMPLES)]
     Demote(ConfirmedArgs),
     /// Make a target writable
     Promote(PromoteArgs),
-    /// Confirm the role of a directory after a recovery of the metadata
+    /// Confirm a directory's role after a metadata recovery
     #[command(after_help = CONFIRM_HELP)]
     Confirm(DirectoryArgs),
-    /// End a mirror at this site; its files stay
+    /// Remove a mirror at this site, keeping its files
     #[command(after_help = "Example:\n  dfs-cli mirror remove projects\n\nRun it at both sites. \
                             A target becomes writable.")]
     Remove(ConfirmedArgs),
@@ -106,10 +108,10 @@ struct AllowArgs {
     /// Name of the other site; it becomes a user who can only read this directory
     #[arg(value_parser = principal_name)]
     site: String,
-    /// How many machines of that site can use the invitation
+    /// How many machines at that site can use the invitation
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     uses: u32,
-    /// How long it is valid, at most 30 days
+    /// How long the invitation is valid, at most 30 days
     #[arg(long = "for", value_name = "TIME", default_value = "1d", value_parser = validity)]
     time: Duration,
 }
@@ -216,10 +218,12 @@ impl AllowArgs {
         let directory = &self.place.directory;
         let time = span(self.time);
         note(format_args!(
-            "{site} can now read {directory}, but not change it; hand the invitation over in private"
+            "{site} can now read {directory}, but not change it; send the invitation over a \
+             secure channel"
         ));
         note(format_args!(
-            "within {time}, run on a machine there: dfs-cli mirror add DIRECTORY --from INVITATION"
+            "within {time}, run this on a machine at that site: dfs-cli mirror add DIRECTORY \
+             --from INVITATION"
         ));
         Ok(())
     }
@@ -251,7 +255,7 @@ impl StatusArgs {
                 ..MirrorReport::from(status)
             })),
             (None, []) => {
-                note("there is no mirror; see `dfs-cli mirror --help`");
+                note("there are no mirrors; see `dfs-cli mirror --help`");
                 Ok(())
             }
             _ => {
@@ -268,7 +272,7 @@ impl StatusArgs {
 
 /// Returns the failure for a directory that is neither a mirror's source nor its target.
 fn no_role(directory: &RemotePath) -> Failure {
-    Failure::new(FailureKind::NotFound, format_args!("{directory} has no role in a mirror"))
+    Failure::new(FailureKind::NotFound, format_args!("{directory} is not part of a mirror"))
         .hint("see `dfs-cli mirror status`")
 }
 
@@ -326,17 +330,20 @@ impl ConfirmedArgs {
         if is_used {
             self.confirm(
                 world,
-                "these programs will get errors, and lose what they have not synced; demote",
+                "these programs will get errors and lose any unsynced changes; demote",
             )
             .await?;
         }
 
         mirrors.change(MirrorChange::Demote).await?;
         for writer in mirrors.writers().await?.named {
-            note(format_args!("{writer}; the other site will lack what was not stored"));
+            note(format_args!(
+                "{writer}; changes that were not stored will be missing at the other site"
+            ));
         }
         note(format_args!(
-            "{directory} is read-only; now run at the other site: dfs-cli mirror promote DIRECTORY"
+            "{directory} is read-only; now run this at the other site: dfs-cli mirror promote \
+             DIRECTORY"
         ));
         Ok(())
     }
@@ -354,13 +361,13 @@ impl ConfirmedArgs {
         let effect = match status.target() {
             Some(target) if target.checkpoint.is_none() => "leave an incomplete copy",
             Some(_) => "make the copy writable",
-            None => "delete the snapshots that the other sites need to go on",
+            None => "delete the snapshots that the other sites need to continue mirroring",
         };
-        self.confirm(world, &format!("end the mirror of {directory}, and {effect}")).await?;
+        self.confirm(world, &format!("stop mirroring {directory} and {effect}")).await?;
 
         mirrors.remove().await?;
         note(format_args!(
-            "{directory} is an ordinary directory; run the same command at the other site"
+            "{directory} is now an ordinary directory; run the same command at the other site"
         ));
         Ok(())
     }

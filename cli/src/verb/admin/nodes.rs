@@ -24,7 +24,7 @@ Examples:
   dfs-cli nodes remove storage-4
   dfs-cli nodes --json | jq '.storage[] | select(.state != \"alive\")'
 
-Without a metadata leader it shows which metadata nodes respond, and exits with code 5.";
+Without a metadata leader, the command shows which metadata nodes respond, and exits with code 5.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
@@ -44,7 +44,7 @@ pub struct NodesArgs {
 enum NodesVerb {
     /// Remove a dead or drained storage node from the cluster
     Remove(mode::RemoveArgs),
-    /// Use a storage node again after a removal, a drain or maintenance
+    /// Return a storage node to service after removal, draining or maintenance
     Activate(mode::ActivateArgs),
 }
 

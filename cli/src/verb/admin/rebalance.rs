@@ -23,7 +23,7 @@ Examples:
   dfs-cli rebalance
   dfs-cli settings set rebalance_mib_per_s=200      move faster, per disk; 0 stops
 
-The cluster rebalances by itself, also without this command.";
+The cluster rebalances automatically, whether or not you run this command.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -92,7 +92,7 @@ async fn follow(client: &Client) -> Result<(), Failure> {
                 chunks => Err(Failure::new(
                     FailureKind::Incomplete,
                     format_args!(
-                        "{} misplaced, and cannot move now",
+                        "{} misplaced and cannot move now",
                         count(chunks, "chunk is", "chunks are")
                     ),
                 )

@@ -15,8 +15,8 @@ Examples:
   dfs-cli scans
   dfs-cli scans --json | jq '.scans[] | select(.scan == \"scrub\")'
 
-The scans run by themselves, and resume after a restart or an election. docs/reference/costs.md \
-                        describes them.";
+The scans run automatically and resume after a restart or an election. docs/reference/costs.md \
+describes them.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -17,7 +17,7 @@ Examples:
   dfs-cli settings show
   dfs-cli settings set dead_after_ms=5min
 
-Each node also has settings of its own: see dfs-cli node --help.";
+Each node also has its own settings: see dfs-cli node --help.";
 
 const SHOW_EXAMPLES: &str = "\
 Examples:
@@ -29,9 +29,10 @@ Examples:
   dfs-cli settings set replication=2
   dfs-cli settings set heartbeat_interval_ms=1s suspect_after_ms=3s dead_after_ms=10s
 
-Several settings change together or not at all. Times need a unit: ms, s, min, h or d.
+Multiple settings are changed atomically. Durations need a unit: ms, s, min, h or d.
 
-If a lower delete_grace_ms or upload_expiry_ms would delete data, the command lists it and asks.";
+If a lower delete_grace_ms or upload_expiry_ms would delete data, the command lists it and asks \
+for confirmation.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -26,20 +26,20 @@ Examples:
 
 The verdict is one of:
   healthy       uploads work, a recent backup exists, and every chunk has its copies, on several \
-                        hosts, racks and zones if there are any
-  degraded      redundancy or a safeguard is reduced, or was not checked yet
-  data at risk  some data cannot be read, or one more failure can lose it
-  unavailable   the cluster serves no requests, or accepts no uploads
+hosts, racks and zones if there are any
+  degraded      redundancy or a safeguard is reduced, or has not been checked yet
+  data at risk  some data cannot be read, or one more failure could destroy it
+  unavailable   the cluster cannot serve requests, or cannot accept uploads
 
-Without a metadata leader it shows what the metadata nodes know, and exits with code 5.
+Without a metadata leader, the command shows what the metadata nodes know, and exits with code 5.
 
-With --check the exit codes are those of Nagios plugins instead of the usual ones: 0 healthy, 1 \
-                        degraded, 2 data at risk or unavailable, 3 the check itself failed.";
+With --check, the exit codes follow the Nagios plugin convention instead: 0 healthy, 1 degraded, \
+2 data at risk or unavailable, 3 the check itself failed.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct StatusArgs {
-    /// Print one line, and give the verdict as the exit code, for monitoring
+    /// Print one line and return the verdict as the exit code, for monitoring
     #[arg(long, conflicts_with = "actors")]
     check: bool,
     /// Show the actors (restartable components) of all nodes instead

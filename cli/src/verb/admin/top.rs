@@ -35,10 +35,10 @@ q quits, p pauses, and j and k scroll. c, m, i, o and r sort by CPU, memory, inp
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct TopArgs {
-    /// Time between two screens
+    /// Refresh interval
     #[arg(long, value_name = "TIME", value_parser = parse_span, default_value = "2s")]
     interval: Duration,
-    /// Exit after this many screens
+    /// Exit after this many refreshes
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     #[command(flatten)]

@@ -20,8 +20,8 @@ Examples:
   dfs-cli upgrade status
   dfs-cli upgrade finalize
 
-Restart the nodes with the new release, one at a time. The cluster keeps its formats, so you can \
-                        go back until you finalize.";
+Restart the nodes with the new release, one at a time. The cluster keeps its existing formats, so \
+you can roll back until you finalize.";
 
 const STATUS_EXAMPLES: &str = "\
 Examples:
@@ -33,8 +33,8 @@ Examples:
   dfs-cli upgrade finalize
   dfs-cli upgrade finalize --backup /srv/backups/before-upgrade.backup
 
-It first takes a Raft snapshot and a backup of the metadata. Afterwards, nodes of the earlier \
-                                 release no longer start; its clients keep working.";
+The command first takes a Raft snapshot and a metadata backup. Afterwards, nodes running the \
+previous release can no longer start, but older clients keep working.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -45,7 +45,7 @@ pub struct UpgradeArgs {
 
 #[derive(Debug, Subcommand)]
 enum UpgradeVerb {
-    /// Show the format level of the cluster and the builds of its nodes
+    /// Show the cluster's format level and each node's build
     #[command(after_help = STATUS_EXAMPLES)]
     Status {
         /// Print JSON (described in docs/reference/json.md)
@@ -54,10 +54,10 @@ enum UpgradeVerb {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
-    /// Use the formats of the new release; this cannot be undone
+    /// Switch to the new release's formats; this cannot be undone
     #[command(after_help = FINALIZE_EXAMPLES)]
     Finalize {
-        /// File for the backup of the metadata [default: before-level-N.backup]
+        /// File for the metadata backup [default: before-level-N.backup]
         #[arg(long, value_name = "FILE")]
         backup: Option<PathBuf>,
         #[command(flatten)]
@@ -88,7 +88,7 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
     let status = client.admin().upgrade_status().await?;
     let Some(next_level) = status.next_level() else {
         note(format_args!(
-            "nothing to do: the cluster has format level {}, and no node supports a higher one",
+            "nothing to do: the cluster is at format level {}, and no node supports a higher one",
             status.level
         ));
         return Ok(());
@@ -114,7 +114,7 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
     .await?;
 
     client.admin().raise_level(next_level).await?;
-    note(format_args!("the cluster has format level {next_level}"));
+    note(format_args!("the cluster is at format level {next_level}"));
     Ok(())
 }
 
@@ -137,7 +137,7 @@ fn status_text(status: &UpgradeStatus) -> String {
         (None, _) => "No node supports a higher one.".to_owned(),
         (Some(next), outdated_nodes) if outdated_nodes.is_empty() => {
             format!(
-                "All nodes support level {next}. You can go back until you run: dfs-cli upgrade \
+                "All nodes support level {next}. You can roll back until you run: dfs-cli upgrade \
                  finalize"
             )
         }
@@ -145,5 +145,5 @@ fn status_text(status: &UpgradeStatus) -> String {
             format!("Level {next} needs the new release on {}.", names(&outdated_nodes))
         }
     };
-    format!("{table}\nThe cluster has format level {}.\n{advice}\n", status.level)
+    format!("{table}\nThe cluster is at format level {}.\n{advice}\n", status.level)
 }

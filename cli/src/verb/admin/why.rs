@@ -16,10 +16,10 @@ use dfs_core::wire::metadata::ExplainChunks;
 
 const EXAMPLES: &str = "\
 Examples:
-  dfs-cli why photos/cat.jpg      the chunk of the file that is in the worst state, and its older \
-                        versions that lack copies
+  dfs-cli why photos/cat.jpg      the file's least healthy chunk, and any older versions with \
+missing copies
   dfs-cli why 17:3                a chunk as BLOB:INDEX, as in `stat -v`, errors and logs
-  dfs-cli why h4:/mnt/disk1       a storage node, also as storage-2";
+  dfs-cli why h4:/mnt/disk1       a storage node, by disk or by name (storage-2)";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -31,7 +31,7 @@ pub struct WhyArgs {
         conflicts_with = "name"
     )]
     subject: Option<String>,
-    /// Name of a file, also if it looks like a chunk or a node
+    /// Name of a file, even if it looks like a chunk or a node
     #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
     /// Print JSON (described in docs/reference/json.md)

@@ -24,9 +24,9 @@ Examples:
   dfs-cli csi setup k8s/prod | kubectl apply -f -
   dfs-cli csi setup k8s/test --class shared | kubectl apply -n storage -f -
 
-Only administrators can use it. The output has private keys. Run it again for new ones, before the \
-                        certificates expire. After `mirror promote`, it also gives the volumes \
-                        their sizes. See docs/guides/kubernetes.md.";
+Only administrators can use this command. The output contains private keys. Run it again to get \
+new ones before the certificates expire. After `mirror promote`, it also restores the volume \
+sizes. See docs/guides/kubernetes.md.";
 
 /// How long the invitations are valid. They are used at once.
 const INVITATION_VALIDITY: Duration = Duration::from_secs(600);
@@ -36,16 +36,16 @@ const VALID_DAYS: u32 = 365;
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct SetupArgs {
-    /// Directory of the cluster in which the volumes are created
+    /// Directory in the cluster under which volumes are created
     #[arg(value_parser = directory_name())]
     directory: FileName,
     /// Name of the StorageClass
     #[arg(long, value_name = "NAME", default_value = "dfs")]
     class: String,
-    /// The users are NAME-controller and NAME-mounter [default: csi-DIRECTORY]
+    /// Name the users NAME-controller and NAME-mounter [default: csi-DIRECTORY]
     #[arg(long, value_name = "NAME", value_parser = principal_name)]
     users: Option<String>,
-    /// Directory with ca.pem and ca.key, for a cluster with an authority of your own
+    /// Directory containing ca.pem and ca.key, for a cluster that uses your own CA
     #[arg(long, value_name = "DIR")]
     ca_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -98,8 +98,11 @@ impl SetupArgs {
         let name = format!("{}-{component}", self.users.as_ref().unwrap_or(&default_prefix));
 
         principal_name(&name).map_err(|cause| {
-            Failure::new(FailureKind::Usage, format_args!("{name} cannot name a user: {cause}"))
-                .hint("choose a name with --users")
+            Failure::new(
+                FailureKind::Usage,
+                format_args!("{name} is not a valid user name: {cause}"),
+            )
+            .hint("choose a name with --users")
         })
     }
 

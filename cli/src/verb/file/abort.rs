@@ -18,15 +18,15 @@ Examples:
   dfs-cli abort videos/raw.mkv
   dfs-cli abort -r videos
 
-An aborted upload cannot be resumed, and fails if it still runs. Its reservation in quotas ends at \
-                        once. A file that has the name is not changed.";
+An aborted upload cannot be resumed, and fails if it is still running. Its quota reservation is \
+released immediately. An existing file with the same name is not affected.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct AbortArgs {
     #[command(flatten)]
     names: NameArgs,
-    /// Also abandon all uploads below a directory with this name
+    /// Also abort all uploads under a directory with this name
     #[arg(short, long)]
     recursive: bool,
     /// Print errors only

@@ -24,15 +24,14 @@ Examples:
   dfs-cli append today.log logs/2026.log
   journalctl --since today | dfs-cli append - logs/journal
 
-Everything is appended in one step, or nothing is. Several commands can append to the same file at \
-                        the same time: their bytes are not mixed. The file is created if it does \
-                        not exist.
+Appends are atomic. Several commands can append to the same file at the same time without \
+interleaving their data. The file is created if it does not exist.
 
-If the connection to the cluster breaks at the end, the command may fail although everything is \
-                        appended. Then check the size of the file before you repeat it.
+If the connection to the cluster breaks at the end, the command may fail even though the data was \
+appended. In that case, check the file's size before retrying.
 
-Now and then, an append first joins the small pieces that earlier ones have left, which takes \
-                        longer.";
+An append occasionally takes longer because it first merges the small pieces left by earlier \
+appends.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -69,7 +68,7 @@ impl AppendArgs {
         let Some(name) = target.file() else {
             return Err(Failure::new(
                 FailureKind::Usage,
-                format_args!("cannot append to {target}: name a file"),
+                format_args!("cannot append to {target}: specify a file"),
             ));
         };
 
@@ -109,8 +108,7 @@ impl AppendArgs {
 
     /// Adds a hint to a failure that leaves it unknown whether the bytes were appended.
     fn with_unknown_outcome_hint(&self, failure: Failure) -> Failure {
-        let advice =
-            "the bytes may have been appended; before you repeat this, check the size of the file";
+        let advice = "the bytes may have been appended; before retrying, check the file's size";
         failure.hint(format_args!("{advice} with `dfs-cli stat {}`", self.target()))
     }
 

@@ -40,7 +40,7 @@ impl CatArgs {
             async |world, client| {
                 for_each(&paths, async |path| {
                     let open = async |name: FileName| client.open(name, &request).await;
-                    let hint_for_directory = "`dfs-cli ls` shows what is in it";
+                    let hint_for_directory = "`dfs-cli ls` lists its contents";
                     let reader = path.with_file(client, hint_for_directory, open).await?;
 
                     let no_progress = &();

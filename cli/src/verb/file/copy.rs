@@ -40,29 +40,28 @@ Examples:
   dfs-cli cp -a /srv/files dfs:files        keeps owners, ACLs and extended attributes
   dfs-cli cp prod:big.iso spare:images/     copies to another cluster
 
-If a path begins with dfs: or with the name of a cluster and a colon, the other paths are local. \
-                        Otherwise all are in the cluster.
+If a path begins with dfs: or with a cluster name and a colon, the other paths are local. \
+Otherwise all paths are in the cluster.
 
-Copies within a cluster take no time and no space: both files use the same data until one of them \
-                        changes. The exception is an edited file whose copy has other grants or \
-                        another quota. Copying a file is atomic; copying a directory is not. If \
-                        the new directory exists, the files are added to it. Without --archive, \
-                        existing directories and replaced files keep their owners, and gain no \
-                        permissions.";
+Copies within a cluster are instant and take no extra space: both files share the same data until \
+one of them changes. The exception is an edited file whose copy has different grants or a \
+different quota. Copying a file is atomic; copying a directory is not. If the target directory \
+exists, the files are added to it. Without --archive, existing directories and replaced files \
+keep their owners and gain no new permissions.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct CopyArgs {
-    /// Files to copy. The last is the name of the copy, or a directory if it ends with /
+    /// Files to copy. The last argument is the name of the copy, or a directory if it ends with /
     #[arg(value_name = "PATH", num_args = 2.., required_unless_present = "from")]
     paths: Vec<OsString>,
-    /// Copy directories with everything below them; needed only from and to this machine
+    /// Copy directories recursively; only needed when copying to or from this machine
     #[arg(short, long, short_alias = 'R')]
     recursive: bool,
     /// One file or directory in the cluster, taken literally
     #[arg(long, value_name = "NAME", value_parser = file_name(), conflicts_with = "paths", requires = "to")]
     from: Option<FileName>,
-    /// The exact name of its copy
+    /// The exact name of the copy
     #[arg(long, value_name = "NAME", value_parser = file_name(), conflicts_with = "paths")]
     to: Option<FileName>,
     /// Replace existing files in the cluster; local ones are always replaced
@@ -95,7 +94,7 @@ impl CopyArgs {
                     FailureKind::Usage,
                     "the sources are not in the same place",
                 )
-                .hint("copy local files and those of a cluster in separate commands"));
+                .hint("copy local files and cluster files in separate commands"));
             }
 
             // If exactly one side is local, the copy is an upload or a download.
@@ -148,7 +147,7 @@ impl CopyArgs {
     fn with_local_path_hint(&self, failure: Failure) -> Failure {
         match self.paths.first().map(|path| Location::parse(path)) {
             Some(Ok(Location::Local(_))) => failure
-                .hint("to copy from or to this machine, write the path in the cluster as dfs:PATH"),
+                .hint("to copy to or from this machine, write the path in the cluster as dfs:PATH"),
             _ => failure,
         }
     }
@@ -343,8 +342,7 @@ impl CopyArgs {
                 format_args!("{target} already exists"),
             )
             .hint(
-                "add files to it and replace those that differ with --overwrite, or use `dfs-cli \
-                 sync`",
+                "add files to it and replace changed ones with --overwrite, or use `dfs-cli sync`",
             ));
         }
 
@@ -372,8 +370,8 @@ fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
         }
         ClientError::Refused(Refusal::NameConflict) => {
             let message = format!(
-                "cannot copy {from} to {to}: the new name is a directory, below {from} itself or \
-                 parents is a file"
+                "cannot copy {from} to {to}: the new name is a directory, or is under {from} \
+                 itself or under a file"
             );
             Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
         }
@@ -392,7 +390,7 @@ mod tests {
 
         for (error, expected_text) in [
             (ClientError::NameExists { name: to.clone() }, "b/c already exists"),
-            (ClientError::Refused(Refusal::NameConflict), "parents is a file"),
+            (ClientError::Refused(Refusal::NameConflict), "under a file"),
         ] {
             let failure = explain(error, &from, &to);
             assert_eq!(failure.kind, FailureKind::AlreadyExists);

@@ -25,9 +25,9 @@ Examples:
   dfs-cli rm -r photos --dry-run    lists what would be deleted
   dfs-cli rm --id 7
 
-Deleted files can be restored for a day: see `dfs-cli undelete --help`. Their space is freed after \
-                        that, or after `dfs-cli purge`. A file with hard links keeps its other \
-                        names. A file that is created or replaced while -r runs may stay.";
+Deleted files can be restored for a day: see `dfs-cli undelete --help`. Their space is freed \
+after that, or after `dfs-cli purge`. A file with hard links keeps its other names. A file that \
+is created or replaced while -r runs may not be deleted.";
 
 /// The hint for a name that turns out to be a directory.
 const HINT: &str = "delete it with -r";
@@ -37,13 +37,13 @@ const HINT: &str = "delete it with -r";
 pub struct DeleteArgs {
     #[command(flatten)]
     target: Target,
-    /// Delete directories with everything below them
+    /// Delete directories recursively
     #[arg(short, long, short_alias = 'R', conflicts_with = "id")]
     recursive: bool,
     /// With -r or --prefix: do not ask for confirmation
     #[arg(short, long, short_alias = 'f', conflicts_with_all = ["name", "id"])]
     yes: bool,
-    /// List what would be deleted, and delete nothing
+    /// List what would be deleted without deleting anything
     #[arg(long, alias = "dryrun", conflicts_with_all = ["id", "quiet"])]
     dry_run: bool,
     /// Print errors only
@@ -199,7 +199,7 @@ fn only_name(file: &FileInfo) -> Result<FileName, Failure> {
             FailureKind::Refused,
             format_args!("inode {inode} has {links} names, such as {name}"),
         )
-        .hint("delete each by its name")),
+        .hint("delete each one by name")),
     }
 }
 

@@ -15,8 +15,7 @@ Examples:
   dfs-cli mkdir photos/2027
 
 Parent directories of files are created automatically, and removed with their last file. A \
-                             directory that was created with mkdir or upload -r stays when it is \
-                             empty.";
+directory that was created with mkdir or upload -r remains even when it is empty.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:

@@ -39,22 +39,21 @@ Examples:
   dfs-cli get backups/etc.tar - | tar t
 
 The local file appears once it is complete. To resume an interrupted download, run the same \
-                        command again. With -r, files that are already up to date are skipped; if \
-                        some files fail, the others are still downloaded. Hard links within the \
-                        directory, named pipes and sockets are restored. Sparse files keep their \
-                        holes.
+command again. With -r, files that are already up to date are skipped; if some files fail, the \
+others are still downloaded. Hard links within the directory are restored, as are named pipes and \
+sockets. Sparse files keep their holes.
 
 Without --archive, new files belong to the user who runs the command. With --privileged, anybody \
-                        who can write to the cluster can create programs that run as this user.";
+who can write to the cluster can create programs that run as this user.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct DownloadArgs {
-    /// Names in the cluster. Of several, the last is the local path, or a directory if it ends with
-    /// /; - is standard output
+    /// Names in the cluster. If several are given, the last is the local path, or a directory if it
+    /// ends with /; - is standard output
     #[arg(value_name = "NAME", required_unless_present = "name")]
     paths: Vec<OsString>,
-    /// Download directories with everything below them; / is the root
+    /// Download directories recursively; / is the root
     #[arg(short, long)]
     recursive: bool,
     /// One name, taken literally, instead of NAME
@@ -71,8 +70,8 @@ pub struct DownloadArgs {
     verify_only: bool,
     #[command(flatten)]
     saving: SaveArgs,
-    /// Number of chunks to download in parallel, per file [default: 6, and more over a long round
-    /// trip]
+    /// Number of chunks to download in parallel, per file [default: 6, or more on high-latency
+    /// links]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
     parallel: Option<u16>,
     /// Print errors only
@@ -248,7 +247,7 @@ impl Download<'_> {
             Ok(None) => {
                 let failure = Failure::new(
                     FailureKind::NotFound,
-                    format_args!("there is no file below {display_name}"),
+                    format_args!("there are no files under {display_name}"),
                 )
                 .hint("download a single file without -r");
                 return totals.conclude(&progress, Some(failure));
@@ -319,7 +318,7 @@ impl Download<'_> {
         let result = match download.await {
             Ok(Transferred { outcome: Outcome::SkippedLink, .. }) => {
                 let message =
-                    format!("{name} is a symbolic link that points outside of the directory");
+                    format!("{name} is a symbolic link that points outside the directory");
                 Err(Failure::new(FailureKind::Refused, message)
                     .hint("use --all-links to restore it"))
             }

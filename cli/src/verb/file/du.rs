@@ -32,11 +32,10 @@ Examples:
   dfs-cli du home/.snapshots/monday -d 1      in a snapshot; this reads every name
   dfs-cli du home -d 1 --json | jq -s 'max_by(.stored_bytes)'
 
-STORED is what the files keep on storage nodes, without replicas. Quotas limit it. It is below \
-                        SIZE for sparse files, and above it after edits in place. A copy counts \
-                        in full, a hard link once, and deleted files not at all. Quotas also \
-                        count older versions, parts and held files; --keepers lists them, which \
-                        takes time if there are many.";
+STORED is the space that the files use on storage nodes before replication, and is what quotas \
+limit. It is smaller than SIZE for sparse files, and larger after in-place edits. A copy counts \
+in full, a hard link once, and deleted files not at all. Quotas also count older versions, parts \
+and held files; --keepers lists them, which can be slow if there are many.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_flag = true)]
@@ -47,10 +46,10 @@ pub struct DuArgs {
     /// One name, taken literally
     #[arg(short, long, value_parser = directory_name(), conflicts_with = "paths")]
     name: Option<FileName>,
-    /// Also show the directories down to this many levels below
+    /// Also show subdirectories, down to this depth
     #[arg(short, long, alias = "max-depth", value_name = "N", default_value_t = 0)]
     depth: u16,
-    /// Show the bytes of files, older versions, the trash and all other references
+    /// Show the space used by files, older versions, the trash and all other references
     #[arg(long = "keepers", conflicts_with = "depth")]
     references: bool,
     /// Print JSON (described in docs/reference/json.md)
@@ -136,7 +135,7 @@ impl DuArgs {
                 FailureKind::Usage,
                 "a snapshot has no trash, uploads or older versions",
             )
-            .hint("leave out --keepers, or name the directory that has the snapshot"));
+            .hint("omit --keepers, or specify the directory that the snapshot belongs to"));
         }
 
         let mut totals = tree.snapshot_usage(name, self.depth.into()).await?;

@@ -30,12 +30,12 @@ use dfs_core::wire::metadata::{
 const LIST_EXAMPLES: &str = "\
 Examples:
   dfs-cli list                      all files
-  dfs-cli list photos               all files below photos, but not below photos-2026
+  dfs-cli list photos               all files under photos, but not under photos-2026
   dfs-cli list --prefix photos      both
   dfs-cli list --deleted
   dfs-cli list --json | jq -r '.entries[].name'
 
-This is `dfs-cli ls -lR` with whole names.";
+This is equivalent to `dfs-cli ls -lR` with full paths.";
 
 const LS_EXAMPLES: &str = "\
 Examples:
@@ -43,14 +43,15 @@ Examples:
   dfs-cli ls -l photos
   dfs-cli ls -R photos/2026
 
-The names in one directory are shown without that directory. JSON has whole names.";
+When listing a single directory, names are shown relative to it. JSON output always uses full \
+paths.";
 
 #[derive(Args, Debug)]
 #[command(after_help = LIST_EXAMPLES)]
 pub struct ListArgs {
     #[command(flatten)]
     common: CommonArgs,
-    /// List directories instead of the files below them
+    /// List directories instead of the files under them
     #[arg(long, value_name = "/", value_parser = ["/"], conflicts_with_all = ["deleted", "recursive"])]
     delimiter: Option<String>,
 }
@@ -76,7 +77,7 @@ struct CommonArgs {
     /// Show sizes, copies and times
     #[arg(short, long)]
     long: bool,
-    /// List the files below directories instead of these directories
+    /// List the files under directories recursively
     #[arg(short = 'R', long, short_alias = 'r')]
     recursive: bool,
     /// List the names that begin with this text, instead of NAME

@@ -47,11 +47,11 @@ Examples:
   dfs-cli mount prod:photos photos --read-only
   dfs-cli mount /mnt/build -d --write-back  # fastest for many small files
 
-Changes are durable, and other clients see them, after a few seconds, or when the program has \
-                        closed the file or called fsync. Locks exclude all machines.
+Changes become durable and visible to other clients after a few seconds, or as soon as the \
+program closes the file or calls fsync. Locks apply across all machines.
 
 With --write-back, other clients still see every closed file, but only fsync and `dfs-cli umount` \
-                        wait until it is durable. A mount that dies loses its latest changes.";
+wait until it is durable. If the mount crashes, it loses its latest changes.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, allow_missing_positional = true)]
@@ -70,26 +70,26 @@ pub struct MountArgs {
     /// Mount only this directory of the cluster
     #[arg(long, value_name = "NAME", value_parser = directory_name())]
     prefix: Option<FileName>,
-    /// Let other users use the mount, as far as permissions allow
+    /// Let other users access the mount, subject to permissions
     #[arg(long)]
     allow_other: bool,
-    /// Show all files as yours, and let only grants decide [default, except for root and with
-    /// --allow-other]
+    /// Show all files as yours, and control access by grants alone [default, except for root and
+    /// with --allow-other]
     #[arg(long, conflicts_with_all = ["shared", "allow_other"])]
     personal: bool,
-    /// Show the owners of files, and enforce their modes and ACLs
+    /// Show real file owners, and enforce modes and ACLs
     #[arg(long)]
     shared: bool,
     /// If the cluster does not respond, keep trying until --timeout
     #[arg(long)]
     wait: bool,
-    /// If the cluster does not respond, return, and keep trying in the background
+    /// If the cluster does not respond, return and keep trying in the background
     #[arg(long, requires = "detach")]
     wait_in_background: bool,
-    /// Only change --read-only and --noexec of the existing mount
+    /// Only change --read-only and --noexec on the existing mount
     #[arg(long)]
     remount: bool,
-    /// Succeed if a cluster is mounted there already
+    /// Succeed if a cluster is already mounted there
     #[arg(long, hide = true)]
     if_absent: bool,
     /// Queue bursts of changes, like a local disk. Only fsync waits until they are durable
@@ -99,34 +99,36 @@ pub struct MountArgs {
     /// ~/.local/state/dfs/rescued]
     #[arg(long, value_name = "DIR")]
     rescue_dir: Option<PathBuf>,
-    /// Ask for no delegations, so that exclusive creates are durable at once, as NFS servers need
+    /// Do not request delegations, so that exclusive creates are durable immediately, as NFS
+    /// servers require
     #[arg(long)]
     dirsync: bool,
-    /// Like --dirsync, and each write waits until it is durable
+    /// Like --dirsync, but each write also waits until it is durable
     #[arg(long)]
     sync: bool,
     /// Has no effect. Accepted for older scripts
     #[arg(long, hide = true)]
     local_excl: bool,
-    /// Do not start programs from the mount
+    /// Do not allow programs on the mount to be executed
     #[arg(long)]
     noexec: bool,
-    /// Use small inode numbers and directory positions, for 32-bit programs that see no files
+    /// Use small inode numbers and directory positions, for 32-bit programs that otherwise cannot
+    /// see files
     #[arg(long = "32bit")]
     small_numbers: bool,
     /// Warn that this option from fstab has no effect
     #[arg(long, hide = true)]
     ignored_option: Vec<String>,
-    /// Where to keep written bytes that do not fit in memory
+    /// Where to buffer written data that does not fit in memory
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     temp_dir: PathBuf,
     /// Memory for cached names and attributes. The default is enough for 100,000 files
     #[arg(long, value_name = "SIZE", default_value = "56MiB", value_parser = parse_cache_size)]
     inode_cache: usize,
-    /// Ask the cluster at each lookup. Writers then never wait for this mount
+    /// Query the cluster on every lookup. Writers then never wait for this mount
     #[arg(long)]
     no_leases: bool,
-    /// Log file of a mount in the background [default: ~/.local/state/dfs/mount.log]
+    /// Log file for a background mount [default: ~/.local/state/dfs/mount.log]
     #[arg(long, value_name = "FILE", requires = "detach")]
     log: Option<PathBuf>,
     #[command(flatten)]
@@ -191,7 +193,7 @@ impl MountArgs {
             };
             if self.sync && !mount.is_synchronous() {
                 return Err(Failure::new(FailureKind::Usage, "a remount cannot turn on sync")
-                    .hint("unmount the directory, and mount it again"));
+                    .hint("unmount the directory and mount it again"));
             }
 
             let outcome = mount.remount(self.read_only, self.noexec);
@@ -216,8 +218,8 @@ impl MountArgs {
                     format_args!("{local} is not in a cluster"),
                 )
                 .hint(
-                    "write what to mount as dfs:PATH or CLUSTER:PATH, and the local directory \
-                     after it",
+                    "specify what to mount as dfs:PATH or CLUSTER:PATH, followed by the local \
+                     directory",
                 ));
             }
             None => {}
@@ -255,9 +257,9 @@ impl MountArgs {
         let conflict = if !self.write_back {
             return Ok(());
         } else if self.sync {
-            "--sync, which stores each change at once"
+            "--sync, which stores each change immediately"
         } else if self.dirsync {
-            "--dirsync, which stores each change of a directory at once"
+            "--dirsync, which stores each directory change immediately"
         } else if self.no_leases {
             "--no-leases, because a mount can only queue changes under leases"
         } else {
@@ -278,7 +280,7 @@ impl MountArgs {
         }
 
         let settings = client.admin().settings().await.ok()?;
-        (!settings.has_read_leases()).then_some("while the cluster's setting read_leases is off")
+        (!settings.has_read_leases()).then_some("while the cluster's read_leases setting is off")
     }
 
     /// Mounts the cluster, and serves it until it is unmounted or a signal arrives.
@@ -323,7 +325,7 @@ impl MountArgs {
                 if self.wait_in_background
                     && let Some(log) = log.take()
                 {
-                    note("the cluster does not respond; it will be mounted when it does");
+                    note("the cluster is not responding; it will be mounted once it responds");
                     leave_terminal(log);
                 }
                 sleep(START_PAUSE).await;
@@ -353,7 +355,10 @@ impl MountArgs {
         match log {
             Some(log) => leave_terminal(log),
             None if self.detached => note(format_args!("mounted on {}", directory.display())),
-            None => note(format_args!("mounted on {}; Ctrl-C unmounts", self.directory.display())),
+            None => note(format_args!(
+                "mounted on {}; press Ctrl-C to unmount",
+                self.directory.display()
+            )),
         }
 
         let was_interrupted = tokio::select! {
@@ -366,7 +371,7 @@ impl MountArgs {
         // sends the first one right after it has unmounted the directory.
         if let Some(pending) = mount.status().describe_pending() {
             let signal = if was_interrupted { "Ctrl-C" } else { "a second Ctrl-C" };
-            note(format_args!("waiting until {pending} stored; {signal} gives up"));
+            note(format_args!("waiting until {pending} stored; {signal} stops waiting"));
         }
         let second_signal = async {
             if !was_interrupted {
@@ -377,7 +382,7 @@ impl MountArgs {
         tokio::select! {
             outcome = mount.stop() => outcome.map_err(|error| self.explain(error))?,
             () = second_signal => {
-                note("gave up; the changes that were not stored yet are lost");
+                note("stopped waiting; changes that were not yet stored are lost");
                 return Err(Failure::interrupted());
             }
         }
@@ -497,7 +502,7 @@ impl MountArgs {
                     )
             }
             MountError::Failed(_) => Failure::new(FailureKind::Other, error)
-                .hint("mount the directory again; the log names the files whose changes are lost"),
+                .hint("mount the directory again; the log lists the files whose changes were lost"),
             MountError::NotStored { .. } | MountError::QueueStopped { .. } => {
                 Failure::new(FailureKind::Unavailable, error)
             }
@@ -562,6 +567,6 @@ fn start_in_background() -> Result<(), Failure> {
         _ if code == Some(0) => Ok(()),
         // The child has already printed its error.
         Some(kind) => Err(Failure::new(kind, "")),
-        None => Err(Failure::new(FailureKind::Other, "the process of the mount was killed")),
+        None => Err(Failure::new(FailureKind::Other, "the mount process was killed")),
     }
 }

@@ -20,16 +20,17 @@ Examples:
   dfs-cli move photos/cat.jpg photos/tom.jpg
   dfs-cli mv photos/2025 photos/2026 archive/
 
-All names are in one cluster. Each move is atomic, also for a directory with everything below it. \
-                        It never replaces an existing file. Uploads that are in progress keep \
-                        their names.
+All names must be in the same cluster. Each move is atomic, even for a whole directory tree. It \
+never replaces an existing file. Uploads that are in progress keep their names.
 
-A directory cannot move into or out of one with snapshots. Copy it, and delete the source.";
+A directory cannot be moved into or out of one that has snapshots. Copy it and delete the source \
+instead.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct MoveArgs {
-    /// Files and directories to move. The last is the new name, or a directory to move them into
+    /// Files and directories to move. The last argument is the new name, or a directory to move
+    /// them into
     #[arg(value_name = "NAME", value_parser = remote_path(), num_args = 2.., required_unless_present = "from")]
     paths: Vec<RemotePath>,
     /// One file or directory to move, taken literally
@@ -56,11 +57,11 @@ impl MoveArgs {
         if self.paths.iter().any(looks_local) {
             return Err(Failure::new(
                 FailureKind::Usage,
-                "files cannot be moved from or to this machine",
+                "files cannot be moved to or from this machine",
             )
             .hint(
-                "use `dfs-cli cp` and delete the source; within a cluster, begin all names alike, \
-                 and write the root as /",
+                "use `dfs-cli cp` and delete the source; within a cluster, use the same prefix on \
+                 all names, and write the root as /",
             ));
         }
         if let Some(target) = self.paths.last() {
@@ -142,14 +143,14 @@ fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
                 .hint("choose another name, or delete or move that file first")
         }
         ClientError::Refused(Refusal::NameConflict) => {
-            let message = format!("cannot move {from} to {to}: the new name is parents is a file");
+            let message = format!("cannot move {from} to {to}: the new name is under a file");
             Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
         }
         ClientError::Refused(refusal @ Refusal::MoveIntoItself) => Failure::new(
             FailureKind::Refused,
             format_args!("cannot move {from} to {to}: {refusal}"),
         )
-        .hint(format_args!("choose a name outside of {from}")),
+        .hint(format_args!("choose a name outside {from}")),
         ClientError::Refused(refusal @ (Refusal::NameTooLong | Refusal::TooDeep)) => Failure::new(
             FailureKind::Refused,
             format_args!("cannot move {from} to {to}: {refusal}"),
@@ -177,7 +178,7 @@ mod tests {
             (
                 ClientError::Refused(Refusal::NameConflict),
                 FailureKind::AlreadyExists,
-                "parents is a file",
+                "under a file",
             ),
             (ClientError::Refused(Refusal::MoveIntoItself), FailureKind::Refused, "into itself"),
             (

@@ -23,11 +23,10 @@ Examples:
   dfs-cli purge -r videos
   dfs-cli purge --all --yes
 
-Purged files cannot be restored, and running downloads of them fail. Files that exist are not \
-                        changed. What is deleted while the command waits for your answer is \
-                        purged too.
+Purged files cannot be restored, and any downloads of them in progress will fail. Existing files \
+are not affected. Anything deleted while the command waits for your answer is purged too.
 
-The space is free within five minutes, except for bytes that copies or hard links still use.";
+The space is freed within five minutes, except for data that copies or hard links still use.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -53,10 +52,10 @@ pub struct PurgeArgs {
 #[derive(Args, Debug, Default)]
 #[group(required = true, multiple = false)]
 struct Target {
-    /// Name that the file had, or the directory with -r
+    /// Name of the deleted file, or of a directory with -r
     #[arg(value_name = "NAME", value_parser = remote_path())]
     path: Option<RemotePath>,
-    /// The same, taken literally
+    /// File or directory, taken literally
     #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
     /// Purge everything that can be restored
@@ -110,7 +109,7 @@ impl Target {
         };
         // Refuse the root directory: purging everything requires `--all`.
         path.below_root()
-            .map_err(|failure| failure.hint("name a file or directory, or use --all"))?;
+            .map_err(|failure| failure.hint("specify a file or directory, or use --all"))?;
 
         match path.file() {
             _ if is_recursive => Ok(path.selections()),

@@ -19,17 +19,17 @@ use dfs_core::wire::metadata::{LimitChange, Quota, QuotaChange, QuotaInfo, Quota
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli quota projects/x --bytes 2TiB --files 1M
-  dfs-cli quota projects/x --files none       lift one limit
-  dfs-cli quota projects/x --none             lift both
-  dfs-cli quota projects/x                    its limits and usage, and those of the directories \
-                        above it
+  dfs-cli quota projects/x --files none       remove one limit
+  dfs-cli quota projects/x --none             remove both
+  dfs-cli quota projects/x                    its limits and usage, and its parents'
   dfs-cli quota                               all quotas
 
-A quota limits the stored bytes, without replicas, and the number of files and directories. \
-                        Unfinished uploads count, and deleted files do not. A quota may be below \
-                        the usage: then only what adds to it is refused, with exit code 12.
+A quota limits the stored bytes (before replication) and the number of files and directories. \
+Unfinished uploads count, but deleted files do not. You can set a quota below the current usage; \
+only operations that increase usage are then refused, with exit code 12.
 
-A quota also bounds the trash. If it would purge deleted files, the command lists them and asks.";
+A quota also limits the trash. If a change would purge deleted files, the command lists them and \
+asks for confirmation.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, group = ArgGroup::new("directory"))]
@@ -38,16 +38,16 @@ pub struct QuotaArgs {
     /// Directory; / for the whole cluster
     #[arg(value_name = "NAME", value_parser = remote_path(), group = "directory")]
     path: Option<RemotePath>,
-    /// The same, taken literally
+    /// File or directory, taken literally
     #[arg(short, long, value_parser = directory_name(), group = "directory")]
     name: Option<FileName>,
-    /// Limit for the stored bytes, such as 100GiB, or none
+    /// Limit on stored bytes, such as 100GiB, or none
     #[arg(long, value_name = "SIZE", value_parser = byte_limit, group = "change")]
     bytes: Option<LimitChange>,
-    /// Limit for files and directories, such as 5000, 20k or 1M, or none
+    /// Maximum number of files and directories, such as 5000, 20k or 1M, or none
     #[arg(long, value_name = "N", value_parser = file_limit, group = "change")]
     files: Option<LimitChange>,
-    /// Lift both limits
+    /// Remove both limits
     #[arg(long, group = "change", conflicts_with_all = ["bytes", "files"])]
     none: bool,
     #[command(flatten)]
@@ -176,7 +176,7 @@ fn table(quotas: &[QuotaInfo]) -> Table<7> {
             }
         };
         let scope = match info.user.as_ref() {
-            Some(user) => format!("{}/ and all else of {user}", info.directory),
+            Some(user) => format!("{}/ and {user}'s other data", info.directory),
             None => format!("{}/", info.directory),
         };
 
@@ -215,7 +215,7 @@ pub fn file_limit(text: &str) -> Result<LimitChange, &'static str> {
     });
     files
         .map(|files| LimitChange::Set(Some(files)))
-        .ok_or("write a whole number such as 5000, 20k or 1M, or none")
+        .ok_or("use a whole number such as 5000, 20k or 1M, or none")
 }
 
 #[cfg(test)]

@@ -23,13 +23,13 @@ Examples:
   dfs-cli replication photos --copies 4
   dfs-cli replication photos --inherit
 
-For a directory, all files below it get the number, also those that had more copies, except in \
-                        directories with a number of their own. New uploads inherit the number, \
-                        and copies get at least this number. Files that are moved keep theirs.
+For a directory, the setting applies to all files under it, even files that had more copies, \
+except in subdirectories with their own setting. New uploads inherit it, and files copied into \
+the directory get at least this many copies. Moved files keep their existing setting.
 
-Older versions, parts of multipart uploads and the trash follow, also for a single name. Files in \
-                        snapshots follow if an administrator runs the command. A locked version \
-                        never gets fewer copies; the command then changes all others, and fails.";
+Older versions, parts of multipart uploads and the trash are updated too, even if you specify a \
+single file. Files in snapshots are updated only if an administrator runs the command. A locked \
+version never gets fewer copies; the command updates everything else and then reports an error.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -37,16 +37,16 @@ pub struct ReplicationArgs {
     /// File or directory
     #[arg(value_name = "NAME", value_parser = remote_path(), required_unless_present = "name")]
     path: Option<RemotePath>,
-    /// The same, taken literally
+    /// File or directory, taken literally
     #[arg(short, long, value_parser = directory_name(), conflicts_with = "path")]
     name: Option<FileName>,
     /// New number of copies
     #[arg(long, value_name = "N", group = "change", value_parser = clap::value_parser!(u8).range(1..=i64::from(REPLICATION_MAX)))]
     copies: Option<u8>,
-    /// Use the number of the directory above, or of the cluster
+    /// Inherit the setting from the parent directory or the cluster
     #[arg(long, group = "change")]
     inherit: bool,
-    /// Do not change the files that are in the directory already
+    /// Do not change existing files in the directory
     #[arg(long, requires = "change")]
     new_only: bool,
     /// Accept more copies than there are zones
@@ -61,9 +61,9 @@ impl ReplicationArgs {
     pub fn run(self) -> Result<(), Failure> {
         let path =
             self.name.clone().map(RemotePath::from).or(self.path.clone()).unwrap_or_default();
-        let name = path
-            .below_root()
-            .map_err(|failure| failure.hint("the setting replication is that of the root"))?;
+        let name = path.below_root().map_err(|failure| {
+            failure.hint("the root uses the cluster-wide replication setting")
+        })?;
 
         run_with_client(
             |world| self.cluster.of([&path])?.client(world),
@@ -102,7 +102,7 @@ impl ReplicationArgs {
 
         let copies = count(replication.copies.into(), "copy", "copies");
         if replication.is_directory {
-            note(format_args!("new files below {name} get {copies}"));
+            note(format_args!("new files under {name} get {copies}"));
         } else {
             note(format_args!("{name} gets {copies}"));
         }
@@ -136,7 +136,7 @@ async fn change_files(client: &Client, directory: &FileName, copies: u8) -> Resu
 
     let outcome = client.tree().inherit_replication(directory, copies, count_file).await;
     let mut outcome = outcome.map_err(|error| {
-        Failure::from(error).hint("run the same command again to change the other files")
+        Failure::from(error).hint("run the same command again to change the remaining files")
     })?;
 
     // Report the number of changed files even if it is zero.

@@ -30,18 +30,18 @@ Examples:
   dfs-cli snapshot restore projects before-upgrade plan.txt --no-undo
   dfs-cli snapshot delete projects before-upgrade
 
-Commands that read files also take DIRECTORY/.snapshots/NAME/FILE. The whole tree is the directory \
-                        dfs:/. See docs/guides/snapshots.md.";
+Commands that read files also accept DIRECTORY/.snapshots/NAME/FILE. To snapshot the whole tree, \
+use dfs:/. See docs/guides/snapshots.md.";
 
 const SCHEDULE_EXAMPLES: &str = "\
 Examples:
   dfs-cli snapshot schedule home --hourly 24 --daily 7 --weekly 4 --monthly 12
-  dfs-cli snapshot schedule home --hourly 48     the other numbers stay
+  dfs-cli snapshot schedule home --hourly 48     leave the other counts unchanged
   dfs-cli snapshot schedule home --weekly 0      keep no weekly snapshots
   dfs-cli snapshot schedule home --off
 
-If the change would delete snapshots, the command lists them and asks. `dfs-cli snapshot hold` \
-                                 keeps a snapshot whatever the schedule says.";
+If the change would delete snapshots, the command lists them and asks for confirmation. `dfs-cli \
+snapshot hold` keeps a snapshot regardless of the schedule.";
 
 /// A rollback reports its progress after this many names.
 const NAMES_PER_NOTE: u64 = 10_000;
@@ -55,28 +55,28 @@ pub struct SnapshotArgs {
 
 #[derive(Debug, Subcommand)]
 enum SnapshotVerb {
-    /// Take a snapshot of a directory, at once whatever its size
+    /// Take an instant snapshot of a directory of any size
     #[command(after_help = EXAMPLES)]
     Create(NamedArgs),
-    /// Take snapshots regularly, and delete the oldest ones
+    /// Take snapshots on a schedule and delete the oldest ones
     #[command(after_help = SCHEDULE_EXAMPLES)]
     Schedule(ScheduleArgs),
-    /// List the snapshots, and what they keep
+    /// List snapshots and the space they use
     #[command(after_help = EXAMPLES)]
     List(ListArgs),
     /// Show what has changed since a snapshot: + added, - removed, M modified, R renamed
     #[command(after_help = EXAMPLES)]
     Diff(DiffArgs),
-    /// Make a directory, or a part of it, what it was in a snapshot
+    /// Restore all or part of a directory from a snapshot
     #[command(after_help = EXAMPLES)]
     Restore(RestoreArgs),
-    /// Delete a snapshot for good
+    /// Delete a snapshot permanently
     #[command(after_help = EXAMPLES)]
     Delete(NamedArgs),
     /// Keep a snapshot until it is released
     #[command(after_help = EXAMPLES)]
     Hold(NamedArgs),
-    /// End the hold of a snapshot
+    /// Release a held snapshot
     #[command(after_help = EXAMPLES)]
     Release(ReleaseArgs),
 }
@@ -101,16 +101,16 @@ struct ScheduleArgs {
     /// Keep the first snapshot of each of the last N hours
     #[arg(long, value_name = "N")]
     hourly: Option<u16>,
-    /// The same for days, by UTC
+    /// Keep the first snapshot of each of the last N days (UTC)
     #[arg(long, value_name = "N")]
     daily: Option<u16>,
-    /// The same for weeks
+    /// Keep the first snapshot of each of the last N weeks
     #[arg(long, value_name = "N")]
     weekly: Option<u16>,
-    /// The same for months
+    /// Keep the first snapshot of each of the last N months
     #[arg(long, value_name = "N")]
     monthly: Option<u16>,
-    /// End the schedule; its snapshots stay
+    /// Turn off the schedule, keeping its snapshots
     #[arg(long, conflicts_with_all = ["hourly", "daily", "weekly", "monthly"])]
     off: bool,
     #[command(flatten)]
@@ -129,7 +129,7 @@ struct ReleaseArgs {
 
 #[derive(Args, Debug)]
 struct ListArgs {
-    /// Only this directory, and those above it
+    /// Only this directory and its parents
     #[arg(value_parser = remote_path())]
     directory: Option<RemotePath>,
     /// Print JSON (described in docs/reference/json.md)
@@ -154,13 +154,13 @@ struct DiffArgs {
 struct RestoreArgs {
     #[command(flatten)]
     from: NamedArgs,
-    /// Only this file or directory, below DIRECTORY
+    /// Only this file or directory, relative to DIRECTORY
     #[arg(value_parser = directory_name())]
     path: Option<FileName>,
-    /// Make a copy under this whole name instead
+    /// Restore to this full path instead, as a copy
     #[arg(long, value_name = "NAME", value_parser = directory_name(), conflicts_with = "dry_run")]
     to: Option<FileName>,
-    /// Take no snapshot that can undo the restore; replaced files are then only in the trash
+    /// Do not take an undo snapshot first; replaced files are then only in the trash
     #[arg(long, conflicts_with = "to")]
     no_undo: bool,
     /// Print JSON (described in docs/reference/json.md)
@@ -255,7 +255,7 @@ impl ScheduleArgs {
         if snapshots.schedule().await? != old_schedule {
             return Err(Failure::new(
                 FailureKind::Refused,
-                "somebody changed the schedule meanwhile",
+                "someone else changed the schedule in the meantime",
             )
             .hint("see `dfs-cli snapshot list`, and run the command again"));
         }
@@ -304,7 +304,7 @@ impl ListArgs {
             let kept_bytes = ByteCount(root.kept_bytes);
             let text = || {
                 format!(
-                    "{name}: only snapshots keep {kept_bytes}; schedule: {}\n{table}\n",
+                    "{name}: {kept_bytes} used only by snapshots; schedule: {}\n{table}\n",
                     root.schedule
                 )
             };
@@ -360,7 +360,7 @@ impl RestoreArgs {
         let progress = || {
             finished_names.update(|finished_names| finished_names + 1);
             if finished_names.get().is_multiple_of(NAMES_PER_NOTE) {
-                note(format_args!("{} names are done", finished_names.get()));
+                note(format_args!("{} names done", finished_names.get()));
             }
         };
         let rollback = snapshots.roll_back(&request, &progress).await?;

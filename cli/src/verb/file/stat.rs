@@ -30,16 +30,16 @@ Examples:
   dfs-cli stat photos/2026/cat.jpg --chunks
   dfs-cli stat photos/2026/cat.jpg --json | jq '.groups[].chunks[].holders'
 
-The inode number identifies the file for its whole life, whatever its names. The revision \
-                        identifies its present bytes. A chunk is named BLOB:INDEX, which `dfs-cli \
-                        why` explains.";
+The inode number identifies the file throughout its lifetime, even if it is renamed. The revision \
+identifies its current contents. Chunks are named BLOB:INDEX; pass one to `dfs-cli why` for \
+details.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct StatArgs {
     #[command(flatten)]
     names: NameArgs,
-    /// Also show each chunk with the nodes that hold it; the JSON always does
+    /// Also show each chunk with the nodes that hold it; JSON output always includes them
     #[arg(long, short = 'v', visible_alias = "verbose")]
     chunks: bool,
     /// Print JSON (described in docs/reference/json.md)

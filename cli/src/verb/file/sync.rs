@@ -21,28 +21,26 @@ Examples:
   dfs-cli sync --archive /srv/files dfs:files
   dfs-cli sync prod:photos spare:photos
 
-TARGET gets what is in SOURCE, with or without a slash at the end of either. Files with the same \
-                        size and modification time count as equal. Modification times, \
-                        permissions, symbolic links, hard links and empty directories are kept. \
-                        An existing TARGET keeps its own owner and permissions, unless you give \
-                        --archive. To resume, run the same command again.
+The contents of SOURCE are copied into TARGET; trailing slashes make no difference. Files with \
+the same size and modification time are considered identical. Modification times, permissions, \
+symbolic links, hard links and empty directories are preserved. An existing TARGET keeps its own \
+owner and permissions, unless you use --archive. To resume, run the same command again.
 
---delete removes no excluded file, and nothing if a path has failed or vanished (exit code 24). \
-                        It refuses a SOURCE without \
-                        files. A directory replaces a file of its name; a file replaces a \
-                        directory that has entries only with --delete. What is deleted or \
-                        replaced in a cluster can be restored for a day; local files cannot.
+--delete never removes excluded files, and removes nothing if any path failed or vanished (exit \
+code 24). It refuses a SOURCE that contains no files. A directory replaces a file with the same \
+name, but a file replaces a non-empty directory only with --delete. Files deleted or replaced in \
+a cluster can be restored for a day; local files cannot.
 
-A pattern matches names at any depth, or from SOURCE on if it begins with /. It matches only \
-                        directories if it ends with /. * and ? match within a name, and ** \
-                        matches any number of directories.";
+A pattern matches names at any depth, or relative to SOURCE if it begins with /. It matches only \
+directories if it ends with /. * and ? match within a name, and ** matches any number of \
+directories.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct SyncArgs {
     /// Directory to read: a local path, dfs:PATH or CLUSTER:PATH
     source: OsString,
-    /// Directory to change or create, written in the same way
+    /// Directory to update or create, in the same format
     target: OsString,
     #[command(flatten)]
     options: SyncOptions,
@@ -53,7 +51,7 @@ pub struct SyncArgs {
 /// The options that control what `sync` changes and prints.
 #[derive(Args, Clone, Debug, Default)]
 pub struct SyncOptions {
-    /// Delete from the target what the source does not have
+    /// Delete files from the target that are not in the source
     #[arg(long)]
     delete: bool,
     /// With --delete, continue even if the source has no files
@@ -62,7 +60,7 @@ pub struct SyncOptions {
     /// List the changes without making them
     #[arg(short = 'n', long, alias = "dryrun")]
     dry_run: bool,
-    /// Neither copy nor delete what matches this pattern; can be repeated
+    /// Neither copy nor delete paths that match this pattern; can be repeated
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<Pattern>,
     /// Keep files that are newer in the target

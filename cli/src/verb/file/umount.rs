@@ -17,8 +17,8 @@ Examples:
 
 Waits until all changes are stored. Also removes a mount whose process has died.
 
-If a mount with --write-back has dropped changes, this unmounts it, says where their files are \
-                        saved, and fails.";
+If a mount with --write-back has dropped changes, the command unmounts it, reports where the \
+affected files were saved, and exits with an error.";
 
 /// Interval between checks whether the mount's process has exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -58,12 +58,12 @@ impl UmountArgs {
                 }
             };
             if timeout(EXIT_TIMEOUT, exit).await.is_err() {
-                note("unmounted; its process still runs, for example for a bind mount");
+                note("unmounted; its process is still running, for example for a bind mount");
             }
 
             let Some(losses) = status.describe_losses() else { return Ok(()) };
             Err(Failure::new(FailureKind::Other, format_args!("unmounted, but {losses}"))
-                .hint("the mount's log says why, and names all directories with saved files"))
+                .hint("the mount's log says why, and lists all directories with saved files"))
         })
     }
 
@@ -133,8 +133,11 @@ impl UmountArgs {
         }
 
         let directory = self.directory.display();
-        Failure::new(FailureKind::Refused, format_args!("programs still use {directory}")).hint(
-            format_args!("end them, or leave the directory; `fuser -vm {directory}` lists them"),
+        Failure::new(FailureKind::Refused, format_args!("{directory} is still in use")).hint(
+            format_args!(
+                "stop the programs using it, or leave the directory; `fuser -vm \
+                 {directory}` lists them"
+            ),
         )
     }
 }

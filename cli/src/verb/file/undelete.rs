@@ -25,32 +25,30 @@ Examples:
   dfs-cli undelete photos/cat.jpg
   dfs-cli undelete notes --overwrite              undo an overwrite
   dfs-cli undelete --id 7 --to notes-of-yesterday
-  dfs-cli undelete --id 7@230 --to notes-before   a version that a program has overwritten
+  dfs-cli undelete --id 7@230 --to notes-before   a version that a program overwrote
   dfs-cli undelete -r photos/2026                 undo the last removal there
   dfs-cli undelete -r photos/2026 --since 2h      undo all removals of the last two hours
   dfs-cli undelete -r photos/2026 --as-of 2h      also bring back what was overwritten since
 
 Deleted and replaced files can be restored for a day (`dfs-cli settings show` shows \
-                        delete_grace_ms). They keep their inode numbers.
+delete_grace_ms). They keep their inode numbers.
 
-With -r, the last operation that has removed something there is undone: one command, or what one \
-                        process has removed in a mount. Directories come back with their \
-                        permissions. Names that are in use stay as they are. Earlier operations \
-                        are listed, and --since undoes them too. Running the command again undoes \
-                        the next earlier one.
+With -r, the command undoes the last operation that removed anything in the directory. An \
+operation is one command, or all removals by one process on a mount. Directories are restored \
+with their permissions. Names that are in use are left alone. Earlier operations are listed, and \
+--since undoes them too. Running the command again undoes the operation before that.
 
 --as-of replaces files, and they go to the trash. Files that were created since stay. Writes in \
-                        place cannot be undone.
+place cannot be undone.
 
-In a bucket with versioning, the delete marker is removed, or the older version becomes the \
-                        current one.";
+In a versioned bucket, the delete marker is removed, or the older version becomes the current one.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct UndeleteArgs {
     #[command(flatten)]
     target: Target,
-    /// Undo the last removal of a directory or in it
+    /// Undo the last removal of a directory or of anything in it
     #[arg(short, long, group = "many", conflicts_with = "id")]
     recursive: bool,
     /// Restore the file under this name
@@ -77,13 +75,13 @@ pub struct UndeleteArgs {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 struct Target {
-    /// Files, to restore the version that was deleted or replaced last; with -r also directories
+    /// Files whose most recently deleted or replaced version to restore, or directories with -r
     #[arg(value_name = "NAME", value_parser = remote_path())]
     paths: Vec<RemotePath>,
     /// One name, taken literally
     #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
-    /// Inode number or revision to restore, as `list --deleted` shows it
+    /// Inode number or revision to restore, as shown by `list --deleted`
     #[arg(long, value_parser = parse_id)]
     id: Option<FileTarget>,
     /// Like -r, for all names that begin with this text
@@ -95,7 +93,7 @@ struct Target {
 fn parse_id(text: &str) -> Result<FileTarget, &'static str> {
     let id =
         text.parse().map(FileTarget::Inode).or_else(|_| text.parse().map(FileTarget::Revision));
-    id.map_err(|_| "write an inode number such as 17, or a revision such as 17@230")
+    id.map_err(|_| "use an inode number such as 17, or a revision such as 17@230")
 }
 
 impl UndeleteArgs {

@@ -40,27 +40,26 @@ Examples:
   dfs-cli put -a /srv/files files           keeps owners, ACLs and extended attributes
   tar c /etc | dfs-cli put - backups/etc.tar
 
-The file appears once it is durable, and not before. To resume an interrupted upload, run the same \
-                        command again. With -r, files that are already stored are skipped; if \
-                        some files fail, the others are still uploaded. Hard links within the \
-                        directory, named pipes, sockets and device nodes are kept. Sparse files \
-                        keep their holes.
+The file appears only once it is durable. To resume an interrupted upload, run the same command \
+again. With -r, files that are already stored are skipped; if some files fail, the others are \
+still uploaded. Hard links within the directory are preserved, as are named pipes, sockets and \
+device nodes. Sparse files keep their holes.
 
---overwrite gives the name to a new file, so other hard links keep the old bytes. With -r, it also \
-                        replaces a file with a directory, and a directory with a file. Without \
-                        --archive, a replaced file keeps its owner and gains no permissions.
+--overwrite creates a new file under the same name, so other hard links keep the old contents. \
+With -r, it also replaces a file with a directory, and a directory with a file. Without \
+--archive, a replaced file keeps its owner and gains no new permissions.
 
 A pipe does not report whether the program that writes to it failed. Its partial output is then \
-                        stored as a complete file, unless you give --size.";
+stored as a complete file, unless you use --size.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct UploadArgs {
-    /// Local files; - reads standard input. Of several, the last is the name in the cluster, or a
-    /// directory if it ends with /
+    /// Local files; - reads standard input. If several are given, the last is the name in the
+    /// cluster, or a directory if it ends with /
     #[arg(value_name = "PATH", required_unless_present = "file")]
     paths: Vec<PathBuf>,
-    /// Upload directories with everything below them, except unfinished downloads
+    /// Upload directories recursively, skipping unfinished downloads
     #[arg(short, long)]
     recursive: bool,
     /// One local file, instead of PATH
@@ -69,19 +68,19 @@ pub struct UploadArgs {
     /// Exact name in the cluster, instead of the last PATH [default: the local base name]
     #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
-    /// With -r, upload what symbolic links point to, instead of the links
+    /// With -r, follow symbolic links and upload their targets
     #[arg(long, requires = "recursive")]
     follow: bool,
     #[command(flatten)]
     preservation: PreservationArgs,
-    /// Number of copies of each chunk, 1 to 8 [default: that of the directory, or of the cluster]
+    /// Number of copies of each chunk, 1 to 8 [default: the directory's or cluster's setting]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(REPLICATION_MAX)))]
     replication: Option<u8>,
     /// Size of a chunk: a multiple of 64KiB, at most 64MiB [default: 4MiB, or less with erasure
     /// coding]
     #[arg(long, value_name = "SIZE", value_parser = chunk_size)]
     chunk_size: Option<ChunkSize>,
-    /// Number of chunks to upload in parallel [default: 6, and more over a long round trip]
+    /// Number of chunks to upload in parallel [default: 6, or more on high-latency links]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
     parallel: Option<u16>,
     /// Resume or skip files even if their modification time has changed, by comparing their
@@ -97,7 +96,7 @@ pub struct UploadArgs {
     /// With --overwrite, replace the file even if standard input is empty
     #[arg(long, requires = "overwrite")]
     allow_empty: bool,
-    /// Store standard input only if it has exactly this size, such as 1048576 or 1MiB
+    /// Store standard input only if it is exactly this size, such as 1048576 or 1MiB
     #[arg(long, value_name = "SIZE")]
     size: Option<ByteCount>,
     /// Print one line of JSON per file (described in docs/reference/json.md)
@@ -157,11 +156,11 @@ impl UploadArgs {
                 FailureKind::Usage,
                 "standard input has no attributes to keep",
             )
-            .hint("leave out --archive"));
+            .hint("omit --archive"));
         }
         if self.size.is_some() && !operands.reads_input() {
             return Err(Failure::new(FailureKind::Usage, "--size is for standard input")
-                .hint("a file tells its size itself"));
+                .hint("omit it when uploading a file"));
         }
 
         let cluster = self.cluster.of([&operands.target])?;
@@ -337,7 +336,7 @@ impl UploadArgs {
         // failed.
         let refuses_empty_input = self.overwrite && !self.allow_empty && self.size.is_none();
         if refuses_empty_input && source.is_empty().await.map_err(|cause| input_failure(&cause))? {
-            let message = format!("standard input is empty; {name} is not replaced");
+            let message = format!("standard input is empty; {name} was not replaced");
             return Err(Failure::new(FailureKind::LocalFile, message).hint(
                 "check the command before the pipe (`set -o pipefail` makes scripts stop when it \
                  fails), or add --allow-empty",
@@ -392,7 +391,7 @@ impl UploadArgs {
         if !self.quiet && !self.json && has_grown() {
             let path = path.display();
             let size = ByteCount(file.size);
-            note(format_args!("{path} has grown in the meantime; its first {size} are stored"));
+            note(format_args!("{path} grew during the upload; its first {size} were stored"));
         }
     }
 }

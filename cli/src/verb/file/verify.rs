@@ -30,13 +30,12 @@ Examples:
   dfs-cli verify photos
   dfs-cli verify --all --json | jq '.affected_files[].name'
 
-A directory is checked with its older versions, parts, trash, held files and open uploads; a file \
-                        with its older versions. Each storage node reads its copies from its \
-                        disk; no file data is transferred. Damaged and missing copies are \
-                        replaced from intact ones within minutes. Exit code 7 means that some \
-                        copies were damaged or missing, and 5 that some could not be checked. On \
-                        Ctrl-C, the command prints the results so far and exits. To check only \
-                        whether a file can be read, `dfs-cli download --verify-only` is enough.";
+Checking a directory includes its older versions, parts, trash, held files and open uploads; \
+checking a file includes its older versions. Each storage node reads its copies from its disk; no \
+file data is transferred. Damaged and missing copies are replaced from intact ones within \
+minutes. Exit code 7 means that some copies were damaged or missing, and 5 that some could not be \
+checked. On Ctrl-C, the command prints the results so far and exits. To check only whether a file \
+can be read, `dfs-cli download --verify-only` is enough.";
 
 /// Maximum number of files in the printed table. The JSON output lists more.
 const FILES_SHOWN_MAX: usize = 20;
@@ -70,7 +69,7 @@ struct Target {
     /// Verify all files whose names begin with this text
     #[arg(short, long, value_parser = name_prefix())]
     prefix: Option<NameBytes>,
-    /// Verify everything that the cluster keeps
+    /// Verify everything stored in the cluster
     #[arg(long)]
     all: bool,
 }

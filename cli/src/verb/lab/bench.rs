@@ -28,15 +28,15 @@ Examples:
   dfs-cli bench upload --size 256MiB --parallel 4 --duration 30s
   dfs-cli bench small metadata --files 1000000
   dfs-cli bench snapshots --files 1000000
-  dfs-cli bench --floor                     # also compare with the parts of an operation alone
+  dfs-cli bench --floor                     # also measure each part of an operation separately
   dfs-cli bench s3                          # through the gateway of a local cluster
   dfs-cli bench mount /mnt/dfs              # tar, git, grep and more, in any directory
-  dfs-cli bench scale --files 300000        # routine work in a made-up large cluster
+  dfs-cli bench scale --files 300000        # routine work in a large synthetic cluster
   dfs-cli bench --json > before.json
   dfs-cli bench --compare before.json after.json
 
-The space of deleted files is freed only after delete_grace_ms. On small disks, use lower values \
-                        for --total and --duration.";
+Space used by deleted files is freed only after delete_grace_ms. On small disks, use lower values \
+for --total and --duration.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
@@ -60,8 +60,8 @@ pub struct BenchArgs {
     /// at least one
     #[arg(long, value_name = "SIZE", default_value = "2GiB")]
     total: ByteCount,
-    /// Create this many empty files first, to measure a cluster that stores many. Takes minutes per
-    /// million
+    /// Create this many empty files first, to measure a heavily populated cluster. Takes minutes
+    /// per million
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     files: u64,
     /// Number of operations in parallel [default: 2 for large files, 32 otherwise]
@@ -85,13 +85,13 @@ pub struct BenchArgs {
 enum BenchVerb {
     /// Measure the S3 gateway of a local cluster
     S3(S3BenchArgs),
-    /// Time everyday programs in a directory of any file system
+    /// Time everyday programs in a directory on any file system
     Mount(mount::MountBenchArgs),
-    /// Measure routine work in a made-up cluster with many files
+    /// Measure routine work in a synthetic cluster with many files
     Scale(scale::ScaleBenchArgs),
     /// Measure one storage node with many small chunks
     Disk(disk::DiskBenchArgs),
-    /// Measure the rounds of a mirror between two made-up clusters
+    /// Measure mirror rounds between two synthetic clusters
     Mirror(mirror::MirrorBenchArgs),
 }
 
@@ -100,11 +100,10 @@ Examples:
   dfs-cli bench s3
   dfs-cli bench s3 --size 1GiB --keys 1000000
 
-It measures a PUT and GETs of a large object, PUTs and GETs of 4 KiB, listing a page of 1,000 \
-                           keys, completing a multipart upload, and many transfers at once. The \
-                           parts are copies, which take no space. The other objects need about 7 \
-                           GiB with the defaults and three replicas. That space is freed after \
-                           delete_grace_ms, or by `dfs-cli purge`.";
+Measures a PUT and GETs of a large object, PUTs and GETs of 4 KiB, listing a page of 1,000 keys, \
+completing a multipart upload, and many concurrent transfers. The parts are copies, which take no \
+space. The other objects need about 7 GiB with the defaults and three replicas. That space is \
+freed after delete_grace_ms, or by `dfs-cli purge`.";
 
 #[derive(Args, Debug)]
 #[command(after_help = S3_EXAMPLES)]
@@ -125,7 +124,7 @@ struct S3BenchArgs {
     #[arg(long, value_name = "N", default_value_t = PARTS_MAX)]
     #[arg(value_parser = value_parser!(u16).range(1..=i64::from(PARTS_MAX)))]
     parts: u16,
-    /// Number of transfers at once, of 5 MiB each; every second one is a PUT
+    /// Number of concurrent 5 MiB transfers, half of which are PUTs
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = value_parser!(u16).range(1..=900))]
     transfers: u16,
     /// Print JSON (described in docs/reference/json.md)

@@ -19,18 +19,18 @@ Examples:
   dfs-cli chaos kill gateway-1
   dfs-cli chaos tour --for 10m --seed 7
 
-Each fault is undone, also after Ctrl-C. A fault is refused if a node is down, or if it would take \
-                        the last copy of a chunk or a majority. Exits with code 7 if acknowledged \
-                        data was lost. A gateway can be killed, paused and restarted; the \
-                        workload does not use it, so run your S3 clients meanwhile.";
+Each fault is undone, even after Ctrl-C. A fault is refused if a node is down, or if it would \
+take out a chunk's last copy or the metadata majority. Exits with code 7 if acknowledged data was \
+lost. A gateway can be killed, paused and restarted; the workload does not use it, so run your \
+own S3 clients during the fault.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct ChaosArgs {
-    /// What to do
+    /// Fault to inject
     #[arg(value_parser = faults())]
     fault: Fault,
-    /// The node, such as storage-2; none for a tour
+    /// The node, such as storage-2; omit for a tour
     node: Option<NodeName>,
     /// How long the fault or the tour lasts [default: until the cluster has reacted; 10m for a
     /// tour]
@@ -52,11 +52,11 @@ fn faults() -> impl TypedValueParser<Value = Fault> {
         Fault::Kill => "Kill the process",
         Fault::Pause => "Suspend the process",
         Fault::Restart => "Stop the node gracefully, and start it again",
-        Fault::Corrupt => "Flip a bit in a new chunk on the disk of a storage node",
+        Fault::Corrupt => "Flip a bit in a new chunk on a storage node's disk",
         Fault::Fill => "Simulate a full disk on a storage node",
-        Fault::Wipe => "Start the node again with an empty disk",
+        Fault::Wipe => "Restart the node with an empty disk",
         Fault::SlowDisk => "Delay each read and fsync by 400 ms",
-        Fault::Partition => "Drop all packets from and to the node",
+        Fault::Partition => "Drop all packets to and from the node",
         Fault::Tour => {
             "All of these, one after the other, sometimes two at once; each step also kills a \
              gateway"

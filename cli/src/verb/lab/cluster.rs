@@ -29,8 +29,8 @@ Examples:
   dfs-cli cluster down --purge         stop the cluster and delete its data
   dfs-cli cluster add prod prod.toml   name any cluster, for --cluster prod
 
-Without --cluster and DFS_CLUSTER, the cluster is in $XDG_STATE_HOME/dfs/cluster or \
-                        ~/.local/state/dfs/cluster.";
+Without --cluster or DFS_CLUSTER, the cluster is in $XDG_STATE_HOME/dfs/cluster or \
+~/.local/state/dfs/cluster.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -43,10 +43,9 @@ pub struct ClusterVerbArgs {
 enum ClusterVerb {
     /// Start a local cluster, or the stopped nodes of an existing one
     #[command(after_help = "Examples:\n  dfs-cli cluster up\n  dfs-cli cluster up -m 1 -s 1 -g 0 \
-                            --cluster small -d\n  dfs-cli cluster up --hosts 4 -s 8\n\nA new \
-                            name gets a new cluster in ~/.local/state/dfs/clusters/. A cluster \
-                            with a gateway gets the user dev, who may create buckets; the output \
-                            has its access key.")]
+         --cluster small -d\n  dfs-cli cluster up --hosts 4 -s 8\n\nA new name creates a new \
+         cluster in ~/.local/state/dfs/clusters/. A cluster with a gateway gets the user dev, who \
+         can create buckets; the output includes this user's access key.")]
     Up {
         #[command(flatten)]
         shape: ShapeArgs,
@@ -56,7 +55,7 @@ enum ClusterVerb {
         #[command(flatten)]
         directory: DirectoryArgs,
     },
-    /// Show the processes of the cluster
+    /// Show the cluster's processes
     #[command(after_help = "Examples:\n  dfs-cli cluster status\n  dfs-cli cluster status --json \
                             | jq '.nodes[].pid'")]
     Status {
@@ -66,7 +65,7 @@ enum ClusterVerb {
         #[command(flatten)]
         directory: DirectoryArgs,
     },
-    /// Print the variables with which S3 clients use the cluster
+    /// Print the environment variables for S3 clients
     #[command(after_help = "Example:\n  eval \"$(dfs-cli cluster env)\" && aws s3 mb s3://images")]
     Env {
         /// Print JSON (described in docs/reference/json.md)
@@ -100,7 +99,7 @@ enum ClusterVerb {
     #[command(after_help = "Examples:\n  dfs-cli cluster down\n  dfs-cli cluster down --purge \
                             --cluster small")]
     Down {
-        /// Also delete the cluster directory with all data
+        /// Also delete the cluster directory and all its data
         #[arg(long)]
         purge: bool,
         /// With --purge: do not ask for confirmation on a terminal
@@ -109,7 +108,7 @@ enum ClusterVerb {
         #[command(flatten)]
         directory: DirectoryArgs,
     },
-    /// Give a name to a cluster, local or not
+    /// Give a name to a local or remote cluster
     #[command(after_help = "Example:\n  dfs-cli cluster add prod /etc/dfs/client.toml\n  dfs-cli \
                             ls --cluster prod\n\nNames are links in \
                             $XDG_CONFIG_HOME/dfs/clusters or ~/.config/dfs/clusters.")]
@@ -119,14 +118,14 @@ enum ClusterVerb {
         /// Cluster directory or cluster file
         path: PathBuf,
     },
-    /// List the names of clusters
+    /// List named clusters
     #[command(visible_alias = "ls", after_help = "Example:\n  dfs-cli cluster list")]
     List {
         /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
     },
-    /// Remove the name of a cluster; the cluster stays as it is
+    /// Remove a cluster's name without changing the cluster
     #[command(after_help = "Example:\n  dfs-cli cluster forget prod")]
     Forget {
         /// The name to remove
@@ -147,7 +146,7 @@ struct NodeArgs {
 pub struct DirectoryArgs {
     #[command(flatten)]
     choice: ClusterChoice,
-    /// Directory of the cluster; like --cluster, but never taken for a name
+    /// Directory of the cluster; like --cluster, but never treated as a name
     #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
     dir: Option<PathBuf>,
 }
@@ -299,7 +298,7 @@ async fn down(
 fn what_is_left(root: &Path, purge: bool) -> String {
     let directory = root.display();
     match (purge, root.exists()) {
-        (false, _) => format!("the data stays in {directory}"),
+        (false, _) => format!("the data remains in {directory}"),
         (true, false) => format!("deleted {directory}"),
         (true, true) => format!("deleted the data; {directory} contains other files"),
     }
@@ -339,10 +338,10 @@ struct ShapeArgs {
     /// Number of storage nodes [default: 3]
     #[arg(short, long, value_name = "N")]
     storage: Option<u16>,
-    /// Number of S3 gateways; a cluster can get more later [default: 1]
+    /// Number of S3 gateways; more can be added later [default: 1]
     #[arg(short, long, value_name = "N")]
     gateways: Option<u16>,
-    /// Number of hosts, named h1, h2, …, among which the nodes are divided [default: 1]
+    /// Number of hosts (h1, h2, …) to spread the nodes across [default: 1]
     #[arg(long, value_name = "N")]
     hosts: Option<u16>,
 }
@@ -365,7 +364,7 @@ mod tests {
         let missing_path = directory.path().join("gone");
 
         // The second argument is `--purge`.
-        assert!(what_is_left(existing_path, false).starts_with("the data stays in"));
+        assert!(what_is_left(existing_path, false).starts_with("the data remains in"));
         assert!(what_is_left(&missing_path, true).starts_with("deleted /"));
         assert!(what_is_left(existing_path, true).ends_with("contains other files"));
     }

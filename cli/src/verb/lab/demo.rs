@@ -18,8 +18,8 @@ Examples:
   dfs-cli demo
   dfs-cli demo film.mkv --keep
 
-It uses a new directory in $TMPDIR (or /tmp), which needs eight times the size of the file and 1 \
-                        GiB.";
+The demo uses a new directory in $TMPDIR (or /tmp), which needs eight times the file's size plus \
+1 GiB of free space.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -72,7 +72,7 @@ impl DemoArgs {
 
         if cfg!(debug_assertions) {
             note(format_args!(
-                "this build is not optimised; for real speeds: cargo run --release -- demo"
+                "this build is not optimised; for realistic speeds: cargo run --release -- demo"
             ));
         }
         if let Some(root) = kept_directory.as_deref().map(Path::display) {

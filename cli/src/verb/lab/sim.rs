@@ -15,7 +15,7 @@ const EXAMPLES: &str = "\
 Examples:
   dfs-cli sim run --seed 7            simulate a cluster under faults
   dfs-cli sim replay --seed 7         the same run again, with every event
-  dfs-cli sim --help                  all commands of the simulator";
+  dfs-cli sim --help                  list all simulator commands";
 
 const PROGRAM: &str = "dfs-sim";
 
@@ -32,7 +32,7 @@ impl SimArgs {
         let own_path = env::current_exe().ok();
         let directory = own_path.as_deref().and_then(Path::parent);
         let Some(program) = find(directory, env::var_os("PATH").as_deref()) else {
-            let message = format!("found no {PROGRAM} next to this program or in the PATH");
+            let message = format!("cannot find {PROGRAM} next to this program or in the PATH");
             return Err(Failure::new(FailureKind::NotFound, message)
                 .hint("build it: cargo build --release -p dfs-sim"));
         };

@@ -22,18 +22,18 @@ Examples:
   dfs-cli disks replace /mnt/disk2
   dfs-cli disks remove /mnt/disk1
 
-Run them as root on the machine. They need no invitation, and the service follows them at once.";
+Run these commands as root on the machine. They need no invitation, and the service applies the \
+changes immediately.";
 
 const REPLACE_EXAMPLES: &str = "\
 Examples:
   dfs-cli disks replace /mnt/disk2                 a new disk is mounted in its place
   dfs-cli disks replace storage-4 /mnt/disk5
   dfs-cli disks replace metadata-2                 after its data was lost, or moved aside
-  dfs-cli disks replace storage-4 --keep-data      its log says that it had another disk before
+  dfs-cli disks replace storage-4 --keep-data      if its log says it previously had another disk
 
-The node keeps its number and port. The copies on its old disk no longer count, and repair makes \
-                                them again. For a disk that still works, add the new one and \
-                                remove the old one instead.";
+The node keeps its number and port. The copies on its old disk no longer count, and repair \
+recreates them. For a disk that still works, add the new one and remove the old one instead.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -44,7 +44,7 @@ pub struct DisksArgs {
 
 #[derive(Debug, Subcommand)]
 enum DisksVerb {
-    /// List the nodes of this machine with their directories and states
+    /// List this machine's nodes with their directories and states
     #[command(after_help = "Example:\n  dfs-cli disks list")]
     List {
         /// Print JSON (described in docs/reference/json.md)
@@ -64,11 +64,11 @@ enum DisksVerb {
         #[command(flatten)]
         machine: MachineArgs,
     },
-    /// Give a node an empty disk in place of one that has failed
+    /// Replace a node's failed disk with an empty one
     Replace(ReplaceArgs),
-    /// Move all data off a disk, and remove its node
-    #[command(after_help = "Example:\n  dfs-cli disks remove /mnt/disk1\n\nIt can be interrupted \
-                            and repeated. The files on the disk are not deleted.")]
+    /// Move all data off a disk and remove its node
+    #[command(after_help = "Example:\n  dfs-cli disks remove /mnt/disk1\n\nYou can interrupt the \
+         command and run it again. The files on the disk are not deleted.")]
     Remove {
         /// The disk: its directory, or the name of its node
         #[arg(value_name = "DIR|NODE")]
@@ -84,16 +84,16 @@ struct ReplaceArgs {
     /// The failed disk: its directory, or the name of its node
     #[arg(value_name = "DIR|NODE")]
     old: DiskChoice,
-    /// Empty directory on the new disk [default: the same]
+    /// Empty directory on the new disk [default: the same directory]
     #[arg(value_name = "NEW")]
     new: Option<NamedPath>,
-    /// Accept a disk that has data of this storage node, such as after a recovery from an older
-    /// backup
+    /// Accept a disk that already holds this node's data, for example after recovering from an
+    /// older backup
     #[arg(long, conflicts_with = "new")]
     keep_data: bool,
     #[command(flatten)]
     disks: DiskArgs,
-    /// Continue although some chunks have no other copy, or the cluster cannot be asked
+    /// Continue even if some chunks have no other copy, or the cluster cannot be reached
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -130,8 +130,8 @@ impl DisksArgs {
                         note(format_args!("{} now has:", file.name));
                     } else {
                         note(
-                            "nothing to add; for a new disk in the place of an old one, use \
-                             `dfs-cli disks replace`. This machine has:",
+                            "nothing to add; to swap an old disk for a new one, use `dfs-cli \
+                             disks replace`. This machine has:",
                         );
                     }
                     super::report(&directory, &file)
@@ -147,8 +147,8 @@ impl DisksArgs {
                     let replacement = Replacement { old, new, keep_data, same_disk, force };
                     let (node, path) = replacement.run(world, &directory, &file, client).await?;
                     note(format_args!(
-                        "{node} starts again in {}; `dfs-cli status` shows when it has its data \
-                         back",
+                        "{node} is restarting in {}; `dfs-cli status` shows when its data has \
+                         been restored",
                         path.display()
                     ));
                     Ok(())
@@ -177,7 +177,7 @@ fn removal_text(node: NodeName, removal: Removal) -> String {
         // Identify the disk by its label file `NODE`, because another node's disk may now be
         // mounted on its directory.
         Removal::Drained => {
-            format!("removed {node}; the disk whose file NODE names {node} can be wiped")
+            format!("removed {node}; the disk whose NODE file names {node} can be wiped")
         }
         Removal::Earlier => {
             format!(

@@ -21,13 +21,13 @@ Examples:
   dfs-cli doctor --data /mnt/disk1 /mnt/disk2      before `init` or `join`
   dfs-cli doctor --json | jq 'select(.result != \"ok\")'
 
-On a machine of a cluster, run it as root. Elsewhere it checks the connection to the cluster as a \
-                        client. It exits with code 1 if it finds a problem; warnings do not count.";
+On a cluster machine, run it as root. Elsewhere it checks the connection to the cluster as a \
+client. It exits with code 1 if it finds a problem; warnings do not count.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct DoctorArgs {
-    /// Also measure the disks of these directories
+    /// Also measure the disks that hold these directories
     #[arg(long, value_name = "DIR", num_args = 1..)]
     data: Vec<PathBuf>,
     /// Print JSON (described in docs/reference/json.md)

@@ -17,7 +17,7 @@ Examples:
   dfs-cli init --data /srv/dfs --address 10.0.0.1 --zone east
 
 Then start the service with `systemctl enable --now dfs`, and add machines with `dfs-cli invite`. \
-                        Run as root, it gives the directories to the user of the service.";
+When run as root, the command makes the service user the owner of the directories.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -29,7 +29,7 @@ pub struct InitArgs {
     disks: DiskArgs,
     #[command(flatten)]
     host: HostArgs,
-    /// Where to write the root key of the cluster
+    /// Where to write the cluster's root key
     #[arg(long, value_name = "FILE", default_value = "recovery.key")]
     recovery_key: PathBuf,
     /// Name of the first administrator

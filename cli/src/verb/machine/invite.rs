@@ -22,8 +22,8 @@ Examples:
   dfs-cli invite user alice --for 2d
   dfs-cli invite list
 
-It prints one line, which `dfs-cli join` takes. Whoever has the line can join: hand it over in \
-                        private.";
+Prints a one-line invitation to pass to `dfs-cli join`. Anyone who has it can join, so send it \
+over a secure channel.";
 
 /// How long an invitation is valid by default.
 pub const VALIDITY_DEFAULT: Duration = Duration::from_secs(3600);
@@ -43,17 +43,19 @@ enum InviteVerb {
     #[command(after_help = "Example:\n  dfs-cli invite storage --uses 4 | ssh oak dfs-cli join - \
                             --data /mnt/disk1")]
     Storage(Terms),
-    /// Invite machines that run a metadata node, and may have disks
-    #[command(after_help = "Example:\n  dfs-cli invite metadata --uses 2\n\nA metadata node has \
-                            the keys of the whole cluster.")]
+    /// Invite machines that run a metadata node, with or without disks
+    #[command(
+        after_help = "Example:\n  dfs-cli invite metadata --uses 2\n\nA metadata node holds \
+         the keys to the whole cluster."
+    )]
     Metadata(Terms),
     /// Invite machines that run an S3 gateway
     #[command(after_help = "Example:\n  dfs-cli invite gateway\n\nA gateway can use the access \
                             keys of all users.")]
     Gateway(Terms),
-    /// Invite a user; a new one gets all rights on home/NAME
-    #[command(after_help = "Example:\n  dfs-cli invite user alice\n\nEach machine of a user \
-                            needs one use. `dfs-cli users add` also sets a quota.")]
+    /// Invite a user; new users get full access to home/NAME
+    #[command(after_help = "Example:\n  dfs-cli invite user alice\n\nEach machine that the user \
+         joins from counts as one use. `dfs-cli users add` can also set a quota.")]
     User {
         /// Name of the user
         #[arg(value_parser = principal_name)]
@@ -82,7 +84,7 @@ enum InviteVerb {
     /// Revoke an invitation; machines and users that joined with it keep their access
     #[command(after_help = "Example:\n  dfs-cli invite revoke 3f9c0d1e")]
     Revoke {
-        /// Id of the invitation, or its beginning
+        /// Id of the invitation, or a prefix of it
         id: String,
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -94,7 +96,7 @@ struct Terms {
     /// How many machines can use the invitation
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     uses: u32,
-    /// How long it is valid, at most 30 days [default: 1h]
+    /// How long the invitation is valid, at most 30 days [default: 1h]
     #[arg(long = "for", value_name = "TIME", value_parser = validity)]
     time: Option<Duration>,
     #[command(flatten)]
@@ -185,7 +187,7 @@ pub async fn invite(
         && client.joining().has_administrator(name).await?
     {
         note(format_args!(
-            "warning: an administrator is called {name} too, and `dfs-cli users remove {name}` \
+            "warning: an administrator is also called {name}, and `dfs-cli users remove {name}` \
              locks out both"
         ));
         note(
@@ -220,7 +222,7 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
         return print_lines(invitations.iter().map(InvitationReport::from));
     }
     if invitations.is_empty() {
-        note("there is no invitation");
+        note("there are no invitations");
         return Ok(());
     }
 
@@ -256,7 +258,7 @@ async fn revoke(client: &Client, id: &str) -> Result<(), Failure> {
         } else {
             (FailureKind::Usage, "more than one")
         };
-        return Err(Failure::new(kind, format_args!("{quantity} invitation has such an id"))
+        return Err(Failure::new(kind, format_args!("{quantity} invitation matches this id"))
             .hint("see `dfs-cli invite list`"));
     };
 

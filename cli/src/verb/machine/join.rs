@@ -20,9 +20,8 @@ Examples:
   dfs-cli join INVITATION                          a user; then: dfs-cli ls
   dfs-cli join - --data /mnt/disk1 < invitation    keeps the invitation out of the shell's history
 
-`dfs-cli invite` makes invitations. The keys are made here, and never leave this machine. An \
-                        interrupted join can be repeated. With another invitation, a machine gets \
-                        another role.";
+`dfs-cli invite` creates invitations. Keys are generated locally and never leave this machine. An \
+interrupted join can be retried. To add a role to a machine, join again with another invitation.";
 
 /// Maximum size of an invitation on standard input, in bytes.
 const INPUT_BYTES_MAX: u64 = 64 * 1024;
@@ -30,7 +29,7 @@ const INPUT_BYTES_MAX: u64 = 64 * 1024;
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct JoinArgs {
-    /// The line that `dfs-cli invite` printed, or - to read it from standard input
+    /// The invitation from `dfs-cli invite`, or - to read it from standard input
     #[arg(default_value = "-", hide_default_value = true)]
     invitation: String,
     /// One empty directory on each disk for file data
@@ -44,7 +43,7 @@ pub struct JoinArgs {
     machine: MachineArgs,
     #[command(flatten)]
     file: OwnFileArgs,
-    #[command(flatten, next_help_heading = "For a gateway")]
+    #[command(flatten, next_help_heading = "Gateway options")]
     gateway: GatewayArgs,
 }
 
@@ -59,7 +58,7 @@ struct GatewayArgs {
     /// Private key of that certificate
     #[arg(long, value_name = "FILE", requires = "tls_certificate")]
     tls_key: Option<PathBuf>,
-    /// Serve HTTP without TLS to other machines, such as behind a proxy
+    /// Serve HTTP without TLS to other machines, for example behind a proxy
     #[arg(long, conflicts_with = "tls_certificate")]
     allow_http: bool,
 }
@@ -99,7 +98,7 @@ impl JoinArgs {
         if has_changed {
             note(format_args!("joined the cluster {} as {}:", file.cluster, file.name));
         } else {
-            note(format_args!("this machine has joined already, as {}:", file.name));
+            note(format_args!("this machine has already joined as {}:", file.name));
         }
         super::report(&directory, &file)
     }
@@ -112,7 +111,7 @@ impl JoinArgs {
         if self.data.iter().any(|directory| directory.path().to_str().is_some_and(is_invitation)) {
             return Err(Failure::new(
                 FailureKind::Usage,
-                "the invitation is among the directories",
+                "the invitation was given as a directory",
             )
             .hint("put it before --data"));
         }
@@ -130,16 +129,16 @@ impl JoinArgs {
         let (cause, fix) = match role {
             InvitedRole::Storage if self.data.is_empty() => (
                 "a machine with disks",
-                "name them with --data DIR…, or use one from `dfs-cli invite user`",
+                "list them with --data DIR…, or use an invitation from `dfs-cli invite user`",
             ),
             _ if (is_user || *role == InvitedRole::Gateway) && !self.data.is_empty() => {
-                ("no disks", "leave out --data, or use one from `dfs-cli invite storage`")
+                ("no disks", "omit --data, or use an invitation from `dfs-cli invite storage`")
             }
             _ if has_gateway_options && *role != InvitedRole::Gateway => {
-                ("no gateway", "use one from `dfs-cli invite gateway`")
+                ("no gateway", "use an invitation from `dfs-cli invite gateway`")
             }
             _ if !is_user && self.file.client_file.is_some() => {
-                ("no user", "leave out --client-file, or use one from `dfs-cli invite user`")
+                ("no user", "omit --client-file, or use an invitation from `dfs-cli invite user`")
             }
             _ => return Ok(()),
         };
@@ -169,6 +168,6 @@ pub fn read_invitation(argument: &str, command: &str) -> Result<Invitation, Fail
         result.map_err(|cause| Failure::local_file("read", Path::new("standard input"), &cause))?;
     }
 
-    let hint = format!("copy the whole line that `dfs-cli {command}` has printed");
+    let hint = format!("copy the whole line that `dfs-cli {command}` printed");
     text.parse().map_err(|error| Failure::new(FailureKind::Usage, error).hint(hint))
 }

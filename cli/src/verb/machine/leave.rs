@@ -13,10 +13,9 @@ const EXAMPLES: &str = "\
 Example:
   dfs-cli leave
 
-Run it as root on the machine, while its service runs. It waits until all chunks have their copies \
-                        elsewhere, removes the nodes, and revokes the keys of the machine. It \
-                        deletes no data. For a machine that is gone, an administrator runs \
-                        `dfs-cli nodes remove --host NAME`.";
+Run it as root on the machine, while its service is running. It waits until all chunks have been \
+copied elsewhere, removes the nodes, and revokes the machine's keys. No data is deleted. If the \
+machine is no longer available, an administrator can run `dfs-cli nodes remove --host NAME`.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -24,8 +23,8 @@ pub struct LeaveArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Only forget the cluster, because it no longer exists, has removed this machine, or this is a
-    /// clone
+    /// Only forget the cluster; use this if it no longer exists, it has removed this machine, or
+    /// this machine is a clone
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -44,8 +43,8 @@ impl LeaveArgs {
         run_interruptible(async |world| {
             for gateway in last_gateways(&world, &directory, &file).await {
                 note(format_args!(
-                    "warning: {gateway} ends with this machine, and no other gateway runs; S3 \
-                     clients need one, which `dfs-cli invite gateway` adds"
+                    "warning: {gateway} will be removed with this machine, and no other gateway \
+                     is running; S3 clients need one, so add another with `dfs-cli invite gateway`"
                 ));
             }
 
@@ -53,7 +52,7 @@ impl LeaveArgs {
             if !self.yes
                 && !confirmed(
                     &world,
-                    format!("{action} {}, and leave the cluster? [y/N] ", file.name),
+                    format!("{action} {} and leave the cluster? [y/N] ", file.name),
                 )
                 .await?
             {
@@ -62,12 +61,12 @@ impl LeaveArgs {
 
             let remaining_data = leave(&world, &directory, file.clone(), self.force).await?;
             let outcome = if self.force {
-                "has forgotten the cluster without moving any data"
+                "forgot the cluster without moving any data"
             } else {
                 "has left the cluster"
             };
             note(format_args!(
-                "{} {outcome}, and its service ends; disable it: systemctl disable dfs",
+                "{} {outcome}, and its service will exit; disable it: systemctl disable dfs",
                 file.name
             ));
 
@@ -75,10 +74,7 @@ impl LeaveArgs {
                 let advice =
                     "; it had already left the cluster, so keep it until `dfs-cli fsck` succeeds";
                 let advice = if removal == Some(Removal::Earlier) { advice } else { "" };
-                note(format_args!(
-                    "the data of {node} is still in {}{advice}",
-                    directory.display()
-                ));
+                note(format_args!("{node}'s data is still in {}{advice}", directory.display()));
             }
             Ok(())
         })

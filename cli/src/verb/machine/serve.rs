@@ -16,10 +16,9 @@ Examples:
   systemctl enable --now dfs
   dfs-cli serve --dir /srv/dfs
 
-It runs what `dfs-cli init` or `dfs-cli join` set up: one process for each disk, and for a \
-                        metadata node, a gateway and each mirror. A disk that fails, hangs or is \
-                        not mounted stops only its own process. All processes log to standard \
-                        error.";
+Runs the nodes that `dfs-cli init` or `dfs-cli join` set up: one process for each disk, metadata \
+node, gateway and mirror. A disk that fails, hangs or is not mounted stops only its own process. \
+All processes log to standard error.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -13,19 +13,19 @@ use std::net::IpAddr;
 
 const EXAMPLES: &str = "\
 Examples:
-  dfs-cli set-address 10.0.0.14                    this machine has got another address
-  dfs-cli set-address --metadata 10.0.0.11:7001    all metadata nodes that it knows have moved
+  dfs-cli set-address 10.0.0.14                    this machine has a new address
+  dfs-cli set-address --metadata 10.0.0.11:7001    all known metadata nodes have moved
 
-Run it as root on the machine. The service restarts its nodes, and they tell the cluster. No data \
-                        moves.";
+Run it as root on the machine. The service restarts its nodes, which report the new address to \
+the cluster. No data is moved.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct SetAddressArgs {
-    /// Address at which others reach this machine
+    /// Address that others use to reach this machine
     #[arg(value_name = "IP", required_unless_present = "metadata")]
     address: Option<IpAddr>,
-    /// Accept an address that no interface has, because a router translates it
+    /// Accept an address that is not on any local interface, for use behind NAT
     #[arg(long, requires = "address")]
     nat: bool,
     /// Addresses of metadata nodes, with their ports
@@ -47,7 +47,7 @@ impl SetAddressArgs {
         })?;
 
         let suffix =
-            if updated_client_file { " these addresses, and your client file too" } else { "" };
+            if updated_client_file { " these addresses, as does your client file" } else { "" };
         note(format_args!("{} now has{suffix}:", file.name));
         super::report(&directory, &file)?;
 
@@ -56,8 +56,8 @@ impl SetAddressArgs {
             for node in file.nodes_of(Role::Metadata) {
                 let address = file.address_of(node);
                 note(format_args!(
-                    "if no other metadata node has kept its address, run on the other machines: \
-                     dfs-cli set-address --metadata {address}"
+                    "if no other metadata node has kept its address, run this on the other \
+                     machines: dfs-cli set-address --metadata {address}"
                 ));
             }
         }

@@ -26,9 +26,9 @@ Examples:
   dfs-cli certs rotate --recovery-key recovery.key
   dfs-cli certs issue --role metadata --name 1
 
-A cluster from `dfs-cli init` signs and renews its certificates itself. `ca`, `issue` and `dev` \
-                        are for clusters with an authority of their own. Whoever has recovery.key \
-                        or ca.key can act as any node or client: keep them off the nodes.";
+A cluster created with `dfs-cli init` signs and renews its own certificates. `ca`, `issue` and \
+`dev` are for clusters that use your own certificate authority (CA). Anyone who has recovery.key \
+or ca.key can act as any node or client, so keep them off the nodes.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -80,11 +80,11 @@ enum CertsVerb {
         #[arg(long, value_name = "DIR", default_value = "certs")]
         dir: PathBuf,
     },
-    /// Renew certificates now, also expired ones
+    /// Renew certificates now, including expired ones
     Renew(recovery::RenewArgs),
-    /// Replace the key with which the cluster signs, and revoke the earlier ones
+    /// Replace the cluster's signing key and revoke the earlier ones
     Rotate(recovery::RotateArgs),
-    /// Make an administrator with the recovery key
+    /// Create an administrator with the recovery key
     Admin(recovery::AdminArgs),
     /// Show the contents of a certificate
     #[command(after_help = "Example:\n  dfs-cli certs show certs/metadata-1.pem")]

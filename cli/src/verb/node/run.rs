@@ -27,10 +27,9 @@ Examples:
   dfs-cli node gateway --config /etc/dfs/gateway.toml
   dfs-cli node metadata --config node.toml --init --members 1=10.0.0.1:7001
 
-`dfs-cli serve` runs the nodes of a machine that has joined; this command is for clusters with an \
-                        authority of their own. Each setting can be given in the file (KEY = \
-                        VALUE), in the environment (DFS_KEY) or as an option. Options override \
-                        the environment, which overrides the file.";
+`dfs-cli serve` runs the nodes of a machine that has joined; this command is for clusters that \
+use your own CA. Each setting can be given in the file (KEY = VALUE), in the environment \
+(DFS_KEY) or as an option. Options override the environment, which overrides the file.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -167,7 +166,7 @@ impl NodeArgs {
     fn run_gateway(self) -> Result<(), Failure> {
         if self.join || self.init {
             return Err(Failure::new(FailureKind::Usage, "a gateway has no data directory")
-                .hint("leave out --join and --init"));
+                .hint("omit --join and --init"));
         }
 
         let machine = self.machine()?;

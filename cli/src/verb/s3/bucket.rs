@@ -18,29 +18,29 @@ Examples:
   dfs-cli s3 bucket create backups --owner alice
   dfs-cli s3 bucket list
 
-Versioning, lifecycle rules and the other settings of a bucket are changed with an S3 client.";
+Use an S3 client to change versioning, lifecycle rules and other bucket settings.";
 
 const CREATE_EXAMPLES: &str = "\
 Examples:
   dfs-cli s3 bucket create images
   dfs-cli s3 bucket create backups --owner alice --object-lock
 
-The owner gets all rights on the new directory. `dfs-cli users set` changes how many buckets a \
-                               user may own.";
+The owner gets full access to the new directory. `dfs-cli users set` changes how many buckets a \
+user can own.";
 
 const ADOPT_EXAMPLES: &str = "\
 Example:
   dfs-cli s3 bucket adopt photos --owner alice
 
-You need `manage` on the directory. Its files become objects and stay as they are. The owner gets \
-                              all rights on it.";
+You need `manage` on the directory. Its files become objects without being modified. The owner \
+gets full access to it.";
 
 const SET_EXAMPLES: &str = "\
 Example:
   dfs-cli s3 bucket set photos --owner bob
 
-The new owner gets all rights, and the bucket counts for its quota. The former owner loses its \
-                            grant on the bucket.";
+The new owner gets full access, and the bucket counts towards their quota. The former owner loses \
+their grant on the bucket.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
@@ -61,13 +61,13 @@ enum BucketVerb {
     /// Create a bucket with a new top-level directory
     #[command(after_help = CREATE_EXAMPLES)]
     Create {
-        /// Keep versions, and allow retentions and legal holds; this cannot be undone
+        /// Keep versions, and allow retention periods and legal holds; this cannot be undone
         #[arg(long)]
         object_lock: bool,
         #[command(flatten)]
         bucket: NewBucketArgs,
     },
-    /// Make an existing top-level directory a bucket
+    /// Turn an existing top-level directory into a bucket
     #[command(after_help = ADOPT_EXAMPLES)]
     Adopt {
         #[command(flatten)]
@@ -75,12 +75,12 @@ enum BucketVerb {
         #[command(flatten)]
         deletion: DeletionArgs,
     },
-    /// Give a bucket to another user; only for administrators
+    /// Transfer a bucket to another user (administrators only)
     #[command(after_help = SET_EXAMPLES)]
     Set {
         /// Name of the bucket
         name: BucketName,
-        /// User who owns the bucket from now on
+        /// The bucket's new owner
         #[arg(long, value_name = "NAME", value_parser = principal_name)]
         owner: String,
         #[command(flatten)]
@@ -88,7 +88,7 @@ enum BucketVerb {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
-    /// List the buckets in which you have a grant; an administrator gets all
+    /// List the buckets in which you have a grant; administrators see all buckets
     #[command(visible_alias = "ls", after_help = "Example:\n  dfs-cli s3 bucket list")]
     List {
         /// Print JSON (described in docs/reference/json.md)
@@ -97,12 +97,13 @@ enum BucketVerb {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
-    /// Remove an empty bucket, or make a bucket an ordinary directory
+    /// Remove an empty bucket, or turn a bucket into an ordinary directory
     #[command(after_help = REMOVE_EXAMPLES)]
     Remove {
         /// Name of the bucket
         name: BucketName,
-        /// Keep the directory with its files and grants; not for a bucket that has had versioning
+        /// Keep the directory with its files and grants; not possible if versioning was ever
+        /// enabled
         #[arg(long)]
         keep_files: bool,
         #[command(flatten)]
@@ -114,7 +115,7 @@ enum BucketVerb {
 struct NewBucketArgs {
     /// Name of the bucket and of its directory
     name: BucketName,
-    /// User who owns the bucket; only an administrator can name another [default: you]
+    /// User who owns the bucket; only an administrator can specify another user [default: you]
     #[arg(long, value_name = "NAME", value_parser = principal_name)]
     owner: Option<String>,
     #[command(flatten)]
@@ -149,7 +150,7 @@ impl BucketArgs {
                     deletion.confirm(world, loss.as_slice()).await?;
 
                     client.buckets().set_owner(directory, owner).await?;
-                    note(format_args!("{name} is now a bucket of {owner}"));
+                    note(format_args!("{name} is now a bucket owned by {owner}"));
                     Ok(())
                 }
                 BucketVerb::List { json, .. } => list(client, *json).await,
@@ -172,7 +173,7 @@ impl NewBucketArgs {
 
 async fn create(client: &Client, request: CreateBucket) -> Result<(), Failure> {
     let bucket = client.buckets().create(&request).await?;
-    note(format_args!("{} is now a bucket of {}", bucket.name, bucket.owner));
+    note(format_args!("{} is now a bucket owned by {}", bucket.name, bucket.owner));
     Ok(())
 }
 
@@ -182,7 +183,7 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
         return print_lines(buckets.iter().map(BucketReport::from));
     }
     if buckets.is_empty() {
-        note("there is no bucket; see `dfs-cli s3 bucket --help`");
+        note("there are no buckets; see `dfs-cli s3 bucket --help`");
         return Ok(());
     }
 
@@ -201,7 +202,7 @@ async fn remove(client: &Client, name: &BucketName, keeps_files: bool) -> Result
     if keeps_files && bucket.versioning != Versioning::Off {
         return Err(Failure::new(
             FailureKind::Refused,
-            format_args!("{name} has had versioning, so it cannot keep its files"),
+            format_args!("{name} has had versioning enabled, so it cannot keep its files"),
         )
         .hint("copy them with `dfs-cli cp -r`, and delete all versions with an S3 client"));
     }
@@ -216,7 +217,7 @@ async fn remove(client: &Client, name: &BucketName, keeps_files: bool) -> Result
 
     note(format_args!(
         "removed the bucket {name}{}",
-        if keeps_files { "; its directory stays" } else { "" }
+        if keeps_files { "; its directory was kept" } else { "" }
     ));
     Ok(())
 }

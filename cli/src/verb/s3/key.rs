@@ -28,7 +28,7 @@ Examples:
   dfs-cli s3 key create
   dfs-cli s3 key list
 
-An access key has the grants of its user, and never the rights of an administrator.";
+An access key has its user's grants, but never administrator privileges.";
 
 /// The bucket limit of the user that `s3 key create` adds for an administrator.
 const FIRST_BUCKETS: u32 = 100;
@@ -36,18 +36,17 @@ const FIRST_BUCKETS: u32 = 100;
 const CREATE_EXAMPLES: &str = "\
 Examples:
   dfs-cli s3 key create
-  dfs-cli s3 key create --user alice \
-                               --endpoint https://s3.example.org
+  dfs-cli s3 key create --user alice --endpoint https://s3.example.org
 
-It prints settings for aws, rclone and restic. The secret is shown only once. For an administrator \
-                               who is no user yet, it adds a user of the same name.";
+Prints settings for aws, rclone and restic. The secret is shown only once. If you are an \
+administrator without a user account, the command adds a user with the same name.";
 
 const IMPORT_EXAMPLES: &str = "\
 Example:
   dfs-cli s3 key import BACKUPKEY2024 --user backup < secret.txt
 
-The secret is read from standard input, because other users of this machine can see arguments. \
-                               Only administrators can import keys.";
+The secret is read from standard input, because other users of this machine can see command-line \
+arguments. Only administrators can import keys.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -67,7 +66,7 @@ enum KeyVerb {
         after_help = "Examples:\n  dfs-cli s3 key list\n  dfs-cli s3 key list --user alice"
     )]
     List {
-        /// List only the keys of this user [default: all for an administrator, else your own]
+        /// List only this user's keys [default: all for an administrator, otherwise your own]
         #[arg(long, value_name = "NAME", value_parser = principal_name)]
         user: Option<String>,
         /// Print JSON (described in docs/reference/json.md)
@@ -76,7 +75,7 @@ enum KeyVerb {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
-    /// Revoke an access key at once, with all URLs that it has signed
+    /// Immediately revoke an access key and all URLs signed with it
     #[command(after_help = "Example:\n  dfs-cli s3 key revoke DFSQ7ZK2M4XW5T3RB6NA")]
     Revoke {
         /// Id of the key
@@ -99,7 +98,7 @@ enum KeyVerb {
 
 #[derive(Args, Debug)]
 struct CreateArgs {
-    /// User to whom the key belongs; only an administrator can name another [default: you]
+    /// User to whom the key belongs; only an administrator can specify another user [default: you]
     #[arg(long, value_name = "NAME", value_parser = principal_name)]
     user: Option<String>,
     /// URL of a gateway, for the printed settings [default: one of the cluster's gateways]
@@ -119,7 +118,7 @@ pub struct AccessKeyReport {
     access_key_id: String,
     /// The user whose grants the key has.
     user: String,
-    /// When the key was created or imported, as in RFC 3339.
+    /// When the key was created or imported, in RFC 3339 format.
     created: String,
     /// True if the key comes from another system.
     imported: bool,
@@ -192,7 +191,7 @@ impl CreateArgs {
         };
 
         note(format_args!(
-            "created access key {} for {}; its secret is shown only now",
+            "created access key {} for {}; its secret is shown only once",
             key.info.id, key.info.user
         ));
         let endpoint = self.find_endpoint(world, client).await.map(|url| url.to_string());
@@ -255,8 +254,8 @@ async fn create_with_user(client: &Client, user: &str) -> Result<AccessKey, Fail
         let failure =
             Failure::from(ClientError::Refused(Refusal::UnknownUser { user: user.to_owned() }));
         return Err(failure.hint(format_args!(
-            "a key belongs to a user that was added; an administrator runs `dfs-cli users add \
-             {user}`"
+            "a key must belong to an existing user; ask an administrator to run `dfs-cli users \
+             add {user}`"
         )));
     }
 
@@ -269,8 +268,8 @@ async fn create_with_user(client: &Client, user: &str) -> Result<AccessKey, Fail
         .await
         .map_err(|error| Failure::from(error).hint(hint))?;
     note(format_args!(
-        "added the user {user}, who may own {FIRST_BUCKETS} buckets; an access key never has the \
-         rights of an administrator"
+        "added the user {user}, who may own {FIRST_BUCKETS} buckets; an access key never has \
+         administrator privileges"
     ));
 
     // `None` creates the key for the caller, who is now a user.
@@ -294,7 +293,7 @@ async fn list(client: &Client, user: Option<&str>, as_json: bool) -> Result<(), 
         return print_lines(keys.iter().map(AccessKeyReport::from));
     }
     if keys.is_empty() {
-        note("there is no access key; see `dfs-cli s3 key create --help`");
+        note("there are no access keys; see `dfs-cli s3 key create --help`");
         return Ok(());
     }
 

@@ -16,10 +16,9 @@ Examples:
   dfs-cli s3 presign photos/cat.jpg
   curl -T dog.jpg \"$(dfs-cli s3 presign photos/dog.jpg --put --expires 10min)\"
 
-With --endpoint or AWS_ENDPOINT_URL, it signs with the key in AWS_ACCESS_KEY_ID and \
-                        AWS_SECRET_ACCESS_KEY. Otherwise it uses the gateway of a local cluster \
-                        and the key of the user dev. The URL stops working when the key is \
-                        revoked.";
+With --endpoint or AWS_ENDPOINT_URL, the command signs with the key in AWS_ACCESS_KEY_ID and \
+AWS_SECRET_ACCESS_KEY. Otherwise it uses the local cluster's gateway and the dev user's key. The \
+URL stops working when the key is revoked.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -33,7 +32,7 @@ pub struct PresignArgs {
     /// How long the URL is valid, at most 7d
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = validity)]
     expires: Duration,
-    /// URL of the gateway [default: $AWS_ENDPOINT_URL, or that of a local cluster]
+    /// URL of the gateway [default: $AWS_ENDPOINT_URL, or the local cluster's gateway]
     #[arg(long, value_name = "URL", conflicts_with_all = ["cluster", "dir"])]
     endpoint: Option<Endpoint>,
     /// Region of the gateway
@@ -75,7 +74,7 @@ impl PresignArgs {
         let Some(endpoint) = endpoint else {
             let s3 = self.directory.launcher(world).and_then(|launcher| launcher.s3());
             let s3 = s3.map_err(|failure| {
-                failure.hint("name a gateway with --endpoint; see `dfs-cli s3 presign --help`")
+                failure.hint("specify a gateway with --endpoint; see `dfs-cli s3 presign --help`")
             })?;
             return Ok((s3.endpoint(), s3.credentials));
         };

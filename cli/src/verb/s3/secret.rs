@@ -22,10 +22,9 @@ Examples:
   dfs-cli s3 secret export s3.secret
   dfs-cli s3 secret import s3.secret
 
-Backups of the metadata do not contain this secret, so access keys stop working when one is \
-                        restored. Export it once, and again after a recovery that did not get it \
-                        back. Keep it apart from the backups: both together reveal all access \
-                        keys. Only administrators can use these commands.";
+Metadata backups do not contain this secret, so access keys stop working when one is restored. \
+Export it once, and again after a recovery that did not restore it. Store it separately from the \
+backups, because together they reveal all access keys. Only administrators can use these commands.";
 
 const IMPORT_EXAMPLES: &str = "\
 Example:
@@ -90,7 +89,7 @@ async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
 
     local_file::replace(path, encode(&secret).as_bytes(), 0o600)?;
     note(format_args!(
-        "wrote the secret to {}; keep it apart from the backups of the metadata",
+        "wrote the secret to {}; store it separately from the metadata backups",
         path.display()
     ));
     Ok(())
@@ -99,20 +98,20 @@ async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
 /// Restores the master secret of all S3 access keys from a file, after a metadata recovery.
 async fn import(world: &World, client: &Client, path: &Path) -> Result<(), Failure> {
     let secret = decode(&read_secret(world, path).await?).ok_or_else(|| {
-        Failure::new(FailureKind::Usage, "the secret must have 64 hexadecimal digits")
-            .hint("use the file that `dfs-cli s3 secret export` has written")
+        Failure::new(FailureKind::Usage, "the secret must be 64 hexadecimal digits")
+            .hint("use the file written by `dfs-cli s3 secret export`")
     })?;
 
     client.access_keys().import_secret(secret).await.map_err(|error| match error {
         ClientError::Refused(Refusal::NotFound) => Failure::new(
             FailureKind::Refused,
-            "the access keys of this cluster were not made with this secret",
+            "this cluster's access keys were not created with this secret",
         )
         .hint("nothing was changed; check the file and --cluster"),
         _ => error.into(),
     })?;
 
-    note("imported the secret; the access keys that were made with it work");
+    note("imported the secret; the access keys created with it now work");
     Ok(())
 }
 

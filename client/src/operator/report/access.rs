@@ -36,7 +36,7 @@ pub struct UserSettingsReport {
     ///
     /// 0 means that the user cannot enable object lock.
     pub object_lock_days: u32,
-    /// True if all requests of the user are refused.
+    /// True if all requests from the user are refused.
     pub disabled: bool,
 }
 
@@ -100,7 +100,7 @@ pub struct UserRightsReport {
     /// The name and the groups.
     #[serde(flatten)]
     pub user: UserReport,
-    /// The grants of the user and of its groups, by directory.
+    /// The grants to the user and their groups, by directory.
     pub grants: Vec<GrantReport>,
 }
 
@@ -182,6 +182,6 @@ pub struct WhoamiReport {
     pub admin: bool,
     /// The id of the key, for `certs revoke`.
     pub key: String,
-    /// When the certificate expires, as in RFC 3339.
+    /// When the certificate expires, in RFC 3339 format.
     pub certificate_expires: String,
 }

@@ -12,11 +12,11 @@ pub struct BucketReport {
     pub name: String,
     /// The user who owns the bucket.
     pub owner: String,
-    /// When the bucket was created or adopted, as in RFC 3339.
+    /// When the bucket was created or adopted, in RFC 3339 format.
     pub created: String,
     /// `off`, `enabled` or `suspended`.
     pub versioning: &'static str,
-    /// True if its objects can have a retention or a legal hold.
+    /// True if its objects can have a retention period or a legal hold.
     pub object_lock: bool,
 }
 

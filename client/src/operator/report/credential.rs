@@ -25,13 +25,13 @@ pub struct CredentialReport {
     pub maker: Option<String>,
     /// The id of the creator's key.
     pub maker_key: Option<String>,
-    /// When the credential was created or first used, as in RFC 3339.
+    /// When the credential was created or first used, in RFC 3339 format.
     pub made: Option<String>,
     /// The host on which the credential was created.
     pub host: Option<String>,
-    /// When the key's newest certificate, or the invitation, expires, as in RFC 3339.
+    /// When the key's newest certificate, or the invitation, expires, in RFC 3339 format.
     pub expires: Option<String>,
-    /// True if the key may expire later, because it was not used since `upgrade finalize`.
+    /// True if the key may expire later, because it has not been used since `upgrade finalize`.
     pub is_expiry_estimated: bool,
 }
 
@@ -98,7 +98,7 @@ pub struct InvitationReport {
     pub used: u32,
     /// Total number of times that the invitation can be used.
     pub uses: u32,
-    /// When the invitation expires, as in RFC 3339.
+    /// When the invitation expires, in RFC 3339 format.
     pub expires: String,
     /// The administrator who created the invitation.
     pub by: String,

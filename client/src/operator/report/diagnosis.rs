@@ -33,9 +33,9 @@ pub struct ProblemReport {
     pub kind: &'static str,
     /// `notice`, `unknown`, `warning` or `critical`. A notice leaves the health `ok`.
     pub severity: &'static str,
-    /// What is wrong, in words.
+    /// A description of the problem.
     pub message: String,
-    /// What to do, in words.
+    /// The recommended action.
     pub advice: String,
     /// The command line for the last step of the advice, if there is one.
     pub command: Option<String>,

@@ -19,7 +19,8 @@ use std::time::Duration;
 pub struct ErasureReport {
     /// True if erasure coding is enabled.
     pub on: bool,
-    /// The failures that coded data survives; null if that is unknown, or if there is none.
+    /// The failures that coded data survives; null if that is unknown, or if there is no coded
+    /// data.
     pub survives: Option<SurvivedFailures>,
     /// The same as `survives.hosts`, or 0 if `survives` is null.
     pub survives_hosts: u32,

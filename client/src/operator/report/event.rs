@@ -21,7 +21,7 @@ use serde::Serialize;
 pub struct EventReport {
     /// The event's position in the event log.
     pub number: u64,
-    /// When the decision was made, as in RFC 3339.
+    /// When the decision was made, in RFC 3339 format.
     pub time: String,
     /// What the event is about: `leader`, `node`, `health`, `mode`, `settings`, `repair`,
     /// `rebalance`, `recovery`, `session`, `snapshot`, `access`, `bucket`, `quota`, `purge` or

@@ -35,10 +35,10 @@ pub struct FileReport {
     pub chunks: Option<u64>,
     /// Number of replicas of each chunk that the cluster maintains.
     pub replication: u8,
-    /// The modification time (mtime), as in RFC 3339.
+    /// The modification time (mtime), in RFC 3339 format.
     pub modified: String,
-    /// When the bytes, the attributes or the names of the file last changed (ctime), as in
-    /// RFC 3339. It cannot be set.
+    /// When the file's contents, attributes or names last changed (ctime), in RFC 3339 format. It
+    /// cannot be set.
     pub changed: String,
     /// The permissions in octal, such as `0644`, if they are stored.
     pub mode: Option<String>,
@@ -97,7 +97,7 @@ pub struct DirectoryReport {
     /// Always `directory`.
     #[serde(rename = "type")]
     pub file_type: &'static str,
-    /// The name, with `/` at its end.
+    /// The name, with a trailing `/`.
     #[schemars(with = "String")]
     pub name: NameBytes,
     /// Number of files and directories directly in the directory.
@@ -193,9 +193,9 @@ pub struct DeletedFileReport {
     /// The file or directory.
     #[serde(flatten)]
     pub entry: EntryReport,
-    /// `deleted`, `replaced` (another file has taken the name) or `overwritten` (a program has
-    /// replaced all bytes of the file). `undelete --id` takes the `revision` of an overwritten
-    /// file, and the `id` of the others.
+    /// `deleted`, `replaced` (another file took the name) or `overwritten` (a program replaced the
+    /// file's entire contents). `undelete --id` takes the `revision` of an overwritten file, and
+    /// the `id` of the others.
     pub reason: String,
     /// The id of the command, or of the process in a mount, that removed the item.
     ///

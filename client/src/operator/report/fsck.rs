@@ -18,14 +18,14 @@ pub struct FsckReport {
     /// Number of replicas on storage nodes that are alive. Each is confirmed by its node, and not
     /// known to be damaged or missing.
     pub copies: u64,
-    /// The failures that all data survives; null if that is unknown, or if there is none.
+    /// The failures that all data survives; null if that is unknown, or if there is no data.
     pub survives: Option<SurvivedFailures>,
     /// True if every record was read. Otherwise `chunks` and `copies` can include uploads and the
     /// trash.
     pub full: bool,
     /// True if `files` has reached its limit of a million files.
     pub truncated: bool,
-    /// The storage nodes that have not compared their chunks with the metadata since their start.
+    /// The storage nodes that have not compared their chunks with the metadata since they started.
     /// Some of their replicas may be missing.
     pub unchecked_nodes: Vec<String>,
     /// The ids of up to 1,000 directories whose recorded usage does not match their entries.

@@ -35,7 +35,7 @@ pub struct GroupReport {
     /// Increases each time the group is moved to other nodes.
     #[schemars(with = "u64")]
     pub epoch: Epoch,
-    /// The chunks, in their order.
+    /// The chunks, in order.
     pub chunks: Vec<ChunkReport>,
     /// `building`, `coded` or `leaving` if the group has parity; otherwise `copies`.
     pub stage: &'static str,

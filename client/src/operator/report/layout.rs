@@ -23,7 +23,7 @@ pub struct DirectoryStatReport {
     pub file_type: &'static str,
     /// The inode number.
     pub id: u64,
-    /// The name, with `/` at its end.
+    /// The name, with a trailing `/`.
     pub name: String,
     /// Number of files and directories directly in the directory.
     pub entries: u64,
@@ -31,9 +31,9 @@ pub struct DirectoryStatReport {
     pub subdirectories: u64,
     /// Number of replicas that new files get.
     pub replication: u8,
-    /// The modification time (mtime), as in RFC 3339.
+    /// The modification time (mtime), in RFC 3339 format.
     pub modified: String,
-    /// The time of the last change (ctime), as in RFC 3339.
+    /// The time of the last change (ctime), in RFC 3339 format.
     pub changed: String,
     /// The permissions in octal, such as `0755`, if they are stored.
     pub mode: Option<String>,

@@ -18,8 +18,8 @@ pub struct MirrorReport {
     pub inode: u64,
     /// `source` or `target`.
     pub role: &'static str,
-    /// For a source `writable` or `demoted`; for a target `waiting`, `copying`, `verifying`,
-    /// `failing`, `paused` or `not running`. After a recovery of the metadata, `unconfirmed`.
+    /// For a source, `writable` or `demoted`; for a target, `waiting`, `copying`, `verifying`,
+    /// `failing`, `paused` or `not running`. After a metadata recovery, `unconfirmed`.
     pub state: &'static str,
     /// For a source: the users that the other sites connect as.
     pub users: Vec<String>,
@@ -30,7 +30,7 @@ pub struct MirrorReport {
     /// The age of the target's last complete snapshot, or the target's own age if it has none.
     /// For a source, the longest lag of its targets.
     pub lag_ms: Option<u64>,
-    /// When the source took the last completely copied snapshot, as in RFC 3339.
+    /// When the source took the last completely copied snapshot, in RFC 3339 format.
     pub snapshot_time: Option<String>,
     /// The time between the starts of two rounds.
     pub interval_ms: Option<u64>,
@@ -48,8 +48,8 @@ pub struct MirrorReport {
     pub error: Option<String>,
     /// How to fix the error.
     pub advice: Option<String>,
-    /// Number of changes that `mirror prepare` would make or refuse. Only `mirror status` has it,
-    /// for administrators.
+    /// Number of changes that `mirror prepare` would make or refuse. Only `mirror status` reports
+    /// it, and only to administrators.
     pub setup_differences: Option<u64>,
     /// Time since the last verification.
     pub verified_ago_ms: Option<u64>,
@@ -75,7 +75,7 @@ pub struct MirrorTargetReport {
 /// The result of comparing a target with its source.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct MirrorVerifyReport {
-    /// When the source took the compared snapshot, as in RFC 3339.
+    /// When the source took the compared snapshot, in RFC 3339 format.
     pub snapshot_time: String,
     /// Number of files that were compared. Each hard link counts separately.
     pub files: u64,

@@ -80,7 +80,7 @@ pub struct MetadataNodeReport {
     pub match_index: Option<u64>,
     /// Time since the node last responded to the leader.
     pub last_contact_ms: Option<u64>,
-    /// False while the node catches up after it lost its disk.
+    /// False while the node catches up after losing its disk.
     pub votes: bool,
     /// What is wrong with the node: `disk hangs`, `stalled`, `has lost entries` or `runs twice`.
     /// `status` explains it.
@@ -127,7 +127,7 @@ pub struct StorageNodeReport {
     pub address: SocketAddr,
     /// `unknown`, `alive`, `suspect` (gets no new work) or `dead` (its replicas do not count).
     pub state: String,
-    /// Increases with each start of the node.
+    /// Increases each time the node starts.
     #[schemars(with = "u64")]
     pub incarnation: Incarnation,
     /// The id of the data directory.
@@ -136,7 +136,7 @@ pub struct StorageNodeReport {
     pub last_contact_ms: Option<u64>,
     /// The size of the disk.
     pub capacity_bytes: Option<u64>,
-    /// The free space of the disk.
+    /// The free space on the disk.
     pub available_bytes: Option<u64>,
     /// The space that chunks use.
     pub used_bytes: Option<u64>,
@@ -322,7 +322,7 @@ pub struct HealthChangeReport {
     pub from: String,
     /// The new state.
     pub to: String,
-    /// The evidence, in words.
+    /// The evidence, as text.
     pub cause: String,
 }
 

@@ -18,19 +18,19 @@ use std::collections::BTreeSet;
 pub struct PreparationReport {
     /// False if the mirror has recorded only a part of the source's setup.
     pub is_complete: bool,
-    /// The changes, in their order.
+    /// The changes, in order.
     pub changes: Vec<PreparedChange>,
     /// What cannot be changed at this site.
     pub refused: Vec<RefusedChange>,
-    /// What only this site has. It stays.
+    /// Settings that exist only at this site. They are kept.
     pub only_here: Vec<String>,
-    /// This site's own users that the changes take for the source's users of the same names.
+    /// This site's existing users that are treated as the source's users with the same names.
     pub matched_users: Vec<String>,
     /// The source's users that have no client file for this site.
     pub users_without_client_file: Vec<String>,
-    /// The users that have access keys at the source, and none at this site.
+    /// The users that have access keys at the source, but none at this site.
     pub users_without_access_key: Vec<String>,
-    /// What neither the mirror nor this command can bring.
+    /// Settings that neither the mirror nor this command can copy.
     pub not_copied: Vec<&'static str>,
 }
 

@@ -24,7 +24,7 @@ pub struct ProcessReport {
     pub address: SocketAddr,
     /// True if the node responded.
     pub responding: bool,
-    /// Why the node did not respond. The fields after this one are null then.
+    /// Why the node did not respond. In that case, the remaining fields are null.
     pub error: Option<String>,
     /// True if the node can serve requests.
     pub ready: Option<bool>,
@@ -122,7 +122,7 @@ pub struct LeaderlessReport {
     pub term: u64,
     /// The last log entry that was applied.
     pub applied_index: u64,
-    /// The clock of the cluster, which stops while there is no leader.
+    /// The cluster's clock, which stops while there is no leader.
     pub cluster_time_ms: u64,
     /// The metadata nodes.
     pub metadata: Vec<ProcessReport>,

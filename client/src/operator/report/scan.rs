@@ -10,7 +10,7 @@ use serde::Serialize;
 /// The scans of all metadata and storage nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ScansReport {
-    /// The scans, by node. Nodes of 0.2.0 report none.
+    /// The scans, by node. Nodes running 0.2.0 report none.
     pub scans: Vec<ScanReport>,
     /// The names of the nodes that did not respond.
     pub unreachable: Vec<String>,
@@ -23,13 +23,13 @@ pub struct ScanReport {
     pub node: String,
     /// The name of the scan, such as `audit` or `scrub`.
     pub scan: String,
-    /// When the running pass began, as in RFC 3339. Null between passes.
+    /// When the running pass began, in RFC 3339 format. Null between passes.
     pub started_at: Option<String>,
     /// The number of items that the running pass has visited. Null between passes.
     pub items: Option<u64>,
     /// An estimate of the number of items in a whole pass.
     pub expected_items: Option<u64>,
-    /// When the last whole pass ended, as in RFC 3339.
+    /// When the last whole pass ended, in RFC 3339 format.
     pub finished_at: Option<String>,
     /// How long that pass took.
     pub duration_ms: Option<u64>,

@@ -17,7 +17,7 @@ pub struct SessionReport {
     pub user: String,
     /// The host and the mount point, as reported by the mount.
     pub label: String,
-    /// When the session was opened, as in RFC 3339.
+    /// When the session was opened, in RFC 3339 format.
     pub opened: String,
     /// The files that the session locks or holds open.
     pub files: Vec<ClaimReport>,
@@ -33,7 +33,7 @@ pub struct ClaimReport {
     pub name: FileName,
     /// True if all names of the file were deleted.
     pub deleted: bool,
-    /// True if the mount keeps the locks between their uses, so programs may hold fewer.
+    /// True if the mount caches the locks between uses, so programs may hold fewer.
     pub cached: bool,
     /// The locks; empty for a deleted file that is only open.
     pub locks: Vec<LockReport>,
@@ -67,7 +67,8 @@ pub struct DelegationReport {
     pub first_directory: String,
     /// The number of delegated directories.
     pub directories: u32,
-    /// True if the mount did not return the delegation in time. It then blocks nobody.
+    /// True if the mount did not return the delegation in time. It then no longer blocks other
+    /// clients.
     pub revoked: bool,
 }
 

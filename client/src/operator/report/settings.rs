@@ -41,7 +41,7 @@ pub struct SettingReport {
     pub min: u64,
     /// The highest value that is allowed.
     pub max: u64,
-    /// How other settings limit the value, in words.
+    /// How other settings limit the value, as text.
     pub constraint: Option<&'static str>,
     /// What the setting does.
     pub description: &'static str,

@@ -36,7 +36,7 @@ pub struct SnapshotReport {
     pub name: String,
     /// A unique decimal id. A later snapshot with the same name gets a different one.
     pub id: String,
-    /// When the snapshot was taken, as in RFC 3339.
+    /// When the snapshot was taken, in RFC 3339 format.
     pub time: String,
     /// The user who took the snapshot; null for a scheduled snapshot.
     pub by: Option<String>,
@@ -83,11 +83,11 @@ pub struct RollbackReport {
     pub undo_snapshot: Option<String>,
     /// The names that could not be restored.
     pub failed: Vec<UnrestoredName>,
-    /// What no restore brings back, such as `grants`, `quotas` and `bucket settings`.
+    /// Settings that a restore never brings back, such as `grants`, `quotas` and `bucket settings`.
     pub not_restored: Vec<&'static str>,
-    /// The directories that came back without settings that they had.
+    /// The directories that were restored without some of their former settings.
     pub missing_settings: Vec<MissingSettings>,
-    /// The directories that the snapshot lacks, but that stay because of their settings.
+    /// The directories that are not in the snapshot, but were kept because of their settings.
     pub kept_directories: Vec<String>,
 }
 
@@ -105,7 +105,7 @@ pub struct UnrestoredName {
 pub struct MissingSettings {
     /// The directory's full path.
     pub directory: String,
-    /// Some of `grants`, `quota`, `bucket settings` and `replication setting`.
+    /// One or more of `grants`, `quota`, `bucket settings` and `replication setting`.
     pub settings: Vec<&'static str>,
 }
 

@@ -30,7 +30,7 @@ pub struct StatusReport {
     pub gateways: Vec<super::node::GatewayReport>,
     /// The sources and targets of mirrors. Only the 64 in the worst state are listed.
     pub mirrors: Vec<super::MirrorReport>,
-    /// The backups of the metadata.
+    /// The metadata backups.
     pub backups: BackupStatus,
     /// Number of files.
     pub files: u64,
@@ -49,12 +49,12 @@ pub struct StatusReport {
     pub pending_deletion_bytes: u64,
     /// The space that storage nodes still use for files lost in a metadata recovery.
     pub unknown_bytes: u64,
-    /// What the deletion of unused blobs waits for, in words: a backup, repair or a storage node;
+    /// What the deletion of unused blobs waits for, as text: a backup, repair or a storage node;
     /// null if nothing is known.
     pub deletion_waits_for: Option<String>,
     /// The size of the disks; null if no storage node is alive.
     pub capacity_bytes: Option<u64>,
-    /// The free space of the disks; null if no storage node is alive.
+    /// The free space on the disks; null if no storage node is alive.
     pub available_bytes: Option<u64>,
     /// The space for files with the default replication; null if no storage node is alive.
     pub usable: Option<SpaceStatus>,
@@ -62,7 +62,7 @@ pub struct StatusReport {
     pub replication: u8,
     /// The failure domains.
     pub domains: DomainCounts,
-    /// The failures that all data survives; null if that is unknown, or if there is none.
+    /// The failures that all data survives; null if that is unknown, or if there is no data.
     pub survives: Option<SurvivedFailures>,
     /// The progress of rebalancing.
     pub balance: BalanceStatus,
@@ -70,7 +70,7 @@ pub struct StatusReport {
     pub pending_copies: u64,
     /// The progress of repair; null while a new leader waits for storage nodes to report.
     pub repair: Option<RepairStatus>,
-    /// The clock of the cluster, which stops while there is no leader.
+    /// The cluster's clock, which stops while there is no leader.
     pub cluster_time_ms: u64,
 }
 
@@ -222,7 +222,7 @@ pub struct UnhealthyNodeReport {
     pub state: String,
     /// Time since the state changed.
     pub state_for_ms: Option<u64>,
-    /// The evidence for the state, in words.
+    /// The evidence for the state, as text.
     pub cause: Option<String>,
     /// Time since the last heartbeat.
     pub last_contact_ms: Option<u64>,
@@ -389,7 +389,7 @@ impl From<&RepairSummary> for RepairStatus {
 /// The chunks whose repair waits for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct WaitingChunks {
-    /// The reason in words.
+    /// The reason, as text.
     pub reason: String,
     /// Number of chunks.
     pub chunks: u64,

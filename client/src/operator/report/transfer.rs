@@ -10,8 +10,8 @@ use std::ops::AddAssign;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct TransferReport {
     /// `uploaded`, `downloaded`, `verified`, `unchanged` (the file was already there), `linked` (a
-    /// hard link to another name in the directory), `skipped` (a device node, or a symbolic link to
-    /// outside of the directory) or `failed`.
+    /// hard link to another name in the directory), `skipped` (a device node, or a symbolic link
+    /// that points outside the directory) or `failed`.
     pub outcome: &'static str,
     /// The name in the cluster.
     #[schemars(with = "Option<String>")]
@@ -44,7 +44,7 @@ pub struct TransferTotalsReport {
     pub bytes: u64,
     /// Number of bytes that interrupted runs had already transferred.
     pub resumed_bytes: u64,
-    /// The attributes that the copies lack.
+    /// The attributes that were not copied.
     pub left_out: Omissions,
     /// The error that stopped the command before it had tried all files.
     pub error: Option<String>,
@@ -53,7 +53,7 @@ pub struct TransferTotalsReport {
 /// The attributes that a copy left out. Each field counts files and directories.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Omissions {
-    /// Entries with another owner or group than their source.
+    /// Entries whose owner or group differs from the source.
     pub owners: u64,
     /// Entries without the access ACL or the default ACL of their source.
     pub acls: u64,
@@ -61,9 +61,9 @@ pub struct Omissions {
     pub extended_attributes: u64,
     /// Entries without the set-ID bits, `security.*` or `trusted.*` attributes of their source.
     pub privileges: u64,
-    /// Existing directories that stay more open than their source.
+    /// Existing directories that remain more permissive than their source.
     pub directory_modes: u64,
-    /// Entries with extended attributes that no option keeps, such as NFSv4 ACLs.
+    /// Entries with extended attributes that no option can preserve, such as NFSv4 ACLs.
     pub unsupported: u64,
 }
 

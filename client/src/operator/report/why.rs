@@ -16,15 +16,15 @@ pub enum WhyReport {
         /// The file's least healthy chunk.
         #[serde(flatten)]
         worst: ChunkAnswer,
-        /// The older versions, parts, deleted files and open uploads that have this name and lack
-        /// replicas.
+        /// The older versions, parts, deleted files and open uploads that have this name and are
+        /// missing replicas.
         others: Vec<String>,
     },
     /// A file that is empty, or consists of a single hole.
     FileWithoutChunks {
         /// The name of the file, and why it needs no storage node.
         file: Vec<String>,
-        /// The other references that have this name and lack replicas.
+        /// The other references that have this name and are missing replicas.
         others: Vec<String>,
     },
     /// A storage node.

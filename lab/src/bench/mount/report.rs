@@ -43,7 +43,7 @@ pub(super) struct Timing {
 pub(super) struct WorkloadReport {
     /// The workload's name, as for `--only`.
     work: &'static str,
-    /// Whether the workload ran and had the right result.
+    /// Whether the workload ran and produced the correct result.
     outcome: WorkloadOutcome,
     /// Why the workload failed or was skipped; otherwise null.
     reason: Option<String>,
@@ -56,7 +56,7 @@ pub(super) struct WorkloadReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum WorkloadOutcome {
-    /// The result was right.
+    /// The result was correct.
     Ok,
     /// A program is not installed.
     Skipped,

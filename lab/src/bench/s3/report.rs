@@ -16,7 +16,7 @@ const LARGE_BYTES: u64 = 1 << 20;
 pub struct S3BenchReport {
     /// The results for each kind of request.
     pub work: Vec<S3WorkReport>,
-    /// The highest memory use of the gateway since it started; null if it has ended.
+    /// The gateway's peak memory use since it started; null if it has exited.
     pub gateway_memory_peak_bytes: Option<u64>,
 }
 
@@ -28,16 +28,15 @@ pub struct S3WorkReport {
     work: &'static str,
     /// Number of successful requests.
     pub operations: u64,
-    /// Number of requests that were repeated, because the gateway was busy or the connection
-    /// failed.
+    /// Number of requests that were retried because the gateway was busy or the connection failed.
     retries: u64,
     /// The duration of the measurement.
     seconds: f64,
-    /// Number of transferred bytes of objects, not counting replicas.
+    /// Number of object bytes transferred, not counting replicas.
     bytes: u64,
-    /// The durations of the requests, with their retries.
+    /// The durations of the requests, including retries.
     latency_ms: LatencyReport,
-    /// CPU time of the gateway; null if it has ended.
+    /// The gateway's CPU time; null if it has exited.
     gateway_cpu_ms: Option<u64>,
     /// CPU time of all metadata and storage nodes; null if one of them did not report or was
     /// restarted.

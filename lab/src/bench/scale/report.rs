@@ -25,7 +25,7 @@ pub struct SizeReport {
     pub files: u64,
     /// The number of storage hosts.
     pub hosts: u64,
-    /// The number of disks of all hosts.
+    /// The number of disks across all hosts.
     pub disks: u64,
     /// The figures, in the order in which they were measured.
     pub figures: Vec<ScaleFigure>,
@@ -42,7 +42,7 @@ pub struct ScaleFigure {
     pub value: f64,
     /// The unit of the value.
     pub unit: Unit,
-    /// The value divided by that of the first size, unless that is zero or missing.
+    /// The value divided by the value for the first size, unless that is zero or missing.
     pub ratio: Option<f64>,
 }
 
@@ -54,9 +54,9 @@ pub enum Unit {
     Seconds,
     /// A size.
     Bytes,
-    /// A number of things.
+    /// A count.
     Count,
-    /// A number of things in each second.
+    /// A count per second.
     PerSecond,
     /// CPU time divided by elapsed time.
     Cores,

@@ -16,24 +16,24 @@ use dfs_core::wire::metadata::{
 
 #[derive(Args, Debug)]
 pub struct SettingArgs {
-    /// Owner of a new home, and of the files that the user creates with the command line, S3 or a
-    /// personal mount
+    /// Owner of a new home directory and of the files that the user creates with the command line,
+    /// S3 or a personal mount
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(..i64::from(u32::MAX)))]
     uid: Option<u32>,
-    /// Their group [default: the uid]
+    /// Group of those files [default: the uid]
     #[arg(long, value_name = "N", requires = "uid", value_parser = clap::value_parser!(u32).range(..i64::from(u32::MAX)))]
     gid: Option<u32>,
-    /// Limit for the home and all buckets of the user together, such as 100GiB, or none
+    /// Combined size limit for the user's home directory and buckets, such as 100GiB, or none
     #[arg(long, value_name = "SIZE", value_parser = byte_limit)]
     quota: Option<LimitChange>,
-    /// Limit for their files and directories, such as 1M, or none [default: one per 16 KiB of
-    /// --quota, at least 10k]
+    /// Maximum number of files and directories in them, such as 1M, or none [default: one per 16
+    /// KiB of --quota, at least 10k]
     #[arg(long, value_name = "N", value_parser = file_limit)]
     files: Option<LimitChange>,
-    /// Number of S3 buckets that the user may own
+    /// Maximum number of S3 buckets that the user can own
     #[arg(long, value_name = "N")]
     pub buckets: Option<u32>,
-    /// Let the user enable object lock, with retentions of up to this time, such as 90d, or none
+    /// Let the user enable object lock, with this maximum retention period, such as 90d, or none
     #[arg(long, value_name = "TIME", value_parser = lock_days)]
     object_lock: Option<u32>,
     #[command(flatten)]
@@ -51,7 +51,7 @@ fn lock_days(text: &str) -> Result<u32, String> {
     };
     match u32::try_from(seconds.div_ceil(SECONDS_PER_DAY)) {
         Ok(days) if u64::from(days) <= RETENTION_DAYS_MAX => Ok(days),
-        _ => Err(format!("the longest retention is {RETENTION_DAYS_MAX}d")),
+        _ => Err(format!("the maximum retention period is {RETENTION_DAYS_MAX}d")),
     }
 }
 

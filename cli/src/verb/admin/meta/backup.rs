@@ -20,8 +20,8 @@ const EXAMPLES: &str = "\
 Example:
   dfs-cli meta backup /srv/backups/metadata.backup
 
-The backup contains the names of all files and where their chunks are, but not their content. \
-                        Three storage nodes also keep backups by themselves.";
+The backup contains the names of all files and the locations of their chunks, but not their \
+contents. Three storage nodes also keep backups automatically.";
 
 /// Maximum number of attempts at a backup.
 ///
@@ -75,8 +75,8 @@ pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), 
         }
     }
 
-    let text = "the metadata leader or its Raft snapshot changed again and again during the \
-                backup; try again later";
+    let text = "the metadata leader or its Raft snapshot kept changing during the backup; try \
+         again later";
     Err(Failure::new(FailureKind::Unavailable, text))
 }
 

@@ -13,11 +13,10 @@ const EXAMPLES: &str = "\
 Example:
   dfs-cli meta discard-unknown
 
-After `meta recover`, storage nodes keep the chunks of files that the recovered metadata does not \
-                        know, because a newer backup could bring these files back. `dfs-cli \
-                        status` shows their size. This command deletes them for good. Use it when \
-                        you have checked the result of the recovery. Parity stays for as long as a \
-                        known file needs it.";
+After `meta recover`, storage nodes keep the chunks of files that are missing from the recovered \
+metadata, because a newer backup could bring these files back. `dfs-cli status` shows their size. \
+This command deletes them permanently. Use it once you have checked the result of the recovery. \
+Parity is kept for as long as a known file needs it.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -42,9 +41,9 @@ impl DiscardArgs {
                 let amount = format!("{replicas} ({})", ByteCount(status.unknown_bytes));
 
                 let question = format!(
-                    "storage nodes have found {amount} of files that a recovery has lost\ndelete \
-                     these and all others for good, so that no backup can bring the files back? \
-                     [y/N] "
+                    "storage nodes found {amount} of files that were lost in a \
+                     recovery\npermanently delete these and any others, so that no backup can \
+                     bring the files back? [y/N] "
                 );
                 if !self.yes && !confirmed(world, question).await? {
                     return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
@@ -54,7 +53,8 @@ impl DiscardArgs {
                 // request fail if another recovery happened while the user was answering.
                 client.admin().discard_unknown_chunks(status.history).await?;
                 note(format_args!(
-                    "gave up the unknown chunks; the storage nodes delete them, {amount} so far"
+                    "discarded the unknown chunks; the storage nodes are deleting them ({amount} \
+                     so far)"
                 ));
                 Ok(())
             },

@@ -26,74 +26,74 @@ Examples:
   dfs-cli meta recover --dry-run --from /mnt/disk1/backups
   dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key
   dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key --from \
-                        /mnt/disk1/backups
+/mnt/disk1/backups
   dfs-cli meta recover --config /etc/dfs/node.toml --lost metadata-2,metadata-3
 
-Use this only if most metadata nodes have lost their disks for good, or if `dfs-cli status` says \
-                        that the metadata is an old copy. Otherwise start them again: the cluster \
-                        continues when a majority is there.
+Use this only if a majority of metadata nodes have permanently lost their disks, or if `dfs-cli \
+status` says that the metadata is an old copy. Otherwise start them again: the cluster resumes as \
+soon as a majority is running.
 
 1. Stop all metadata nodes.
-2. Run --dry-run on each node that has kept its disk.
+2. Run --dry-run on each node that still has its disk.
 3. If a backup on a storage node has a higher log entry than all these nodes, or no disk is left, \
-                        restore it with --from. That works on any machine.
-4. Otherwise recover the node with the highest term; among equals, the one with the highest log \
-                        entry. Name the others with --lost.
+restore it with --from. That works on any machine.
+4. Otherwise recover the node with the highest term; if there is a tie, choose the one with the \
+highest log entry. List the others with --lost.
 
-If the metadata is an old copy, its log has grown since, so these numbers can mislead. Use the \
-                        newest backup or disk from before the copy was put back.
+If the metadata is an old copy, its log has grown since, so these numbers can be misleading. Use \
+the newest backup or disk from before the copy was put back.
 
-Changes that the node or the backup does not have are lost, so keep the other disks until you have \
-                        checked the result.
+Changes missing from the chosen node or backup are lost, so keep the other disks until you have \
+checked the result.
 
-The recovered cluster serves one administrator at once: a new one with --recovery-key, or the one \
-                        that --admin names. Other clients wait until all storage nodes have \
-                        returned their revocation lists. Keys that the recovered metadata does \
-                        not know need `dfs-cli certs admit`.
+The recovered cluster initially serves only one administrator: a new one with --recovery-key, or \
+the one given with --admin. Other clients wait until all storage nodes have returned their \
+revocation lists. Keys that the recovered metadata does not know need `dfs-cli certs admit`.
 
-A backup does not contain the secret behind S3 access keys. After a restore with --from, they work \
-                        again when `dfs-cli s3 secret import` has run.";
+A backup does not contain the master secret for S3 access keys. After a restore with --from, they \
+work again once you run `dfs-cli s3 secret import`.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct RecoverArgs {
-    /// The root key that `dfs-cli init` has written; the cluster gets a new signing key from it
+    /// The root key written by `dfs-cli init`, used to give the cluster a new signing key
     #[arg(long, value_name = "FILE", conflicts_with = "dry_run")]
     recovery_key: Option<PathBuf>,
     #[command(flatten)]
     machine: MachineArgs,
-    /// For a node that does not run in the service: TOML file with its settings
+    /// TOML settings file, for a node that is not run by the service
     #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "recovery_key"])]
     config: Option<PathBuf>,
-    /// Backup to restore: a file, or the directory `backups` of a storage node
+    /// Backup to restore: a file, or a storage node's `backups` directory
     #[arg(long, value_name = "PATH")]
     from: Option<PathBuf>,
-    /// Restore the backup only up to this log entry; files deleted since may have lost their content
+    /// Restore the backup only up to this log entry; files deleted since then may have lost their
+    /// content
     #[arg(long, value_name = "ENTRY", requires = "from", conflicts_with = "dry_run")]
     until: Option<u64>,
-    /// The other metadata nodes, whose disks are lost for good
+    /// The other metadata nodes, whose disks are permanently lost
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
     lost: Vec<NodeName>,
-    /// Client file of the administrator who is served at once [default: a new one with
+    /// Client file of the administrator who gets immediate access [default: a new one with
     /// --recovery-key, or else your own]
     #[arg(long, value_name = "FILE", conflicts_with = "dry_run")]
     admin: Option<PathBuf>,
-    /// Where to write the client file of the new administrator [default: recovery-XXXXXXXX.toml]
+    /// Where to write the new administrator's client file [default: recovery-XXXXXXXX.toml]
     #[arg(long, value_name = "FILE", requires = "recovery_key", conflicts_with = "admin")]
     client_file: Option<PathBuf>,
-    /// On a machine that is in no cluster: the address at which others reach it [default: that of
-    /// its default route]
+    /// On a machine outside any cluster: the address that others use to reach it [default: its
+    /// address on the default route]
     #[arg(long, value_name = "IP", requires = "from", conflicts_with = "config")]
     address: Option<IpAddr>,
-    /// On such a machine: the UDP port for its metadata node [default: 7001]
+    /// On a machine outside any cluster: the UDP port for its metadata node [default: 7001]
     #[arg(long, value_name = "PORT", requires = "from", conflicts_with = "config", value_parser = clap::value_parser!(u16).range(1..65_000))]
     port: Option<u16>,
-    /// On such a machine: a name that no host of the cluster has [default: its host name and a
-    /// number]
+    /// On a machine outside any cluster: a name not used by any host in the cluster [default: its
+    /// host name and a number]
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "config", value_parser = domain_name)]
     name: Option<String>,
-    /// Only show what the metadata of this node contains; with --from, check the backups and list
-    /// their restore points
+    /// Only show what this node's metadata contains; with --from, check the backups and list their
+    /// restore points
     #[arg(long)]
     dry_run: bool,
 }
@@ -190,18 +190,18 @@ impl RecoverArgs {
 fn report_administrator(outcome: &Recovered) {
     match &outcome.admin {
         None => note(
-            "warning: no administrator was named, so all clients wait for every storage node; if \
-             one is lost, recover again with --admin FILE",
+            "warning: no administrator was specified, so all clients wait for every storage node; \
+             if one is lost, recover again with --admin FILE",
         ),
         Some(admin) => {
             let name = &admin.record.name;
             let path = admin.path.display();
             if admin.new.is_some() {
-                note(format_args!("wrote the client file of a new administrator to {path}"));
+                note(format_args!("wrote the client file for a new administrator to {path}"));
             }
 
             note(format_args!(
-                "{name} is served at once, with --cluster {path}; other clients wait until all \
+                "{name} has immediate access with --cluster {path}; other clients wait until all \
                  storage nodes have returned their revocation lists"
             ));
             note(
@@ -235,14 +235,11 @@ fn report_recovery(state: &RecoveredState) {
     ));
     note(
         "changes after this entry are lost: newer files are missing, and files that were deleted \
-         or moved since are back",
+         or moved since then have reappeared",
     );
 
     if *log_damaged {
-        note(
-            "the Raft log of this node is damaged, so some of its latest changes may be missing \
-             too",
-        );
+        note("this node's Raft log is damaged, so some of its latest changes may be missing too");
     }
     if state.ignored_backup_bytes > 0 {
         note(format_args!(
@@ -252,7 +249,7 @@ fn report_recovery(state: &RecoveredState) {
     }
     if *uploads > 0 {
         note(format_args!(
-            "{} must start again",
+            "{} must be restarted",
             count(*uploads, "interrupted upload", "interrupted uploads")
         ));
     }
@@ -260,8 +257,8 @@ fn report_recovery(state: &RecoveredState) {
     if *silent_storage > 0 {
         let silent_nodes = count(*silent_storage as u64, "storage node", "storage nodes");
         note(format_args!(
-            "{silent_nodes} did not respond; check with `dfs-cli status` that all accept this \
-             recovery"
+            "{silent_nodes} did not respond; check with `dfs-cli status` that they all accept \
+             this recovery"
         ));
     }
 }
@@ -280,16 +277,16 @@ fn report_next_steps(Recovered { state, settings, is_new, .. }: &Recovered, has_
         note("now start the service");
         if *is_new {
             note(format_args!(
-                "this machine has the new {node}; on each other machine run: dfs-cli set-address \
-                 --metadata {address}"
+                "this machine now hosts the new {node}; on every other machine, run: dfs-cli \
+                 set-address --metadata {address}"
             ));
             note("give users that address for their client files");
         }
 
         for other in other_nodes {
             note(format_args!(
-                "then, on the machine of {other}, move its old data aside and run: dfs-cli disks \
-                 replace {other}; if that machine is lost: dfs-cli meta remove {other}"
+                "then, on the machine that ran {other}, move its old data aside and run: dfs-cli \
+                 disks replace {other}; if that machine is lost: dfs-cli meta remove {other}"
             ));
         }
         return;

@@ -17,9 +17,10 @@ Examples:
   dfs-cli mirror prepare projects
   dfs-cli mirror prepare projects --skip-warnings
 
-Run it at the target, before or after `promote`. It works from what the mirror has recorded, so the \
-source may be gone. Read the list before you confirm: an intruder at the source can choose it. The \
-exit code is 6 if something is refused or fails; the other changes are still made.";
+Run it at the target, before or after `promote`. It uses the settings that the mirror recorded, \
+so it works even if the source is offline. Read the list before you confirm: an intruder at the \
+source could control what it contains. The exit code is 6 if any change is refused or fails; the \
+other changes are still made.";
 
 /// Why a target may have no record of its source's setup.
 const NEEDS: &str = "that needs a complete round, a source newer than 0.2.0, and `dfs-cli upgrade finalize` at the target";
@@ -35,14 +36,15 @@ pub struct PrepareArgs {
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
-    /// Also withdraw what was made at this site and the source lacks, as after a failback
+    /// Also withdraw access that was granted at this site but not at the source, for example after
+    /// a failback
     #[arg(long)]
     prune: bool,
-    /// After `snapshot restore`: bring back the grants and quotas of deleted directories, and
-    /// withdraw nothing
+    /// After `snapshot restore`: bring back the grants and quotas of deleted directories, without
+    /// withdrawing anything
     #[arg(long, conflicts_with = "prune")]
     restored: bool,
-    /// Leave out the changes that have a warning, such as public access and lifecycle rules
+    /// Skip changes that have a warning, such as public access and lifecycle rules
     #[arg(long)]
     skip_warnings: bool,
     /// Print JSON (described in docs/reference/json.md)
@@ -102,11 +104,11 @@ impl PrepareArgs {
         note(format_args!("made {}", changes(report.changes.len() - failures)));
         let message = match failures + report.refused.len() {
             0 if report.is_complete => return Ok(()),
-            0 => "the mirror has not recorded all users and grants of the source".to_owned(),
+            0 => "the mirror has not recorded all of the source's users and grants".to_owned(),
             remaining => format!("{} could not be made", changes(remaining)),
         };
         Err(Failure::new(FailureKind::Refused, message)
-            .hint("see the list above; this command can be repeated"))
+            .hint("see the list above; it is safe to run this command again"))
     }
 }
 
@@ -138,7 +140,9 @@ async fn apply(
 
         // Somebody else may have taken the user's name, and must not get its grants.
         if error.kind() == ErrorKind::Unavailable || matches!(step.item, SetupItem::User { .. }) {
-            return Err(Failure::from(error).hint("run this command again for the other changes"));
+            return Err(
+                Failure::from(error).hint("run this command again to make the remaining changes")
+            );
         }
     }
     Ok(())
@@ -167,7 +171,7 @@ fn lines(report: &PreparationReport) -> Vec<String> {
 
     lines.push(String::new());
     lines.push(format!("not copied: {}", report.not_copied.join("; ")));
-    lines.extend(user_line("existing users that count as the source's", &report.matched_users));
+    lines.extend(user_line("existing users treated as the source's users", &report.matched_users));
     lines.extend(user_line(
         "no client file yet (`dfs-cli invite`)",
         &report.users_without_client_file,
@@ -178,11 +182,16 @@ fn lines(report: &PreparationReport) -> Vec<String> {
     ));
     if !report.users_without_client_file.is_empty() {
         lines.push(
-            "a client file or a key also gives a user this site's grants to everyone".to_owned(),
+            "a client file or a key also gives a user whatever this site grants to `everyone`"
+                .to_owned(),
         );
     }
     if !report.only_here.is_empty() {
-        lines.push("what is only here stays; --prune offers to withdraw such rights".to_owned());
+        lines.push(
+            "settings that exist only here are kept; --prune offers to withdraw the access \
+             they give"
+                .to_owned(),
+        );
     }
     if !report.is_complete {
         lines.push(
@@ -226,10 +235,10 @@ impl SetupSummary {
             0 if !facts.is_complete => {
                 return unknown(format!("incomplete or out of date; see {command}"));
             }
-            0 if plan.only_here.is_empty() => "as at the source".to_owned(),
+            0 if plan.only_here.is_empty() => "same as at the source".to_owned(),
             0 => {
                 let settings = count(plan.only_here.len() as u64, "setting", "settings");
-                format!("as at the source, plus {settings} only here; see {command}")
+                format!("same as at the source, plus {settings} only here; see {command}")
             }
             _ => format!(
                 "the sites differ in users, grants, quotas or buckets ({}); run {command}",

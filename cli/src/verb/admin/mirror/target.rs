@@ -30,33 +30,33 @@ Examples:
   dfs-cli mirror add projects --from - --every 5m --limit 50MiB < invitation
   dfs-cli mirror add projects --from INVITATION --keep before-failback
 
-Run it as root on a machine of the cluster that gets the copy. Its service runs the mirror. Run it \
-                        on a second machine too, so that either can; the same command also \
-                        replaces a revoked key.";
+Run it as root on a machine in the target cluster. That machine's service runs the mirror. Repeat \
+it on a second machine so that either one can take over. The same command also replaces a revoked \
+key.";
 
 const VERIFY_HELP: &str = "\
 Examples:
   dfs-cli mirror verify projects
   dfs-cli mirror verify projects --all
 
-It compares all names and attributes, and a sample of the bytes. The service does that once a \
-                           week. Rounds wait meanwhile. The exit code is 7 if something differs.";
+Compares all names and attributes, and a sample of the data. The service also does this once a \
+week. Mirroring pauses during the check. The exit code is 7 if anything differs.";
 
 const RESYNC_HELP: &str = "\
 Examples:
   dfs-cli mirror resync projects
-  dfs-cli mirror resync projects --from INVITATION      if the source was made again
+  dfs-cli mirror resync projects --from INVITATION      if the source was recreated
 
-The copy becomes what the source is now, even if that is empty or older. Its last snapshot is held \
-                           first.";
+The copy is updated to match the source, even if the source is empty or older. The copy's latest \
+snapshot is put on hold first.";
 
 const PROMOTE_HELP: &str = "\
 Examples:
   dfs-cli mirror promote projects            after `dfs-cli mirror demote` at the source
-  dfs-cli mirror promote projects --force    if the source is gone; its latest changes are missing
+  dfs-cli mirror promote projects --force    if the source is lost, along with its latest changes
 
-With --force, a demoted source also becomes writable again. Never write at both sites: only one \
-                            side of such changes can become the tree.";
+With --force, a demoted source also becomes writable again. Never write at both sites: their \
+changes cannot be merged.";
 
 /// What a target lacks after a forced promotion.
 const FORCED_LOSS: &str = "any later changes at the source are missing";
@@ -75,10 +75,10 @@ struct PlaceArgs {
 
 #[derive(Args, Debug)]
 pub struct PaceArgs {
-    /// Begin a round this often [default: 1m]
+    /// Interval between rounds [default: 1m]
     #[arg(long, value_name = "TIME", value_parser = interval)]
     every: Option<Duration>,
-    /// Read at most this much per second from the source, such as 50MiB; 0 is no limit
+    /// Bandwidth limit per second for reading from the source, such as 50MiB; 0 means no limit
     #[arg(long, value_name = "RATE")]
     limit: Option<RateLimit>,
 }
@@ -88,7 +88,7 @@ pub struct PaceArgs {
 pub struct AddArgs {
     #[command(flatten)]
     target: PlaceArgs,
-    /// The line that `dfs-cli mirror allow` has printed, or - to read it from standard input
+    /// The invitation from `dfs-cli mirror allow`, or - to read it from standard input
     #[arg(long, value_name = "INVITATION")]
     from: String,
     /// The directory at the source, if the invitation allows several
@@ -96,11 +96,11 @@ pub struct AddArgs {
     source: Option<FileName>,
     #[command(flatten)]
     pace: PaceArgs,
-    /// If the directory has changes that the source lacks, save them as a held snapshot with this
-    /// name
+    /// If the directory has changes that are not at the source, save them as a held snapshot with
+    /// this name
     #[arg(long, value_name = "NAME")]
     keep: Option<String>,
-    /// Accept a bucket with versioning, and copy only its current objects
+    /// Accept a versioned bucket, and copy only its current objects
     #[arg(long)]
     current_only: bool,
     /// Do not keep 24 hourly and 7 daily snapshots of the copy
@@ -115,7 +115,7 @@ pub struct AddArgs {
 pub struct VerifyArgs {
     #[command(flatten)]
     target: PlaceArgs,
-    /// Read all bytes at both sites
+    /// Read all data at both sites
     #[arg(long)]
     all: bool,
     /// Print JSON (described in docs/reference/json.md)
@@ -134,7 +134,7 @@ pub struct ResyncArgs {
     /// The directory at that source, if the invitation allows several
     #[arg(long, value_name = "DIRECTORY", value_parser = directory_name(), requires = "from")]
     source: Option<FileName>,
-    /// Accept a bucket with versioning as that source
+    /// Accept a versioned bucket as that source
     #[arg(long, requires = "from")]
     current_only: bool,
 }
@@ -144,7 +144,7 @@ pub struct ResyncArgs {
 pub struct PromoteArgs {
     #[command(flatten)]
     target: PlaceArgs,
-    /// Do not ask the source: go on from the last complete snapshot
+    /// Continue from the last complete snapshot without contacting the source
     #[arg(long)]
     force: bool,
 }
@@ -162,13 +162,14 @@ fn interval(text: &str) -> Result<Duration, String> {
 /// Says what a target lacks after a planned switch, as far as the source knows.
 fn planned_loss(has_interrupted_writes: Option<bool>) -> &'static str {
     match has_interrupted_writes {
-        Some(false) => "nothing is missing that was synced, and no mount reported other writes",
+        Some(false) => "no synced data is missing, and no mount reported other writes",
         Some(true) => {
-            "programs were still writing at the source, and what they had not synced is missing; \
-             `dfs-cli mirror demote` there names them"
+            "programs were still writing at the source, and their unsynced changes are missing; \
+             run `dfs-cli mirror demote` there to list them"
         }
         None => {
-            "that is all that the source stored, but it cannot say whether programs were writing"
+            "that is everything the source stored, but it cannot tell whether programs were still \
+             writing"
         }
     }
 }
@@ -203,7 +204,7 @@ impl PlaceArgs {
         let local_machine = dfs_lab::launcher::Layout::of(&cluster.path()?)?.first_machine();
         let machine = MachineArgs { dir: self.machine.dir.clone().or(local_machine) }.open();
         let machine = machine
-            .map_err(|failure| failure.hint("run this as root on a machine of the cluster"))?;
+            .map_err(|failure| failure.hint("run this as root on a machine in the cluster"))?;
 
         run_with_client(
             |world| machine.privileges.as_caller(|| cluster.client(world)),
@@ -280,12 +281,15 @@ impl AddArgs {
             // Set `--every` and `--limit` also if the mirror already existed.
             self.pace.apply(mirrors).await?;
             note(format_args!(
-                "{directory} is read-only, and follows {name} of the cluster {}",
+                "{directory} is read-only and follows {name} in the cluster {}",
                 invitation.cluster
             ));
             note(format_args!("not copied: {LEFT_OUT}"));
-            note("after the first round, `dfs-cli mirror prepare` offers the users, grants, quotas and buckets");
-            note("the service of this machine runs the mirror; see `dfs-cli mirror status`");
+            note(
+                "after the first round, `dfs-cli mirror prepare` can copy the users, grants, \
+                 quotas and buckets",
+            );
+            note("this machine's service runs the mirror; see `dfs-cli mirror status`");
             Ok(())
         })
     }
@@ -324,7 +328,7 @@ impl VerifyArgs {
         }
 
         note(format_args!(
-            "the snapshot of {} UTC equals its source: {}",
+            "the snapshot of {} UTC matches its source: {}",
             utc(comparison.time),
             mirror_progress(work)
         ));
@@ -346,7 +350,10 @@ impl ResyncArgs {
                 None => None,
             };
             machine_mirror.resync(source, self.current_only).await?;
-            note("the last snapshot is held; if this command is interrupted, the service goes on");
+            note(
+                "the last snapshot is held; if this command is interrupted, the service \
+                 continues the resync",
+            );
 
             // Copy in this process instead of the background service, and show the progress.
             let is_verification = false;
@@ -375,7 +382,7 @@ impl PromoteArgs {
             let snapshot = mirrors.promote(self.force).await?;
             note(format_args!("{} is writable", place.directory));
             if let Some(snapshot) = snapshot {
-                note(format_args!("it has the state of {} UTC; {loss_note}", utc(snapshot.time)));
+                note(format_args!("its contents are from {} UTC; {loss_note}", utc(snapshot.time)));
 
                 if self.force {
                     // A round may have completed since the status was read.

@@ -33,39 +33,38 @@ Examples:
   dfs-cli maintenance storage-2 --cancel
 
 The command is refused if chunks or writes would be unavailable without this node and the others \
-                                    that are dead, draining or in maintenance. Chunks that no \
-                                    longer have a majority of their copies are still repaired.
+that are dead, draining or in maintenance. Chunks that no longer have a majority of their copies \
+are still repaired.
 
-Before a reboot, use --host. It is also refused if the metadata nodes would have no majority \
-                                    without that host.";
+Before a reboot, use --host. The command is then also refused if the metadata nodes would have no \
+majority without that host.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
   dfs-cli nodes remove storage-4
   dfs-cli nodes remove --host oak
 
-The node must be dead or drained. Its number is barred, also with another disk, until `dfs-cli \
-                               nodes activate` takes it back. Its disk is not changed. With \
-                               --host, all keys of a machine that has joined are revoked too, for \
-                               good. That includes the keys of users that were made on it, such \
-                               as that of the administrator from `dfs-cli init`.";
+The node must be dead or drained. Its number is blocked, even with a different disk, until you \
+run `dfs-cli nodes activate`. Its disk is not changed. With --host, all of a joined machine's \
+keys are permanently revoked too. That includes user keys created on it, such as the \
+administrator's key from `dfs-cli init`.";
 
 const ACTIVATE_EXAMPLES: &str = "\
 Example:
   dfs-cli nodes activate storage-4
 
-The copies of a removed node count again when it has read them back, from ten minutes after its \
-                                 next start.";
+A removed node's copies count again once it has verified them. Verification begins ten minutes \
+after the node next starts.";
 
 #[derive(Args, Debug)]
 struct NodeArgs {
     /// Storage node, such as h4:/mnt/disk1 or storage-2
     #[arg(value_parser = parse_storage_node, required_unless_present_any = ["host", "zone"])]
     node: Option<NodeChoice>,
-    /// All storage nodes of this host
+    /// All storage nodes on this host
     #[arg(long, value_name = "NAME", conflicts_with = "node")]
     host: Option<String>,
-    /// All storage nodes of this zone
+    /// All storage nodes in this zone
     #[arg(long, value_name = "NAME", conflicts_with = "node")]
     zone: Option<String>,
     #[command(flatten)]
@@ -75,10 +74,10 @@ struct NodeArgs {
 #[derive(Args, Debug)]
 #[command(after_help = DRAIN_EXAMPLES)]
 pub struct DrainArgs {
-    /// Start the drain, and do not wait for its end
+    /// Start the drain without waiting for it to finish
     #[arg(long)]
     no_wait: bool,
-    /// Stop the drain, and use the node again
+    /// Cancel the drain and return the node to service
     #[arg(long, conflicts_with = "no_wait")]
     cancel: bool,
     #[command(flatten)]
@@ -91,7 +90,7 @@ pub struct MaintenanceArgs {
     /// How long the node may be offline
     #[arg(long = "for", value_name = "TIME", value_parser = parse_span, default_value = "1h")]
     time: Duration,
-    /// Begin although chunks, writes or the whole cluster will be unavailable
+    /// Start even if chunks, writes or the whole cluster will be unavailable
     #[arg(long)]
     force: bool,
     /// End the maintenance now
@@ -104,7 +103,7 @@ pub struct MaintenanceArgs {
 #[derive(Args, Debug)]
 #[command(after_help = REMOVE_EXAMPLES)]
 pub struct RemoveArgs {
-    /// Remove a dead node although it has the only copies of some chunks
+    /// Remove a dead node even if it holds the only copies of some chunks
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -122,8 +121,8 @@ pub struct ActivateArgs {
 
 /// Parses the name or the disk path of a storage node. Rejects the names of other nodes.
 pub fn parse_storage_node(text: &str) -> Result<NodeChoice, &'static str> {
-    const HINT: &str = "name a storage node, such as storage-2 or h4:/mnt/disk1, or use --host or \
-                        --zone; for metadata nodes see `dfs-cli meta`";
+    const HINT: &str = "specify a storage node, such as storage-2 or h4:/mnt/disk1, or use --host \
+         or --zone; for metadata nodes see `dfs-cli meta`";
 
     match text.parse::<NodeChoice>() {
         Ok(NodeChoice::Name(name)) if name.role != Role::Storage => Err(HINT),
@@ -176,7 +175,7 @@ impl DrainArgs {
             for node in nodes {
                 follow_drain(client, node, NOTES).await?;
                 note(format_args!(
-                    "{node} may be switched off; keep its disk until `dfs-cli nodes remove \
+                    "{node} can be switched off; keep its disk until `dfs-cli nodes remove \
                      {node}` has succeeded"
                 ));
             }
@@ -227,13 +226,13 @@ impl MaintenanceArgs {
 
             for gateway in self.excuse_gateways(client, self.time).await? {
                 note(format_args!(
-                    "{gateway} may be away for {} without an alarm",
+                    "{gateway} can be offline for {} without raising an alert",
                     span(self.time)
                 ));
             }
             for node in names_of(&nodes) {
                 note(format_args!(
-                    "{node} may be away for {} before its copies are replaced",
+                    "{node} can be offline for {} before its copies are replaced",
                     span(self.time)
                 ));
             }
@@ -242,7 +241,8 @@ impl MaintenanceArgs {
             }
             for member in members.into_iter().map(NodeName::metadata) {
                 note(format_args!(
-                    "{member} may be away; stop no other metadata node until this maintenance ends"
+                    "{member} can go offline; do not stop any other metadata node until this \
+                     maintenance ends"
                 ));
             }
             Ok(())
@@ -323,9 +323,9 @@ impl RemoveArgs {
                 None if self.descent.is_given() => {
                     return Err(Failure::new(
                         FailureKind::Usage,
-                        "--made-since needs --host, and a machine that has joined",
+                        "--made-since needs --host and a machine that has joined",
                     )
-                    .hint("use it with `dfs-cli certs revoke` for the key of the node"));
+                    .hint("use it with `dfs-cli certs revoke` for the node's key"));
                 }
                 None => None,
             };
@@ -334,7 +334,7 @@ impl RemoveArgs {
 
             if let Some((host, descendants)) = host.zip(descendants) {
                 client.joining().remove_host(host).await?;
-                note(format_args!("removed the host {host}, and revoked its keys"));
+                note(format_args!("removed the host {host} and revoked its keys"));
                 descent::finish(client, descendants).await?;
             }
             Ok(())
@@ -387,10 +387,11 @@ impl RemoveArgs {
             descendant.fate == Fate::OwnKey && descendant.info.host.as_deref() == Some(host)
         };
         if descendants.plan().iter().any(is_own_key) {
-            let message = format!("your own key was made on {host}, and would end with it");
+            let message =
+                format!("your own key was created on {host} and would be revoked with it");
             return Err(Failure::new(FailureKind::Refused, message).hint(
-                "run this as another administrator; `dfs-cli certs admin NAME` makes one with the \
-                 recovery key",
+                "run this as another administrator; `dfs-cli certs admin NAME` creates one with \
+                 the recovery key",
             ));
         }
 

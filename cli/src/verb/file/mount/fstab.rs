@@ -34,7 +34,7 @@ const PASSED: &[&str] = &[
 #[derive(Debug, Parser)]
 #[command(name = "mount.dfs")]
 struct HelperArgs {
-    /// Name of the cluster, CLUSTER:PATH, or path of its directory or file
+    /// Cluster name, CLUSTER:PATH, or path to a cluster directory or file
     cluster: OsString,
     /// Local directory on which to mount the cluster
     directory: OsString,
@@ -59,7 +59,7 @@ fn reason_to_ignore(name: &str) -> Option<&'static str> {
             Some("reads never change access times")
         }
         "lazytime" => Some("times are stored with each change"),
-        "local_excl" => Some("exclusive creates are now fast, and exclude all machines"),
+        "local_excl" => Some("exclusive creates are now fast and apply across all machines"),
         "hard" => Some("calls fail when the cluster does not respond within timeout=TIME"),
         _ => None,
     }

@@ -25,13 +25,13 @@ pub enum SyncAction {
     Copy,
     /// A name becomes a hard link to another file of the target.
     Link,
-    /// A file or directory gets other attributes, such as its modification time or mode.
+    /// A file's or directory's attributes are updated, such as its modification time or mode.
     Update,
     /// A directory is created.
     Mkdir,
     /// A file or directory is deleted.
     Delete,
-    /// A device node, or a symbolic link to outside of a local target, is not created.
+    /// A device node, or a symbolic link that points outside a local target, is not created.
     Skip,
     /// The path was deleted from the source during the run. The target keeps it until the next run.
     Vanish,
@@ -62,9 +62,9 @@ pub struct SyncTotalsReport {
     pub copied: u64,
     /// Total size of the copied files.
     pub bytes: u64,
-    /// Number of hard links that were made.
+    /// Number of hard links that were created.
     pub linked: u64,
-    /// Number of files and directories of which only attributes were changed.
+    /// Number of files and directories where only the attributes changed.
     pub updated: u64,
     /// Number of directories that were created.
     pub directories: u64,
@@ -78,7 +78,7 @@ pub struct SyncTotalsReport {
     pub vanished: u64,
     /// Number of paths that failed.
     pub failed: u64,
-    /// The attributes that the target lacks.
+    /// The attributes that were not copied to the target.
     pub left_out: Omissions,
     /// The error that stopped the run before it had tried all paths.
     pub error: Option<String>,
@@ -233,8 +233,8 @@ impl Journal {
 
         if !self.is_quiet && self.totals.skipped > 0 {
             note(format_args!(
-                "skipped {}: links to outside of {target} need --all-links, and device nodes need \
-                 --privileged",
+                "skipped {}: links that point outside {target} need --all-links, and device nodes \
+                 need --privileged",
                 count(self.totals.skipped, "file", "files")
             ));
         }
@@ -310,7 +310,7 @@ impl Journal {
             let kind = if self.failure_kinds.len() == 1 { first_kind } else { FailureKind::Other };
             let paths = count(failed, "path was", "paths were");
             return Err(Failure::new(kind, format_args!("{paths} not synced{consequence}"))
-                .hint("the reasons are listed above; --exclude leaves paths out"));
+                .hint("the reasons are listed above; use --exclude to skip paths"));
         }
 
         if vanished > 0 {

@@ -16,7 +16,7 @@ Examples:
   dfs-cli bench disk --files 100000
   dfs-cli bench disk --dir /mnt/disk1/bench --json
 
-It starts its own cluster on this machine, and never contacts another one.
+The benchmark starts its own cluster on this machine and never contacts another one.
 A million files need 8 GB of free space. Reads may come from the page cache.
 The generated metadata stays in DIR for later runs. Delete DIR when you are done.";
 
@@ -27,13 +27,13 @@ pub struct DiskBenchArgs {
     #[arg(long, value_name = "N", default_value_t = 1_000_000)]
     #[arg(value_parser = value_parser!(u64).range(100..=1_000_000_000))]
     files: u64,
-    /// Directory for the cluster: a new or empty one, or that of an earlier run
+    /// Directory for the cluster: new, empty, or left by an earlier run
     #[arg(long, value_name = "DIR", default_value = "dfs-bench-scale")]
     dir: PathBuf,
-    /// Duration of each measurement of a rate
+    /// Duration of each rate measurement
     #[arg(long, value_name = "TIME", default_value = "8s", value_parser = parse_span)]
     duration: Duration,
-    /// Time after which the measurements fail
+    /// Time limit for the measurements
     #[arg(long, value_name = "TIME", default_value = "60min", value_parser = parse_span)]
     timeout: Duration,
     /// Print JSON (described in docs/reference/json.md)

@@ -16,21 +16,21 @@ Examples:
   dfs-cli bench mirror --files 100000
   dfs-cli bench mirror --dir /var/tmp/scale --json
 
-It starts two clusters of its own on this machine, and never contacts another one.
+The benchmark starts two clusters of its own on this machine and never contacts another one.
 A million files need 7 GB of free space.
 The generated metadata stays in DIR for later runs. Delete DIR when you are done.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct MirrorBenchArgs {
-    /// Number of files at each site; a tenth of them is moved
+    /// Number of files at each site; a tenth of them are moved
     #[arg(long, value_name = "N", default_value_t = 1_000_000)]
     #[arg(value_parser = value_parser!(u64).range(100..=1_000_000))]
     files: u64,
-    /// Directory for the clusters: a new or empty one, or that of an earlier run
+    /// Directory for the clusters: new, empty, or left by an earlier run
     #[arg(long, value_name = "DIR", default_value = "dfs-bench-scale")]
     dir: PathBuf,
-    /// Time after which the measurements fail
+    /// Time limit for the measurements
     #[arg(long, value_name = "TIME", default_value = "10min", value_parser = parse_span)]
     timeout: Duration,
     /// Print JSON (described in docs/reference/json.md)

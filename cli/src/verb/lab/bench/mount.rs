@@ -18,17 +18,17 @@ Examples:
   dfs-cli bench mount /mnt/dfs --second-mount /mnt/dfs2
   dfs-cli bench mount /mnt/dfs --remount 'umount /mnt/dfs && mount /mnt/dfs'
 
-It needs no cluster, works in a new subdirectory of DIR, and deletes that at the end.
+No cluster is needed. The benchmark uses a new subdirectory of DIR and deletes it afterwards.
 Reads are cold only with --remount or --second-mount.
-The times of writes include a final fsync, which drains the queue of `mount --write-back`.";
+Write times include a final fsync, which drains the queue of `mount --write-back`.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct MountBenchArgs {
-    /// A writable directory of the file system to measure
+    /// A writable directory on the file system to measure
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Number of files in the source tree. The other workloads grow with it
+    /// Number of files in the source tree. The other workloads scale with it
     #[arg(long, value_name = "N", default_value_t = 1000)]
     #[arg(value_parser = value_parser!(u32).range(20..=1_000_000))]
     files: u32,

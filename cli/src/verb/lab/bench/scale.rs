@@ -19,8 +19,8 @@ Examples:
   dfs-cli bench scale --files 300000,3000000 --dir /var/tmp/scale
   dfs-cli bench scale --files 3000000 --only commands,election --json
 
-It starts its own cluster on this machine, and never contacts another one.
-Each million files need 3 GB of disk space, and 600 MB of memory while they are generated.
+The benchmark starts its own cluster on this machine and never contacts another one.
+Every million files take 3 GB of disk space, and 600 MB of memory while they are generated.
 The generated metadata stays in DIR for later runs. Delete DIR when you are done.";
 
 #[derive(Args, Debug)]
@@ -30,7 +30,7 @@ pub struct ScaleBenchArgs {
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "300000")]
     #[arg(value_parser = value_parser!(u64).range(100..=1_000_000_000))]
     files: Vec<u64>,
-    /// Directory for the cluster: a new or empty one, or that of an earlier run
+    /// Directory for the cluster: new, empty, or left by an earlier run
     #[arg(long, value_name = "DIR", default_value = "dfs-bench-scale")]
     dir: PathBuf,
     /// Run only these phases, separated by commas [default: all but disk-check]
@@ -42,10 +42,10 @@ pub struct ScaleBenchArgs {
     /// Number of disks in each host
     #[arg(long, value_name = "N", default_value_t = 12, value_parser = value_parser!(u64).range(1..=32))]
     disks: u64,
-    /// Duration of each measurement of a rate
+    /// Duration of each rate measurement
     #[arg(long, value_name = "TIME", default_value = "8s", value_parser = parse_span)]
     duration: Duration,
-    /// Time after which a phase fails
+    /// Time limit for each phase
     #[arg(long, value_name = "TIME", default_value = "10min", value_parser = parse_span)]
     timeout: Duration,
     /// Print JSON (described in docs/reference/json.md)

@@ -43,7 +43,7 @@ pub fn add(name: &ClusterName, path: &Path) -> Result<(), Failure> {
 /// Removes a name without changing its cluster.
 pub fn forget(name: &ClusterName) -> Result<(), Failure> {
     let path = ClusterNames::of_user()?.forget(name)?;
-    note(format_args!("forgot the name {name}; {} is not changed", path.display()));
+    note(format_args!("forgot the name {name}; {} was not changed", path.display()));
     Ok(())
 }
 
@@ -63,7 +63,7 @@ pub fn list(json: bool) -> Result<(), Failure> {
 
 fn text(report: &ClusterListReport) -> String {
     if report.clusters.is_empty() {
-        return "no cluster has a name; see `dfs-cli cluster add --help`\n".to_owned();
+        return "there are no named clusters; see `dfs-cli cluster add --help`\n".to_owned();
     }
     let mut table = Table::new(["NAME", "CURRENT", "PATH"]);
     for NamedClusterReport { name, path, current } in &report.clusters {

@@ -81,7 +81,7 @@ pub async fn up(
         return outcome;
     }
 
-    note("press Ctrl-C to stop it; its data stays");
+    note("press Ctrl-C to stop it; its data is kept");
     supervise(launcher, &mut interrupt).await
 }
 
@@ -110,8 +110,8 @@ fn check_complete<'a>(
         return Ok(());
     }
 
-    let message = format!("the cluster works, but {} did not start", names.join(", "));
-    let hint = format!("remove the cause above, then run `dfs-cli cluster restart NODE{flag}`");
+    let message = format!("the cluster is running, but {} did not start", names.join(", "));
+    let hint = format!("fix the problem above, then run `dfs-cli cluster restart NODE{flag}`");
     Err(Failure::new(FailureKind::Incomplete, message).hint(hint))
 }
 
@@ -128,9 +128,7 @@ async fn watch(launcher: &Launcher) -> Result<(), Failure> {
         let mut has_crashed = false;
         for name in previous_nodes.difference(&current_nodes) {
             match launcher.failure_of(*name) {
-                Some(message) => {
-                    note(format_args!("{name} has crashed; last log message: {message}"))
-                }
+                Some(message) => note(format_args!("{name} crashed; last log message: {message}")),
                 None => note(format_args!("{name} was stopped")),
             }
             has_crashed |= launcher.failure_of(*name).is_some();

@@ -20,22 +20,22 @@ use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  dfs-cli certs admit                                     list what waits
+  dfs-cli certs admit                                     list the waiting keys
   dfs-cli certs admit 3f9c0d1e5a7b42c8960e1f2a3b4c5d6e
   dfs-cli certs admit --without storage-4
 
-After `dfs-cli meta recover`, the cluster refuses the keys of clients that the recovered metadata \
-                        does not know. Each is listed here once it has tried. Ask its owner for \
-                        the id, which is in the error: a thief can choose any name. `dfs-cli \
-                        certs revoke` rejects a key.
+After `dfs-cli meta recover`, the cluster refuses client keys that are missing from the recovered \
+metadata. A key is listed here once it has been used to connect. Ask its owner for the id shown \
+in their error message, because an attacker can choose any name. `dfs-cli certs revoke` rejects a \
+key.
 
 Until all storage nodes have returned their revocation lists, the cluster serves only the \
-                        administrator that the recovery has recorded.";
+administrator recorded during the recovery.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct AdmitArgs {
-    /// Ids of the keys, or certificate files or client files that have them
+    /// Key ids, or certificate or client files that contain the keys
     #[arg(value_name = "KEY|FILE")]
     keys: Vec<PathBuf>,
     /// Stop waiting for these storage nodes' revocation lists; keys that only they know to be
@@ -71,20 +71,20 @@ impl AdmitArgs {
                 .admin()
                 .skip_revocation_lists(nodes.iter().map(|node| node.id).collect())
                 .await?;
-            note(format_args!("the cluster does not wait for {}", names(&nodes)));
+            note(format_args!("the cluster is not waiting for {}", names(&nodes)));
         }
 
         for (key, holder) in keys {
             match client.admin().admit_key(key, holder).await {
                 Ok(true) => note(format_args!("admitted key {key}")),
-                Ok(false) => note(format_args!("the cluster accepts key {key} already")),
+                Ok(false) => note(format_args!("the cluster already accepts key {key}")),
                 // The cluster only learns of an unknown key when a client tries to use it.
                 Err(ClientError::Refused(Refusal::NotFound) | ClientError::NotFound { .. }) => {
                     return Err(Failure::new(
                         FailureKind::NotFound,
-                        format_args!("key {key} does not wait for admission"),
+                        format_args!("key {key} is not waiting for admission"),
                     )
-                    .hint("use it once, or name its certificate file or client file"));
+                    .hint("use it once, or specify its certificate file or client file"));
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -119,12 +119,15 @@ async fn list(client: &Client) -> Result<(), Failure> {
     // `waits.lists` has the ids of the storage nodes that have not sent their revocation lists.
     if !waits.lists.is_empty() {
         let nodes: Vec<NodeName> = waits.lists.iter().copied().map(NodeName::storage).collect();
-        note(format_args!("other clients wait for the revocation lists of {}", names(&nodes)));
-        note("start these nodes; if they are lost, name them with --without");
+        note(format_args!(
+            "other clients are waiting for the revocation lists of {}",
+            names(&nodes)
+        ));
+        note("start these nodes; if they are lost, list them with --without");
     }
 
     if waiting_keys.is_empty() {
-        note("no key waits for admission");
+        note("no keys are waiting for admission");
         return Ok(());
     }
 

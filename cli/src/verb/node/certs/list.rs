@@ -21,14 +21,13 @@ Examples:
   dfs-cli certs list --dir /etc/dfs
 
 Lists the keys of users, nodes and hosts, the signing keys, invitations, access keys, grants and \
-                        memberships, each with who has made it. The key of an authority of your \
-                        own is listed from its first use. If that authority is on this machine, \
-                        its certificates are listed too.";
+memberships, each with its creator. A key issued by your own CA is listed once it has been used. \
+If that CA is on this machine, its certificates are listed too.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct ListArgs {
-    /// List only the certificates in this directory of an authority, without asking the cluster
+    /// List only the certificates in this CA directory, without contacting the cluster
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Print JSON (described in docs/reference/json.md)
@@ -119,7 +118,7 @@ pub(super) fn credential_table<'c>(
         let maker = match (maker, maker_key) {
             (Some(name), Some(key)) => format!("{name} ({})", &key[..8]),
             (Some(name), None) => name,
-            (None, _) => "maker unknown".to_owned(),
+            (None, _) => "creator unknown".to_owned(),
         };
         let creation_time = info.made.map_or_else(|| "-".to_owned(), utc);
         let expiry = match info.expiry.0 {

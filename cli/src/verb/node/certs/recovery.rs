@@ -20,32 +20,29 @@ use std::path::{Path, PathBuf};
 const RENEW_EXAMPLES: &str = "\
 Examples:
   dfs-cli certs renew                                 your own, in a cluster from `dfs-cli init`
-  dfs-cli certs renew --recovery-key recovery.key     those of this machine, after they have \
-                              expired or were lost
-  dfs-cli certs renew --dir certs                     all of an authority of your own
+  dfs-cli certs renew --recovery-key recovery.key     this machine's, if expired or lost
+  dfs-cli certs renew --dir certs                     all certificates from your own CA
 
-A cluster from `dfs-cli init` renews by itself. With --recovery-key, a key whose file is missing \
-                              is replaced, and the cluster revokes the old one when the node has \
-                              used the new one. With an authority of your own, copy each new .pem \
-                              and .key to its machine; the old keys stay valid until they expire \
-                              or are revoked. Running nodes and mounts use new certificates \
-                              within ten seconds.";
+A cluster created with `dfs-cli init` renews certificates automatically. With --recovery-key, a \
+key whose file is missing is replaced, and the cluster revokes the old one once the node has used \
+the new one. With your own CA, copy each new .pem and .key to its machine; the old keys stay \
+valid until they expire or are revoked. Running nodes and mounts pick up new certificates within \
+ten seconds.";
 
 const ROTATE_EXAMPLES: &str = "\
 Example:
   dfs-cli certs rotate --recovery-key recovery.key
 
-Do this after a metadata node was removed. For a stolen machine, first run `dfs-cli meta remove \
-                               NODE` and `dfs-cli nodes remove --host NAME`: a rotation locks out \
-                               no key that the cluster knows. Nodes and clients renew their \
-                               certificates by themselves, also those that are off now. Open \
-                               invitations stop working.";
+Do this after removing a metadata node. For a stolen machine, first run `dfs-cli meta remove \
+NODE` and `dfs-cli nodes remove --host NAME`: rotation does not lock out keys that the cluster \
+already knows. Nodes and clients renew their certificates automatically, including any that are \
+currently offline. Open invitations stop working.";
 
 const ADMIN_EXAMPLES: &str = "\
 Example:
   dfs-cli certs admin bob --recovery-key recovery.key --metadata 10.0.0.1:7001
 
-Use this if no administrator is left who could run `dfs-cli invite admin`.";
+Use this if no administrator is left to run `dfs-cli invite admin`.";
 
 /// The default directory of a certificate authority that the operator runs.
 const AUTHORITY_DEFAULT: &str = "certs";
@@ -55,15 +52,14 @@ const VALIDITY_DAYS_DEFAULT: u32 = 365;
 #[derive(Args, Debug)]
 #[command(after_help = RENEW_EXAMPLES)]
 pub struct RenewArgs {
-    /// Renew the certificates of this machine with the root key of its cluster
+    /// Renew this machine's certificates with the cluster's root key
     #[arg(long, value_name = "FILE", conflicts_with_all = ["days", "cluster"])]
     recovery_key: Option<PathBuf>,
-    /// Directory of an authority of your own [default: certs, if it exists], or with --recovery-key
-    /// of the machine
+    /// Directory of your own CA [default: certs, if it exists], or the machine's directory with
+    /// --recovery-key
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// With an authority of your own: number of days for which the certificates are valid
-    /// [default: 365]
+    /// With your own CA: number of days for which the certificates are valid [default: 365]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: Option<u32>,
     #[command(flatten)]
@@ -73,10 +69,10 @@ pub struct RenewArgs {
 #[derive(Args, Debug)]
 #[command(after_help = ROTATE_EXAMPLES)]
 pub struct RotateArgs {
-    /// The root key that `dfs-cli init` wrote
+    /// The root key written by `dfs-cli init`
     #[arg(long, value_name = "FILE", default_value = "recovery.key")]
     recovery_key: PathBuf,
-    /// Continue although nodes whose keys the cluster does not know are locked out
+    /// Continue even if this locks out nodes whose keys the cluster does not know
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -89,7 +85,7 @@ pub struct AdminArgs {
     /// Name of the administrator
     #[arg(value_parser = principal_name)]
     name: String,
-    /// The root key that `dfs-cli init` wrote
+    /// The root key written by `dfs-cli init`
     #[arg(long, value_name = "FILE", default_value = "recovery.key")]
     recovery_key: PathBuf,
     /// Address of a metadata node
@@ -195,14 +191,14 @@ impl RotateArgs {
             return Err(Failure::new(
                 FailureKind::Unavailable,
                 format_args!(
-                    "the new key is not used by {}, so the old one stays valid",
+                    "the new key is not yet used by {}, so the old one remains valid",
                     names(&lagging_nodes)
                 ),
             )
             .hint("see `dfs-cli status`, and run this again"));
         }
         note(format_args!(
-            "the cluster signs with the key {}, and the earlier ones are revoked",
+            "the cluster now signs with key {}, and the earlier ones are revoked",
             issuer.id
         ));
 
@@ -214,9 +210,9 @@ impl RotateArgs {
         {
             let Some((key, holder)) = info.credential.held_key() else { continue };
             note(format_args!(
-                "key {key} of {holder} has ended, with its invitations and access keys: the \
-                 cluster has no record of making it. `dfs-cli certs revoke {key}` lists what else \
-                 it has made"
+                "key {key} of {holder} was revoked, along with its invitations and access keys: \
+                 the cluster has no record of issuing it. `dfs-cli certs revoke {key}` lists what \
+                 else it created"
             ));
         }
         Ok(())

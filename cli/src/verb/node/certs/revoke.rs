@@ -24,21 +24,20 @@ Examples:
   dfs-cli certs revoke /etc/dfs/storage-4.pem
   dfs-cli certs revoke stolen.toml --made-since 2026-11-20 --dry-run
 
-`dfs-cli certs list` shows the keys. Open connections are closed, by storage nodes after their \
-                               next heartbeat. The invitations and access keys that this key has \
-                               made end with it. All else that descends from it is listed, and \
-                               ends only with --made-since. The owner keeps its rights and its \
-                               other keys; `dfs-cli users remove` locks out a user.";
+`dfs-cli certs list` shows the keys. Open connections are closed; storage nodes close theirs \
+after the next heartbeat. Invitations and access keys created with this key are revoked too. \
+Other credentials derived from it are listed, but are revoked only with --made-since. The owner \
+keeps their rights and other keys; `dfs-cli users remove` locks out a user.";
 
 #[derive(Args, Debug)]
 #[command(after_help = REVOKE_EXAMPLES)]
 pub struct RevokeArgs {
-    /// Id of the key, or a certificate file or client file that has it
+    /// Key id, or a certificate or client file that contains the key
     #[arg(value_name = "KEY|FILE")]
     key: PathBuf,
     #[command(flatten)]
     descent: DescentArgs,
-    /// Only list what would end
+    /// Only list what would be revoked
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -83,14 +82,14 @@ impl RevokeArgs {
 
         if self.dry_run {
             note(format_args!("would revoke key {key} of {owner}"));
-            descent::report(&descendants.plan(), "would end");
+            descent::report(&descendants.plan(), "would be revoked");
             return Ok(());
         }
 
         if client.admin().revoke_key(key).await? {
             note(format_args!("revoked key {key} of {owner}"));
         } else {
-            note(format_args!("key {key} of {owner} was revoked already"));
+            note(format_args!("key {key} of {owner} was already revoked"));
         }
         descent::finish(client, descendants).await
     }
@@ -111,10 +110,7 @@ pub(super) fn find_key(
     }
 
     if !argument.exists() {
-        let message = format!(
-            "{} is neither a file nor the id of a key, which has 32 digits",
-            argument.display()
-        );
+        let message = format!("{} is neither a file nor a 32-digit key id", argument.display());
         return Err(Failure::new(FailureKind::NotFound, message)
             .hint("`dfs-cli certs list` shows the keys"));
     }
@@ -123,14 +119,14 @@ pub(super) fn find_key(
     if certificate.is_authority {
         return Err(Failure::new(
             FailureKind::Usage,
-            "the authority cannot be revoked or admitted",
+            "the certificate authority cannot be revoked or admitted",
         )
-        .hint("create a new one, issue all certificates again and restart all nodes"));
+        .hint("create a new one, reissue all certificates and restart all nodes"));
     }
     if certificate.domain != client.identity().domain {
         return Err(Failure::new(
             FailureKind::Usage,
-            "the certificate is from another authority than that of this cluster",
+            "the certificate was not issued by this cluster's certificate authority",
         )
         .hint("choose its cluster with --cluster"));
     }

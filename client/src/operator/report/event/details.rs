@@ -38,7 +38,7 @@ pub enum EventDetails {
         /// The name of the metadata node.
         member: String,
     },
-    /// A new process of a storage node registered. The kind is `node`.
+    /// A storage node started and registered. The kind is `node`.
     StorageNodeStarted {
         /// `joined`, `restarted` or `new_store` (with another data directory).
         start: &'static str,
@@ -105,7 +105,7 @@ pub enum EventDetails {
     },
     /// A storage node returned revocations that a recovery had lost. The kind is `access`.
     RevocationsReturned {
-        /// Number of revoked users, keys and nodes that the metadata lacked.
+        /// Number of revoked users, keys and nodes that were missing from the metadata.
         revocations: u64,
     },
     /// Repair found missing replicas. The kind is `repair`.
@@ -117,7 +117,7 @@ pub enum EventDetails {
     },
     /// Repair is blocked for some chunks. The kind is `repair`.
     RepairStuck {
-        /// What the chunks wait for, in words, as in `status`.
+        /// What the chunks are waiting for, as described in `status`.
         reason: String,
         /// Number of waiting chunks.
         chunks: u64,
@@ -190,7 +190,7 @@ pub enum EventDetails {
         by: String,
         /// The directory.
         directory: String,
-        /// What was done, in words.
+        /// What was done, as text.
         change: String,
     },
     /// An operator ran `meta discard-unknown` to discard the chunks of files lost in a recovery.
@@ -206,7 +206,7 @@ pub enum EventDetails {
         /// The new format level.
         level: u16,
     },
-    /// An administrator made an invitation. The kind is `access`.
+    /// An administrator created an invitation. The kind is `access`.
     Invited {
         /// The name of the administrator.
         by: String,
@@ -255,7 +255,7 @@ pub enum EventDetails {
         by: String,
         /// The name of the user.
         user: String,
-        /// The user's home directory, or `#` and its id if you may not list it.
+        /// The user's home directory, or `#` and its id if you are not allowed to list it.
         home: Option<String>,
         /// The home directory's quota.
         quota_bytes: Option<u64>,
@@ -267,7 +267,7 @@ pub enum EventDetails {
         /// The name of the user.
         user: String,
     },
-    /// An administrator added a user to a group, or removed it. The kind is `access`.
+    /// An administrator added or removed a group member. The kind is `access`.
     MembershipSet {
         /// The name in the administrator's certificate.
         by: String,
@@ -282,7 +282,7 @@ pub enum EventDetails {
     GrantChanged {
         /// The user who changed the grant.
         by: String,
-        /// The name of the directory, or `#` and its id if you may not list it.
+        /// The name of the directory, or `#` and its id if you are not allowed to list it.
         directory: String,
         /// `user` or `group`.
         grantee_kind: &'static str,
@@ -293,22 +293,22 @@ pub enum EventDetails {
         /// The rights after the change.
         rights: Vec<&'static str>,
     },
-    /// A quota was set, changed or lifted. The kind is `quota`.
+    /// A quota was set, changed or removed. The kind is `quota`.
     QuotaChanged {
         /// The user who changed the quota.
         by: String,
-        /// The name of the directory, or `#` and its id if you may not list it.
+        /// The name of the directory, or `#` and its id if you are not allowed to list it.
         directory: String,
-        /// The new limit of stored bytes.
+        /// The new limit on stored bytes.
         quota_bytes: Option<u64>,
-        /// The new limit of files and directories.
+        /// The new limit on files and directories.
         quota_files: Option<u64>,
     },
     /// A user changed the replication of a file or directory. The kind is `redundancy`.
     RedundancySet {
         /// The user who changed the replication.
         by: String,
-        /// The name of the file or directory, or `#` and its id if you may not list it.
+        /// The name of the file or directory, or `#` and its id if you are not allowed to list it.
         name: String,
         /// The new number of replicas.
         copies: u8,
@@ -350,7 +350,8 @@ pub enum EventDetails {
     BucketCreated {
         /// The user who created the bucket.
         by: String,
-        /// The name of the bucket, or `#` and the id of its directory if you may not list it.
+        /// The name of the bucket, or `#` and the id of its directory if you are not allowed to
+        /// list it.
         bucket: String,
         /// The user who owns the bucket.
         owner: String,
@@ -359,7 +360,8 @@ pub enum EventDetails {
     BucketRemoved {
         /// The user who removed the bucket.
         by: String,
-        /// The name of the bucket, or `#` and the id of its directory if you may not list it.
+        /// The name of the bucket, or `#` and the id of its directory if you are not allowed to
+        /// list it.
         bucket: String,
     },
     /// An administrator set how many buckets a user may own. The kind is `access`.
@@ -371,7 +373,7 @@ pub enum EventDetails {
         /// The number of buckets.
         buckets: u32,
     },
-    /// An administrator changed the settings of a user. The kind is `access`.
+    /// An administrator changed a user's settings. The kind is `access`.
     UserChanged {
         /// The name in the administrator's certificate.
         by: String,
@@ -380,7 +382,7 @@ pub enum EventDetails {
         /// All settings after the change.
         settings: UserSettingsReport,
     },
-    /// An administrator gave a bucket to another user. The kind is `bucket`.
+    /// An administrator transferred a bucket to another user. The kind is `bucket`.
     BucketOwnerSet {
         /// The name in the administrator's certificate.
         by: String,
@@ -395,7 +397,8 @@ pub enum EventDetails {
     ReferenceAbandoned {
         /// The name of the administrator.
         by: String,
-        /// The reference's name, with its version or part; absent if you may not list it.
+        /// The reference's name, with its version or part; absent if you are not allowed to list
+        /// it.
         name: Option<String>,
         /// Number of other references that were abandoned right after this one.
         others: u64,
@@ -404,7 +407,7 @@ pub enum EventDetails {
     Purged {
         /// The user who purged the files.
         by: String,
-        /// The name or name prefix of the purged files; absent if you may not list it.
+        /// The name or name prefix of the purged files; absent if you are not allowed to list it.
         name: Option<String>,
         /// True if `name` is a prefix.
         prefix: bool,

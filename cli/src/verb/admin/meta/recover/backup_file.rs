@@ -92,5 +92,5 @@ pub fn list_restore_points(path: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::new(FailureKind::Other, defects.join("; "))
-        .hint("check the backups of the other storage nodes"))
+        .hint("check the backups on the other storage nodes"))
 }

@@ -156,6 +156,21 @@ fn a_name_means_that_file_or_directory_and_only_a_prefix_matches_text() {
     );
 }
 
+/// `/NAME` and `s3://NAME` are paths in the cluster, except where a local path may be meant.
+#[test]
+fn a_path_may_begin_with_a_slash_or_the_s3_scheme() {
+    User::new().run(
+        r#"echo x >x; dfs-cli put x /rooted/a; dfs-cli cp x s3://rooted/b
+        dfs-cli cp /rooted/a /rooted/c; dfs-cli mv /rooted/c /rooted/d; dfs-cli rm /rooted/a
+        is 'b d' dfs-cli ls /rooted; is 'b d' dfs-cli ls s3://rooted
+        [[ $(dfs-cli list --prefix /rooted/b) == *rooted/b* ]]; dfs-cli why s3://rooted/b
+        for line in 'cp /rooted/b /dev/b' 'mv rooted/b /dev/' 'rm -rf /dev' "put x $PWD/x"; do
+            fails 2 'on this machine' dfs-cli $line
+        done
+        for root in / /. s3://; do fails 2 root dfs-cli rm -rf $root; done"#,
+    );
+}
+
 /// A cluster's alias works in `--cluster`, `DFS_CLUSTER` and paths, and Bash completes it.
 ///
 /// In the script, `is TEXT COMMAND` checks the output, and `fails CODE TEXT COMMAND` the error.

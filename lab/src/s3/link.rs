@@ -15,7 +15,7 @@ const VALIDITY: RangeInclusive<Duration> =
 /// # Errors
 /// The text has no key, or a name is not valid.
 pub fn object_path(text: &str) -> Result<String, String> {
-    let path = text.strip_prefix("s3://").unwrap_or(text);
+    let path = text.strip_prefix("s3://").or(text.strip_prefix('/')).unwrap_or(text);
     let (bucket, _) = path.split_once('/').ok_or("specify an object as BUCKET/KEY")?;
     bucket.parse::<BucketName>().map_err(|error| error.to_string())?;
     FileName::new(path).map_err(|error| error.to_string())?;

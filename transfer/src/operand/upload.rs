@@ -62,6 +62,10 @@ impl<'a> Operands<'a> {
             (None, name) => name.cloned().map(RemotePath::from).unwrap_or_default(),
         };
         target.check_new()?;
+        // In `put /tmp/*.jpg`, the last file is not meant as the target.
+        if target.local_namesake().is_some_and(|path| path.is_file()) {
+            target.check_not_local()?;
+        }
 
         let operands = Operands { sources, target, is_positional: last.is_some(), recursion };
         if operands.target.is_directory() {

@@ -239,7 +239,11 @@ impl GrantsArgs {
 /// It rejects an empty argument, so that an unset shell variable does not select the root.
 fn directory() -> impl TypedValueParser<Value = RemotePath> {
     remote_path().try_map(|path| {
-        if path == RemotePath::default() { Err("use / for the root") } else { Ok(path) }
+        if path == RemotePath::default() || path.is_current_directory() {
+            Err("use / for the root")
+        } else {
+            Ok(path)
+        }
     })
 }
 

@@ -77,6 +77,7 @@ struct Target {
 impl GiveUpArgs {
     pub fn run(self) -> Result<(), Failure> {
         let path = self.target.name.clone().map(RemotePath::from).or(self.target.path.clone());
+        path.iter().try_for_each(RemotePath::check_not_local)?;
         // Refuse the root as a path, so that abandoning everything takes an explicit `--all`.
         if let Some(path) = &path {
             path.below_root().map_err(|failure| failure.hint("use --all for the whole cluster"))?;

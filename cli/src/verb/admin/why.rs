@@ -8,6 +8,7 @@ use crate::view::output::show;
 use crate::view::table::labelled;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::naming::remote_path::{S3_SCHEME, strip_root};
 use dfs_client::report::WhyReport;
 use dfs_client::why::{chunk, file, node};
 use dfs_client::{Client, FileName, NodeChoice};
@@ -55,7 +56,7 @@ impl WhyArgs {
     async fn answer(&self, client: &Client) -> Result<WhyReport, Failure> {
         let subject = self.subject.as_deref().unwrap_or_default();
 
-        if subject.parse::<NodeChoice>().is_ok() {
+        if !subject.starts_with(S3_SCHEME) && subject.parse::<NodeChoice>().is_ok() {
             let choice = nodes::mode::parse_storage_node(subject)
                 .map_err(|cause| Failure::new(FailureKind::Usage, cause))?;
             return node(client, client.admin().resolve(&choice).await?).await;
@@ -81,9 +82,8 @@ impl WhyArgs {
 
         let name = match &self.name {
             Some(name) => name.clone(),
-            None => {
-                FileName::new(subject).map_err(|cause| Failure::new(FailureKind::Usage, cause))?
-            }
+            None => FileName::new(strip_root(subject.as_bytes()))
+                .map_err(|cause| Failure::new(FailureKind::Usage, cause))?,
         };
         file(client, name).await
     }

@@ -10,7 +10,7 @@ use clap_complete::engine::{
     ArgValueCompleter, CompletionCandidate, PathCompleter, ValueCompleter,
 };
 use dfs_client::naming::cluster_name::{CURRENT_CLUSTER, ClusterName, ClusterNames};
-use dfs_client::naming::remote_path::{RemotePath, split_cluster};
+use dfs_client::naming::remote_path::{RemotePath, split_cluster, strip_root};
 use dfs_client::{FileName, InodeId, NameBytes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::limit::LIST_PAGE_MAX;
@@ -164,10 +164,10 @@ fn node_names() -> impl Iterator<Item = String> {
 
 /// Returns up to one page of the directory entries whose names start with `input`.
 fn remote_names(input: &OsStr) -> Vec<CompletionCandidate> {
-    // Split off a leading `CLUSTER:`. Each candidate gets it back below.
+    // Split off a leading `CLUSTER:` or slash. Each candidate gets it back below.
     let input = input.as_bytes();
     let (cluster, prefix) =
-        split_cluster(input, |name| name.path().is_ok()).unwrap_or((None, input));
+        split_cluster(input, |name| name.path().is_ok()).unwrap_or((None, strip_root(input)));
     let cluster_prefix = &input[..input.len() - prefix.len()];
 
     let cluster = cluster_to_query(cluster);

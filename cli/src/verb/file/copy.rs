@@ -162,6 +162,10 @@ impl CopyArgs {
             )));
         }
 
+        RemotePath::check_none_local(sources, target).map_err(|failure| {
+            failure.hint("write each path that is in the cluster as dfs:PATH")
+        })?;
+
         let source_cluster = self.cluster.of(sources)?;
         let target_cluster = self.cluster.of([target])?;
         run_reader(

@@ -75,9 +75,10 @@ impl DeleteArgs {
     pub fn run(self) -> Result<(), Failure> {
         let paths = RemotePath::all(&self.target.paths, self.target.name.as_ref());
 
-        // Refuse to delete the root.
+        // Refuse to delete the root, or a path that may be meant as a local one.
         for path in &paths {
             path.below_root()?;
+            path.check_not_local()?;
         }
 
         run_with_client(

@@ -3,6 +3,7 @@
 //! Each page is printed as it arrives.
 
 use crate::command::connect::ClusterArgs;
+use crate::command::name_argument::any_prefix;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_reader;
 use crate::view::json;
@@ -81,7 +82,7 @@ struct CommonArgs {
     #[arg(short = 'R', long, short_alias = 'r')]
     recursive: bool,
     /// List the names that begin with this text, instead of NAME
-    #[arg(short, long, value_name = "TEXT", conflicts_with = "paths")]
+    #[arg(short, long, value_name = "TEXT", value_parser = any_prefix(), conflicts_with = "paths")]
     prefix: Option<NameBytes>,
     /// Also list open (unfinished) uploads
     #[arg(long)]

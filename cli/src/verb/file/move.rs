@@ -64,7 +64,8 @@ impl MoveArgs {
                  all names, and write the root as /",
             ));
         }
-        if let Some(target) = self.paths.last() {
+        if let Some((target, sources)) = self.paths.split_last() {
+            RemotePath::check_none_local(sources, target)?;
             // Reject a mistyped `CLUSTER:` prefix.
             target.check_new()?;
         }

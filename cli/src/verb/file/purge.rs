@@ -110,6 +110,7 @@ impl Target {
         // Refuse the root directory: purging everything requires `--all`.
         path.below_root()
             .map_err(|failure| failure.hint("specify a file or directory, or use --all"))?;
+        path.check_not_local()?;
 
         match path.file() {
             _ if is_recursive => Ok(path.selections()),

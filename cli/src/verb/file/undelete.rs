@@ -2,7 +2,7 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::many_files::failure_notes;
-use crate::command::name_argument::file_name;
+use crate::command::name_argument::{any_prefix, file_name, file_path};
 use crate::command::operands::for_each;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
@@ -52,7 +52,7 @@ pub struct UndeleteArgs {
     #[arg(short, long, group = "many", conflicts_with = "id")]
     recursive: bool,
     /// Restore the file under this name
-    #[arg(long, value_name = "NAME", conflicts_with = "many", value_parser = file_name())]
+    #[arg(long, value_name = "NAME", conflicts_with = "many", value_parser = file_path())]
     to: Option<FileName>,
     /// Replace an existing file
     #[arg(long, conflicts_with = "many")]
@@ -85,7 +85,7 @@ struct Target {
     #[arg(long, value_parser = parse_id)]
     id: Option<FileTarget>,
     /// Like -r, for all names that begin with this text
-    #[arg(short, long, value_name = "TEXT", group = "many")]
+    #[arg(short, long, value_name = "TEXT", value_parser = any_prefix(), group = "many")]
     prefix: Option<NameBytes>,
 }
 

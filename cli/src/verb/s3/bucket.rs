@@ -2,6 +2,7 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::deletion::DeletionArgs;
+use crate::command::name_argument::bucket_name;
 use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
@@ -79,6 +80,7 @@ enum BucketVerb {
     #[command(after_help = SET_EXAMPLES)]
     Set {
         /// Name of the bucket
+        #[arg(value_parser = bucket_name())]
         name: BucketName,
         /// The bucket's new owner
         #[arg(long, value_name = "NAME", value_parser = principal_name)]
@@ -101,6 +103,7 @@ enum BucketVerb {
     #[command(after_help = REMOVE_EXAMPLES)]
     Remove {
         /// Name of the bucket
+        #[arg(value_parser = bucket_name())]
         name: BucketName,
         /// Keep the directory with its files and grants; not possible if versioning was ever
         /// enabled
@@ -114,6 +117,7 @@ enum BucketVerb {
 #[derive(Args, Debug)]
 struct NewBucketArgs {
     /// Name of the bucket and of its directory
+    #[arg(value_parser = bucket_name())]
     name: BucketName,
     /// User who owns the bucket; only an administrator can specify another user [default: you]
     #[arg(long, value_name = "NAME", value_parser = principal_name)]

@@ -6,7 +6,7 @@
 
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::naming::cluster_name::CURRENT_CLUSTER;
-use crate::operator::naming::remote_path::{RemotePath, split_cluster};
+use crate::operator::naming::remote_path::{RemotePath, S3_SCHEME, split_cluster};
 use dfs_core::name::NameBytes;
 use std::ffi::OsStr;
 use std::fmt;
@@ -36,6 +36,7 @@ impl Location {
         // Looking up the path fails for an unknown cluster. The user may have meant a file name
         // with a colon, so extend the advice.
         if let Some(name) = cluster
+            && !text.as_bytes().starts_with(S3_SCHEME.as_bytes())
             && let Err(failure) = name.path()
         {
             let advice = failure.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();

@@ -3,6 +3,8 @@
 //! `photos` is a file or a directory, `photos/` is a directory, and `/` is the root. As in `sync`,
 //! an argument may begin with `dfs:`, or with a cluster name and a colon. Any other colon is part
 //! of the file name, but a new file's name must not look like `CLUSTER:PATH`.
+//!
+//! `/photos` and `s3://photos` also mean `photos`, because a bucket is a top-level directory.
 
 use crate::admin::selection::Selection;
 use crate::files::client::Client;
@@ -15,6 +17,10 @@ use dfs_core::wire::metadata::{FileTarget, ListEntry, ReferenceNames};
 use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+/// The prefix with which S3 tools address a bucket.
+pub const S3_SCHEME: &str = "s3://";
 
 /// A file or directory in a cluster, as the user has written it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,21 +31,40 @@ pub struct RemotePath {
     pub name: Option<FileName>,
     /// True if the path ends with a slash, which marks it as a directory.
     has_slash: bool,
-    /// True if the path has no `dfs:` or `CLUSTER:` prefix, and did not come from an option.
-    is_bare: bool,
+    spelling: Spelling,
+}
+
+/// How a path begins, which determines whether the user could have meant a local one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Spelling {
+    /// It begins with `dfs:`, `CLUSTER:` or `s3://`, or came from an option.
+    #[default]
+    Qualified,
+    /// It begins with a slash.
+    Absolute,
+    /// It has no prefix.
+    Relative,
+}
+
+/// Strips a leading `/` or `s3://`, both of which stand for the cluster's root.
+pub fn strip_root(text: &[u8]) -> &[u8] {
+    text.strip_prefix(S3_SCHEME.as_bytes()).or(text.strip_prefix(b"/")).unwrap_or(text)
 }
 
 /// Splits an argument into its cluster and its path, if it starts with `dfs:` or `CLUSTER:`.
 ///
-/// The cluster is `None` for `dfs:`. Any other prefix counts only if `exists` accepts it.
+/// The cluster is `None` for `dfs:`, and for `s3://` unless a cluster is named `s3`. Any other
+/// prefix counts only if `exists` accepts it.
 pub fn split_cluster(
     text: &[u8],
     exists: impl Fn(&ClusterName) -> bool,
 ) -> Option<(Option<ClusterName>, &[u8])> {
     let colon = text.iter().position(|byte| *byte == b':')?;
     let prefix = str::from_utf8(&text[..colon]).ok()?;
-    let cluster =
-        if prefix == CURRENT_CLUSTER { None } else { Some(prefix.parse().ok().filter(exists)?) };
+    let cluster = prefix.parse::<ClusterName>().ok().filter(exists);
+    if cluster.is_none() && prefix != CURRENT_CLUSTER && !text.starts_with(S3_SCHEME.as_bytes()) {
+        return None;
+    }
 
     // `dfs:a`, `dfs:/a` and `dfs://a` all mean the same path.
     let rest = &text[colon + 1..];
@@ -53,17 +78,20 @@ impl RemotePath {
         text: &[u8],
         exists: impl Fn(&ClusterName) -> bool,
     ) -> Result<RemotePath, InvalidName> {
-        let split = split_cluster(text, exists);
-        let is_bare = split.is_none();
-        let (cluster, text) = split.unwrap_or((None, text));
+        let (spelling, cluster, text) = match split_cluster(text, exists) {
+            Some((cluster, path)) => (Spelling::Qualified, cluster, path),
+            None if text.starts_with(b"/") => (Spelling::Absolute, None, text),
+            None => (Spelling::Relative, None, text),
+        };
 
-        let name = match NameBytes::from(text).without_slash() {
+        let relative_path = if spelling == Spelling::Absolute { &text[1..] } else { text };
+        let name = match NameBytes::from(relative_path).without_slash() {
             b"" | b"." => None,
             name => Some(FileName::new(name)?),
         };
         // `./` is treated like `.`, so that `is_current_directory` recognizes both.
         let has_slash = text.ends_with(b"/") && text != b"./";
-        Ok(RemotePath { cluster, name, has_slash, is_bare })
+        Ok(RemotePath { cluster, name, has_slash, spelling })
     }
 
     /// Parses a command-line argument that is known to be a path in a cluster.
@@ -84,12 +112,54 @@ impl RemotePath {
 
     /// True if this is written without `dfs:` or `CLUSTER:`.
     pub fn is_bare(&self) -> bool {
-        self.is_bare
+        self.spelling != Spelling::Qualified
     }
 
     /// Returns true for `.`, which means the cluster's root but looks like a local path.
     pub fn is_current_directory(&self) -> bool {
-        self.is_bare && self.name.is_none() && !self.has_slash
+        self.spelling == Spelling::Relative && self.name.is_none() && !self.has_slash
+    }
+
+    /// Returns the local path that has the same spelling, if this path is written as `/NAME`.
+    pub fn local_namesake(&self) -> Option<PathBuf> {
+        let name = self.name.as_ref().filter(|_| self.spelling == Spelling::Absolute)?;
+        Some(Path::new("/").join(OsStr::from_bytes(name.as_bytes())))
+    }
+
+    /// Fails if the path is written as `/NAME` and also exists on this machine.
+    ///
+    /// Destructive commands check this, because the shell expands `/*` and `~` to local paths.
+    pub fn check_not_local(&self) -> Result<(), Failure> {
+        match self.local_namesake() {
+            Some(path) if path.symlink_metadata().is_ok() => Err(self.ambiguity()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if a copy or move within the cluster looks like an upload or a download.
+    ///
+    /// For example, `mv photos/a /tmp/a` must not create the directory `tmp` in the cluster.
+    pub fn check_none_local(sources: &[RemotePath], target: &RemotePath) -> Result<(), Failure> {
+        sources.iter().try_for_each(RemotePath::check_not_local)?;
+
+        // The target need not exist yet, so look at its top-level directory. If a source is in the
+        // same one, as in `mv /home/a /home/b`, both paths are in the cluster.
+        let top_level = |path: &RemotePath| -> Option<PathBuf> {
+            path.local_namesake().map(|path| path.components().take(2).collect())
+        };
+        if let Some(directory) = top_level(target)
+            && directory.exists()
+            && !sources.iter().filter_map(top_level).any(|other| other == directory)
+        {
+            return Err(target.ambiguity());
+        }
+        Ok(())
+    }
+
+    fn ambiguity(&self) -> Failure {
+        let message = format!("/{self} could be a path on this machine or in the cluster");
+        Failure::new(FailureKind::Usage, message)
+            .hint(format_args!("if you mean the cluster, leave out the leading slash: {self}"))
     }
 
     /// Checks a name that a command may create.
@@ -99,7 +169,7 @@ impl RemotePath {
     pub fn check_new(&self) -> Result<(), Failure> {
         // Parsing has already split off a known cluster, so a `NAME:` prefix in a bare path is an
         // unknown one.
-        if self.is_bare
+        if self.spelling == Spelling::Relative
             && let Some(name) = &self.name
             && let Some((Some(cluster), _)) = split_cluster(name.as_bytes(), |_| true)
         {
@@ -220,7 +290,12 @@ impl RemotePath {
 
 impl From<FileName> for RemotePath {
     fn from(name: FileName) -> RemotePath {
-        RemotePath { cluster: None, name: Some(name), has_slash: false, is_bare: false }
+        RemotePath {
+            cluster: None,
+            name: Some(name),
+            has_slash: false,
+            spelling: Spelling::Qualified,
+        }
     }
 }
 
@@ -277,6 +352,11 @@ mod tests {
         for (text, has_cluster, shown) in [
             ("a/b", false, "a/b"),
             ("a//", false, "a/"),
+            ("/a/b", false, "a/b"),
+            ("/prod:a/", false, "prod:a/"),
+            ("s3://a/b", false, "a/b"),
+            ("s3://", false, "/"),
+            ("s3:a", false, "s3:a"),
             ("dfs:a", false, "a"),
             ("dfs:/a/", false, "a/"),
             ("dfs://a", false, "a"),
@@ -293,7 +373,7 @@ mod tests {
             );
         }
 
-        for wrong in ["/etc", "..", "a/../b", "a//b", "dfs:.."] {
+        for wrong in ["//etc", "/..", "..", "a/../b", "a//b", "dfs:.."] {
             assert!(RemotePath::parse(wrong.as_bytes(), |_| false).is_err(), "{wrong}");
         }
     }
@@ -316,5 +396,20 @@ mod tests {
         let directory = Selection::Prefix("a/".into());
         assert_eq!(path("a").selections(), [file, directory.clone()]);
         assert_eq!(path("a/").selections(), [directory]);
+    }
+
+    #[test]
+    fn an_absolute_path_that_may_be_local_is_not_copied_or_moved() {
+        for (source, target, is_accepted) in [
+            ("/dfs-photos/a", "/dfs-archive/a", true),
+            ("/dev/dfs-a", "/dev/dfs-b", true),
+            ("dev/null", "/", true),
+            ("dfs:/dev/null", "dfs:/dev/a", true),
+            ("/dev/null", "a", false),
+            ("/dfs-photos/a", "/dev/new/a", false),
+        ] {
+            let outcome = RemotePath::check_none_local(&[path(source)], &path(target));
+            assert_eq!(outcome.is_ok(), is_accepted, "{source} {target}");
+        }
     }
 }

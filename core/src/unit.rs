@@ -7,7 +7,8 @@ use std::str::FromStr;
 
 /// A number of bytes.
 ///
-/// Parsed from text such as `4096`, `64KiB` or `4 MiB`, and displayed with at most one decimal.
+/// Parsed from text such as `4096`, `64KiB` or `1.5 TB`, and displayed with at most one decimal.
+/// As in GNU coreutils, `TB` is a power of 1000, while `T` and `TiB` are powers of 1024.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -16,12 +17,12 @@ pub struct ByteCount(pub u64);
 
 /// Error: the text is not a number of bytes such as `4MiB`. Contains the text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a size; write a whole number with B, KiB, MiB, GiB or TiB, such as 4MiB")]
+#[error("{0:?} is not a size; write a number and a unit, such as 4MiB, 500G or 1.5TB")]
 pub struct InvalidByteCount(String);
 
-/// The name and size in bytes of each unit, largest first.
-const UNITS: [(&str, u64); 6] =
-    [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1), ("", 1)];
+/// The name and size in bytes of each displayed unit, largest first.
+const UNITS: [(&str, u64); 5] =
+    [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
 impl fmt::Display for ByteCount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -40,15 +41,49 @@ impl FromStr for ByteCount {
     type Err = InvalidByteCount;
 
     fn from_str(text: &str) -> Result<Self, InvalidByteCount> {
-        parse(text, &UNITS).map(ByteCount).ok_or_else(|| InvalidByteCount(text.to_owned()))
+        parse_size(text).map(ByteCount).ok_or_else(|| InvalidByteCount(text.to_owned()))
     }
 }
 
-/// Parses a whole number followed by a unit's name, and multiplies it by the unit's size.
-fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
+/// Parses a decimal number with an optional unit. Rounds down to whole bytes.
+fn parse_size(text: &str) -> Option<u64> {
+    let length = text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
+    let (number, unit) = text.split_at(length);
+    let unit_bytes = parse_size_unit(unit.trim())?;
+
+    // A fraction of a byte means that the user forgot the unit.
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    if unit_bytes == 1 && !fraction.is_empty() {
+        return None;
+    }
+
+    // Calculate with integers, because floating point would round large sizes.
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let scale = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    u64::try_from(digits.checked_mul(unit_bytes)? / scale).ok()
+}
+
+/// Returns the number of bytes in a unit, whose name may be in either case.
+fn parse_size_unit(name: &str) -> Option<u128> {
+    let name = name.to_ascii_lowercase();
+    if name.is_empty() || name == "b" {
+        return Some(1);
+    }
+
+    let (prefix, suffix) = name.split_at_checked(1)?;
+    let exponent = u32::try_from("kmgtp".find(prefix)? + 1).ok()?;
+    match suffix {
+        "" | "i" | "ib" => Some(1024_u128.pow(exponent)),
+        "b" => Some(1000_u128.pow(exponent)),
+        _ => None,
+    }
+}
+
+/// Parses a whole number followed by a time unit. Returns milliseconds.
+fn parse_time(text: &str) -> Option<u64> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
-    let (_, size) = units.iter().find(|(name, _)| *name == unit.trim())?;
+    let (_, size) = TIMES.iter().find(|(name, _)| *name == unit.trim())?;
     number.parse::<u64>().ok()?.checked_mul(*size)
 }
 
@@ -84,7 +119,7 @@ impl FromStr for Milliseconds {
     type Err = InvalidTime;
 
     fn from_str(text: &str) -> Result<Self, InvalidTime> {
-        parse(text, &TIMES).map(Milliseconds).ok_or_else(|| InvalidTime(text.to_owned()))
+        parse_time(text).map(Milliseconds).ok_or_else(|| InvalidTime(text.to_owned()))
     }
 }
 
@@ -187,13 +222,34 @@ mod tests {
 
     #[test]
     fn sizes_are_parsed_as_users_write_them() {
-        for (text, bytes) in
-            [("0", 0), ("4096", 4096), ("64KiB", 65536), ("4 MiB", 4 << 20), ("1TiB", 1 << 40)]
-        {
+        for (text, bytes) in [
+            ("0", 0),
+            ("4096", 4096),
+            ("64KiB", 65536),
+            ("4 MiB", 4 << 20),
+            ("1TiB", 1 << 40),
+            ("1T", 1 << 40),
+            ("1TB", 1_000_000_000_000),
+            ("2Pi", 2 << 50),
+            ("4 mib", 4 << 20),
+            ("1.5GiB", 3 << 29),
+            ("0.1kB", 100),
+        ] {
             assert_eq!(text.parse(), Ok(ByteCount(bytes)), "{text}");
         }
 
-        for text in ["", "-1", "4 mib", "1.5GiB", "99999999999999999999", "16777216TiB", "MiB"] {
+        for text in [
+            "",
+            "-1",
+            "4 Mbit",
+            "1.5",
+            "1.2.3G",
+            ".G",
+            "1é",
+            "99999999999999999999",
+            "16777216TiB",
+            "MiB",
+        ] {
             assert!(text.parse::<ByteCount>().is_err(), "{text}");
         }
 

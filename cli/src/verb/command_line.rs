@@ -268,7 +268,7 @@ mod tests {
             ("dfs-cli upload -f a --chunk-size=-1", "is not a size"),
             ("dfs-cli upload -f a --chunk-size 1KiB", "multiple of 64 KiB"),
             ("dfs-cli upload -f a --chunk-size 128MiB", "multiple of 64 KiB"),
-            ("dfs-cli upload -f a --chunk-size 1mb", "is not a size"),
+            ("dfs-cli upload -f a --chunk-size 1MB", "multiple of 64 KiB"),
             ("dfs-cli upload -f a --replication 0", "1..=8"),
             ("dfs-cli upload -f a --replication 9", "1..=8"),
             ("dfs-cli upload -f a --parallel 0", "1..="),

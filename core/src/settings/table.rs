@@ -3,7 +3,7 @@
 use super::{ClusterSettings, InvalidSettings};
 use crate::format::FormatLevel;
 use crate::limit::REPLICATION_MAX;
-use crate::unit::Milliseconds;
+use crate::unit::{ByteCount, Milliseconds};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -376,6 +376,7 @@ impl ClusterSetting {
     #[must_use]
     pub fn read(&self, text: &str) -> Option<u64> {
         match self.unit {
+            SettingUnit::Count if self.name.contains("_mib") => parse_mebibytes(text),
             SettingUnit::Count => text.parse().ok(),
             SettingUnit::Milliseconds => text.parse().ok().map(|Milliseconds(value)| value),
         }
@@ -396,6 +397,14 @@ impl ClusterSetting {
             None => bounds,
         }
     }
+}
+
+/// Parses a plain number of MiB, or a size such as `1GB`.
+///
+/// Rounds up, so that a small rate does not become zero, which would stop rebalancing.
+fn parse_mebibytes(text: &str) -> Option<u64> {
+    let size = || text.parse().ok().map(|ByteCount(bytes)| bytes.div_ceil(1 << 20));
+    text.parse().ok().or_else(size)
 }
 
 impl ClusterSettings {

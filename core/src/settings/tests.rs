@@ -125,6 +125,8 @@ fn a_change_applies_the_longer_time_outs_until_nodes_know_it() {
 fn changes_are_parsed_as_users_type_them() {
     assert_eq!(change("replication=5"), SettingChange { key: SettingKey::Replication, value: 5 });
     assert_eq!(change("dead_after_ms = 5 min").value, 300_000);
+    assert_eq!(change("rebalance_min_mib=1G"), change("rebalance_min_mib=1024"));
+    assert_eq!(change("rebalance_mib_per_s=500kB").value, 1);
     assert_eq!(change("upload_expiry_ms=2d").value, 2 * 24 * 3_600_000);
 
     let error_of = |text: &str| text.parse::<SettingChange>().unwrap_err().to_string();

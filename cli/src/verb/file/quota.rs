@@ -257,7 +257,7 @@ mod tests {
             "--none",
             "a --none --files 1",
             "a --files 1.5M",
-            "a --bytes 1GB",
+            "a --bytes 1Gbit",
             "a -n b",
         ] {
             assert!(change(wrong).is_err(), "{wrong}");

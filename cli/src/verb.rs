@@ -12,6 +12,7 @@ pub mod machine;
 mod man;
 pub mod node;
 pub mod s3;
+mod synonyms;
 
 use crate::verb::lab::{cluster, sim};
 use access::{grant, groups, users, whoami};
@@ -56,7 +57,7 @@ pub enum Verb {
     #[command(visible_alias = "mv")]
     Move(r#move::MoveArgs),
     /// Delete files
-    #[command(visible_alias = "rm")]
+    #[command(visible_alias = "rm", alias = "remove")]
     Delete(delete::DeleteArgs),
     /// Restore deleted and replaced files
     Undelete(undelete::UndeleteArgs),

@@ -167,6 +167,8 @@ fn a_path_may_begin_with_a_slash_or_the_s3_scheme() {
         for line in 'cp /rooted/b /dev/b' 'mv rooted/b /dev/' 'rm -rf /dev' "put x $PWD/x"; do
             fails 2 'on this machine' dfs-cli $line
         done
+        dfs-cli quota /rooted --bytes 1TB; [[ $(dfs-cli quota ls) == *'931.3 GiB'*rooted/* ]]
+        dfs-cli quota s3://rooted --none
         for root in / /. s3://; do fails 2 root dfs-cli rm -rf $root; done"#,
     );
 }

@@ -1,6 +1,6 @@
 //! The `dfs-cli` command line: name, version, help and commands.
 
-use crate::verb::{Verb, help};
+use crate::verb::{Verb, help, synonyms};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser};
 use dfs_client::naming::cluster_name::ClusterName;
@@ -20,9 +20,14 @@ impl CommandLine {
     ///
     /// The output of `--help` and `--version` is returned as an error too.
     pub fn from_arguments(arguments: Vec<OsString>) -> Result<CommandLine, clap::Error> {
-        let command = without_short_name(CommandLine::command(), arguments.get(1));
-        let matches = help::grouped(command).try_get_matches_from(arguments);
-        CommandLine::from_arg_matches(&matches.map_err(without_bad_tips)?)
+        let arguments = synonyms::rewrite(arguments);
+        let verb = arguments.get(1);
+        let command = without_short_name(synonyms::with_aliases(CommandLine::command()), verb);
+
+        let matches = help::grouped(command)
+            .try_get_matches_from(&arguments)
+            .map_err(|error| with_syntax_tip(without_bad_tips(error), verb))?;
+        CommandLine::from_arg_matches(&matches)
     }
 }
 
@@ -85,6 +90,23 @@ fn without_bad_tips(mut error: clap::Error) -> clap::Error {
     error
 }
 
+/// Shows the syntax if the user guessed a subcommand or a positional value, as in `quota set a 1T`.
+fn with_syntax_tip(mut error: clap::Error, verb: Option<&OsString>) -> clap::Error {
+    let tip = match verb.and_then(|verb| verb.to_str()) {
+        Some("quota") => super::file::quota::SYNTAX,
+        Some("replication") => "to set the number of copies: dfs-cli replication NAME --copies 3",
+        Some("grant") => "to grant access: dfs-cli grant DIRECTORY --user NAME --allow read",
+        Some("revoke") => "to revoke access: dfs-cli revoke DIRECTORY --user NAME",
+        Some("grants") => "to see who has access: dfs-cli grants NAME",
+        _ => return error,
+    };
+
+    if error.kind() == ErrorKind::UnknownArgument && error.get(ContextKind::Suggested).is_none() {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
+
 /// Returns the end of the top-level help: examples and exit codes.
 fn after_help() -> String {
     let examples = "\
@@ -109,7 +131,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        CommandLine::command().debug_assert();
+        synonyms::with_aliases(CommandLine::command()).debug_assert();
     }
 
     #[test]
@@ -240,6 +262,19 @@ mod tests {
             ["dfs-cli rb", "dfs-cli sync a b --include c", "dfs-cli mv a b --dry-run"].map(has_tip),
             [false; 3]
         );
+    }
+
+    #[test]
+    fn a_guessed_syntax_gets_the_real_one_as_a_tip() {
+        for (line, tip) in [
+            ("dfs-cli quota set photos 1T", "quota DIRECTORY --bytes"),
+            ("dfs-cli quota photos 1T", "quota DIRECTORY --bytes"),
+            ("dfs-cli replication photos 2", "--copies 3"),
+        ] {
+            let outcome = CommandLine::from_arguments(line.split(' ').map(Into::into).collect());
+            let error = outcome.unwrap_err().to_string();
+            assert!(error.contains(tip), "{line}: {error}");
+        }
     }
 
     /// `rm -n` and `put -n` are rejected, because users may mean a dry run. `delete -n` means

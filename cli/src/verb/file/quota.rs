@@ -31,6 +31,10 @@ only operations that increase usage are then refused, with exit code 12.
 A quota also limits the trash. If a change would purge deleted files, the command lists them and \
 asks for confirmation.";
 
+/// The advice for users who expect subcommands, such as `quota set`.
+pub const SYNTAX: &str = "set a quota with `dfs-cli quota DIRECTORY --bytes 1T`, remove it with \
+                          --none, or list all quotas with `dfs-cli quota`";
+
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, group = ArgGroup::new("directory"))]
 #[command(group = ArgGroup::new("change").multiple(true).requires("directory"))]
@@ -62,10 +66,16 @@ pub struct QuotaArgs {
 impl QuotaArgs {
     /// Changes a quota if the options ask for it, and prints the quotas that apply.
     pub fn run(self) -> Result<(), Failure> {
-        let path = self.name.clone().map(RemotePath::from).or(self.path.clone());
+        let mut path = self.name.clone().map(RemotePath::from).or(self.path.clone());
+        let cluster = self.cluster.of(&path)?;
         let quotas = run_with_client(
-            |world| self.cluster.of(&path)?.client(world),
-            async |world, client| self.change_and_fetch(world, client.tree(), path.as_ref()).await,
+            |world| cluster.client(world),
+            async |world, client| {
+                if self.means_list(client.tree()).await? {
+                    path = None;
+                }
+                self.change_and_fetch(world, client.tree(), path.as_ref()).await
+            },
         )?;
         // `None` means that the user may not read the usage, and the new quota was already printed.
         let Some(quotas) = quotas else { return Ok(()) };
@@ -79,6 +89,19 @@ impl QuotaArgs {
             None => note("there are no quotas; set one with `dfs-cli quota NAME --bytes SIZE`"),
         }
         Ok(())
+    }
+
+    /// Returns true for `quota list` and `quota ls`, unless the user can see such a directory.
+    async fn means_list(&self, tree: &Tree) -> Result<bool, ClientError> {
+        let Some(name) = self.path.as_ref().and_then(RemotePath::file) else { return Ok(false) };
+        if self.change().is_some() || !matches!(name.as_bytes(), b"list" | b"ls") {
+            return Ok(false);
+        }
+
+        match tree.find(name.clone()).await {
+            Err(error) if error.kind() == ErrorKind::Denied => Ok(true),
+            outcome => Ok(outcome?.is_none()),
+        }
     }
 
     /// Applies the change, if there is one, and returns the quotas that apply to `path`.

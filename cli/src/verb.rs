@@ -14,6 +14,7 @@ pub mod node;
 pub mod s3;
 mod synonyms;
 
+use crate::command::machine_options::MachineArgs;
 use crate::verb::lab::{cluster, sim};
 use access::{grant, groups, users, whoami};
 use admin::{
@@ -178,6 +179,21 @@ pub enum Verb {
 impl Verb {
     /// Runs the command.
     pub fn run(self) -> Result<(), Failure> {
+        match self {
+            // These commands run their own nodes, so starting the service would not help them.
+            Verb::Init(_)
+            | Verb::Serve(_)
+            | Verb::Node(_)
+            | Verb::Cluster(_)
+            | Verb::Chaos(_)
+            | Verb::Demo(_) => self.dispatch(),
+            _ => {
+                self.dispatch().map_err(|failure| MachineArgs::default().with_service_hint(failure))
+            }
+        }
+    }
+
+    fn dispatch(self) -> Result<(), Failure> {
         match self {
             Verb::Upload(arguments) => arguments.run(),
             Verb::Download(arguments) => arguments.run(),

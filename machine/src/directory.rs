@@ -37,6 +37,8 @@ pub const DEFAULT: &str = "/var/lib/dfs";
 const SERVICE_USER: &str = "dfs";
 /// The name of the file that describes the machine.
 pub const FILE: &str = "machine.toml";
+/// The lock file that the service holds while it runs.
+const SERVICE_LOCK: &str = "service.lock";
 /// The file stem of the host's key and certificate.
 pub const HOST: &str = "host";
 /// The file name prefix for the keys of nodes that have no id yet.
@@ -186,7 +188,7 @@ impl MachineDirectory {
 
     /// Returns the lock that the service holds while it runs.
     pub fn service_lock(&self) -> LockFile {
-        self.lock_file("service.lock")
+        self.lock_file(SERVICE_LOCK)
     }
 
     /// Returns the lock that a node holds while it runs.
@@ -428,6 +430,17 @@ fn read_text(system: &dyn System, path: &Path) -> Result<Option<String>, Failure
 pub fn host_in(directory: &Path, cluster: ClusterId) -> Option<String> {
     let file: MachineFile = toml::from_str(&fs::read_to_string(directory.join(FILE)).ok()?).ok()?;
     (file.cluster == cluster).then_some(file.name)
+}
+
+/// Returns true if the machine with this `directory` is in a cluster, but its service is stopped.
+///
+/// Unlike [`MachineDirectory::service_lock`], this creates no file, so any user can call it.
+pub fn is_service_stopped(directory: &Path) -> bool {
+    let is_unlocked = || match fs::File::open(directory.join(SERVICE_LOCK)) {
+        Ok(file) => file.try_lock_shared().is_ok(),
+        Err(cause) => cause.kind() == ErrorKind::NotFound,
+    };
+    directory.join(FILE).exists() && is_unlocked()
 }
 
 fn not_joined(path: &Path) -> Failure {

@@ -21,6 +21,19 @@ use std::sync::Arc;
 /// An interrupted write of the label leaves `NEW.new`.
 const IGNORED: [&str; 3] = ["lost+found", label::NEW, "NEW.new"];
 
+/// The advice for a device that is given in place of a directory.
+const FORMAT_ADVICE: &str = "format the disk if it is new (mkfs.xfs or mkfs.ext4, which erase it), \
+                             mount it, and pass the mount point, such as /mnt/disk1";
+
+/// Fails for a path such as `/dev/sdb`, even if there is no such device.
+pub(crate) fn check_not_device(path: &Path) -> Result<(), Failure> {
+    if path.starts_with("/dev") && !path.starts_with("/dev/shm") {
+        let message = format!("{} is a device path, not a data directory", path.display());
+        return Err(Failure::new(FailureKind::Usage, message).hint(FORMAT_ADVICE));
+    }
+    Ok(())
+}
+
 /// A path from the command line.
 #[derive(Clone, Debug)]
 pub struct NamedPath(PathBuf);
@@ -63,7 +76,13 @@ pub struct NewDirectory {
 impl NewDirectory {
     /// Resolves a path from the command line, with the caller's privileges.
     pub fn named(path: &NamedPath, machine: &MachineDirectory) -> Result<NewDirectory, Failure> {
-        NewDirectory::resolve(path.path(), machine.privileges, machine.system.clone())
+        check_not_device(path.path())?;
+        let directory =
+            NewDirectory::resolve(path.path(), machine.privileges, machine.system.clone())?;
+
+        // A symbolic link may lead to a device too.
+        check_not_device(directory.path())?;
+        Ok(directory)
     }
 
     /// Resolves a path that the service user could have chosen, with only that user's privileges.
@@ -105,6 +124,9 @@ impl NewDirectory {
         self.privileges.as_caller(|| {
             let names = match system.list(path) {
                 Err(cause) if cause.kind() == ErrorKind::NotFound => Vec::new(),
+                Err(cause) if cause.kind() == ErrorKind::NotADirectory => {
+                    return Err(Failure::local_file("read", path, &cause).hint(FORMAT_ADVICE));
+                }
                 names => names.map_err(|cause| Failure::local_file("read", path, &cause))?,
             };
             // Entries such as `lost+found` (`IGNORED`) do not count as data.

@@ -57,9 +57,16 @@ impl ClusterChoice {
     /// accident. If both exist, prints which one is used.
     ///
     /// # Errors
-    /// No cluster has the given name, or there is no home directory.
+    /// No cluster has the given name, there is no home directory, or the user of a cluster's
+    /// machine has no client file.
     pub fn path(&self) -> Result<PathBuf, Failure> {
         let path = self.path_without_note()?;
+        let is_missing =
+            self.given().is_none() && !path.is_file() && !path.join(FILE_NAME).exists();
+        if is_missing && let Some(failure) = MachineArgs::default().missing_client_file() {
+            return Err(failure);
+        }
+
         if let Some(joined) = self.joined_default()
             && joined != path
         {

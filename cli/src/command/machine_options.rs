@@ -2,9 +2,9 @@
 
 use crate::command::build;
 use clap::Args;
-use dfs_client::failure::Failure;
+use dfs_client::failure::{CHECK_CLUSTER, Failure, FailureKind};
 use dfs_core::unit::ByteCount;
-use dfs_machine::directory::{DEFAULT, FILE, MachineDirectory};
+use dfs_machine::directory::{DEFAULT, FILE, MachineDirectory, is_service_stopped};
 use dfs_machine::enrolment::{HostOptions, Waivers, domain_name};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -29,6 +29,40 @@ impl MachineArgs {
     /// Returns true if the machine joined a cluster, and this user can access its directory.
     pub fn has_joined(&self) -> bool {
         self.path().join(FILE).exists()
+    }
+
+    /// Explains how to get a client file, unless this machine is known to be in no cluster.
+    pub fn missing_client_file(&self) -> Option<Failure> {
+        let message = match self.path().join(FILE).try_exists() {
+            Ok(true) => "this machine is in a cluster, but you have no client file for it",
+            Ok(false) => return None,
+            // Only root and the service can look into the machine's directory.
+            Err(_) => "you have no client file for any cluster",
+        };
+
+        Some(Failure::new(FailureKind::NotFound, message).hint(
+            "run `dfs-cli invite admin NAME` (or `invite user NAME`) where `dfs-cli init` was run, \
+             then `dfs-cli join INVITATION` here; or pass a client file with --cluster",
+        ))
+    }
+
+    /// Advises starting this machine's service, if it is stopped and the cluster is unavailable.
+    pub fn with_service_hint(&self, failure: Failure) -> Failure {
+        let path = self.path();
+        if failure.kind != FailureKind::Unavailable || !is_service_stopped(&path) {
+            return failure;
+        }
+
+        let mut hint = "this machine's service is not running: start it with `systemctl enable \
+                        --now dfs`"
+            .to_owned();
+        if path.as_os_str() != DEFAULT {
+            hint += &format!(" or `dfs-cli serve --dir {}`", path.display());
+        }
+        if let Some(other_hint) = failure.hint.as_deref().filter(|hint| *hint != CHECK_CLUSTER) {
+            hint = format!("{other_hint}; {hint}");
+        }
+        failure.hint(hint)
     }
 
     /// Opens the existing directory with this machine's settings and keys.

@@ -11,7 +11,9 @@ mod mirror;
 mod node;
 mod snapshot;
 
-pub use advice::{NEW_INVITATION, SET_CLOCK, of_directory, of_upload, where_to_look};
+pub use advice::{
+    CHECK_CLUSTER, NEW_INVITATION, SET_CLOCK, of_directory, of_upload, where_to_look,
+};
 pub use boundary::of_crossing;
 pub use mirror::of_mirror;
 pub use node::no_such_node;

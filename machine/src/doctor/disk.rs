@@ -1,6 +1,7 @@
 //! Checks a disk's label, free space and fsync latency.
 
 use super::Finding;
+use crate::disk::check_not_device;
 use crate::label::{DiskLabel, MOUNT_ADVICE};
 use crate::probe::DiskCondition;
 use crate::{mount_point, probe};
@@ -28,6 +29,10 @@ pub async fn check(
     reserve: Option<ByteCount>,
     machine: Option<&Path>,
 ) -> Finding {
+    if let Err(failure) = check_not_device(path) {
+        return Finding::failure("disk", failure);
+    }
+
     let path_text = path.display();
     let replace_advice = format!("mount a new one and run: dfs-cli disks replace {path_text}");
     let repair_advice = match label {

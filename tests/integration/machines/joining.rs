@@ -122,3 +122,18 @@ fn a_user_joins_with_one_line_and_can_be_locked_out() {
     alice("ls home/alice").fails(11, "revoked");
     alice(&format!("join {unused_invitation}")).fails(6, "was removed");
 }
+
+#[test]
+fn mistakes_while_setting_up_a_machine_get_the_next_step_as_advice() {
+    let site = Site::new();
+    let init =
+        |data: &str| site.run(1, &format!("init --data {data} --same-disk {}", site.host(1)));
+    init("/dev/sdb").fails(2, "format the disk");
+    init("a").succeeds();
+
+    site.run(1, "invite storage --timeout 200ms").fails(5, "systemctl enable --now dfs");
+
+    let mut other_user = site.command(1, "fsck");
+    other_user.env("HOME", site.path("other-home"));
+    CommandResult::run(other_user).fails(3, "dfs-cli invite admin");
+}

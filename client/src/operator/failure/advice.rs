@@ -16,6 +16,9 @@ use dfs_transport::peers::UnreachableReason::{OwnCertificate, PeerCertificate};
 
 /// The advice for an invitation that does not work.
 pub const NEW_INVITATION: &str = "ask an administrator for a new one: dfs-cli invite --help";
+/// The advice for a cluster that does not respond at all.
+pub const CHECK_CLUSTER: &str = "check that the cluster is running (`systemctl status dfs` on its \
+                                 machines) and that the addresses are correct";
 /// The advice for clock skew between machines.
 pub const SET_CLOCK: &str =
     "correct the clock that is wrong and keep it in sync: timedatectl set-ntp true";
@@ -105,9 +108,7 @@ fn hint(error: &ClientError) -> Option<String> {
             "a machine needs `dfs-cli certs renew --recovery-key FILE`, an administrator `dfs-cli \
              certs admin`, and a user a new invitation; see `dfs-cli certs renew --help`"
         }
-        ClientError::Unreachable { .. } => {
-            "check that the cluster is running and that the addresses are correct"
-        }
+        ClientError::Unreachable { .. } => CHECK_CLUSTER,
         ClientError::Unavailable { .. } => {
             "a majority of the metadata nodes must be running: see `dfs-cli status`"
         }

@@ -1,4 +1,4 @@
-//! Tests restores that race with other users.
+//! Tests restores that race with other users, and deletions that a snapshot prevents.
 
 use dfs_client::{Client, ClientError, FileName, RollbackRequest};
 use dfs_tests::cluster::Cluster;
@@ -62,4 +62,13 @@ async fn readers_fail_if_their_snapshot_is_taken_again_under_its_name() {
     for error in errors {
         assert!(matches!(error, ClientError::SnapshotGone { .. }), "{error}");
     }
+}
+
+#[test]
+fn deleting_a_directory_with_a_snapshot_advises_deleting_the_snapshot() {
+    let cluster = Cluster::shared();
+    cluster.run(&["mkdir", "undeletable"]).succeeds();
+    cluster.run(&["snapshot", "create", "undeletable", "first"]).succeeds();
+
+    cluster.run(&["rm", "-rf", "undeletable"]).fails(1, "dfs-cli snapshot delete");
 }

@@ -66,6 +66,8 @@ pub struct Restoration {
     pub newer: u64,
     /// Number of files and directories that could not be restored.
     pub failed: u64,
+    /// Why the first of them failed, unless that error stopped the whole run.
+    pub first_error: Option<Box<ClientError>>,
     /// The operations whose deletions under the prefix are outside of the scope, the latest first.
     pub earlier: Vec<EarlierOperation>,
     /// The error that stopped the restoration before everything was tried, if any.
@@ -620,6 +622,8 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                 (self.on_failure)(entry, &error);
                 if error.kind() == ErrorKind::Unavailable {
                     report.stopped.get_or_insert(error);
+                } else {
+                    report.first_error.get_or_insert_with(|| Box::new(error));
                 }
             }
         }

@@ -34,6 +34,8 @@ pub struct Removal {
     pub gone: u64,
     /// Number of files and directories whose deletion failed. They may still exist.
     pub failed: u64,
+    /// Why the first of them failed, unless that error stopped the whole run.
+    pub first_error: Option<Box<ClientError>>,
     /// The error that stopped the deletion before all files were tried, if any.
     pub stopped: Option<ClientError>,
 }
@@ -252,6 +254,8 @@ impl Removal {
 
                 if error.kind() == ErrorKind::Unavailable {
                     self.stopped.get_or_insert(error);
+                } else {
+                    self.first_error.get_or_insert_with(|| Box::new(error));
                 }
             }
         }

@@ -141,7 +141,8 @@ fn one_line(text: &str) -> String {
 /// Checks that a command processed all of its files.
 ///
 /// `summary` describes the completed work. `change` says what should have happened to the `failed`
-/// files, such as `deleted`. `stop_cause` is the error that ended the command early.
+/// files, such as `deleted`. `first_error` is why the first of them failed, and determines the
+/// advice. `stop_cause` is the error that ended the command early.
 ///
 /// # Errors
 /// The command stopped early, or `failed` is not zero.
@@ -149,6 +150,7 @@ pub fn check_complete(
     summary: &str,
     change: &str,
     failed: u64,
+    first_error: Option<Box<ClientError>>,
     stop_cause: Option<ClientError>,
 ) -> Result<(), Failure> {
     if let Some(error) = stop_cause {
@@ -161,9 +163,9 @@ pub fn check_complete(
 
     if failed > 0 {
         let message = format!("{summary}; {failed} could not be {change}");
-        return Err(
-            Failure::new(FailureKind::Other, message).hint("run the same command again to retry")
-        );
+        let hint = first_error.and_then(|error| Failure::from(*error).hint);
+        let hint = hint.as_deref().unwrap_or("the lines above give the reasons");
+        return Err(Failure::new(FailureKind::Other, message).hint(hint));
     }
 
     Ok(())

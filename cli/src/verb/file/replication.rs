@@ -136,7 +136,12 @@ async fn change_files(client: &Client, directory: &FileName, copies: u8) -> Resu
 
     let outcome = client.tree().inherit_replication(directory, copies, count_file).await;
     let mut outcome = outcome.map_err(|error| {
-        Failure::from(error).hint("run the same command again to change the remaining files")
+        let failure = Failure::from(error);
+        if failure.kind == FailureKind::Unavailable {
+            failure.hint("run the same command again to change the remaining files")
+        } else {
+            failure
+        }
     })?;
 
     // Report the number of changed files even if it is zero.

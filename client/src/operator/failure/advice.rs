@@ -70,8 +70,12 @@ fn hint(error: &ClientError) -> Option<String> {
             return Some(format!("an administrator can run: dfs-cli groups add observers {user}"));
         }
         ClientError::Refused(Refusal::Snapshot(
-            SnapshotRefusal::NoSuchSnapshot | SnapshotRefusal::IsRoot | SnapshotRefusal::TooDeep,
+            SnapshotRefusal::NoSuchSnapshot | SnapshotRefusal::TooDeep,
         )) => "see `dfs-cli snapshot list`",
+        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::IsRoot)) => {
+            "see `dfs-cli snapshot list`; remove the snapshots with `dfs-cli snapshot delete \
+             DIRECTORY NAME`, and a schedule with `dfs-cli snapshot schedule DIRECTORY --off`"
+        }
         ClientError::Refused(Refusal::Mirror(refusal)) => mirror_hint(refusal)?,
         ClientError::Refused(Refusal::HomeShared(_)) => {
             "choose another --home; to share the directory, use --no-home and then `dfs-cli \

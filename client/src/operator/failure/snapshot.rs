@@ -40,7 +40,12 @@ impl From<IncompleteRollback> for Failure {
         } else {
             FailureKind::Refused
         };
-        Failure::new(kind, error)
-            .hint("rename whatever is in the way, and run the same command again")
+        let failure = Failure::new(kind, &error);
+
+        // Renaming does not help against a full quota or missing permissions.
+        if matches!(error.cause.kind(), ErrorKind::Quota | ErrorKind::Denied) {
+            return Failure { hint: Failure::from(*error.cause).hint, ..failure };
+        }
+        failure.hint("rename whatever is in the way, and run the same command again")
     }
 }

@@ -38,12 +38,12 @@ impl Removal {
         let mut text = format!("deleted {}", self.format_counts("file", "files"));
         // `gone` counts the names that another client deleted or replaced first. `stopped` is the
         // error that ended the deletion early.
-        let Removal { files, directories, gone, failed, stopped, .. } = self;
+        let Removal { files, directories, gone, failed, first_error, stopped, .. } = self;
         if gone > 0 {
             text += &format!(", {gone} already gone or replaced");
         }
 
-        check_complete(&text, "deleted", failed, stopped)?;
+        check_complete(&text, "deleted", failed, first_error, stopped)?;
         if files + directories + gone == 0 {
             return Err(Failure::new(
                 FailureKind::NotFound,

@@ -39,8 +39,17 @@ impl Restoration {
     /// # Errors
     /// The restoration is incomplete, or restored nothing.
     pub fn summary(self, prefix: &NameBytes) -> Result<String, Failure> {
-        let Restoration { files, directories, bytes, blocked, newer, failed, stopped, earlier } =
-            self;
+        let Restoration {
+            files,
+            directories,
+            bytes,
+            blocked,
+            newer,
+            failed,
+            first_error,
+            stopped,
+            earlier,
+        } = self;
 
         let mut text = format!("restored {} ({})", count(files, "file", "files"), ByteCount(bytes));
         if directories > 0 {
@@ -54,7 +63,7 @@ impl Restoration {
                 &format!("; skipped {} (written after that time)", count(newer, "file", "files"));
         }
 
-        check_complete(&text, "restored", failed, stopped)?;
+        check_complete(&text, "restored", failed, first_error, stopped)?;
         if files + directories > 0 {
             return Ok(text);
         }

@@ -17,6 +17,7 @@ use dfs_core::id::OperationId;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LIST_PAGE_MAX};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
+use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{
     BucketName, BucketRefusal, KeyItem, KeySelection, ObjectKey, OpenObject, PartRange, Versioning,
 };
@@ -26,7 +27,7 @@ use dfs_core::wire::metadata::{
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parents::ParentRestorer;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -62,8 +63,12 @@ pub struct Restoration {
     pub bytes: u64,
     /// Number of names that are in use again or conflict, such as `a/b` with a file `a`.
     pub blocked: u64,
-    /// For [`RestoreScope::AsOf`], the number of files skipped as newer than that time.
-    pub newer: u64,
+    /// For [`RestoreScope::AsOf`], the files whose contents in the trash are newer than that time.
+    pub newer: Vec<NameBytes>,
+    /// For [`RestoreScope::AsOf`], the files that changed since then but left nothing in the trash.
+    ///
+    /// Files have no creation time, so new files cannot be told from those changed in place.
+    pub changed: Vec<NameBytes>,
     /// Number of files and directories that could not be restored.
     pub failed: u64,
     /// Why the first of them failed, unless that error stopped the whole run.
@@ -302,9 +307,10 @@ impl Tree {
             tree: self,
             report: Restoration::default(),
             directories: Vec::new(),
+            handled_names: BTreeSet::new(),
             on_failure,
         };
-        if let Err(error) = run.restore(&prefix.into(), scope).await {
+        if let Err(error) = run.restore_and_check(&prefix.into(), scope).await {
             run.report.stopped.get_or_insert(error);
         }
         run.report
@@ -464,10 +470,38 @@ struct RestoreRun<'a, F> {
     report: Restoration,
     /// The restored directories, with the attributes that they had in the trash.
     directories: Vec<DirectoryInfo>,
+    /// For [`RestoreScope::AsOf`], the names that the report already accounts for.
+    handled_names: BTreeSet<NameBytes>,
     on_failure: F,
 }
 
 impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
+    /// Restores from the trash. For [`RestoreScope::AsOf`], then looks for remaining changes.
+    async fn restore_and_check(
+        &mut self,
+        prefix: &NameBytes,
+        scope: RestoreScope,
+    ) -> Result<(), ClientError> {
+        let start = self.tree.client.world.wall_clock.now();
+        self.restore(prefix, scope).await?;
+
+        let RestoreScope::AsOf(age) = scope else { return Ok(()) };
+        if self.report.stopped.is_some() {
+            return Ok(());
+        }
+
+        // Compare the ctime, because a program can set the modification time back after writing.
+        let mut listing = self.tree.list(prefix);
+        while let Some(file) = listing.next().await? {
+            let name = NameBytes::from(&file.name);
+            let has_changed = start.since(WallTime::from(file.changed)) < age;
+            if has_changed && !self.handled_names.contains(&name) {
+                self.report.changed.push(name);
+            }
+        }
+        Ok(())
+    }
+
     /// Lists the trash twice: first to select the deletions, and then to undo them.
     async fn restore(
         &mut self,
@@ -510,6 +544,8 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
 
             let latest_item = item.number;
             if let RestoreScope::AsOf(age) = scope {
+                self.handled_names.insert(item.entry.text());
+
                 // Take the name's oldest trash item after that time: it holds the contents that the
                 // name had then.
                 loop {
@@ -531,7 +567,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                     .written_ms
                     .is_some_and(|ms| Duration::from_millis(ms) < age + trash.aging_since(start));
                 if is_too_new {
-                    self.report.newer += 1;
+                    self.report.newer.push(item.entry.text());
                     continue;
                 }
             }

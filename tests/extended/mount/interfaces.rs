@@ -292,3 +292,17 @@ fn a_gateway_stops_hashing_a_copy_when_its_client_has_gone() {
 
     s3.get("/doors-endless/copy").send().fails(404, "NoSuchKey");
 }
+
+/// The files are found even if the trash is empty, or their modification time was set back.
+#[test]
+fn undelete_names_the_files_that_were_changed_in_place() {
+    needs!();
+    Mounted::shared().run(
+        r#"mkdir t; for name in edited grown same; do echo good > t/$name; done; sync t/*
+        sleep 2.5; time=$(date -u -d '1 second ago' '+%F %T')
+        printf x 1<> t/edited; touch -d 2020-01-01 t/edited; echo more >> t/grown; sync t/*
+        for text in 't/edited: changed in place' 'skipped 2 files' 'snapshot restore'; do
+            fails "$text" $DFS undelete -qr $PREFIX/t --as-of "$time"
+        done"#,
+    );
+}

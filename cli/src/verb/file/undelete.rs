@@ -38,8 +38,8 @@ operation is one command, or all removals by one process on a mount. Directories
 with their permissions. Names that are in use are left alone. Earlier operations are listed, and \
 --since undoes them too. Running the command again undoes the operation before that.
 
---as-of replaces files, and they go to the trash. Files that were created since stay. Writes in \
-place cannot be undone.
+With --as-of, the files that get replaced go to the trash. Files that were created or changed in \
+place since that time are listed and left alone; only a snapshot can undo a change made in place.
 
 In a versioned bucket, the delete marker is removed, or the older version becomes the current one.";
 
@@ -193,6 +193,11 @@ impl UndeleteArgs {
                 note_failure(&entry.text().to_string(), error)
             })
             .await;
+
+        // Print these even with `--quiet`, because the tree is not as the user requested.
+        if let Some(skipped_files) = restoration.skipped_files() {
+            skipped_files.lines().for_each(note);
+        }
 
         let earlier_operations = restoration.earlier_operations();
         let outcome = restoration.summary(prefix).map(|summary| self.report(&summary));

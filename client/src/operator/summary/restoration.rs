@@ -34,6 +34,26 @@ impl Restoration {
         Some(text)
     }
 
+    /// Names the files that could not be returned to the requested time, and says what to do.
+    #[must_use]
+    pub fn skipped_files(&self) -> Option<String> {
+        if self.newer.is_empty() && self.changed.is_empty() {
+            return None;
+        }
+
+        let mut text = String::new();
+        for name in &self.newer {
+            text += &format!("not restored: {name}: the trash only holds a later version\n");
+        }
+        for name in &self.changed {
+            text += &format!("not restored: {name}: changed in place or new since that time\n");
+        }
+
+        text += "only a snapshot or a backup can undo changes made in place: see `dfs-cli snapshot \
+                 list`, then run `dfs-cli snapshot restore DIRECTORY NAME PATH`";
+        Some(text)
+    }
+
     /// Describes the result in one line.
     ///
     /// # Errors
@@ -45,11 +65,14 @@ impl Restoration {
             bytes,
             blocked,
             newer,
+            changed,
             failed,
             first_error,
             stopped,
             earlier,
         } = self;
+        let newer = newer.len() as u64;
+        let changed = changed.len() as u64;
 
         let mut text = format!("restored {} ({})", count(files, "file", "files"), ByteCount(bytes));
         if directories > 0 {
@@ -62,6 +85,10 @@ impl Restoration {
             text +=
                 &format!("; skipped {} (written after that time)", count(newer, "file", "files"));
         }
+        if changed > 0 {
+            let files = count(changed, "file", "files");
+            text += &format!("; skipped {files} (changed in place or new)");
+        }
 
         check_complete(&text, "restored", failed, first_error, stopped)?;
         if files + directories > 0 {
@@ -73,7 +100,7 @@ impl Restoration {
             return Err(Failure::new(FailureKind::AlreadyExists, text)
                 .hint("restore individual files under other names with --to"));
         }
-        if newer > 0 {
+        if newer + changed > 0 {
             return Err(Failure::new(FailureKind::NotFound, text)
                 .hint("`dfs-cli list --deleted` shows what can be restored"));
         }

@@ -2,6 +2,7 @@
 //! path.
 
 pub mod account;
+pub mod arrival;
 pub mod bucket;
 pub mod content;
 pub mod description;

@@ -3,3 +3,4 @@
 pub mod change;
 pub mod deletion;
 pub mod listing;
+pub mod version_scope;

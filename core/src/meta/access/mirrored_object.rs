@@ -3,14 +3,14 @@
 //! A round needs many log entries to change a large file or to swap two directories. S3 clients
 //! see all its changes at once, when it completes.
 
-use super::{Access, directory_of};
+use super::Access;
 use crate::id::{InodeId, Revision};
 use crate::meta::cluster::query;
 use crate::meta::inode::past_view::{PastView, Snapshot};
 use crate::meta::inode::{fence, inodes, version};
 use crate::meta::record::InodeBody;
 use crate::meta::state::BUCKETS;
-use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::object::{self, FoundObject};
 use crate::meta::tree::path;
 use crate::model::{BucketInfo, FileTarget, ObjectKey, Right};
@@ -30,7 +30,7 @@ impl Access<'_> {
             return Ok(None);
         }
 
-        let directory = directories_above(self.view, bucket, key)?.pop().unwrap_or(bucket);
+        let directory = path::directories_on(self.view, bucket, key)?.pop().unwrap_or(bucket);
         let Some((root, target)) = fence::target_above(self.view, directory)? else {
             return Ok(None);
         };
@@ -46,9 +46,9 @@ impl Access<'_> {
         // Use the present grants of the checkpoint's directories. The round may have given their
         // paths to other users' directories.
         let mut rights = self.rights_at(bucket, b"")?;
-        for directory in directories_above(&past, bucket, key)? {
+        for directory in path::directories_on(&past, bucket, key)? {
             if inodes::get(self.view, directory)?.is_some_and(|record| record.links() > 0) {
-                rights = rights | self.requester.granted_on(self.view, directory)?;
+                rights = rights | self.requester.granted_as_of(self.view, directory, snapshot.number)?;
             }
         }
         Ok(rights.has(right).then_some(snapshot))
@@ -92,21 +92,4 @@ impl Access<'_> {
         }
         Ok(Revision { inode: revision.inode.in_snapshots(), commit: checkpoint.number })
     }
-}
-
-/// Returns the existing directories between a bucket and a key, the outermost first.
-fn directories_above(
-    view: &dyn StateReader,
-    bucket: InodeId,
-    key: &[u8],
-) -> Result<Vec<InodeId>, StateError> {
-    let mut directories = Vec::new();
-    let mut parent = bucket;
-
-    for component in directory_of(key).split(|byte| *byte == b'/') {
-        let Some(directory) = path::directory_in(view, parent, component)? else { break };
-        directories.push(directory);
-        parent = directory;
-    }
-    Ok(directories)
 }

@@ -8,10 +8,11 @@ use crate::meta::commit::multipart;
 use crate::meta::inode::past_view::PastView;
 use crate::meta::inode::{bucket, description};
 use crate::meta::object::listing;
+use crate::meta::object::version_scope::VersionScope;
 use crate::meta::state::{PARTS, VERSION_PARTS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::object;
-use crate::model::{BucketInfo, DeleteObjects, ExtendedAttributes, ObjectKey, Right};
+use crate::model::{BucketInfo, BucketRefusal, DeleteObjects, ExtendedAttributes, ObjectKey, Right};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
     GroupLocations, GroupPage, KeyPage, KeySelection, ListMultiparts, ListObjects, ListParts,
@@ -84,6 +85,12 @@ impl Access<'_> {
             Some(checkpoint) => self.object_in_checkpoint(checkpoint, &bucket, key)?,
             None => object::existing(self.view, &bucket, key, *version)?,
         };
+        if version.is_some() {
+            let scope = VersionScope::of(self.view, &self.requester, key.bucket, &key.text(), Right::Read)?;
+            if !scope.covers(&object_version) {
+                return Err(BucketRefusal::Denied.into());
+            }
+        }
 
         let summary =
             object_version.summary(&bucket, String::from_utf8_lossy(&key.text()).into_owned());
@@ -161,7 +168,10 @@ impl Access<'_> {
         &self,
         request: &ListVersions,
     ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
-        listing::versions(self.view, &self.require_keys(&request.keys)?, request)
+        let bucket = self.require_keys(&request.keys)?;
+        let prefix = request.keys.prefix.as_bytes();
+        let scope = VersionScope::of(self.view, &self.requester, bucket.directory, prefix, Right::List)?;
+        listing::versions(self.view, &bucket, &scope, request)
     }
 
     /// Returns one page of the open multipart uploads.

@@ -3,6 +3,7 @@
 //! [`past`](super::past) answers queries for the files in them.
 
 use super::{Access, Permit};
+use crate::meta::inode::past_view::{PastView, Snapshot};
 use crate::meta::inode::quota;
 use crate::meta::snapshot::{catalog, diff, root};
 use crate::meta::state::{PAST_BYTES, ROOTS, SNAPSHOTS};
@@ -134,6 +135,17 @@ impl Access<'_> {
     /// The caller may not list the directory, or a snapshot does not exist.
     pub fn diff_snapshots(&self, request: &DiffSnapshots) -> Result<DiffPage, MetadataError> {
         self.require(&request.directory, Right::List)?;
-        diff::page(self.view, root::directory(self.view, &request.directory)?, request)
+        let root = root::directory(self.view, &request.directory)?;
+
+        // A grant that the directory gained in a mirror round does not cover its older snapshots.
+        for name in std::iter::once(&request.from).chain(&request.to) {
+            if let Some(info) = catalog::find(self.view, root, name)? {
+                let past = PastView::new(self.view, Snapshot { root, number: info.number });
+                if !self.requester.in_directory(&past, root)?.has(Right::List) {
+                    return Err(self.deny(root, b"", Right::List));
+                }
+            }
+        }
+        diff::page(self.view, root, request)
     }
 }

@@ -1,6 +1,6 @@
 //! Reads and writes inodes, and keeps the cluster's totals and the usage sums up to date.
 
-use super::{grants, hold, kept_index, past, reclaimable, usage};
+use super::{arrival, grants, hold, kept_index, past, reclaimable, usage};
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord, NameTime};
@@ -114,6 +114,9 @@ pub fn delete(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
     let is_directory = record.as_ref().is_some_and(|record| record.directory().is_some());
     if is_directory && ORIGINALS.contains(&tx.state, id)? {
         tx.delete(ORIGINALS, id);
+    }
+    if is_directory {
+        arrival::forget(tx, id)?;
     }
 
     // Only a marked directory (one with settings of its own) can have grants.

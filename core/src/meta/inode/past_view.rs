@@ -4,7 +4,7 @@
 //! value. The snapshot's root appears at its current path, below the live directories. So names and
 //! rights are resolved as usual.
 
-use super::{inodes, past};
+use super::{arrival, inodes, past};
 use crate::format::FormatLevel;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
@@ -162,13 +162,23 @@ impl<'v> PastView<'v> {
         Ok(is_shown.then_some(value))
     }
 
+    /// Returns the encoded grants on a directory that apply in the snapshot.
+    fn grants(&self, directory: InodeId) -> Result<Option<Vec<u8>>, StateError> {
+        let grants = arrival::grants_covering(self.live, directory, self.snapshot.number)?;
+        let grants_apply = !grants.0.is_empty() && self.has_grants(directory)?;
+        Ok(grants_apply.then(|| grants.to_bytes(FormatLevel::NEWEST)))
+    }
+
     /// Returns true if the current grants on a directory apply in the snapshot.
     ///
     /// They apply on the snapshot's root and above it. Below it, they apply on directories that are
     /// still in the tree, and were already marked (had grants, a quota and so on) in the snapshot.
     fn has_grants(&self, directory: InodeId) -> Result<bool, StateError> {
         if self.leads_to_root(directory)? {
-            return Ok(true);
+            // A mirror's source must not expose the snapshot by moving its root under a grant.
+            let Snapshot { root, number } = self.snapshot;
+            return Ok(directory == root
+                || !arrival::gained_ancestors(self.live, root, number)?.contains(&directory));
         }
 
         let was_marked = INODES.get(self, directory)?.is_some_and(|record| record.is_marked());
@@ -224,9 +234,7 @@ impl StateReader for PastView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         // Snapshots do not save grants. They use the live grants, where those apply.
         if let Some(mut rest) = key.strip_prefix(&[GRANTS.number()]) {
-            let grants_apply = InodeId::read(&mut rest)
-                .map_or(Ok(false), |directory| self.has_grants(directory))?;
-            return if grants_apply { self.live.get(key) } else { Ok(None) };
+            return InodeId::read(&mut rest).map_or(Ok(None), |directory| self.grants(directory));
         }
 
         match PastKey::read(&mut { key }) {

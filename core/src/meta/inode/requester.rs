@@ -4,8 +4,8 @@
 //! come from the current grants on the marked directories that used to be above it. So reusing a
 //! path gives no rights on the files that had it before.
 
-use super::{grants, inodes, mark};
-use crate::id::InodeId;
+use super::{arrival, inodes, mark};
+use crate::id::{CommitNumber, InodeId};
 use crate::limit::JUDGED_LINKS_MAX;
 use crate::meta::record::{
     InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem, TrashRecord, UserRecord,
@@ -89,8 +89,18 @@ impl Requester {
         view: &dyn StateReader,
         directory: InodeId,
     ) -> Result<Rights, StateError> {
-        let own_grants =
-            grants::on(view, directory)?.0.into_iter().filter(|(principal, _)| self.is(principal));
+        self.granted_as_of(view, directory, CommitNumber::NOW)
+    }
+
+    /// Returns the rights that a directory's own grants give on its contents as of `commit`.
+    pub fn granted_as_of(
+        &self,
+        view: &dyn StateReader,
+        directory: InodeId,
+        commit: CommitNumber,
+    ) -> Result<Rights, StateError> {
+        let grants = arrival::grants_covering(view, directory, commit)?;
+        let own_grants = grants.0.into_iter().filter(|(principal, _)| self.is(principal));
         Ok(own_grants.fold(Rights::NONE, |all, (_, rights)| all | rights))
     }
 
@@ -120,13 +130,23 @@ impl Requester {
         view: &dyn StateReader,
         marked: &MarkedDirectories,
     ) -> Result<Rights, StateError> {
+        self.below_as_of(view, marked, CommitNumber::NOW)
+    }
+
+    /// Like [`Self::below`], for a file that was in these directories at `commit`.
+    fn below_as_of(
+        &self,
+        view: &dyn StateReader,
+        marked: &MarkedDirectories,
+        commit: CommitNumber,
+    ) -> Result<Rights, StateError> {
         if self.is_privileged {
             return Ok(Rights::ALL);
         }
 
         let mut rights = self.granted_on(view, InodeId::ROOT)?;
         for &directory in &marked.0 {
-            let extra_rights = self.granted_on(view, directory)?.without(rights);
+            let extra_rights = self.granted_as_of(view, directory, commit)?.without(rights);
             if !extra_rights.is_empty() && inodes::referred(view, directory)?.links() > 0 {
                 rights = rights | extra_rights;
             }
@@ -145,6 +165,9 @@ impl Requester {
     ) -> Result<Rights, StateError> {
         if self.is_privileged {
             return Ok(Rights::ALL);
+        }
+        if let (InodePlace::Kept(marked), Some(version)) = (&record.place, record.version()) {
+            return self.below_as_of(view, marked, version.commit);
         }
         if record.links() == 0 {
             return self.below(view, &mark::of_inode(view, id, record)?);

@@ -80,6 +80,7 @@ impl RowKind {
             | TableId::GivenUp
             | TableId::BucketSettings
             | TableId::LockLimit
+            | TableId::Arrival
             | TableId::DeletedSnapshot
             | TableId::Past
             | TableId::PastBy

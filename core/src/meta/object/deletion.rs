@@ -3,6 +3,8 @@
 //! Each key is checked before it is changed, so one refused key does not affect the others in a
 //! request.
 
+use crate::meta::inode::requester::Requester;
+use super::version_scope::VersionScope;
 use super::change::rights_above;
 use crate::limit::DELETED_FILES_MAX;
 use crate::meta::inode::{bucket, mark, quota, retention};
@@ -59,6 +61,13 @@ fn delete_checked(
         .is_some_and(|(_, record)| record.is_marked());
     if !rights.has(Right::Write) || (is_marked && !rights.has(Right::Manage)) {
         return Err(BucketRefusal::Denied.into());
+    }
+    if let (Some(target), Some(_)) = (&target, version) {
+        let requester = Requester::of(tx)?;
+        let scope = VersionScope::of(&tx.state, &requester, key.bucket, &key.text(), Right::Write)?;
+        if !scope.covers(target) {
+            return Err(BucketRefusal::Denied.into());
+        }
     }
     if let Some(target) = &target {
         target.check(condition)?;

@@ -2,6 +2,7 @@
 //!
 //! A common prefix costs only one read: the listing then seeks past all keys with that prefix.
 
+use super::version_scope::VersionScope;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{NAME_BYTES_MAX, PASSED_KEYS_MAX};
 use crate::meta::inode::past_view::ABSENT;
@@ -209,10 +210,11 @@ pub fn objects(
     })
 }
 
-/// Returns one page of all versions and delete markers.
+/// Returns one page of the versions and delete markers in `scope`.
 pub fn versions(
     view: &dyn StateReader,
     bucket: &BucketInfo,
+    scope: &VersionScope,
     ListVersions { keys, after: after_version }: &ListVersions,
 ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
     // Translate the version at which the previous page ended into a commit number.
@@ -238,7 +240,15 @@ pub fn versions(
         let older_than = older_than.take().unwrap_or(CommitNumber(0));
         VersionWalk::start(view, keys.bucket, keys.prefix.as_bytes(), after, Some(older_than))
     };
-    Ok(page(bucket, keys, start, VersionWalk::next_for_page, |key, version| {
+    let next = |walk: &mut VersionWalk<'_, '_>| {
+        Ok(walk.next_for_page()?.map(|visited_name| match visited_name {
+            VisitedName::Present(name, Some(version)) if !scope.covers(&version) => {
+                VisitedName::Absent(name)
+            }
+            other => other,
+        }))
+    };
+    Ok(page(bucket, keys, start, next, |key, version| {
         version.summary(bucket, key)
     })?)
 }

@@ -9,7 +9,19 @@ use crate::model::{Mirror, MirrorSource, SnapshotSchedule, TargetRole};
 use crate::name::NameBytes;
 use crate::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::ops::Range;
+
+/// The last time that a mirror round moved a directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArrivalRecord {
+    /// The mirror's target. No round changes what is above it.
+    pub target: InodeId,
+    /// The first commit after the move.
+    pub next_commit: CommitNumber,
+    /// The directories that were above this one before every such move.
+    pub former_ancestors: BTreeSet<InodeId>,
+}
 
 /// The source directory that a directory of a mirror's target is a copy of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

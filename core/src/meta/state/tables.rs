@@ -14,7 +14,7 @@ use crate::meta::record::{
     ClusterRecord, Counters, DirectoryGrants, EntryTarget, ExcusedMembers, ExtentRecord,
     FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexProgress, IndexedGrant,
     InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, MultipartRecord, NodeRecord,
-    OldVersion, OriginRecord, OriginalRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners,
+    OldVersion, OriginRecord, OriginalRecord, ArrivalRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners,
     RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, SetupEntryRecord,
     SetupRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
 };
@@ -329,6 +329,8 @@ tables! {
     0xC0 ORIGINALS: Table<InodeId, OriginalRecord> => Original;
     /// The grants and quotas of the directories that mirror rounds deleted, by target and path.
     0xC1 DELETED_SETTINGS: Table<(InodeId, NameBytes), DeletedSettings> => DeletedSettings;
+    /// The directories that mirror rounds moved.
+    0xC2 ARRIVALS: Table<InodeId, ArrivalRecord> => Arrival;
     /// The extent maps that no commit will use, by version. Their rows await removal.
     0xA4 DROPPED_MAPS: Table<CommitNumber, ()> => DroppedMap;
     /// The delegations that their mounts have not returned.
@@ -379,6 +381,7 @@ macro_rules! versions {
 versions! {
     AccessKeyRecord: 1;
     AccountRecord: 1;
+    ArrivalRecord: 1;
     BlobNumber: 1;
     BlobShare: 1;
     BucketInfo: 1;

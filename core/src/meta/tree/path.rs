@@ -240,6 +240,24 @@ pub fn find_above<T>(
     Err(INODES.damaged(directory).into())
 }
 
+/// Returns the existing directories between `start` and the last slash of `path`, outermost first.
+pub fn directories_on(
+    view: &dyn StateReader,
+    start: InodeId,
+    path: &[u8],
+) -> Result<Vec<InodeId>, StateError> {
+    let mut directories = Vec::new();
+    let mut parent = start;
+
+    for component in path.split_inclusive(|byte| *byte == b'/') {
+        let Some(name) = component.strip_suffix(b"/") else { break };
+        let Some(directory) = directory_in(view, parent, name)? else { break };
+        directories.push(directory);
+        parent = directory;
+    }
+    Ok(directories)
+}
+
 /// Returns the directories above a directory, nearest first. An unknown id has none.
 ///
 /// # Errors

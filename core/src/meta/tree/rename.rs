@@ -5,7 +5,7 @@
 use super::path::NameLookup;
 use super::{entries, path, policy, removal};
 use crate::id::InodeId;
-use crate::meta::inode::{bucket, description, fence, inodes, mark, usage};
+use crate::meta::inode::{arrival, bucket, description, fence, inodes, mark, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
@@ -120,6 +120,9 @@ fn relink(
         return Err(BucketRefusal::IsBucket.into());
     }
 
+    if record.directory().is_some() {
+        arrival::note_move(tx, id)?;
+    }
     let new = entries::add(tx, to, target, record.directory())?;
     bucket::check_move(tx, target, old.directory, new.directory)?;
 

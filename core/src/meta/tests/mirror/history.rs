@@ -222,3 +222,76 @@ fn a_bucket_loses_its_grants_when_a_round_reuses_it() {
     let offers = machine.access().list_deleted_settings(&request).unwrap();
     assert!(offers[0].grants.contains_key(&user("bob")));
 }
+
+/// Returns true if `reader` has any access to the file at `path`.
+fn can_see(machine: &mut Machine, reader: &'static str, path: &str) -> bool {
+    machine.as_user(reader, |machine| machine.access().stat(&by_name(path)).is_ok())
+}
+
+#[test]
+fn a_directory_moved_under_a_grant_exposes_only_its_later_snapshots() {
+    let mut machine = with_nested_root();
+    machine.grant("r/empty", user("eve"), "list,read").unwrap();
+    machine.grant("r/d", user("bob"), "list,read").unwrap();
+
+    // The second move starts under the grant, which must not make it count.
+    for (round, from, to) in [(22_u64, "r/d", "r/empty/d"), (23, "r/empty/d", "r/empty/e")] {
+        let rename = |machine: &mut Machine| drop(machine.rename(u128::from(round), from, to).unwrap());
+        machine.run_round(goal(round), rename).unwrap();
+
+        let old_file = format!("{to}/.snapshots/monday/a");
+        assert!(can_see(&mut machine, "bob", &old_file));
+        assert!(!can_see(&mut machine, "eve", &old_file));
+    }
+
+    machine.take_snapshot("r/empty/e", "tuesday").unwrap();
+    machine.change_role(Promote { is_forced: true }).unwrap();
+    assert!(can_see(&mut machine, "eve", "r/empty/e/.snapshots/tuesday/a"));
+    assert!(!can_see(&mut machine, "eve", "r/empty/e/.snapshots/monday/a"));
+}
+
+#[test]
+fn a_directory_moved_to_a_policy_prefix_exposes_no_older_snapshot() {
+    let mut machine = with_target();
+    machine.grant("r/d", user("bob"), "read").unwrap();
+    machine.take_snapshot("r", "monday").unwrap();
+    let session = machine.begin(goal(2)).unwrap();
+    let bucket = machine.serve_target().bucket;
+
+    let grant = PolicyGrant {
+        below: Some("public".parse().unwrap()),
+        principal: Principal::Group(crate::model::EVERYONE.to_owned()),
+        rights: Right::Read.into(),
+    };
+    let policy = BucketPolicy { text: "{}".to_owned(), grants: vec![grant] };
+    machine.once(ChangeBucket { bucket, change: BucketChange::Policy(Some(policy)) }).unwrap();
+    machine.in_session(session, |machine| machine.rename(21, "pics/d", "pics/public")).unwrap();
+
+    assert!(can_see(&mut machine, "eve", "pics/public/a"));
+    assert!(can_see(&mut machine, "bob", "pics/.snapshots/monday/d/a"));
+    assert!(!can_see(&mut machine, "eve", "pics/.snapshots/monday/d/a"));
+}
+
+#[test]
+fn a_grant_moved_to_a_prefix_covers_none_of_its_older_versions() {
+    let (mut machine, session, keys) = with_versioning(Versioning::Enabled);
+    machine.grant("pics/empty", user("eve"), "list,read").unwrap();
+    machine.in_session(session, |machine| {
+        machine.remove("pics/d/a");
+        machine.rename(21, "pics/d", "pics/e").unwrap();
+        machine.rename(22, "pics/empty", "pics/d").unwrap();
+        machine.send(new_file("pics/d/a", Expect::Any, 5)).unwrap();
+        machine.send(new_file("pics/d/a", Expect::Any, 6)).unwrap();
+    });
+
+    let key = ObjectKey::new(keys.bucket, "d/a").unwrap();
+    let version = Some(ObjectVersion::Null);
+    let open = OpenObject { key, version, parts: PartRange::default(), locates: false };
+    let list = ListVersions { keys: KeySelection { prefix: "d/".to_owned(), ..keys }, after: None };
+    assert!(machine.access().open_object(&open).is_ok());
+
+    machine.as_user("eve", |machine| {
+        assert!(machine.access().open_object(&open).is_err());
+        assert_eq!(files_of(machine.access().list_versions(&list).unwrap()), ["d/a 6", "d/a 5"]);
+    });
+}

@@ -1,0 +1,137 @@
+//! Keeps a mirror's source from exposing the target's history by moving directories. See ADR 0101.
+//!
+//! Access to snapshots and older versions depends on where directories are now, which the source
+//! decides. So the target records each directory that a round moves, and the access gained by that
+//! move covers only later history.
+
+use super::past_view::{PastView, Snapshot};
+use super::{fence, grants, inodes, mark};
+use crate::format::Behaviour;
+use crate::id::{CommitNumber, InodeId};
+use crate::limit::DEPTH_MAX;
+use crate::meta::record::{ArrivalRecord, DirectoryGrants};
+use crate::meta::state::{ARRIVALS, BUCKET_SETTINGS, INODES, Transaction};
+use crate::meta::table::{StateError, StateReader};
+use std::collections::BTreeSet;
+
+/// Records that a round moves a directory. A user's move clears the record instead.
+///
+/// The directory's inode must still name its old parent.
+pub fn note_move(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
+    if is_round_at(tx, directory)? { record(tx, directory) } else { forget(tx, directory) }
+}
+
+/// Records that a bucket policy reaches a directory because a round moved one of its ancestors.
+pub fn note_policy(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
+    if is_round_at(tx, directory)? {
+        for ancestor in with_ancestors(&tx.state, directory)? {
+            if ARRIVALS.contains(&tx.state, ancestor)? {
+                return record(tx, directory);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Deletes a directory's record, if there is one.
+pub fn forget(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
+    if ARRIVALS.contains(&tx.state, directory)? {
+        tx.delete(ARRIVALS, directory);
+    }
+    Ok(())
+}
+
+/// Returns the ancestors that a directory gained through rounds after the commit `since`.
+pub fn gained_ancestors(
+    view: &dyn StateReader,
+    directory: InodeId,
+    since: CommitNumber,
+) -> Result<BTreeSet<InodeId>, StateError> {
+    let chain = with_ancestors(view, directory)?;
+    let mut ancestors = BTreeSet::new();
+
+    for (index, &id) in chain.iter().enumerate() {
+        let Some(arrival) = arrival_after(view, id, since)? else { continue };
+        let in_target = chain[index + 1..].iter().copied().take_while(|id| *id != arrival.target);
+        ancestors.extend(in_target.filter(|id| !arrival.former_ancestors.contains(id)));
+    }
+    Ok(ancestors)
+}
+
+/// Returns the grants on a directory that cover its contents as of `commit`.
+///
+/// A bucket policy's grants do not, if a round moved the directory to their path afterwards.
+pub fn grants_covering(
+    view: &dyn StateReader,
+    directory: InodeId,
+    commit: CommitNumber,
+) -> Result<DirectoryGrants, StateError> {
+    let mut grants = grants::on(view, directory)?;
+    if grants.0.is_empty() || arrival_after(view, directory, commit)?.is_none() {
+        return Ok(grants);
+    }
+
+    for ancestor in mark::above(view, directory)?.0 {
+        for grant in BUCKET_SETTINGS.get(view, ancestor)?.unwrap_or_default().granted {
+            if grant.directory == directory
+                && let Some(rights) = grants.0.get_mut(&grant.principal)
+            {
+                *rights = rights.without(grant.added);
+            }
+        }
+    }
+    grants.0.retain(|_, rights| !rights.is_empty());
+    Ok(grants)
+}
+
+fn arrival_after(
+    view: &dyn StateReader,
+    directory: InodeId,
+    commit: CommitNumber,
+) -> Result<Option<ArrivalRecord>, StateError> {
+    if commit == CommitNumber::NOW {
+        return Ok(None);
+    }
+    Ok(ARRIVALS.get(view, directory)?.filter(|arrival| commit < arrival.next_commit))
+}
+
+fn is_round_at(tx: &Transaction<'_>, directory: InodeId) -> Result<bool, StateError> {
+    Ok(tx.has(Behaviour::TargetsKeepHistory)
+        && *tx.counters.mirrors > 0
+        && fence::is_round_in(tx, directory, directory)?)
+}
+
+fn record(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
+    let Some((target, role)) = fence::target_above(&tx.state, directory)? else { return Ok(()) };
+
+    // Prefer the checkpoint, because a round may park the directory in its work directory first.
+    let number = role.checkpoint.map(|checkpoint| checkpoint.number);
+    let checkpoint = number.map(|number| PastView::new(&tx.state, Snapshot { root: target, number }));
+    let view: &dyn StateReader = match &checkpoint {
+        Some(past) if inodes::get(past, directory)?.is_some() => past,
+        _ => &tx.state,
+    };
+
+    // Leave out the ancestors from earlier moves, or a second move would make them legitimate.
+    let ancestors: BTreeSet<_> = with_ancestors(view, directory)?.into_iter().skip(1).collect();
+    let former_ancestors = &ancestors - &gained_ancestors(view, directory, CommitNumber(0))?;
+
+    let arrival = ArrivalRecord { target, next_commit: tx.counters.next_commit, former_ancestors };
+    tx.put(ARRIVALS, directory, &arrival);
+    Ok(())
+}
+
+/// Returns a directory followed by its ancestors, nearest first.
+fn with_ancestors(view: &dyn StateReader, directory: InodeId) -> Result<Vec<InodeId>, StateError> {
+    let mut chain = Vec::new();
+    let mut next = Some(directory);
+
+    while let Some(id) = next {
+        if chain.len() > DEPTH_MAX {
+            return Err(INODES.damaged(id).into());
+        }
+        chain.push(id);
+        next = inodes::get(view, id)?.and_then(|record| Some(record.first_link()?.directory));
+    }
+    Ok(chain)
+}

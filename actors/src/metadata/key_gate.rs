@@ -44,14 +44,20 @@ const RECORD_EXPIRY_PAUSE: Duration = Duration::from_secs(30);
 pub struct KeyGate {
     raft: RaftHandle,
     endpoint: Endpoint,
-    /// The cache of accepted keys, each with the identity that it was accepted for.
-    passed: Arc<Mutex<BTreeMap<KeyId, PeerIdentity>>>,
+    /// The cache of accepted keys.
+    passed: Arc<Mutex<BTreeMap<KeyId, PassedKey>>>,
     /// The keys from which this node accepted Raft requests.
     raft_peers: Arc<Mutex<BTreeSet<KeyId>>>,
-    /// The cache of the expiries that need no further log entry.
-    expiries: Arc<Mutex<BTreeMap<KeyId, WallTime>>>,
     /// When an expiry last could not be recorded.
     expiry_failed_at: Arc<Mutex<Option<Instant>>>,
+}
+
+/// A key that the [`KeyGate`] accepted.
+struct PassedKey {
+    /// The identity for which the key was accepted.
+    peer: PeerIdentity,
+    /// The latest certificate expiry that needs no further log entry.
+    recorded_expiry: Option<WallTime>,
 }
 
 /// Why the [`KeyGate`] let a request through.
@@ -119,7 +125,6 @@ impl KeyGate {
             endpoint,
             passed: Arc::default(),
             raft_peers: Arc::default(),
-            expiries: Arc::default(),
             expiry_failed_at: Arc::default(),
         }
     }
@@ -205,11 +210,16 @@ impl KeyGate {
         // Use the cached verdict, unless a metadata node or host sends a request that must wait for
         // the revocation lists after a recovery. Its key may have been cached by a request that was
         // exempt from that wait.
-        let is_cached = self.passed.lock().get(&sender.key) == Some(&sender.peer);
+        let (is_cached, has_new_expiry) = match self.passed.lock().get(&sender.key) {
+            Some(entry) => (entry.peer == sender.peer, entry.recorded_expiry < sender.expires),
+            None => (false, true),
+        };
         let bypasses_cache = matches!(sender.peer.role, Role::Metadata | Role::Host)
             && waits_for_revocation_lists(sender);
         if is_cached && !bypasses_cache {
-            self.note_expiry(sender).await;
+            if has_new_expiry {
+                self.note_expiry(sender).await;
+            }
             return Ok(KeyCheckOutcome::Listed);
         }
         if self.raft.state().cluster.is_none() {
@@ -226,17 +236,16 @@ impl KeyGate {
 
         if outcome == KeyCheckOutcome::Listed {
             self.cache(sender.key, &sender.peer);
-            self.note_expiry(sender).await;
+            if has_new_expiry {
+                self.note_expiry(sender).await;
+            }
         }
         Ok(outcome)
     }
 
-    /// Records when a sender's certificate expires, unless that is known.
+    /// Records when a sender's certificate expires, unless a recent attempt failed.
     async fn note_expiry(&self, sender: &Sender) {
         let Some(expires) = sender.expires else { return };
-        if self.expiries.lock().get(&sender.key) >= Some(&expires) {
-            return;
-        }
 
         let failed_at = *self.expiry_failed_at.lock();
         if failed_at.is_none_or(|time| time.elapsed() >= RECORD_EXPIRY_PAUSE) {
@@ -246,7 +255,7 @@ impl KeyGate {
 
     /// Records that `keys` have certificates until `expires`, if this node leads.
     ///
-    /// A failure must not block a request or a renewal. A later request tries again.
+    /// A failure must not block a request. A later request tries again.
     pub(crate) async fn record_expiry(&self, keys: Vec<KeyId>, expires: WallTime) {
         let Some(&key) = keys.first() else { return };
         if !self.raft.is_leader() || self.raft.state().level < FormatLevel::THIRD {
@@ -254,13 +263,7 @@ impl KeyGate {
         }
 
         // Fill the cache first, so that concurrent requests cause only one log entry.
-        {
-            let mut expiries = self.expiries.lock();
-            if expiries.len() >= PASSED_KEYS_MAX {
-                expiries.clear();
-            }
-            expiries.insert(key, expires);
-        }
+        self.cache_expiry(key, Some(expires));
 
         let record = async {
             if self.raft.look_up_local(move |view| meta::is_expiry_new(view, key, expires)).await? {
@@ -269,7 +272,7 @@ impl KeyGate {
             Ok::<(), Refusal>(())
         };
         if !matches!(timeout(RECORD_EXPIRY_WITHIN, record).await, Ok(Ok(()))) {
-            self.expiries.lock().remove(&key);
+            self.cache_expiry(key, None);
             *self.expiry_failed_at.lock() = Some(Instant::now());
         }
     }
@@ -279,7 +282,14 @@ impl KeyGate {
         if passed.len() >= PASSED_KEYS_MAX {
             passed.clear();
         }
-        passed.insert(key, peer.clone());
+        let recorded_expiry = passed.get(&key).and_then(|entry| entry.recorded_expiry);
+        passed.insert(key, PassedKey { peer: peer.clone(), recorded_expiry });
+    }
+
+    fn cache_expiry(&self, key: KeyId, expires: Option<WallTime>) {
+        if let Some(entry) = self.passed.lock().get_mut(&key) {
+            entry.recorded_expiry = expires;
+        }
     }
 
     /// Refuses a disabled administrator.
@@ -302,7 +312,7 @@ impl KeyGate {
     async fn check_node(&self, node: &PeerKey) -> Result<(), Refusal> {
         let presented = self.identify(node).await?;
         let needs_lists = !presented.is_member;
-        let is_cached = self.passed.lock().get(&node.key) == Some(&node.peer);
+        let is_cached = self.passed.lock().get(&node.key).is_some_and(|entry| entry.peer == node.peer);
         if is_cached && !needs_lists {
             return Ok(());
         }

@@ -49,13 +49,14 @@ impl NamespaceServer {
         method: u8,
         caller: &Caller,
     ) -> Result<(), Refusal> {
+        // No signed request comes from a mirror, because gateways cannot fetch its access keys.
         let is_signed = matches!(caller, Caller::Signed { .. });
-        if caller.is_privileged() || (!is_signed && meta::is_open_to_mirrors(method)) {
+        if caller.is_privileged() || is_signed || meta::is_open_to_mirrors(method) {
             return Ok(());
         }
 
-        let caller = caller.clone();
-        self.raft.look_up_local(move |view| meta::check_mirror_key(view, &caller, method)).await
+        let user = caller.name().to_owned();
+        self.raft.look_up_local(move |view| meta::check_mirror_key(view, &user, method)).await
     }
 
     /// Writes an event that does not belong to a command, and waits until it is committed.

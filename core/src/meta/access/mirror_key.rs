@@ -3,9 +3,7 @@
 //! The leader checks this list before it serves a request, so it holds at every format level.
 //! Grants apply in addition.
 
-use super::user_of;
 use crate::meta::cluster::access_key::is_mirror_user;
-use crate::meta::record::Caller;
 use crate::meta::table::{MetadataError, StateReader};
 use crate::refusal::Refusal;
 use crate::wire::metadata::*;
@@ -73,25 +71,13 @@ pub fn is_open_to_mirrors(method: u8) -> bool {
     }
 }
 
-/// Refuses a request that no mirror needs, if the caller is a mirror's user.
+/// Refuses a request that no mirror needs, if `user` belongs to a mirror.
 ///
 /// # Errors
-/// [`Refusal::NotPermitted`], or [`BucketRefusal::NoSuchAccessKey`] for any request through S3.
-pub fn check_mirror_key(
-    view: &dyn StateReader,
-    caller: &Caller,
-    method: u8,
-) -> Result<(), MetadataError> {
-    let user = match user_of(view, caller) {
-        // Leave an unknown access key to the request's handler, because this state may be stale.
-        Err(MetadataError::Refused(_)) => return Ok(()),
-        user => user?,
-    };
-    if !is_mirror_user(view, &user)? {
+/// [`Refusal::NotPermitted`].
+pub fn check_mirror_key(view: &dyn StateReader, user: &str, method: u8) -> Result<(), MetadataError> {
+    if !is_mirror_user(view, user)? {
         return Ok(());
-    }
-    if matches!(caller, Caller::Signed { .. }) {
-        return Err(BucketRefusal::NoSuchAccessKey.into());
     }
 
     let is_needed = is_open_to_mirrors(method)

@@ -142,6 +142,11 @@ pub fn usable(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKeyRecor
 /// [`BucketRefusal::NoSuchAccessKey`], [`BucketRefusal::SecretLost`].
 pub fn access_key(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKey, MetadataError> {
     let AccessKeyRecord { info, fingerprint, encrypted } = usable(view, id)?;
+    // Release 0.2.0 let a mirror's user create access keys.
+    if is_mirror_user(view, &info.user)? {
+        return Err(BucketRefusal::NoSuchAccessKey.into());
+    }
+
     let secret = cluster_secret(view)?;
     // The key was made with a different cluster secret, which a recovery has lost.
     if fingerprint != secret.fingerprint() {

@@ -12,7 +12,7 @@ fn the_key_of_a_mirror_creates_no_access_keys_buckets_or_leases() {
         let settings = UserSettings { is_mirror: true, ..Default::default() };
         machine.once(SetUpUser { user, settings }).unwrap();
         let may_send = |user: &str, method| {
-            check_mirror_key(&machine.state, &Caller::of(Role::Client, user), method).is_ok()
+            check_mirror_key(&machine.state, user, method).is_ok()
         };
 
         for method in [
@@ -50,13 +50,10 @@ fn an_access_key_that_a_mirror_created_with_an_earlier_release_is_refused() {
     let request = CreateAccessKey { id, user: Some("alice".into()), imported: None };
     let mut command = query(machine.access().seal_access_key(request, 1)).unwrap();
     command.record.info.user = "site-b".into();
-    let mirror_signer = machine.once_with_key(ROOT, command).unwrap().signer();
-    let alice_signer = machine.access_key_with(ROOT, "ALICEKEY000000000000");
+    machine.once_with_key(ROOT, command).unwrap();
+    machine.access_key_with(ROOT, "ALICEKEY000000000000");
 
-    let read_object = |signer| {
-        let caller = Caller::Signed { gateway: "1".into(), signer };
-        query(check_mirror_key(&machine.state, &caller, OpenObject::METHOD))
-    };
-    assert_eq!(read_object(mirror_signer), Err(BucketRefusal::NoSuchAccessKey.into()));
-    assert_eq!(read_object(alice_signer), Ok(()));
+    let fetch = |id: &str| query(crate::meta::access_key(&machine.state, &id.parse().unwrap())).map(drop);
+    assert_eq!(fetch("MIRRORKEY00000000000"), Err(BucketRefusal::NoSuchAccessKey.into()));
+    assert_eq!(fetch("ALICEKEY000000000000"), Ok(()));
 }

@@ -4,7 +4,7 @@ use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, Worl
 use dfs_core::id::{History, NodeId, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{DAY_MS, WallTime};
-use dfs_core::wire::metadata::{JoinRefusal, KeyHolder, NodeMode};
+use dfs_core::wire::metadata::{Credential, JoinRefusal, KeyHolder, NodeMode};
 use dfs_tests::cluster::wait_until;
 use dfs_tests::site::Site;
 use dfs_transport::address::HostAddress;
@@ -99,6 +99,16 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
         "the new certificate is saved"
     );
     admin.put("a", &b"bytes"[..]).await.unwrap();
+
+    // The leader lists the expiry that the holder presents after a renewal. Expiries are whole
+    // seconds, so wait for the next one.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let alice = Client::connect(site.path("alice.toml")).await.unwrap();
+    alice.joining().renew().await.unwrap();
+
+    let mut credentials = admin.admin().credentials().await.unwrap();
+    credentials.retain(|info| matches!(&info.credential, Credential::UserKey(_, holder) if holder.name == "alice"));
+    assert_eq!(credentials[0].expiry.0.unwrap().time, alice.certificate_expires());
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use crate::leader::{MetadataLeader, Patience};
 use crate::peers::{ConnectionClass, Destination};
 use dfs_core::backoff::Backoff;
 use dfs_core::id::Role;
-use dfs_core::wire::metadata::{CertificateChain, RenewCertificate};
+use dfs_core::wire::metadata::{CertificateChain, RenewCertificate, ShowTime};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -123,10 +123,7 @@ impl Renewer {
         // Use a renewal-only endpoint, which is accepted even if our certificate's issuer is
         // revoked.
         let renewal_endpoint = self.endpoint.for_renewal()?;
-        let members = self.endpoint.members().into_iter().map(|member| member.address.into());
-        let seeds = members.chain(self.seeds.clone()).collect();
-        let leader =
-            MetadataLeader::new(renewal_endpoint.clone(), seeds, Patience::only(CALL_WITHIN));
+        let leader = self.leader_through(&renewal_endpoint);
 
         // `ask_members` applies only to a metadata node with a revoked issuer, which asks its peers
         // directly because there may be no leader. If it yields no certificate, ask the leader.
@@ -143,6 +140,26 @@ impl Renewer {
         };
         renewal_endpoint.close().await;
         outcome
+    }
+
+    fn leader_through(&self, endpoint: &Endpoint) -> MetadataLeader {
+        let members = self.endpoint.members().into_iter().map(|member| member.address.into());
+        let seeds = members.chain(self.seeds.clone()).collect();
+        MetadataLeader::new(endpoint.clone(), seeds, Patience::only(CALL_WITHIN))
+    }
+
+    /// Presents the new certificate to the leader, which records its expiry only once it is in use.
+    ///
+    /// Nodes contact the leader anyway. If this fails, the next request has the same effect.
+    async fn confirm_renewal(&self) {
+        if matches!(self.endpoint.identity().role, Role::Metadata | Role::Storage) {
+            return;
+        }
+
+        let leader = self.leader_through(&self.endpoint);
+        if let Err(error) = leader.call(&ShowTime {}, |_| CALL_WITHIN).await {
+            tracing::debug!(%error, "the leader has not seen the renewed certificate yet");
+        }
     }
 
     /// Sends the request to all other metadata nodes at once, and returns the first certificate.
@@ -187,7 +204,7 @@ impl Renewer {
         None
     }
 
-    /// Uses this certificate for all new connections, and saves it.
+    /// Uses this certificate for all new connections, saves it, and presents it to the leader.
     ///
     /// # Errors
     /// The certificate has a different key, name or authority, or is not valid now.
@@ -203,8 +220,11 @@ impl Renewer {
                 tracing::warn!(
                     "the renewed certificate will be lost when this process exits: {error}"
                 );
+                return Ok(());
             }
         }
+
+        self.confirm_renewal().await;
         Ok(())
     }
 }

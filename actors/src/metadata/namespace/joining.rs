@@ -324,10 +324,7 @@ impl NamespaceServer {
 
         let chain =
             Issuer::new(issuer).and_then(|issuer| issuer.certify(peer.role, &peer.name, key, now));
-        let chain = chain.map_err(|_| Refusal::Internal)?;
-
-        self.keys.record_expiry(vec![sender.key], WallTime(now.0 + CERTIFICATE_VALIDITY_MS)).await;
-        Ok(chain)
+        chain.map_err(|_| Refusal::Internal)
     }
 
     /// Adds a key to the cluster's list, for a certificate that the root authority signed directly.

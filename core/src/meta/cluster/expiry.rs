@@ -1,7 +1,7 @@
 //! Tracks when the certificate of each key expires, and finds keys that nobody renews.
 //!
-//! The leader records the newest certificate that it has signed or seen. The rows stay for as long
-//! as their keys are listed, also in a recovery. See ADR 0108.
+//! The leader records a key's first certificate, and a renewed one once it is in use. The rows stay
+//! for as long as their keys are listed, even through a recovery. See ADR 0108.
 
 use super::{admission, upgrade};
 use crate::format::FormatLevel;

@@ -32,10 +32,35 @@ impl NamespaceServer {
         records: &[NodeRecord],
         status: &[NodeStatus],
     ) -> Result<ClusterSpace, Refusal> {
+        self.space_of_nodes(records, status, &[Health::Alive]).await
+    }
+
+    /// Like [`Self::cluster_space`], but includes offline nodes as of their last heartbeats.
+    ///
+    /// Dead nodes may never return, so they count only if no other node is left.
+    pub(super) async fn last_reported_space(
+        &self,
+        records: &[NodeRecord],
+        status: &[NodeStatus],
+    ) -> Result<ClusterSpace, Refusal> {
+        let space = self.space_of_nodes(records, status, &[Health::Alive, Health::Suspect]).await?;
+        if space.targets.is_empty() {
+            return self.space_of_nodes(records, status, &[Health::Dead]).await;
+        }
+        Ok(space)
+    }
+
+    /// Adds up the disk space of the nodes whose health is one of `states`, and whose disks work.
+    async fn space_of_nodes(
+        &self,
+        records: &[NodeRecord],
+        status: &[NodeStatus],
+        states: &[Health],
+    ) -> Result<ClusterSpace, Refusal> {
         let registry = self.raft.storage_nodes();
         let mut targets = Vec::new();
         for (&NodeRecord { node, .. }, status) in records.iter().zip(status) {
-            if status.health == Health::Alive
+            if states.contains(&status.health)
                 && let Some(load) = status.load.filter(|load| !load.is_faulty())
             {
                 targets.push(NodeSpace { node, domains: registry.domains(node), load });
@@ -65,19 +90,6 @@ impl NamespaceServer {
         targets.retain(stays);
         reclaimed.retain(stays);
         Ok(ClusterSpace { capacity_bytes, available_bytes, targets, reclaimed })
-    }
-
-    /// Like [`Self::cluster_space`], but includes each offline node as of its last heartbeat.
-    pub(super) async fn last_reported_space(
-        &self,
-        records: &[NodeRecord],
-        status: &[NodeStatus],
-    ) -> Result<ClusterSpace, Refusal> {
-        let mut status = status.to_vec();
-        for node in &mut status {
-            node.health = Health::Alive;
-        }
-        self.cluster_space(records, &status).await
     }
 
     /// Returns for each storage node the cluster's deleted data, less the blobs that it removed.

@@ -16,7 +16,7 @@ use dfs_core::name::NameBytes;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::wire::metadata::{
     BucketName, ChangeUser, DeletedFile, FileTarget, ListEntry, ListUploads, NewTarget, OpenUpload,
-    QuotaAmount, QuotaChange, SnapshotAuthor, SnapshotInfo, SnapshotSchedule,
+    Quota, QuotaAmount, QuotaChange, SnapshotAuthor, SnapshotInfo, SnapshotSchedule,
 };
 use std::collections::BTreeMap;
 
@@ -113,8 +113,17 @@ impl Client {
         let mut directories: Vec<_> = buckets.iter().map(|bucket| bucket.directory).collect();
         directories.extend(home.filter(|home| !directories.contains(home)));
 
+        let limits = directories.into_iter().map(|directory| (directory, quota)).collect();
+        self.deletions_by_quotas(limits).await
+    }
+
+    /// Returns what new quotas would delete from the trash of their directories.
+    pub(super) async fn deletions_by_quotas(
+        &self,
+        limits: Vec<(InodeId, Quota)>,
+    ) -> Result<Vec<Deletion>, ClientError> {
         let mut deletions = Vec::new();
-        for directory in directories {
+        for (directory, quota) in limits {
             let target = FileTarget::Inode(directory);
             deletions.extend(self.tree().deletion_by_quota(target, quota.into()).await?);
         }

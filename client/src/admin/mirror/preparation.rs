@@ -205,12 +205,7 @@ impl Client {
         &self,
         preparation: &Preparation,
     ) -> Result<Vec<Deletion>, ClientError> {
-        let mut deletions = Vec::new();
-        for (directory, quota) in preparation.plan.new_limits(&preparation.facts) {
-            let target = FileTarget::Inode(directory);
-            deletions.extend(self.tree().deletion_by_quota(target, quota.into()).await?);
-        }
-        Ok(deletions)
+        self.deletions_by_quotas(preparation.plan.new_limits(&preparation.facts)).await
     }
 
     /// Makes one change of a plan. After an interruption, a new plan has the remaining ones.

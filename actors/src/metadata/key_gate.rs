@@ -312,7 +312,8 @@ impl KeyGate {
     async fn check_node(&self, node: &PeerKey) -> Result<(), Refusal> {
         let presented = self.identify(node).await?;
         let needs_lists = !presented.is_member;
-        let is_cached = self.passed.lock().get(&node.key).is_some_and(|entry| entry.peer == node.peer);
+        let is_cached =
+            self.passed.lock().get(&node.key).is_some_and(|entry| entry.peer == node.peer);
         if is_cached && !needs_lists {
             return Ok(());
         }

@@ -110,6 +110,9 @@ pub enum MirrorError {
     /// The source has data at a path where one of the sites keeps deleted snapshot roots.
     #[error("a mirror keeps the snapshots of deleted directories under this name")]
     ReservedName,
+    /// The source has a file where the target has a bucket, whose versions tie it to its name.
+    #[error("this site keeps a bucket with versioning under that name")]
+    KeptBucket,
     /// The directory has these changes, which the source lacks.
     #[error("{}", MirrorRefusal::Diverged)]
     Diverged(Vec<Difference>),

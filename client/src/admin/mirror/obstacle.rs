@@ -10,16 +10,18 @@ use crate::files::client::Client;
 use crate::files::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::error::{ClientError, ErrorKind, TransferFailure};
 use dfs_core::backoff::Backoff;
-use dfs_core::id::{Revision, SnapshotId};
+use dfs_core::id::{InodeId, Revision, SnapshotId};
 use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     Difference, DifferenceKind, FileInfo, FilePath, FileTarget, GroupPage, ListEntry,
-    MirrorRefusal, OpenInSnapshot, SnapshotInfo,
+    MirrorRefusal, OpenInSnapshot, Quota, QuotaAmount, SnapshotInfo,
 };
 use dfs_transport::exchange::CallError;
+use futures_util::FutureExt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,7 +31,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(4);
 const RETRY_PATIENCE: Duration = Duration::from_secs(12);
 /// The time limit for reading one byte at the source.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause after abandoning a goal, before a change that may not help can abandon the next one.
+/// A goal is costly once a run has uploaded this many bytes for it.
+const COSTLY_BYTES: u64 = 1 << 30;
+/// A goal is also costly once a run has compared this many names for it.
+const COSTLY_NAMES: u64 = 50_000;
+/// The longest wait for a full quota to change before the round is retried anyway.
+const QUOTA_PATIENCE: Duration = Duration::from_secs(900);
+/// The pause after abandoning a costly goal, before a doubtful change can abandon the next one.
 const ABANDON_BACKOFF: Backoff = Backoff::new(5000, 3_600_000);
 /// The memory limit for the source's changes since the goal. Beyond it, they are assumed to help.
 const DIFFERENCES_BYTES_MAX: usize = 256 << 10;
@@ -57,8 +65,55 @@ enum ObstacleKind {
 /// How a run ended, unless it failed.
 pub(super) enum RoundEnd {
     Completed,
-    /// The next run copies a newer snapshot.
-    Abandoned,
+    /// The next run copies a newer snapshot. Contains the error to report if goals keep failing.
+    Abandoned(Option<MirrorError>),
+    /// The run was skipped, because it would upload the same bytes into the same full quota.
+    Postponed,
+}
+
+/// A quota at the target that refused a run's bytes after they were uploaded.
+struct FullQuota {
+    directory: InodeId,
+    /// The limits and usage of the directory's quotas after that run.
+    state: Vec<(Quota, QuotaAmount)>,
+    refused_at: Instant,
+}
+
+impl FullQuota {
+    /// Returns the quota that caused `error`, if the run uploaded bytes but committed none.
+    async fn of(
+        mirrors: &Mirrors,
+        error: &MirrorError,
+        progress: &RoundProgress,
+    ) -> Option<FullQuota> {
+        let ClientError::QuotaExceeded(excess) = error.local()? else { return None };
+        let is_wasted = progress.staged_bytes.load(Ordering::Relaxed) > 0
+            && progress.bytes.load(Ordering::Relaxed) == 0;
+        if !is_wasted {
+            return None;
+        }
+
+        // An administrator may have raised the limit since the refusal.
+        let directory = excess.inode;
+        let state = FullQuota::read_state(mirrors, directory).await?;
+        let has_same_limit =
+            state.iter().any(|(quota, _)| quota.limit(excess.kind) == Some(excess.limit));
+        has_same_limit.then(|| FullQuota { directory, state, refused_at: Instant::now() })
+    }
+
+    async fn would_refuse_again(&self, mirrors: &Mirrors) -> bool {
+        self.refused_at.elapsed() < QUOTA_PATIENCE
+            && FullQuota::read_state(mirrors, self.directory).await.as_ref() == Some(&self.state)
+    }
+
+    async fn read_state(
+        mirrors: &Mirrors,
+        directory: InodeId,
+    ) -> Option<Vec<(Quota, QuotaAmount)>> {
+        let usage = mirrors.0.tree.usage(FileTarget::Inode(directory)).await.ok()?;
+        let own_quotas = usage.quotas.iter().filter(|info| info.inode == directory);
+        Some(own_quotas.map(|info| (info.quota, info.used)).collect())
+    }
 }
 
 /// Tracks the obstacles of a runner since its last complete round.
@@ -70,7 +125,12 @@ pub(super) struct ObstacleWatch {
     goal: Option<SnapshotId>,
     /// True between two runs, if the first one failed at an obstacle and left its goal open.
     waits_for_source: bool,
-    abandoned_goals: u32,
+    full_quota: Option<FullQuota>,
+    /// True if abandoning the open goal discards a lot of work.
+    is_costly: bool,
+    has_abandoned_goal: bool,
+    /// The number of costly goals that were abandoned.
+    costly_goals: u32,
     /// Until this time, the failed file must be deleted, replaced or truncated.
     backoff_end: Option<Instant>,
 }
@@ -124,38 +184,86 @@ impl ObstacleWatch {
             self.obstacle = None;
         }
 
+        if self.obstacle.is_some()
+            && let Some(quota) = &self.full_quota
+            && quota.would_refuse_again(mirrors).await
+        {
+            if self.is_removed(mirrors, source).await {
+                return self.abandon(mirrors, source, None).await;
+            }
+
+            // Let `mirror prepare` offer the source's quota, in case that was raised.
+            drop(mirrors.refresh_setup(source).boxed().await);
+            self.waits_for_source = true;
+            return Ok(RoundEnd::Postponed);
+        }
+        self.full_quota = None;
+
         let outcome = tokio::select! {
             biased;
             outcome = Box::pin(mirrors.run_round(source, limits, progress)) => Some(outcome),
             () = self.until_retry_is_pointless(mirrors, source, progress) => None,
         };
+        self.record_work(progress);
 
-        match outcome {
+        let error = match outcome {
             Some(Ok(_)) => {
                 *self = ObstacleWatch::default();
                 return Ok(RoundEnd::Completed);
             }
-            Some(Err(error)) => {
-                let is_lasting = self.record_failure(&error);
-                if self.obstacle.is_some() {
-                    self.goal = mirrors.open_goal(source).await?.map(|goal| goal.id);
-                }
+            Some(Err(error)) => error,
+            None => return self.abandon(mirrors, source, None).await,
+        };
 
-                if !is_lasting || !self.is_removed(mirrors, source).await {
-                    self.waits_for_source = self.obstacle.is_some() && self.goal.is_some();
-                    return Err(error);
-                }
-            }
-            None => {}
+        let is_lasting = self.record_failure(&error);
+        if self.obstacle.is_some() {
+            self.goal = mirrors.open_goal(source).await?.map(|goal| goal.id);
+        }
+        if is_lasting && self.is_removed(mirrors, source).await {
+            return self.abandon(mirrors, source, Some(error)).await;
         }
 
+        self.waits_for_source = self.obstacle.is_some() && self.goal.is_some();
+        if is_lasting && self.waits_for_source {
+            self.full_quota = FullQuota::of(mirrors, &error, progress).await;
+        }
+        Err(error)
+    }
+
+    /// Abandons the open goal. `error` is the run's failure, if it got that far.
+    async fn abandon(
+        &mut self,
+        mirrors: &Mirrors,
+        source: &Client,
+        error: Option<MirrorError>,
+    ) -> Result<RoundEnd, MirrorError> {
         mirrors.abandon_goal(source).await?;
+
+        let recurring_error = error.filter(|_| self.has_abandoned_goal);
+        self.record_abandonment(source.context.world.entropy.number());
+        Ok(RoundEnd::Abandoned(recurring_error))
+    }
+
+    fn record_work(&mut self, progress: &RoundProgress) {
+        self.is_costly |= progress.staged_bytes.load(Ordering::Relaxed) >= COSTLY_BYTES
+            || progress.names.load(Ordering::Relaxed) >= COSTLY_NAMES;
+    }
+
+    /// Forgets the obstacle, and starts a pause if its goal was costly.
+    fn record_abandonment(&mut self, jitter: u64) {
         self.obstacle = None;
-        self.abandoned_goals += 1;
-        let pause =
-            ABANDON_BACKOFF.after(self.abandoned_goals, source.context.world.entropy.number());
-        self.backoff_end = Some(Instant::now() + pause);
-        Ok(RoundEnd::Abandoned)
+        self.has_abandoned_goal = true;
+        self.backoff_end = None;
+
+        if std::mem::take(&mut self.is_costly) {
+            self.costly_goals += 1;
+            self.backoff_end =
+                Some(Instant::now() + ABANDON_BACKOFF.after(self.costly_goals, jitter));
+        }
+    }
+
+    fn is_backing_off(&self) -> bool {
+        self.backoff_end.is_some_and(|end| Instant::now() < end)
     }
 
     /// Returns true if a change at the source should end the pause before the next retry.
@@ -220,7 +328,7 @@ impl ObstacleWatch {
         source: &Client,
     ) -> Result<bool, ClientError> {
         let tree = source.tree();
-        let is_backing_off = self.backoff_end.is_some_and(|end| Instant::now() < end);
+        let is_backing_off = self.is_backing_off();
 
         if let Some(name) = &obstacle.name {
             let start = Revision { inode: goal.root.in_snapshots(), commit: goal.number };
@@ -230,7 +338,7 @@ impl ObstacleWatch {
 
             match (goal_entry, tree.find(FileTarget::Path(path)).await?) {
                 (Some(ListEntry::File(old)), Some(ListEntry::File(new))) => {
-                    // A file that is edited all the time must not restart the round all the time.
+                    // A file that is edited constantly must not keep restarting a costly round.
                     let is_replaced = old.inode.original() != new.inode
                         || (new.blob.is_some() && new.blob != old.blob)
                         || new.size < old.size;
@@ -360,6 +468,28 @@ mod tests {
         assert_eq!(failures_needed(&unreadable(TransferFailure::Stalled)), Some(1));
         assert_eq!(failures_needed(&at_file(refused(Refusal::Malformed))), Some(2));
         assert_eq!(failures_needed(&refused(Refusal::TrashFull)), Some(2));
+    }
+
+    #[test]
+    fn only_a_costly_goal_delays_the_next_abandonment() {
+        let mut watch = ObstacleWatch::default();
+        let mut backs_off_after = |bytes: u64, names: u64| {
+            let progress = RoundProgress {
+                staged_bytes: bytes.into(),
+                names: names.into(),
+                ..Default::default()
+            };
+            watch.record_work(&progress);
+            // A retry that copies nothing does not make the goal cheap.
+            watch.record_work(&RoundProgress::default());
+            watch.record_abandonment(u64::MAX / 2);
+            watch.is_backing_off()
+        };
+
+        assert!((0..20).all(|_| !backs_off_after(1000, 10)));
+        assert!(backs_off_after(COSTLY_BYTES, 10));
+        assert!(backs_off_after(0, COSTLY_NAMES));
+        assert!(!backs_off_after(1000, 10));
     }
 
     #[test]

@@ -31,6 +31,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(MIRROR_REPORT_INTERVAL_M
 const SLEEP_MIN: Duration = Duration::from_micros(MIRROR_REPORT_INTERVAL_MS * 1000 / 20);
 /// The pause after a failed round or verification.
 const RETRY_BACKOFF: Backoff = Backoff::new(1000, 60_000);
+/// How often a postponed round checks whether the full quota has changed.
+const QUOTA_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a process that runs no rounds contacts the source.
 const IDLE_CONTACT_INTERVAL: Duration = Duration::from_secs(3600);
 /// The usual time between two verifications.
@@ -272,7 +274,14 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
                     retry.failures = 0;
                     return true;
                 }
-                Ok(RoundEnd::Abandoned) => {
+                Ok(RoundEnd::Postponed) => {
+                    retry.round_due = Instant::now() + QUOTA_POLL_INTERVAL;
+                    return false;
+                }
+                Ok(RoundEnd::Abandoned(error)) => {
+                    if let Some(error) = error {
+                        self.activity.failure = Some(describe(error));
+                    }
                     retry.round_due = Instant::now() + REPORT_INTERVAL;
                     return false;
                 }

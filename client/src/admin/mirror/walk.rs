@@ -455,10 +455,12 @@ impl<'p> Walk<'p> {
             };
 
             // A bucket with versioning cannot give way, so it serves any directory with its name.
-            let reuses_bucket = !is_copy
-                && is_directory(&goal_entry)
-                && self.target.is_versioned_bucket(path.start, entry).await?;
+            let reuses_bucket =
+                !is_copy && self.target.is_versioned_bucket(path.start, entry).await?;
             if reuses_bucket {
+                if !is_directory(&goal_entry) {
+                    return Err(MirrorError::KeptBucket);
+                }
                 self.originals.reuse_bucket(goal_entry.inode(), entry.inode()).await?;
                 known_entry = None;
             } else if !is_copy {

@@ -52,7 +52,7 @@ impl From<MirrorError> for Failure {
                 Failure { message, ..Failure::from(error).hint(hint) }
             }
             MirrorError::NoCommonSnapshot | MirrorError::Differs => refused(RESYNC),
-            MirrorError::ReservedName => refused("rename it at the source"),
+            MirrorError::ReservedName | MirrorError::KeptBucket => refused("rename it at the source"),
             MirrorError::OtherSource => refused(
                 "to follow a source that was recreated, run `dfs-cli mirror resync DIRECTORY \
                  --from INVITATION`",

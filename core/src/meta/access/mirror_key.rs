@@ -75,7 +75,11 @@ pub fn is_open_to_mirrors(method: u8) -> bool {
 ///
 /// # Errors
 /// [`Refusal::NotPermitted`].
-pub fn check_mirror_key(view: &dyn StateReader, user: &str, method: u8) -> Result<(), MetadataError> {
+pub fn check_mirror_key(
+    view: &dyn StateReader,
+    user: &str,
+    method: u8,
+) -> Result<(), MetadataError> {
     if !is_mirror_user(view, user)? {
         return Ok(());
     }

@@ -48,7 +48,8 @@ impl Access<'_> {
         let mut rights = self.rights_at(bucket, b"")?;
         for directory in path::directories_on(&past, bucket, key)? {
             if inodes::get(self.view, directory)?.is_some_and(|record| record.links() > 0) {
-                rights = rights | self.requester.granted_as_of(self.view, directory, snapshot.number)?;
+                rights =
+                    rights | self.requester.granted_as_of(self.view, directory, snapshot.number)?;
             }
         }
         Ok(rights.has(right).then_some(snapshot))

@@ -12,7 +12,9 @@ use crate::meta::object::version_scope::VersionScope;
 use crate::meta::state::{PARTS, VERSION_PARTS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::object;
-use crate::model::{BucketInfo, BucketRefusal, DeleteObjects, ExtendedAttributes, ObjectKey, Right};
+use crate::model::{
+    BucketInfo, BucketRefusal, DeleteObjects, ExtendedAttributes, ObjectKey, Right,
+};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
     GroupLocations, GroupPage, KeyPage, KeySelection, ListMultiparts, ListObjects, ListParts,
@@ -86,7 +88,8 @@ impl Access<'_> {
             None => object::existing(self.view, &bucket, key, *version)?,
         };
         if version.is_some() {
-            let scope = VersionScope::of(self.view, &self.requester, key.bucket, &key.text(), Right::Read)?;
+            let scope =
+                VersionScope::of(self.view, &self.requester, key.bucket, &key.text(), Right::Read)?;
             if !scope.covers(&object_version) {
                 return Err(BucketRefusal::Denied.into());
             }
@@ -170,7 +173,8 @@ impl Access<'_> {
     ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
         let bucket = self.require_keys(&request.keys)?;
         let prefix = request.keys.prefix.as_bytes();
-        let scope = VersionScope::of(self.view, &self.requester, bucket.directory, prefix, Right::List)?;
+        let scope =
+            VersionScope::of(self.view, &self.requester, bucket.directory, prefix, Right::List)?;
         listing::versions(self.view, &bucket, &scope, request)
     }
 

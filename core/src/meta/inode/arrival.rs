@@ -106,7 +106,8 @@ fn record(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError
 
     // Prefer the checkpoint, because a round may park the directory in its work directory first.
     let number = role.checkpoint.map(|checkpoint| checkpoint.number);
-    let checkpoint = number.map(|number| PastView::new(&tx.state, Snapshot { root: target, number }));
+    let checkpoint =
+        number.map(|number| PastView::new(&tx.state, Snapshot { root: target, number }));
     let view: &dyn StateReader = match &checkpoint {
         Some(past) if inodes::get(past, directory)?.is_some() => past,
         _ => &tx.state,

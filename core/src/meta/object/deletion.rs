@@ -3,10 +3,10 @@
 //! Each key is checked before it is changed, so one refused key does not affect the others in a
 //! request.
 
-use crate::meta::inode::requester::Requester;
-use super::version_scope::VersionScope;
 use super::change::rights_above;
+use super::version_scope::VersionScope;
 use crate::limit::DELETED_FILES_MAX;
+use crate::meta::inode::requester::Requester;
 use crate::meta::inode::{bucket, mark, quota, retention};
 use crate::meta::record::{Amount, EntryTarget, KeptItem, KeptVersion};
 use crate::meta::state::{QuotaAllowance, Transaction};

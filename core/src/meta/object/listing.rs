@@ -248,9 +248,7 @@ pub fn versions(
             other => other,
         }))
     };
-    Ok(page(bucket, keys, start, next, |key, version| {
-        version.summary(bucket, key)
-    })?)
+    Ok(page(bucket, keys, start, next, |key, version| version.summary(bucket, key))?)
 }
 
 /// Returns one page of the open multipart uploads.

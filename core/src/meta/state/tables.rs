@@ -10,13 +10,14 @@ use crate::id::{
     UploadNonce,
 };
 use crate::meta::record::{
-    AccessKeyRecord, AccountRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord,
-    ClusterRecord, Counters, DirectoryGrants, EntryTarget, ExcusedMembers, ExtentRecord,
-    FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexProgress, IndexedGrant,
-    InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, MultipartRecord, NodeRecord,
-    OldVersion, OriginRecord, OriginalRecord, ArrivalRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners,
-    RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, SetupEntryRecord,
-    SetupRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
+    AccessKeyRecord, AccountRecord, ArrivalRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord,
+    ChargeRecord, ClusterRecord, Counters, DirectoryGrants, EntryTarget, ExcusedMembers,
+    ExtentRecord, FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexProgress,
+    IndexedGrant, InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion,
+    MultipartRecord, NodeRecord, OldVersion, OriginRecord, OriginalRecord, ReceiptRecord,
+    RecoveryRecord, ReplacedSigners, RequestRecord, Resource, SecretRecord, SessionRecord,
+    SettingsRecord, SetupEntryRecord, SetupRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord,
+    UserRecord,
 };
 use crate::meta::record::{
     CensusRecord, DelegationRecord, ExpiredLocks, ExpiredSession, LeaseHolderRecord, OldClients,

@@ -11,9 +11,7 @@ fn the_key_of_a_mirror_creates_no_access_keys_buckets_or_leases() {
         let user = AddUser { name: name.into(), home: None };
         let settings = UserSettings { is_mirror: true, ..Default::default() };
         machine.once(SetUpUser { user, settings }).unwrap();
-        let may_send = |user: &str, method| {
-            check_mirror_key(&machine.state, user, method).is_ok()
-        };
+        let may_send = |user: &str, method| check_mirror_key(&machine.state, user, method).is_ok();
 
         for method in [
             Once::<CreateAccessKey>::METHOD,
@@ -53,7 +51,8 @@ fn an_access_key_that_a_mirror_created_with_an_earlier_release_is_refused() {
     machine.once_with_key(ROOT, command).unwrap();
     machine.access_key_with(ROOT, "ALICEKEY000000000000");
 
-    let fetch = |id: &str| query(crate::meta::access_key(&machine.state, &id.parse().unwrap())).map(drop);
+    let fetch =
+        |id: &str| query(crate::meta::access_key(&machine.state, &id.parse().unwrap())).map(drop);
     assert_eq!(fetch("MIRRORKEY00000000000"), Err(BucketRefusal::NoSuchAccessKey.into()));
     assert_eq!(fetch("ALICEKEY000000000000"), Ok(()));
 }

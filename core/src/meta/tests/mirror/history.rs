@@ -236,7 +236,8 @@ fn a_directory_moved_under_a_grant_exposes_only_its_later_snapshots() {
 
     // The second move starts under the grant, which must not make it count.
     for (round, from, to) in [(22_u64, "r/d", "r/empty/d"), (23, "r/empty/d", "r/empty/e")] {
-        let rename = |machine: &mut Machine| drop(machine.rename(u128::from(round), from, to).unwrap());
+        let rename =
+            |machine: &mut Machine| drop(machine.rename(u128::from(round), from, to).unwrap());
         machine.run_round(goal(round), rename).unwrap();
 
         let old_file = format!("{to}/.snapshots/monday/a");

@@ -7,13 +7,13 @@ use dfs_core::wire::chunk::ReadChunk;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
     AddMetadataNode, AddUser, AdmitKey, ChangeMirror, ChangeSettings, ChangeUser, CheckUsage,
-    DiscardUnknown, ExcuseMembers, ExportKeySecret, FetchAccessKey, ForwardRequest, GiveUp,
-    ImportKeySecret, Join, ListCredentials, ListDeletedSettings, ListRevocations, ListUsers, Once,
-    ProbePorts, RaiseLevel, ReadBackup, RecordPrepared, RemoveMetadataNode, RemoveUser,
-    RenewCertificate, ReportHost, ReportOverload, RevokeKey, ServeAwaited, ServeForwarded,
-    ServeSigned, SetBucketLimit, SetBucketOwner, SetKeyHost, SetMembership, SetNodeMode, SetNote,
-    SetSnapshotSchedule, SetUpUser, ShowAdmission, ShowUser, SkipRevocationLists, StorageLoad,
-    TakeSnapshot, WhoLeads,
+    ClearHome, DiscardUnknown, ExcuseMembers, ExportKeySecret, FetchAccessKey, ForwardRequest,
+    GiveUp, ImportKeySecret, Join, ListCredentials, ListDeletedSettings, ListRevocations,
+    ListUsers, Once, ProbePorts, RaiseLevel, ReadBackup, RecordPrepared, RemoveMetadataNode,
+    RemoveUser, RenewCertificate, ReportHost, ReportOverload, RevokeKey, ServeAwaited,
+    ServeForwarded, ServeSigned, SetBucketLimit, SetBucketOwner, SetKeyHost, SetMembership,
+    SetNodeMode, SetNote, SetSnapshotSchedule, SetUpUser, ShowAdmission, ShowUser,
+    SkipRevocationLists, StorageLoad, TakeSnapshot, WhoLeads,
 };
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};
@@ -131,6 +131,7 @@ fn namespace_roles(method: u8) -> &'static [Role] {
         | Once::<SetUpUser>::METHOD
         | Once::<RecordPrepared>::METHOD
         | Once::<ChangeUser>::METHOD
+        | Once::<ClearHome>::METHOD
         | Once::<SetBucketOwner>::METHOD
         | ShowUser::METHOD
         | ListUsers::METHOD

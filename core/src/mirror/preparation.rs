@@ -392,13 +392,14 @@ impl Planner<'_> {
 
         let is_possible = match item {
             SetupItem::User { user, .. } => return self.disable(user),
-            // A user who has left stays disabled, and keeps its quota.
-            SetupItem::Disabled { user } | SetupItem::UserQuota { user, .. }
+            // A user who has left stays disabled, and keeps its quota and home.
+            SetupItem::Disabled { user }
+            | SetupItem::UserQuota { user, .. }
+            | SetupItem::Home { user, .. }
                 if self.identities.check(&Principal::User(user.clone())).is_err() =>
             {
                 return;
             }
-            SetupItem::Home { .. } => return,
             SetupItem::Bucket { directory, .. } => {
                 !self.target.contains_key(&SetupKey::Versioning(*directory))
             }

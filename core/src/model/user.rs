@@ -63,6 +63,17 @@ impl ChangeUser {
     }
 }
 
+/// Turns a user's home into a plain directory, which the user's quota no longer covers.
+///
+/// The directory keeps its files and grants. Added in format level 3.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClearHome {
+    /// The name of an existing user.
+    pub user: String,
+    /// The home. Nothing changes if the user has a different one.
+    pub directory: InodeId,
+}
+
 /// The result of [`ChangeUser`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangedUser {

@@ -204,6 +204,7 @@ crate::requests! {
         172 record_setup    Once<RecordSetup>        => ()                [Client, Metadata] Write;
         173 record_prepared Once<RecordPrepared>     => ()                [Admin, Metadata]  Admin;
         174 list_gateways   ListGateways             => Vec<SocketAddr>   [Client, Metadata] User;
+        175 clear_home      Once<ClearHome>          => ()                [Admin, Metadata]  Admin;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

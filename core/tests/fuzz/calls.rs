@@ -28,6 +28,7 @@ calls! {
     FindUnchanged, Once<ChangeOwner>, ExcuseMembers, ReportHost, ReportOverload, ResumeSession,
     ReportWrites, ListWriters,
     DescribeSetup, ShowRecordedSetup, Once<RecordSetup>, Once<RecordPrepared>,
+    Once<ClearHome>,
     PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots, OpenInSnapshot, ListInSnapshot,
     StartLeases, RenewLeases, EndLeases, ReadLeased, ServeHolder, ChangeBatch, ListDelegations, Once<ReportStoppedQueue>,
     Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode, ReportMirror, Once<RecordMirrorCopy>,

@@ -219,6 +219,7 @@ impl NamespaceServer {
             // Users and grants.
             Once<AddUser> => raft.write_for(client, request).map_ok(drop),
             Once<SetUpUser> => raft.write_for(client, request).map_ok(drop),
+            Once<ClearHome> => raft.write_for(client, request),
             Once<ChangeUser> => async move {
                 request.request.check_sender(client.name())?;
                 raft.write_for(client, request).await

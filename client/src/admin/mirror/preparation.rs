@@ -14,10 +14,10 @@ use dfs_core::mirror::preparation::{
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    BucketAcl, ChangeBucket, ChangeUser, CreateBucket, Credential, DescribeSetup, FileTarget,
-    InvitationInfo, InvitedRole, OutsideRight, Quota, QuotaChange, RecordPrepared, RecordedPart,
-    RemoveBucket, Revoked, SetBucketOwner, SetQuota, SetupCursor, SetupEntry, SetupItem,
-    UserSettings,
+    BucketAcl, ChangeBucket, ChangeUser, ClearHome, CreateBucket, Credential, DescribeSetup,
+    FileTarget, InvitationInfo, InvitedRole, OutsideRight, Quota, QuotaChange, RecordPrepared,
+    RecordedPart, RemoveBucket, Revoked, SetBucketOwner, SetQuota, SetupCursor, SetupEntry,
+    SetupItem, UserSettings,
 };
 
 /// A plan for a current or former target. Later rounds do not change it.
@@ -57,7 +57,7 @@ fn user_change(PreparationStep { action, item, .. }: &PreparationStep) -> Option
         SetupItem::UserQuota { user, quota } => {
             Some(ChangeUser { quota: quota_change(action, *quota), ..of(user) })
         }
-        SetupItem::Home { user, directory } => {
+        SetupItem::Home { user, directory } if *action != SetupAction::Withdraw => {
             Some(ChangeUser { home: Some(*directory), ..of(user) })
         }
         _ => None,
@@ -269,6 +269,9 @@ impl Client {
             SetupItem::User { user, owner } => {
                 let settings = UserSettings { owner, ..UserSettings::default() };
                 self.users().set_up(&user, None, settings).await
+            }
+            SetupItem::Home { user, directory } if is_withdrawal => {
+                context.ask_once(&ClearHome { user, directory }, Subject::Cluster).await
             }
             SetupItem::Membership { user, group } => {
                 self.users().set_membership(&group, &[user], !is_withdrawal).await.map(drop)

@@ -11,9 +11,10 @@ use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::{directory, quota};
 use crate::model::{
-    ANONYMOUS, AddUser, ChangeUser, ChangedUser, CredentialId, EVERYONE, EventPlace, FileTarget,
-    GroupMembership, Home, MakeDirectory, MirrorRefusal, Principal, Privilege, Quota, RemoveUser,
-    Revoked, Rights, SetBucketLimit, SetMembership, SetNote, SetQuota, SetUpUser, UserSettings,
+    ANONYMOUS, AddUser, ChangeUser, ChangedUser, ClearHome, CredentialId, EVERYONE, EventPlace,
+    FileTarget, GroupMembership, Home, MakeDirectory, MirrorRefusal, Principal, Privilege, Quota,
+    RemoveUser, Revoked, Rights, SetBucketLimit, SetMembership, SetNote, SetQuota, SetUpUser,
+    UserSettings,
 };
 use crate::refusal::Refusal;
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
@@ -118,6 +119,16 @@ pub fn change(
     }
 
     Ok(ChangedUser { before, after })
+}
+
+/// Executes [`ClearHome`].
+pub fn clear_home(tx: &mut Transaction<'_>, request: &ClearHome) -> Result<(), MetadataError> {
+    let record = existing(&tx.state, &request.user)?;
+    if *record.home == Some(request.directory) {
+        tx.put(USERS, request.user.clone(), &UserRecord { home: None.into(), ..record });
+        account::update(tx, &request.user)?;
+    }
+    Ok(())
 }
 
 /// Sets the longest retention in each of a user's buckets that has such a limit.

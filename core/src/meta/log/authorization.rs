@@ -71,6 +71,7 @@ impl Command {
             | Command::SetUpUser(_)
             | Command::RecordPrepared(_)
             | Command::ChangeUser(_)
+            | Command::ClearHome(_)
             | Command::SetBucketOwner(_)
             | Command::RemoveUser(_)
             | Command::SetMembership(_) => Ok(access.require_admin().map(|()| Permit::ALL)?),

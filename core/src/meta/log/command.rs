@@ -86,7 +86,7 @@ use crate::model::{
 };
 use crate::model::{BatchResult, DelegationStep, RecordOriginals, ReportStoppedQueue};
 use crate::model::{
-    CacheClaim, ChangeUser, ChangedUser, DescribeHost, DropUnusedClaims, ExpireSession,
+    CacheClaim, ChangeUser, ChangedUser, ClearHome, DescribeHost, DropUnusedClaims, ExpireSession,
     ForgetLocks, ForgetSessions, ResumeSession, SetBucketOwner, SetUpUser,
 };
 use crate::model::{
@@ -307,6 +307,7 @@ commands! {
     repeatable RecordCheckpointRead => (),         checkpoint::record_read;
     once       RecordOriginals => (),              mirrored_directory::record_originals;
     repeatable RecordExpiry    => (),              key_expiry::record;
+    once       ClearHome       => (),              user::clear_home;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -553,6 +554,9 @@ impl fmt::Display for Command {
             }
             Command::ChangeUser(ChangeUser { name, .. }) => {
                 write!(f, "change the settings of the user {name:?}")
+            }
+            Command::ClearHome(ClearHome { user, directory }) => {
+                write!(f, "stop using #{directory} as the home of {user:?}")
             }
             Command::SetBucketOwner(SetBucketOwner { bucket, owner }) => {
                 write!(f, "give the bucket #{bucket} to {owner:?}")

@@ -127,6 +127,7 @@ impl Command {
             | Command::RecordScan(_)
             | Command::RecordSetup(_)
             | Command::RecordPrepared(_)
+            | Command::ClearHome(_)
             | Command::UncountCopies(_)
             | Command::UncountSpreadCopies(_)
             | Command::AdvanceCoding(_)

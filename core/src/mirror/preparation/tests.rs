@@ -331,3 +331,16 @@ fn an_interrupted_step_is_repeated_unless_somebody_took_its_name() {
     facts.source.clear();
     assert_eq!(steps(&facts), []);
 }
+
+#[test]
+fn a_prepared_home_is_withdrawn_once_the_source_no_longer_has_it() {
+    let home = SetupItem::Home { user: "bob".to_owned(), directory: ROOT };
+    let mut facts = facts(&[user("bob", 1001)]);
+    facts.outside.clear();
+    facts.users.get_mut("bob").unwrap().home = Some(ROOT).into();
+    facts.target = vec![home.clone()];
+    assert_eq!(steps(&facts), []);
+
+    facts.prepared = vec![user("bob", 1001), home.clone()];
+    assert_eq!(steps(&facts), [(Withdraw, home)]);
+}

@@ -115,3 +115,23 @@ fn a_home_outside_the_tree_counts_as_a_right_even_without_a_grant() {
     let page = machine.access().describe_setup(&request).unwrap();
     assert!(page.outside.contains(&OutsideRight { principal: user("bob"), target: None }));
 }
+
+#[test]
+fn a_cleared_home_leaves_its_users_quota() {
+    let mut machine = with_target();
+    let home = machine.inode("r/d");
+    machine.once(AddUser { name: "bob".into(), home: None }).unwrap();
+    let change = ChangeUser {
+        name: "bob".into(),
+        home: Some(home),
+        quota: bytes(99).into(),
+        ..ChangeUser::default()
+    };
+    machine.once(change).unwrap();
+
+    for (directory, has_quota) in [(machine.inode("r/empty"), true), (home, false)] {
+        machine.once(ClearHome { user: "bob".into(), directory }).unwrap();
+        let account = crate::meta::inode::account::of(&machine.state, home).unwrap();
+        assert_eq!(account.is_some(), has_quota);
+    }
+}

@@ -92,6 +92,13 @@ async fn search(client: &Client, directory: &FileName) -> Result<(), ClientError
             outcome?;
         }
     }
+
+    if !requests.is_empty() {
+        tracing::warn!(
+            "stopped searching {directory} for volumes, so some may have no size limit; move \
+             other data out of it and run `dfs-cli csi setup` again"
+        );
+    }
     Ok(())
 }
 

@@ -39,7 +39,6 @@ pub struct Secret {
 }
 
 /// A private copy of the Secret, and its client.
-#[derive(Clone)]
 struct SecretCopy {
     /// The digest of the Secret's text.
     version: String,
@@ -97,12 +96,13 @@ impl Secret {
 
     /// Copies the read-only Secret to a private file, and returns its path and a cached client.
     fn try_open(&self) -> Result<(PathBuf, Client), Failure> {
+        // Hold the lock throughout, or a concurrent call could overwrite a new Secret's files.
+        let mut current_copy = self.current_copy.lock();
         let text = std::fs::read(&self.path)
             .map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
         let version = digest(&text);
 
         // Reuse the client, unless the Secret has changed or one of the client's tasks has failed.
-        let current_copy = self.current_copy.lock().clone();
         if let Some(copy) = current_copy.as_ref().filter(|copy| copy.version == version)
             && copy.has_original_key()
         {
@@ -121,7 +121,7 @@ impl Secret {
         let copy_path = self.state.join(format!("client-{}.toml", digest(account + &authority)));
 
         // After a restart, keep a copy that may have a renewed certificate.
-        let is_changed = current_copy.is_some_and(|copy| copy.version != version);
+        let is_changed = current_copy.as_ref().is_some_and(|copy| copy.version != version);
         if is_changed || !is_up_to_date(&copy_path, &file) {
             local_file::replace(&copy_path, &text, 0o600)?;
         }
@@ -131,7 +131,7 @@ impl Secret {
             ClientSettings { operation_timeout: OPERATION_TIMEOUT, ..ClientSettings::default() };
         let client =
             Client::from_file(&self.world.with_scope(scope.clone()), &copy_path, settings)?;
-        *self.current_copy.lock() = Some(SecretCopy {
+        *current_copy = Some(SecretCopy {
             version,
             original: file,
             path: copy_path.clone(),

@@ -185,7 +185,7 @@ fn a_cluster_has_one_name_for_all_commands_and_the_shell_completes_names() {
         echo x >x; dfs-cli put x 'named/a b/c' --cluster prod; [[ $(dfs-cli put x prod:named/ 2>&1) == *prod:named/x* ]]
         is 'a b/ x' env DFS_CLUSTER=prod dfs-cli ls named; is x dfs-cli cat prod:named/x
         [[ $(dfs-cli cluster status --cluster prod) == *storage-1*running* ]]
-        fails 3 'the names are prod' dfs-cli ls --cluster prdo; fails 3 prdo dfs-cli cluster down --cluster prdo
+        fails 3 'names are prod' dfs-cli ls --cluster prdo; fails 3 prdo dfs-cli cluster down --cluster prdo
 
         source <(dfs-cli completions bash)
         tab() {
@@ -198,7 +198,7 @@ fn a_cluster_has_one_name_for_all_commands_and_the_shell_completes_names() {
         is storage-1 tab 'cluster restart --cluster prod storage-1'; is metadata-1 tab 'nodes --cluster prod metadata-1'
         fails 2 "write '--cluster prod'" dfs-cli status prod:; fails 3 wildcards dfs-cli rm 'prod:named/*'
         fails 3 'dfs:prdo:x' dfs-cli put x prdo:x --cluster prod; fails 3 prdo dfs-cli mkdir prdo:a --cluster prod
-        dfs-cli cluster forget prod; fails 3 'no cluster has the name' dfs-cli ls --cluster prod
+        dfs-cli cluster forget prod; fails 3 'no cluster is named' dfs-cli ls --cluster prod
         fails 2 metadata dfs-cli cluster up -m 2 --cluster new; [[ $(dfs-cli cluster list) == *'no named'* ]]"#,
     );
 }

@@ -128,7 +128,7 @@ fn a_file_whose_close_reports_a_stopped_queue_is_not_stored_later() {
 
         exec 3> >(exec tee -a $ROOT/index >/dev/null 2>errors); echo f >&3; soon test -s $ROOT/index
         kill -CONT {storage}; soon grep -q 'queue stopped' log
-        exec 3>&-; soon grep -q quota errors; soon grep -q 'are lost.*index' log
+        exec 3>&-; soon grep -q quota errors; soon grep -q 'were lost.*index' log
         kill -TERM {process}; soon grep -q 'could not be stored' log"
     ));
 

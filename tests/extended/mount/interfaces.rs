@@ -32,13 +32,13 @@ fn s3_guesses_types_and_names_the_link_that_keeps_a_bucket() {
         ["text/html", "application/octet-stream"]
     );
 
-    mounted.run(r#"rm index.html plain; mv d/link .; rmdir d; fails 'still has link' $DFS s3 bucket remove $PREFIX"#);
+    mounted.run(r#"rm index.html plain; mv d/link .; rmdir d; fails 'still contains link' $DFS s3 bucket remove $PREFIX"#);
     assert!(
         s3.delete("/doors-types")
             .send()
             .fails(409, "BucketNotEmpty")
             .text()
-            .contains("still has link")
+            .contains("still contains link")
     );
     assert!(
         s3.get("/doors-none").send().fails(404, "NoSuchBucket").text().contains("s3 bucket adopt")

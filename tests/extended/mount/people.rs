@@ -107,7 +107,7 @@ fn a_mount_in_a_container_fences_only_the_descriptor_of_a_lost_lock() {
     Mounted::new(Cluster::start(1, 1), &[]).run(
         r#"cd; mkdir inner; unshare --pid --fork --kill-child $DFS mount inner 2> inner.log & trap 'exec 3>&-; umount -l inner' EXIT
         soon mountpoint -q inner; exec 3> inner/lock; flock 3
-        $DFS locks --yes --end $($DFS locks | awk '/exclusive/ { print $1; exit }'); soon grep -q 'locks are lost' inner.log
+        $DFS locks --yes --end $($DFS locks | awk '/exclusive/ { print $1; exit }'); soon grep -q 'locks were lost' inner.log
         mkdir inner/unrelated; fails 'Input/output' bash -c 'echo lost >&3'; is 1 grep -c 'PID namespace' inner.log"#,
     );
 }

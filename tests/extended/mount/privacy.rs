@@ -54,13 +54,13 @@ fn nothing_is_restored_into_a_directory_that_other_users_can_enter() {
         $DFS grant $PREFIX/granted --user successor --allow all
 
         for name in open granted; do
-            fails 'another directory' $DFS undelete $PREFIX/$name/pay
-            fails 'another directory' $DFS undelete -r $PREFIX/$name
-            fails 'another directory' $DFS snapshot restore $PREFIX monday $name/pay --yes --no-undo
+            fails 'different directory' $DFS undelete $PREFIX/$name/pay
+            fails 'different directory' $DFS undelete -r $PREFIX/$name
+            fails 'different directory' $DFS snapshot restore $PREFIX monday $name/pay --yes --no-undo
         done
 
         # A whole restore resets the mode, but cannot withdraw the grant.
-        fails 'another directory' $DFS snapshot restore $PREFIX monday --yes --no-undo
+        fails 'different directory' $DFS snapshot restore $PREFIX monday --yes --no-undo
         soon has '700 1001' open; soon test -e open/pay; is own ls granted
 
         # A directory with the same grants can take the files.
@@ -85,7 +85,7 @@ fn a_restore_does_not_reuse_the_directory_of_another_user() {
         $DFS snapshot restore $PREFIX monday --yes --no-undo
         is old $DFS cat $PREFIX/x/sub/moved
         replaced() {{ test $(stat -c %i x/sub) != $foreign; }}; soon replaced
-        fails 'another directory' $DFS undelete $PREFIX/x/pay"#
+        fails 'different directory' $DFS undelete $PREFIX/x/pay"#
     ));
 }
 

@@ -7,8 +7,15 @@ use std::path::{Path, PathBuf};
 
 /// The documents whose paths in backticks must exist. Decision records may name files that have
 /// moved since.
-const GUIDES: [&str; 4] =
-    ["README.md", "CONTRIBUTING.md", "SECURITY.md", "docs/development/architecture.md"];
+const GUIDES: [&str; 7] = [
+    "README.md",
+    "CONTRIBUTING.md",
+    "docs/concepts/security.md",
+    "docs/development/architecture.md",
+    "docs/development/cache-testing.md",
+    "docs/development/simulator.md",
+    "docs/development/testing.md",
+];
 
 /// Returns the Markdown files below `directory`. Skips hidden and build directories.
 fn documents(directory: &Path) -> Vec<PathBuf> {
@@ -90,6 +97,20 @@ fn the_links_between_documents_resolve() {
         !resolves(&readme, "docs/absent.md")
             && !resolves(&readme, "docs/reference/settings.md#absent")
     );
+}
+
+/// mdBook silently leaves out any page that `SUMMARY.md` does not list.
+#[test]
+fn the_table_of_contents_lists_every_page() {
+    let directory = root().join("docs");
+    let summary_path = directory.join("SUMMARY.md");
+    let summary = fs::read_to_string(&summary_path).unwrap();
+    let listed_pages: Vec<_> = targets(&summary).map(|target| directory.join(target)).collect();
+
+    let mut unlisted_pages = documents(&directory);
+    unlisted_pages.retain(|page| *page != summary_path && !listed_pages.contains(page));
+
+    assert!(unlisted_pages.is_empty(), "add these to docs/SUMMARY.md: {unlisted_pages:#?}");
 }
 
 #[test]

@@ -1,3 +1,4 @@
 //! Tests upgrades from other builds.
 
+mod coherence;
 mod previous_build;

@@ -1,6 +1,7 @@
 //! Tests guarantee A101 (`docs/reference/guarantees.md`) with a real earlier build.
-//! `scripts/upgrade` runs this.
+//! `scripts/upgrade` runs these tests.
 
+use super::coherence::{MountPair, repeat_during};
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::{COMMIT_HOLES_MAX, KEPT_HOLE_BYTES_MIN};
 use dfs_tests::cluster::{
@@ -13,7 +14,6 @@ use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The machines with a metadata node and two disks.
@@ -24,6 +24,12 @@ const BUCKETS: [&str; 2] = ["plain", "versioned"];
 const LARGE_BYTES: usize = 16 << 20;
 /// A hard link that the previous build makes.
 const LINK: &str = "plain/link";
+/// The mount point of the previous build.
+const OLD_MOUNT: &str = "old-mount";
+/// The mount point of this build, with the default options.
+const NEW_MOUNT: &str = "new-mount";
+/// The mount point of this build, with `--write-back`.
+const WRITE_BACK_MOUNT: &str = "write-back-mount";
 
 /// A way to read and write files. Each belongs to one of the two builds.
 #[derive(Debug)]
@@ -49,6 +55,8 @@ struct MixedCluster {
     /// The access key of the user `dev`.
     key: Value,
     site: Site,
+    /// A second cluster of the previous build. It mirrors `plain`, and is the source of `incoming`.
+    partner: Site,
 }
 
 impl MixedCluster {
@@ -59,6 +67,7 @@ impl MixedCluster {
             interfaces: Vec::new(),
             key: Value::Null,
             site: Site::new(),
+            partner: Site::new(),
         };
 
         let previous = mixed.previous.clone();
@@ -89,7 +98,7 @@ impl MixedCluster {
 
         // Give each build a gateway on its own machine, a mount, and a command line.
         let mut interfaces = Vec::new();
-        for (program, machine) in [(previous.as_str(), 4), (this_build(), 5)] {
+        for (program, machine, mount) in [(previous.as_str(), 4, OLD_MOUNT), (this_build(), 5, NEW_MOUNT)] {
             let address = format!("{}:7900", site.address(machine));
             add_machine(
                 program,
@@ -98,16 +107,19 @@ impl MixedCluster {
             );
             wait_until("the gateway serves", || site.log(machine).contains("serving S3"));
 
-            if !dfs_tests::mount::is_skipped(&[]) {
-                let path = site.path(&format!("mount-{machine}"));
-                fs::create_dir(&path).unwrap();
-                mixed.run(program, &format!("mount {} -d", path.display()));
-                interfaces.push(Interface::Mount(path));
-            }
+            fs::create_dir(site.path(mount)).unwrap();
+            mixed.run(program, &format!("mount {} -d", site.path(mount).display()));
 
-            interfaces
-                .extend([Interface::CommandLine(program.to_owned()), Interface::Gateway(address)]);
+            interfaces.extend([
+                Interface::Mount(site.path(mount)),
+                Interface::CommandLine(program.to_owned()),
+                Interface::Gateway(address),
+            ]);
         }
+
+        let write_back = site.path(WRITE_BACK_MOUNT);
+        fs::create_dir(&write_back).unwrap();
+        mixed.run(this_build(), &format!("mount {} -d --write-back", write_back.display()));
 
         let gateway = format!("{}:7900", site.address(4));
         mixed.key = key;
@@ -124,7 +136,93 @@ impl MixedCluster {
             mixed.write(interface, &name, &content);
         }
 
+        mixed.code_large_files();
+        mixed.take_old_snapshot();
+        mixed.start_mirrors();
         mixed
+    }
+
+    /// Has the previous build erasure-code the large files.
+    fn code_large_files(&self) {
+        self.run(&self.previous, "settings set erasure_after_ms=0s backup_interval_ms=3s");
+        self.run(&self.previous, "erasure on --yes");
+        self.until_coded(self.old_interfaces().len(), "large/1");
+    }
+
+    /// Waits until this many large files are coded, and the file `sample` depends on its parity.
+    fn until_coded(&self, files: usize, sample: &str) {
+        wait_within(Duration::from_secs(600), "the large files are coded", || {
+            let coded_bytes = self.site.json("erasure status")["coded_bytes"].as_u64();
+            let file = self.site.json(&format!("stat {sample}"));
+            let replicas = file["groups"][0]["chunks"][0]["holders"].as_array().map(Vec::len);
+
+            coded_bytes >= Some((files * LARGE_BYTES) as u64) && replicas == Some(1)
+        });
+    }
+
+    /// Has the previous build take a snapshot of `large`, and then change a file in it.
+    fn take_old_snapshot(&self) {
+        let note = self.site.path(OLD_MOUNT).join("large/note");
+        fs::write(&note, "before").unwrap();
+        self.run(&self.previous, "snapshot create large old");
+        fs::write(&note, "after").unwrap();
+    }
+
+    /// Starts the partner, and a mirror in each direction, all with the previous build.
+    fn start_mirrors(&self) {
+        let partner = &self.partner;
+        let command = |site: &Site, line: &str| site.command_of(build(&self.previous), 1, line);
+        let run = |site: &Site, line: &str| CommandResult::run(command(site, line)).succeeds().stdout;
+
+        run(partner, &format!("init --data a1 --same-disk {}", partner.host(1)));
+        partner.start_as(1, command(partner, "serve"));
+        partner.until_reachable(1);
+        partner.until_nodes_healthy(1, 1);
+        partner.store("put", "incoming/file", b"from afar");
+
+        for (source, target, directory) in
+            [(&self.site, partner, "plain"), (partner, &self.site, "incoming")]
+        {
+            let invitation = run(source, &format!("mirror allow {directory} other-site"));
+            run(target, &format!("mirror add {directory} --from {invitation} --every 5s"));
+        }
+        self.check_mirrors("initial");
+    }
+
+    /// Checks that both mirrors copy a new file, which is named after the `stage` of the test.
+    fn check_mirrors(&self, stage: &str) {
+        self.site.store("put", &format!("plain/{stage}"), stage.as_bytes());
+        self.partner.store("put", &format!("incoming/{stage}"), stage.as_bytes());
+
+        for (target, directory) in [(&self.partner, "plain"), (&self.site, "incoming")] {
+            let read = format!("cat {directory}/.snapshots/latest/{stage}");
+            wait_within(5 * TIMEOUT, &read, || target.admin(&read).stdout == stage);
+        }
+    }
+
+    /// Checks the previous build's snapshot, coded files and mirrors, and that the mounts agree.
+    fn check_stage(&self, stage: &str) {
+        eprintln!("checking the stage {stage}");
+        for mount in [OLD_MOUNT, NEW_MOUNT] {
+            let read = |name| fs::read_to_string(self.site.path(mount).join(name)).unwrap();
+            assert_eq!(["large/.snapshots/old/note", "large/note"].map(read), ["before", "after"]);
+        }
+
+        // Use the command line, because a mount could answer from its cache.
+        self.read_large_files(&[Interface::CommandLine(self.previous.clone())]);
+        self.check_mirrors(stage);
+
+        let is_finalized = self.site.json("upgrade status")["level"] == FormatLevel::NEWEST.0;
+        for mount in [NEW_MOUNT, WRITE_BACK_MOUNT] {
+            let directory = format!("shared/{stage}-{mount}");
+            let pair = MountPair {
+                site: &self.site,
+                old: self.site.path(OLD_MOUNT).join(&directory),
+                new: self.site.path(mount).join(&directory),
+                is_finalized,
+            };
+            pair.check();
+        }
     }
 
     /// Returns the previous build's mount, command line and gateway.
@@ -268,26 +366,19 @@ impl MixedCluster {
     /// Takes snapshots of the buckets, changes them through the old interfaces, and restores them.
     fn use_snapshots(&self, round: usize) {
         let files: Vec<_> = (0..2).flat_map(|round| self.files(round)).collect();
-        // The first interface is the mount of the previous build, if this machine can mount.
+        // The first interface is the mount of the previous build.
         let old_interface = &self.old_interfaces()[0];
         let new_interface = &self.new_interfaces()[0];
 
         // Take the snapshots while an old interface keeps writing.
-        let should_stop = AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                while !should_stop.load(Ordering::Relaxed) {
-                    self.write(old_interface, "plain/busy", b"written");
+        repeat_during(
+            || self.write(old_interface, "plain/busy", b"written"),
+            || {
+                for bucket in BUCKETS {
+                    self.run(this_build(), &format!("snapshot create {bucket} upgraded"));
                 }
-            });
-
-            let results = BUCKETS
-                .map(|bucket| self.site.admin(&format!("snapshot create {bucket} upgraded")));
-            should_stop.store(true, Ordering::Relaxed);
-            for result in results {
-                result.succeeds();
-            }
-        });
+            },
+        );
 
         // Overwrite the files through the old interfaces. The snapshots must keep the earlier
         // content.
@@ -309,28 +400,27 @@ impl MixedCluster {
         }
 
         // Check that the restore kept the hard link.
-        if let Interface::Mount(root) = old_interface {
-            let [first, link] =
-                ["plain/0-0", LINK].map(|name| fs::metadata(root.join(name)).unwrap().ino());
-            assert_eq!(first, link);
-            assert!(root.join("plain/.snapshots").exists());
-        }
+        let root = self.site.path(OLD_MOUNT);
+        let [first, link] =
+            ["plain/0-0", LINK].map(|name| fs::metadata(root.join(name)).unwrap().ino());
+        assert_eq!(first, link);
+
+        self.run(this_build(), "snapshot restore large old --yes");
+        assert_eq!(self.read(old_interface, "large/note"), b"before");
     }
 
-    /// Mirrors the bucket `plain` to a new cluster, and that cluster's `incoming` to this one.
-    fn use_mirrors(&self) {
-        let other_site = Site::with_disks("a1");
-        other_site.follow(1, &self.site, "plain");
-        for (index, interface) in self.old_interfaces().iter().enumerate() {
-            self.write(interface, "plain/mirrored", format!("door {index}").as_bytes());
-            other_site.until_mirrored("plain", "mirrored", &format!("door {index}"));
-        }
-        other_site.run(1, "mirror verify plain --all").succeeds();
+    /// Upgrades the partner too, checks that both mirrors continue, and removes them.
+    fn upgrade_partner(&self) {
+        let partner = &self.partner;
+        assert_eq!(partner.stop(1), Some(0));
+        partner.start(1);
+        wait_within(3 * TIMEOUT, "the partner's nodes allow finalizing", || {
+            partner.admin("upgrade finalize").code == 0
+        });
+        assert_eq!(partner.json("upgrade status")["level"], FormatLevel::NEWEST.0);
 
-        fs::write(other_site.path("source"), "from afar").unwrap();
-        other_site.admin("put source incoming/file").succeeds();
-        self.site.follow(1, &other_site, "incoming");
-        self.site.until_mirrored("incoming", "file", "from afar");
+        self.check_mirrors("both-finalized");
+        partner.run(1, "mirror verify plain --all").succeeds();
         self.site.admin("s3 bucket adopt incoming --owner dev").succeeds();
 
         // All interfaces can read the mirrored file, but the previous build cannot delete it.
@@ -339,36 +429,20 @@ impl MixedCluster {
         }
         assert_ne!(self.attempt(&self.previous, 0, "delete incoming/file").code, 0);
 
-        // Remove the mirrors, because the other site stops when this function returns.
         for directory in ["plain", "incoming"] {
             self.site.admin(&format!("mirror remove {directory} --yes")).succeeds();
         }
     }
 
-    /// Erasure-codes the large files, and checks that the old interfaces can still read them.
-    fn use_erasure_coding(&self) {
-        let site = &self.site;
-        let used_bytes = || {
-            let nodes = site.json("nodes");
-            nodes["storage"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .filter_map(|node| node["used_bytes"].as_u64())
-                .sum::<u64>()
-        };
+    /// Has this build code another large file, and checks that the old interfaces can read it.
+    fn code_new_file(&self) {
+        let content = bytes(LARGE_BYTES, 100);
+        self.write(&Interface::CommandLine(this_build().to_owned()), "large/new", &content);
+        self.until_coded(self.old_interfaces().len() + 1, "large/new");
 
-        let bytes_before = used_bytes();
-        let size = (self.old_interfaces().len() * LARGE_BYTES) as u64;
-        site.admin("settings set erasure_after_ms=0s backup_interval_ms=3s").succeeds();
-        site.admin("erasure on --yes --force").succeeds();
-        wait_within(Duration::from_secs(600), "the files take half the space", || {
-            // Going from three replicas to stripes frees about 1.5 times the size of the files.
-            used_bytes() + size * 14 / 10 < bytes_before
-                && site.json("erasure status")["coded_bytes"] == size
-        });
-
-        self.read_large_files(self.old_interfaces());
+        for interface in self.old_interfaces() {
+            assert!(self.read(interface, "large/new") == content, "{interface:?}");
+        }
     }
 
     fn read_large_files(&self, interfaces: &[Interface]) {
@@ -400,12 +474,8 @@ impl MixedCluster {
 
 impl Drop for MixedCluster {
     fn drop(&mut self) {
-        for interface in &self.interfaces {
-            if let Interface::Mount(root) = interface {
-                let mut command = build(this_build());
-                command.arg("umount").arg(root);
-                CommandResult::run(command);
-            }
+        for mount in [OLD_MOUNT, NEW_MOUNT, WRITE_BACK_MOUNT] {
+            self.site.admin(&format!("umount {}", self.site.path(mount).display()));
         }
     }
 }
@@ -421,24 +491,39 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
     let back = SERVERS.into_iter().rev().map(|machine| (mixed.previous.as_str(), machine));
     let steps: Vec<_> = forward.into_iter().chain(back).chain(forward).collect();
     for (step, (program, machine)) in steps.iter().enumerate() {
+        // Wait for repair first, as the runbook does.
+        wait_within(5 * TIMEOUT, "fsck succeeds", || mixed.site.admin("fsck").code == 0);
         std::thread::scope(|scope| {
-            scope.spawn(|| mixed.restart(program, *machine));
+            let restart = scope.spawn(|| mixed.restart(program, *machine));
             mixed.work(2 * step);
+            while !restart.is_finished() {
+                mixed.write_and_read_files(2 * step);
+            }
         });
         mixed.work(2 * step + 1);
 
         // Once the first file exists, hard-link it through the old mount, for the snapshot test.
-        if let (0, Interface::Mount(root)) = (step, &mixed.interfaces[0]) {
+        if step == 0 {
+            let root = mixed.site.path(OLD_MOUNT);
             fs::hard_link(root.join("plain/0-0"), root.join(LINK)).unwrap();
         }
-        // After the middle machine's restart, the servers run different builds.
-        if *machine == 2 {
+
+        // Each pass restarts all servers. After the middle one, they run different builds.
+        let is_mixed = *machine == SERVERS[1];
+        let is_end_of_pass = (step + 1).is_multiple_of(SERVERS.len());
+        if is_mixed || is_end_of_pass {
+            mixed.check_stage(&format!("step-{step}"));
+        }
+        if is_mixed {
             mixed.assert_states_agree();
         }
     }
 
     assert_eq!(mixed.site.json("upgrade status")["level"], FormatLevel::OLDEST.0);
-    mixed.run(this_build(), "upgrade finalize --backup backup");
+    repeat_during(
+        || mixed.write_and_read_files(2 * steps.len()),
+        || drop(mixed.run(this_build(), "upgrade finalize --backup backup")),
+    );
     assert_eq!(mixed.site.json("upgrade status")["level"], FormatLevel::NEWEST.0);
     mixed.run(this_build(), "replication versioned --copies 2");
 
@@ -448,9 +533,10 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
         mixed.work(round);
     }
 
+    mixed.check_stage("finalized");
     mixed.use_snapshots(rounds);
-    mixed.use_mirrors();
-    mixed.use_erasure_coding();
+    mixed.upgrade_partner();
+    mixed.code_new_file();
     assert!(mixed.run(this_build(), "csi setup k8s").contains("dfs-csi-mounter"));
     mixed.work(rounds + 1);
     mixed.assert_states_agree();
@@ -468,9 +554,9 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
         });
     }
 
-    // This build reads the coded files while a machine is offline.
+    // Both builds read the coded files while a machine is offline.
     assert_eq!(mixed.site.stop(1), Some(0));
-    mixed.read_large_files(mixed.new_interfaces());
+    mixed.read_large_files(&mixed.interfaces);
 }
 
 #[test]

@@ -58,6 +58,7 @@ mod reports;
 mod reservation;
 mod resume;
 mod revocation;
+mod scan;
 mod session;
 mod small_file;
 mod snapshot;

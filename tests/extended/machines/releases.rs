@@ -74,12 +74,12 @@ struct StoredCluster {
 /// Calls `test` with the cluster of each release.
 fn for_each_release(test: impl Fn(&StoredCluster)) {
     let mut releases = dfs_formats::releases();
-    releases.retain(|release| !release.ends_with("unreleased"));
     let version = env!("CARGO_PKG_VERSION");
     assert!(
-        releases.iter().any(|release| release.ends_with(version)),
+        releases.iter().any(|release| release.ends_with(version) || release.ends_with("unreleased")),
         "run `scripts/record-formats {version}`"
     );
+    releases.retain(|release| !release.ends_with("unreleased"));
 
     for release in releases {
         eprintln!("the data of {}", release.display());
@@ -103,16 +103,21 @@ fn for_each_release(test: impl Fn(&StoredCluster)) {
 /// Calls `test` with the cluster of each release at whose format level this build runs.
 fn for_each_supported_release(test: impl Fn(&StoredCluster)) {
     for_each_release(|stored| {
-        if stored.has_level_2() {
+        if stored.level() >= FormatLevel::OLDEST {
             test(stored);
         }
     });
 }
 
 impl StoredCluster {
-    /// Returns true if the release supports format level 2. Only those record a second cluster.
-    fn has_level_2(&self) -> bool {
-        self.release.join(OTHER_ARCHIVE).exists()
+    /// Returns the format level at which the release recorded its cluster.
+    fn level(&self) -> FormatLevel {
+        match self.release.file_name().unwrap().to_str().unwrap() {
+            "0.1.0" => FormatLevel::FIRST,
+            "0.2.0" => FormatLevel::SECOND,
+            "0.3.0" => FormatLevel::THIRD,
+            release => panic!("add the format level of {release} here"),
+        }
     }
 
     /// Starts the servers, adds a new administrator, and waits until all data is readable.
@@ -154,13 +159,17 @@ impl StoredCluster {
         for directory in DIRECTORIES {
             check_files(site, directory);
         }
-        if self.has_level_2() {
+        if self.level() >= FormatLevel::SECOND {
             for directory in DIRECTORIES {
                 check_snapshot(site, directory);
             }
             site.assert_content("incoming/.snapshots/latest/file", b"mirrored");
             site.admin("rm incoming/file").fails(6, "read-only");
             until_coded(site, DIRECTORIES.len());
+        }
+        if self.level() >= FormatLevel::THIRD {
+            site.assert_content("burst/renamed", b"deferred");
+            assert!(offers_source_quota(site), "the mirror source's setup is missing");
         }
 
         site.start_gateway();
@@ -198,6 +207,11 @@ impl StoredCluster {
 fn until_coded(site: &Site, files: usize) {
     let coded_bytes = || site.json("erasure status")["coded_bytes"].as_u64();
     wait_until("the large files are coded", || coded_bytes() >= Some((files * LARGE_BYTES) as u64));
+}
+
+/// Returns true if `mirror prepare` offers the quota that the source of `incoming` has set.
+fn offers_source_quota(site: &Site) -> bool {
+    site.admin("mirror prepare incoming --dry-run").stdout.contains("quota of 50 files")
 }
 
 /// Returns true if `new` is `old`, except for added fields.
@@ -359,7 +373,7 @@ fn the_backup_of_each_release_is_recovered() {
 
         // The S3 secret was exported separately from the backup.
         site.admin("s3 secret import s3.secret").succeeds();
-        if stored.has_level_2() {
+        if stored.level() >= FormatLevel::SECOND {
             // After a recovery, mirrored directories are read-only until they are confirmed.
             site.admin("rm in-snapshot/empty").fails(6, "read-only");
             for directory in ["in-snapshot", "incoming"] {
@@ -369,7 +383,7 @@ fn the_backup_of_each_release_is_recovered() {
 
         stored.read_and_write();
 
-        assert_eq!(site.json("upgrade status")["level"], FormatLevel::OLDEST.0);
+        assert_eq!(site.json("upgrade status")["level"], stored.level().max(FormatLevel::OLDEST).0);
         site.admin("upgrade finalize --backup finalized.backup").succeeds();
         assert_eq!(site.json("upgrade status")["level"], FormatLevel::NEWEST.0);
     });

@@ -436,3 +436,15 @@ fn a_session_resumes_without_an_unused_claim_unless_it_was_set_again_since() {
         assert_eq!(machine.apply(ResumeSession { session }), outcome);
     }
 }
+
+#[test]
+fn an_expired_session_stays_ended_only_if_one_of_its_own_locks_is_forgotten() {
+    for is_locked_file in [false, true] {
+        let (mut machine, file, session) = with_expired_session();
+        let inode = if is_locked_file { file.inode } else { InodeId::ROOT };
+        machine.apply(ForgetLocks { inode, sessions: vec![session] }).unwrap();
+
+        let refusal = machine.apply(ResumeSession { session }).err();
+        assert_eq!(refusal, is_locked_file.then_some(Refusal::SessionEnded));
+    }
+}

@@ -4,21 +4,23 @@
 
 use super::{
     ARCHIVE, DISKS, LARGE_BYTES, OTHER_ARCHIVE, OTHER_MACHINE, OUTPUTS, RECORDED_NETWORK, SERVERS,
-    Site, content, until_coded,
+    Site, content, offers_source_quota, until_coded,
 };
 use dfs_client::Client;
+use dfs_tests::cluster::wait_until;
 use serde_json::Value;
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, symlink};
 use std::path::Path;
 
 /// Commands whose output stays the same after a restart and after a recovery.
-const QUERIES: [&str; 8] = [
+const QUERIES: [&str; 9] = [
     "list",
     "users show alice",
     "groups list",
     "grants in-snapshot",
     "grants in-log",
+    "grants incoming",
     "quota",
     "s3 bucket list",
     "s3 key list --user alice",
@@ -54,6 +56,8 @@ async fn record_the_cluster_of_a_release() {
     other_site.store("put", "incoming/file", b"mirrored");
     site.follow(1, &other_site, "incoming");
     site.until_mirrored("incoming", "file", "mirrored");
+    mirror_setup(&site, &other_site);
+    write_burst(&site);
 
     // Stop the other site first, so that no mirror round runs after the backup.
     store(&other_site, &release.join(OTHER_ARCHIVE), "a5");
@@ -166,6 +170,50 @@ fn write_files(site: &Site, directory: &str) {
 
     site.store("append", &format!("{directory}/appended"), b"second");
     site.store("put --overwrite", &format!("{directory}/replaced"), b"new");
+}
+
+/// Records the setup of the mirror's source, with a confirmed grant and an unconfirmed quota.
+fn mirror_setup(site: &Site, source: &Site) {
+    source.admin("users add ann --no-home --no-file").succeeds();
+    source.admin("grant incoming --user ann --allow list").succeeds();
+    wait_until("the target has the source's grant", || {
+        site.admin("mirror prepare incoming --yes");
+        site.admin("grants incoming").stdout.contains("ann")
+    });
+
+    source.admin("quota incoming --files 50").succeeds();
+    wait_until("the target knows the source's quota", || offers_source_quota(site));
+}
+
+/// Writes through a mount, so that the log contains leases, delegations, batches and cached locks.
+fn write_burst(site: &Site) {
+    let mount_point = site.path("mount");
+    fs::create_dir(&mount_point).unwrap();
+    site.admin(&format!("mount {} -d --write-back", mount_point.display())).succeeds();
+    let directory = mount_point.join("burst");
+    fs::create_dir(&directory).unwrap();
+
+    // A mount asks for a delegation, or caches a lock, only after many calls in a row.
+    let repeat_until = |line: &str, text: &str, action: &dyn Fn()| {
+        wait_until(&format!("`{line}` prints {text}"), || {
+            for _ in 0..20 {
+                action();
+            }
+            site.admin(line).stdout.contains(text)
+        });
+    };
+    repeat_until("locks --delegations --json", r#""revoked":false"#, &|| {
+        fs::write(directory.join("temporary"), "deferred").unwrap();
+        fs::rename(directory.join("temporary"), directory.join("renamed")).unwrap();
+    });
+
+    let file = File::options().write(true).open(directory.join("renamed")).unwrap();
+    repeat_until("locks --json", r#""cached":true"#, &|| {
+        file.lock().and_then(|()| file.unlock()).unwrap();
+    });
+
+    drop(file);
+    site.admin(&format!("umount {}", mount_point.display())).succeeds();
 }
 
 /// Adds a version, a delete marker and a multipart object to the bucket.

@@ -135,3 +135,29 @@ fn a_cleared_home_leaves_its_users_quota() {
         assert_eq!(account.is_some(), has_quota);
     }
 }
+
+#[test]
+fn a_target_remembers_a_prepared_item_until_it_is_withdrawn() {
+    let mut machine = with_target();
+    let root = root(&machine);
+    let item = SetupItem::Grant { directory: root, principal: user("eve"), rights: Rights::ALL };
+    let prepared = |is_prepared| RecordPrepared { root, item: item.clone(), is_prepared };
+    assert_eq!(machine.once(prepared(true)), refused(NotTarget));
+
+    let setup = RecordSetup {
+        root,
+        snapshot: goal(1).id,
+        removed: Vec::new(),
+        entries: Vec::new(),
+        version: SetupVersion { source: machine.target().source, stamp: None, is_complete: true },
+    };
+    machine.once(setup).unwrap();
+
+    for is_prepared in [true, false] {
+        machine.once(prepared(is_prepared)).unwrap();
+
+        let request = ShowRecordedSetup { root, part: RecordedPart::Prepared, after: None };
+        let entries = machine.access().show_recorded_setup(request).unwrap().entries;
+        assert_eq!(entries.first().map(|entry| &entry.item), is_prepared.then_some(&item));
+    }
+}

@@ -60,11 +60,19 @@ impl Coverage {
             );
         }
 
-        let Err(refusal) = &applied.outcome else {
-            self.0.insert(format!("Command::{}", variant_name(&entry.command)));
-            return;
-        };
+        if let Ok(Outcome::CheckedBatch(batch)) = &applied.outcome
+            && let Some(refusal) = &batch.refusal
+        {
+            self.add_refusal(refusal);
+        }
 
+        match &applied.outcome {
+            Ok(_) => _ = self.0.insert(format!("Command::{}", variant_name(&entry.command))),
+            Err(refusal) => self.add_refusal(refusal),
+        }
+    }
+
+    fn add_refusal(&mut self, refusal: &Refusal) {
         self.0.insert(format!("Refusal::{}", variant_name(refusal)));
         self.0.extend(match refusal {
             Refusal::Bucket(inner) => Some(format!("BucketRefusal::{}", variant_name(inner))),

@@ -10,9 +10,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Constants that only queries, the leader or a recovery read, and that may change between
-/// releases.
+/// Constants that only queries, the leader, a recovery or a benchmark read, and that may change
+/// between releases.
 const NOT_READ_BY_APPLY: &[&str] = &[
+    "ASSESSED_GROUPS_MAX",
     "BATCH_FIRST",
     "BATCH_GROWTH",
     "BATCH_MAX",
@@ -38,20 +39,31 @@ const NOT_READ_BY_APPLY: &[&str] = &[
     "LIFECYCLE_PAGE_MAX",
     "LIFECYCLE_PAUSE_MAX_MS",
     "LIFECYCLE_PAUSE_MS",
+    "LIMIT_TOLERANCE_PART",
     "LISTED_AHEAD_MAX",
+    "LISTED_FILES_MAX",
     "LIST_PAGE_BYTES_MAX",
+    "LOCATE_BLOBS_MAX",
     "LOCATE_PAGE_MAX",
+    "MODIFIED",
+    "NAMED_WRITERS_MAX",
     "NAMES_PER_CONTENT_MAX",
+    "NOW",
+    "PAGES_MAX",
     "PAGE_PAUSE_FACTOR",
     "PAGE_PAUSE_MAX",
     "PAGE_PAUSE_MIN",
     "PASSED_KEYS_MAX",
     "PAUSE_PER_ITEM_MS",
+    "PREFIX_BYTES",
     "RECEIPT_QUEUE",
     "REPAIR_PAGE_MAX",
     "REQUEST_QUEUE",
     "REVOCATIONS_PAGE_MAX",
+    "SAMPLED_GROUPS_MAX",
     "SCANNED_BLOBS_MAX",
+    "SEARCHED_RECEIPTS_MAX",
+    "SETUP_PAGE_BYTES_MAX",
     "SKIPPED_IDS",
     "SKIPPED_INCARNATIONS",
     "SKIPPED_NUMBERS",
@@ -60,6 +72,7 @@ const NOT_READ_BY_APPLY: &[&str] = &[
     "STORED_ITEMS_MIN",
     "TROUBLED_NODES_MAX",
     "UPLOADS_AT_ONCE",
+    "WEAK_GROUPS_IN_MEMORY_MAX",
 ];
 
 #[test]

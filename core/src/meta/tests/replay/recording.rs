@@ -9,7 +9,7 @@ use crate::checksum::Digest;
 use crate::encoding::{decode, encode, encode_at};
 use crate::format::FormatLevel;
 use crate::meta::tests::Memory;
-use crate::meta::{AppliedEntry, Changes, Command, Entry};
+use crate::meta::{AppliedEntry, Changes, Command, Entry, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
@@ -119,7 +119,10 @@ impl Drop for Recording {
 fn feature(entry: &Entry, applied: &AppliedEntry) -> String {
     let tables: BTreeSet<_> =
         applied.changes.iter().map(|(key, value)| (key[0], value.is_some())).collect();
-    let refusal = applied.outcome.as_ref().err().map(variant_name);
+    let refusal = match &applied.outcome {
+        Ok(Outcome::CheckedBatch(batch)) => batch.refusal.as_ref().map(variant_name),
+        outcome => outcome.as_ref().err().map(variant_name),
+    };
     format!(
         "{} {} {refusal:?} {tables:?}",
         variant_name(&entry.command),

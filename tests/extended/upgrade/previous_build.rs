@@ -414,10 +414,10 @@ impl MixedCluster {
         let partner = &self.partner;
         assert_eq!(partner.stop(1), Some(0));
         partner.start(1);
-        wait_within(3 * TIMEOUT, "the partner's nodes allow finalizing", || {
-            partner.admin("upgrade finalize").code == 0
+        wait_within(3 * TIMEOUT, "the partner is finalized", || {
+            partner.admin("upgrade finalize");
+            partner.json("upgrade status")["level"] == FormatLevel::NEWEST.0
         });
-        assert_eq!(partner.json("upgrade status")["level"], FormatLevel::NEWEST.0);
 
         self.check_mirrors("both-finalized");
         partner.run(1, "mirror verify plain --all").succeeds();

@@ -76,7 +76,9 @@ fn for_each_release(test: impl Fn(&StoredCluster)) {
     let mut releases = dfs_formats::releases();
     let version = env!("CARGO_PKG_VERSION");
     assert!(
-        releases.iter().any(|release| release.ends_with(version) || release.ends_with("unreleased")),
+        releases
+            .iter()
+            .any(|release| release.ends_with(version) || release.ends_with("unreleased")),
         "run `scripts/record-formats {version}`"
     );
     releases.retain(|release| !release.ends_with("unreleased"));

@@ -98,7 +98,9 @@ impl MixedCluster {
 
         // Give each build a gateway on its own machine, a mount, and a command line.
         let mut interfaces = Vec::new();
-        for (program, machine, mount) in [(previous.as_str(), 4, OLD_MOUNT), (this_build(), 5, NEW_MOUNT)] {
+        for (program, machine, mount) in
+            [(previous.as_str(), 4, OLD_MOUNT), (this_build(), 5, NEW_MOUNT)]
+        {
             let address = format!("{}:7900", site.address(machine));
             add_machine(
                 program,
@@ -172,7 +174,8 @@ impl MixedCluster {
     fn start_mirrors(&self) {
         let partner = &self.partner;
         let command = |site: &Site, line: &str| site.command_of(build(&self.previous), 1, line);
-        let run = |site: &Site, line: &str| CommandResult::run(command(site, line)).succeeds().stdout;
+        let run =
+            |site: &Site, line: &str| CommandResult::run(command(site, line)).succeeds().stdout;
 
         run(partner, &format!("init --data a1 --same-disk {}", partner.host(1)));
         partner.start_as(1, command(partner, "serve"));

@@ -1,5 +1,6 @@
-# Alerting rules for Prometheus. `page` needs attention now, `ticket` on the next working day. docs/guides/monitoring.md explains how
-# to load them and what to do about each alarm. The annotation `problems` names the problems to which an alarm belongs.
+# Prometheus alerting rules. Alerts with the severity `page` need immediate attention, while a
+# `ticket` can wait until the next working day. The `problems` annotation lists the related status
+# problems. See docs/guides/monitoring.md for setup and docs/reference/metrics.md for how to respond.
 groups:
   - name: dfs
     rules:
@@ -9,42 +10,42 @@ groups:
         labels: {severity: ticket}
         annotations:
           problems: host_down
-          summary: "the host {{ $labels.host }} is down; see dfs-cli status"
+          summary: "host {{ $labels.host }} is down; see dfs-cli status"
       - alert: DfsDiskFailed
         expr: max by (disk) (dfs_disk_failed) > 0
         for: 1m
         labels: {severity: ticket}
         annotations:
           problems: disk_failed
-          summary: "{{ $labels.disk }} has failed; repair replaces its copies; see dfs-cli disks replace"
+          summary: "{{ $labels.disk }} has failed and its replicas are being recreated; see dfs-cli disks replace"
       - alert: DfsGatewayDown
         expr: max(dfs_problems{kind="gateways_down"}) > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
           problems: gateways_down
-          summary: "an S3 gateway does not run; see dfs-cli status"
+          summary: "an S3 gateway is down; see dfs-cli status"
       - alert: DfsGatewayOverloaded
         expr: max(dfs_problems{kind="gateway_overloaded"}) > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
           problems: gateway_overloaded
-          summary: "an S3 gateway keeps refusing requests; see dfs-cli status"
+          summary: "an S3 gateway keeps rejecting requests; see dfs-cli status"
       - alert: DfsNoGateway
         expr: max(dfs_gateways{state="down"}) > 0 and max(dfs_gateways{state="running"}) == 0
         for: 1m
         labels: {severity: page}
         annotations:
           problems: gateways_down host_down
-          summary: "no S3 gateway runs"
+          summary: "all S3 gateways are down"
       - alert: DfsNodeDown
         expr: count(up{job="dfs"} == 0) unless on () (dfs_healthy == 0 or dfs_maintenance == 1 or dfs_gateways{state="down"} > 0)
         for: 15m
         labels: {severity: ticket}
         annotations:
           problems: unreachable
-          summary: "Prometheus cannot read {{ $value }} nodes, and the cluster reports no reason"
+          summary: "Prometheus cannot scrape {{ $value }} nodes, but the cluster reports no problem"
       - alert: DfsNoLeader
         expr: sum(dfs_raft_is_leader) == 0 or max(dfs_raft_leader_known) == 0 or absent(dfs_raft_is_leader)
         for: 30s
@@ -65,14 +66,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           problems: "{{ $labels.kind }}"
-          summary: "the cluster has not been healthy for half an hour ({{ $labels.kind }}); see dfs-cli status"
+          summary: "the cluster has been degraded for 30 minutes ({{ $labels.kind }}); see dfs-cli status"
       - alert: DfsMetadataNodeSilent
         expr: max by (node) (dfs_metadata_node_degraded) > 0
         for: 2m
         labels: {severity: ticket}
         annotations:
           problems: metadata_nodes_degraded
-          summary: "{{ $labels.node }} does not respond or stores no log entries; without another one the quorum may be lost"
+          summary: "{{ $labels.node }} is not responding or not storing log entries; another failure could break the quorum"
       - alert: DfsMetadataNodeBehind
         expr: dfs_raft_member_lag_entries > 10000 unless on () (dfs_host_down or dfs_maintenance == 1)
         for: 5m
@@ -85,46 +86,46 @@ groups:
         labels: {severity: page}
         annotations:
           problems: metadata_nodes_diverged
-          summary: "a metadata node has diverged from the other metadata nodes; `dfs-cli status` names it"
+          summary: "a metadata node has diverged from the other metadata nodes; see dfs-cli status"
       - alert: DfsBackupOld
         expr: max(dfs_problems{kind="no_recent_backup"}) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
           problems: no_recent_backup
-          summary: "no storage node has a recent backup of the metadata, so no space is freed"
+          summary: "no storage node has a recent metadata backup, so space cannot be freed"
       - alert: DfsElections
         expr: max(increase(dfs_raft_term[10m])) > 5
         labels: {severity: ticket}
         annotations:
           problems: no_leader
-          summary: "the leader changes often: check the network and the disks of the metadata nodes"
+          summary: "the leader is changing frequently; check the metadata nodes' disks and network"
       - alert: DfsCertificateExpires
         expr: dfs_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: ticket}
         annotations:
           problems: certificate_expires
-          summary: "the certificate of {{ $labels.instance }} expires within 30 days; see dfs-cli certs renew"
+          summary: "the certificate for {{ $labels.instance }} expires within 30 days; see dfs-cli certs renew"
       - alert: DfsAuthorityExpires
         expr: min(dfs_authority_expiry_timestamp_seconds) - time() < 30 * 86400
         labels: {severity: ticket}
         annotations:
           problems: authority_expires
-          summary: "the certificate of the authority expires within 30 days; create a new authority"
+          summary: "the certificate authority expires within 30 days; create a new authority"
       - alert: DfsStorageNodeUnreachable
         expr: max(dfs_storage_nodes_unreachable) > 0
         for: 2m
         labels: {severity: ticket}
         annotations:
           problems: storage_nodes_degraded
-          summary: "storage nodes cannot reach another one; see dfs-cli status"
+          summary: "a storage node cannot be reached by its peers; see dfs-cli status"
       - alert: DfsStorageNodeDraining
         expr: dfs_storage_nodes_draining > 0
         for: 1h
         labels: {severity: ticket}
         annotations:
           problems: storage_nodes_draining
-          summary: "A storage node is draining or waits to be removed; see dfs-cli status"
+          summary: "a storage node is draining or waiting to be removed; see dfs-cli status"
       - alert: DfsStorageNodeDead
         expr: max by (node) (dfs_storage_node_dead) > 0
         for: 5m
@@ -138,49 +139,49 @@ groups:
         labels: {severity: page}
         annotations:
           problems: chunks_unavailable
-          summary: "chunks have no live, intact copy; dfs-cli fsck --unavailable names the files"
+          summary: "some chunks have no intact replica on a live node; dfs-cli fsck --unavailable lists the files"
       - alert: DfsRepairStuck
         expr: max(dfs_repair_chunks_underreplicated) > 0 and max(increase(dfs_repair_copies_total[15m])) == 0 unless on () dfs_maintenance == 1
         for: 15m
         labels: {severity: ticket}
         annotations:
           problems: chunks_under_replicated chunks_with_last_copy chunks_unavailable
-          summary: "chunks have too few copies and repair is not progressing; see dfs-cli status"
+          summary: "replicas are missing and repair is making no progress; see dfs-cli status"
       - alert: DfsStoreTakesNoChunks
         expr: dfs_store_refuses_chunks == 1 unless on (instance) label_replace(dfs_disk_failed, "instance", "$1", "disk", "(.*)")
         for: 5m
         labels: {severity: ticket}
         annotations:
           problems: storage_disks_full storage_disks_hang storage_nodes_degraded
-          summary: "{{ $labels.instance }} accepts no chunks: its disk is full, has failed or hangs"
+          summary: "{{ $labels.instance }} is rejecting new chunks because its disk is full, has failed or is hanging"
       - alert: DfsDiskNearlyFull
         expr: dfs_disk_free_bytes < 1e9 and on (instance) dfs_node_info{role="metadata"}
         for: 1m
         labels: {severity: page}
         annotations:
           problems: metadata_disks_full
-          summary: "{{ $labels.instance }} has less than 1 GB left; a metadata node stops when its disk is full"
+          summary: "{{ $labels.instance }} has less than 1 GB free and will exit if its disk fills up"
       - alert: DfsMetadataSpaceLow
         expr: dfs_disk_free_bytes < on (instance) (dfs_raft_required_free_bytes + dfs_raft_state_bytes)
         for: 10m
         labels: {severity: ticket}
         annotations:
           problems: metadata_disks_low
-          summary: "the metadata is outgrowing the disk of {{ $labels.instance }}"
+          summary: "the metadata is outgrowing the disk on {{ $labels.instance }}"
       - alert: DfsSpaceLow
         expr: dfs_cluster_usable_free_bytes / dfs_cluster_usable_bytes < 0.15
         for: 10m
         labels: {severity: ticket}
         annotations:
           problems: space_low storage_disks_full
-          summary: "less than 15 % of the cluster's space is free"
+          summary: "less than 15% of the cluster's space is free"
       - alert: DfsNoSpaceForRepair
         expr: max(dfs_problems{kind="no_space_for_repair"}) > 0
         for: 1h
         labels: {severity: ticket}
         annotations:
           problems: no_space_for_repair
-          summary: "the data of a failed host, rack or zone would not fit on the others"
+          summary: "there is not enough space to rebuild a failed host, rack or zone"
       - alert: DfsActorRestarts
         # The series of a task appears with its first restart, which `increase` does not see.
         expr: increase(dfs_actor_restarts_total[15m]) > 0 or (dfs_actor_restarts_total > 0 unless dfs_actor_restarts_total offset 15m)
@@ -199,34 +200,34 @@ groups:
         labels: {severity: ticket}
         annotations:
           problems: storage_disk_errors
-          summary: "the disk of {{ $labels.instance }} has damaged chunks or cannot read some; repair replaces them"
+          summary: "{{ $labels.instance }} has damaged or unreadable chunks, which repair will replace"
       - alert: DfsRepairIndexIncomplete
         expr: dfs_repair_unindexed_groups_total > 0
         labels: {severity: ticket}
         annotations:
           problems: repair_index_incomplete
-          summary: "the metadata does not index all chunks that repair must find; see the log of {{ $labels.instance }}"
+          summary: "some chunks are missing from the repair index; see the log on {{ $labels.instance }}"
       - alert: DfsQuotaNearlyFull
         expr: max(dfs_quotas_nearly_full) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
           problems: quotas_nearly_full
-          summary: "{{ $value }} quotas are at least 90 % full; see dfs-cli quota"
+          summary: "{{ $value }} quotas are at least 90% full; see dfs-cli quota"
       - alert: DfsSnapshotsLate
         expr: max(dfs_problems{kind="snapshots_late"}) > 0
         for: 10m
         labels: {severity: ticket}
         annotations:
           problems: snapshots_late
-          summary: "a schedule has missed a snapshot; see dfs-cli snapshot list"
+          summary: "a scheduled snapshot was missed; see dfs-cli snapshot list"
       - alert: DfsMirrorStopped
         expr: max(dfs_problems{kind=~"mirror_fails|mirror_late"}) > 0
         for: 10m
         labels: {severity: ticket}
         annotations:
           problems: mirror_fails mirror_late
-          summary: "a mirror does not follow its source; see dfs-cli mirror status at both sites"
+          summary: "a mirror is failing or has fallen behind; see dfs-cli mirror status at both sites"
       - alert: DfsMirrorInDoubt
         expr: max(dfs_problems{kind=~"mirror_unconfirmed|mirror_differs"}) > 0
         for: 1m
@@ -239,21 +240,21 @@ groups:
         labels: {severity: ticket}
         annotations:
           problems: parity_disputed
-          summary: "storage nodes have computed different parity, so one may have bad memory; see dfs-cli status"
+          summary: "storage nodes computed different parity, so one may have faulty RAM; see dfs-cli status"
       - alert: DfsCodingHeldBack
         expr: max(dfs_problems{kind="coding_held_back"}) > 0
         for: 6h
         labels: {severity: ticket}
         annotations:
           problems: coding_held_back
-          summary: "erasure coding converts no data; see dfs-cli erasure status"
+          summary: "erasure coding is not converting any data; see dfs-cli erasure status"
       - alert: DfsWastefulFiles
         expr: max(dfs_problems{kind="wasteful_files"}) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
           problems: wasteful_files
-          summary: "edited files keep so many unused bytes that writes below a quota may fail; see dfs-cli status"
+          summary: "unused data in edited files may soon block writes under a quota; see dfs-cli status"
       - alert: DfsSlowDisk
         expr: |
           histogram_quantile(0.99, sum by (instance, operation, le) (
@@ -262,21 +263,21 @@ groups:
         labels: {severity: ticket}
         annotations:
           problems: storage_nodes_slow node_overloaded
-          summary: "1 % of all {{ $labels.operation }} operations on {{ $labels.instance }} take more than 0.5 s"
+          summary: "1% of all {{ $labels.operation }} operations on {{ $labels.instance }} take more than 0.5 s"
       - alert: DfsOverloaded
         expr: sum by (instance, service) (rate(dfs_requests_rejected_total{reason="overloaded"}[5m])) > 1
         for: 5m
         labels: {severity: ticket}
         annotations:
           problems: node_overloaded
-          summary: "{{ $labels.instance }} rejects requests for {{ $labels.service }} because it is overloaded"
+          summary: "{{ $labels.instance }} is rejecting requests for {{ $labels.service }} because it is overloaded"
       - alert: DfsClientShare
         expr: sum by (instance, service) (rate(dfs_requests_rejected_total{reason="client_share"}[5m])) > 1
         for: 5m
         labels: {severity: ticket}
         annotations:
           problems: node_overloaded
-          summary: "{{ $labels.instance }} rejects requests for {{ $labels.service }} of a client that exceeds its share"
+          summary: "{{ $labels.instance }} is rejecting requests for {{ $labels.service }} from a client that is exceeding its share"
       - alert: DfsHeartbeatsFail
         expr: rate(dfs_heartbeats_total{outcome="failed"}[5m]) > 0.05
         for: 5m
@@ -290,11 +291,11 @@ groups:
         labels: {severity: ticket}
         annotations:
           problems: chunks_under_replicated
-          summary: "{{ $labels.instance }} has had pending copies for half an hour: their target is down or slow"
+          summary: "{{ $labels.instance }} has had pending copies for 30 minutes because their target is down or slow"
       - alert: DfsGarbage
         expr: sum by (instance, reason) (rate(dfs_endpoint_rejections_total{reason!="hello"}[10m])) > 1
         for: 10m
         labels: {severity: ticket}
         annotations:
           problems: invalid_requests
-          summary: "{{ $labels.instance }} rejects malformed or unauthorised requests ({{ $labels.reason }})"
+          summary: "{{ $labels.instance }} is rejecting malformed or unauthorised requests ({{ $labels.reason }})"

@@ -111,7 +111,9 @@ runbook() {
 
 # Runs the command $2 of the present runbook on host $1. Its word in capitals stands for $3. Questions are answered with yes.
 follow() {
-    [[ $words == *"\`$2\`"* ]] || { echo "the runbook does not say: $2" >&2; exit 1; }
+    # The command appears either inline or after a prompt in a console block.
+    [[ $words == *"\`$2\`"* || $words == *"\$ $2"$'\n'* ]] ||
+        { echo "the runbook does not say: $2" >&2; exit 1; }
     local line=$2
     (($# < 3)) || line=$(sed -E "s#\b[A-Z]{4,}\b#$3#" <<<"$2")
     echo "h$1# $2"

@@ -11,7 +11,7 @@ struct KindRow {
 /// Defines [`ProblemKind`] from a table.
 macro_rules! problem_kinds {
     ($($kind:ident $name:literal $impact:ident $finder:ident;)+) => {
-        /// A kind of [`Problem`](super::Problem). `docs/guides/monitoring.md` explains each.
+        /// A kind of [`Problem`](super::Problem). `docs/reference/problems.md` explains each.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum ProblemKind {
             $(#[doc = concat!("`", $name, "`")] $kind,)+

@@ -78,10 +78,10 @@ fn each_kind_has_its_own_name_and_can_be_found() {
 
 #[test]
 fn the_manual_lists_each_kind_with_its_severity() {
-    let manual = document("guides/monitoring.md");
+    let manual = document("reference/problems.md");
     for kind in ProblemKind::ALL {
         let row = format!("\n| `{}` | {} |", kind.name(), kind.severity().word());
-        assert!(manual.contains(&row), "docs/guides/monitoring.md lacks the row{row}");
+        assert!(manual.contains(&row), "docs/reference/problems.md lacks the row{row}");
     }
 }
 

@@ -536,7 +536,7 @@ async fn every_metric_in_the_alarms_the_grafana_dashboard_and_the_manual_exists(
     for (file, text) in [
         ("docs/alarms.yml", include_str!("../../../docs/alarms.yml")),
         ("docs/grafana.json", GRAFANA),
-        ("docs/guides/monitoring.md", include_str!("../../../docs/guides/monitoring.md")),
+        ("docs/reference/metrics.md", include_str!("../../../docs/reference/metrics.md")),
     ] {
         let documented_names = metric_names(text);
         assert!(!documented_names.is_empty(), "{file} names none");

@@ -18,6 +18,8 @@ const DIRTY_RANGES_MIN: usize = 64;
 
 /// The kernel splits writes at multiples of this size, in bytes.
 const PAGE_BYTES: u64 = 4096;
+/// The largest page size that kernels use on this architecture, in bytes.
+const PAGE_BYTES_MAX: u64 = if cfg!(target_arch = "x86_64") { PAGE_BYTES } else { 64 * 1024 };
 
 /// A change to a file's content other than a write: a truncation, an extension or a hole.
 pub enum Reshaping {
@@ -260,7 +262,7 @@ impl InodeState {
         // Note whether more of this append may follow, so that a write-back does not cut it in two.
         // The kernel splits a write at the maximum request size, and a cached write also at page
         // boundaries.
-        let fills_request = range.end - range.start + PAGE_BYTES > REQUEST_BYTES_MAX as u64;
+        let fills_request = range.end - range.start + PAGE_BYTES_MAX > REQUEST_BYTES_MAX as u64;
         let may_be_split = fills_request || (!is_direct && range.end % PAGE_BYTES == 0);
         self.pending.store.expect_rest_of_append(is_append && may_be_split);
 

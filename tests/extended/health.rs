@@ -1,5 +1,6 @@
 //! Tests which health the metadata nodes report for storage nodes while nodes fail.
 
+use dfs_client::{Client, InodeId};
 use dfs_tests::cluster::{Cluster, bytes, wait_until};
 use dfs_tests::fault::PausedNode;
 use dfs_tests::health::{DEAD_AFTER, copies, fast_cluster, health, speed_up_failure_detection};
@@ -333,4 +334,28 @@ fn a_storage_node_logs_that_it_has_lost_and_found_the_metadata() {
 
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
     wait_until("the node reports the end", || has_logged("answering heartbeats again"));
+}
+
+#[tokio::test]
+async fn the_free_space_includes_dead_nodes_only_if_no_other_node_is_left() {
+    let cluster = fast_cluster(1, 3);
+    wait_until("all nodes are alive", || (1..=3).all(|node| health(&cluster, node) == "alive"));
+
+    let client = Client::connect(cluster.path()).await.unwrap();
+    let free_bytes = async || client.tree().space(InodeId::ROOT).await.unwrap().free_bytes;
+    let kill = |nodes: &[u64]| {
+        for node in nodes {
+            cluster.launcher(&["kill", &format!("storage-{node}")]).succeeds();
+        }
+        wait_until("they are dead", || nodes.iter().all(|node| health(&cluster, *node) == "dead"));
+    };
+
+    // The nodes share a file system, and each stores one replica. A single node therefore has
+    // three times as much usable space as all three together.
+    let threshold = 2 * free_bytes().await;
+    kill(&[2, 3]);
+    assert!(free_bytes().await > threshold);
+
+    kill(&[1]);
+    assert!((1..threshold).contains(&free_bytes().await));
 }

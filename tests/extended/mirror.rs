@@ -2,6 +2,7 @@
 //!
 //! `tests/integration/mirror/commands.rs` tests the command line and the service.
 
+mod full_quota;
 mod history;
 
 use dfs_client::{

@@ -251,3 +251,36 @@ async fn check_kept_name(source: &Site, target: &Site) {
     let error = target.run(source, LIMITS, &RoundProgress::default()).await.unwrap_err();
     assert!(error.to_string().contains(KEPT_ROOTS_DIRECTORY), "{error}");
 }
+
+#[tokio::test]
+async fn a_file_named_like_a_versioned_bucket_stops_the_round_until_it_is_renamed() {
+    let [source, target] = two_clusters();
+    let mut source = Site::new(source).await;
+    let mut target = Site::new(target).await;
+    let bucket = target.lock_bucket().await;
+    target.put("own", bytes(10, 1)).await.unwrap();
+
+    let bucket_name = FileName::new(ROOT).unwrap();
+    source.admin.tree().remove_directory(bucket_name.clone(), false, None).await.unwrap();
+    source.cluster.put(ROOT, b"file");
+
+    // Only a mirror of the whole tree can contain a bucket.
+    source.admin.mirrors(None).allow(USER).await.unwrap();
+    source.become_user(USER).await;
+    let options = TargetOptions { keep: Some("own".to_owned()), ..Default::default() };
+    let user = target.admin.mirrors(None).add(&source.admin.mirrors(None), &options).await.unwrap();
+    target.become_user(&user).await;
+
+    let mirror = target.user.mirrors(None);
+    let progress = RoundProgress::default();
+    let error = mirror.run_round(&source.user, LIMITS, &progress).await.unwrap_err();
+    let MirrorFailure { message, advice } = dfs_client::failure::of_mirror(error);
+    assert!(message.contains(&MirrorError::KeptBucket.to_string()), "{message}");
+    assert!(advice.contains("rename"), "{advice}");
+    assert_eq!(target.versions(bucket).await, ["own 10"]);
+
+    source.admin.tree().move_name(bucket_name, FileName::new("renamed").unwrap()).await.unwrap();
+    mirror.abandon_goal(&source.user).await.unwrap();
+    mirror.run_round(&source.user, LIMITS, &progress).await.unwrap();
+    assert_eq!(target.cluster.get("renamed"), b"file");
+}

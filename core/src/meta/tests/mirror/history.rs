@@ -273,10 +273,12 @@ fn a_directory_moved_to_a_policy_prefix_exposes_no_older_snapshot() {
     assert!(!can_see(&mut machine, "eve", "pics/.snapshots/monday/d/a"));
 }
 
-#[test]
-fn a_grant_moved_to_a_prefix_covers_none_of_its_older_versions() {
+/// Returns a bucket in which a round gave the path `d` to eve's directory, and all its keys.
+///
+/// The null version of `d/a` and its delete marker predate the move. Two versions follow it.
+fn with_moved_grant() -> (Machine, KeySelection) {
     let (mut machine, session, keys) = with_versioning(Versioning::Enabled);
-    machine.grant("pics/empty", user("eve"), "list,read").unwrap();
+    machine.grant("pics/empty", user("eve"), "list,read,write").unwrap();
     machine.in_session(session, |machine| {
         machine.remove("pics/d/a");
         machine.rename(21, "pics/d", "pics/e").unwrap();
@@ -285,6 +287,22 @@ fn a_grant_moved_to_a_prefix_covers_none_of_its_older_versions() {
         machine.send(new_file("pics/d/a", Expect::Any, 6)).unwrap();
     });
 
+    promote_bucket(&mut machine, session);
+    (machine, keys)
+}
+
+/// Completes the open round of `pics`, and makes the bucket writable.
+fn promote_bucket(machine: &mut Machine, session: SessionId) {
+    let complete = AdvanceMirror { directory: by_name("pics"), step: RoundStep::Complete };
+    machine.in_session(session, |machine| machine.once(complete)).unwrap();
+
+    let change = Promote { is_forced: true };
+    machine.once(ChangeMirror { directory: by_name("pics"), change }).unwrap();
+}
+
+#[test]
+fn a_grant_moved_to_a_prefix_covers_none_of_its_older_versions() {
+    let (mut machine, keys) = with_moved_grant();
     let key = ObjectKey::new(keys.bucket, "d/a").unwrap();
     let version = Some(ObjectVersion::Null);
     let open = OpenObject { key, version, parts: PartRange::default(), locates: false };
@@ -295,4 +313,72 @@ fn a_grant_moved_to_a_prefix_covers_none_of_its_older_versions() {
         assert!(machine.access().open_object(&open).is_err());
         assert_eq!(files_of(machine.access().list_versions(&list).unwrap()), ["d/a 6", "d/a 5"]);
     });
+}
+
+#[test]
+fn a_grant_moved_to_a_prefix_allows_deleting_only_later_versions() {
+    let (mut machine, keys) = with_moved_grant();
+    let key = ObjectKey::new(keys.bucket, "d/a").unwrap();
+    let keys = KeySelection { prefix: "d/a".to_owned(), ..keys };
+    let list = ListVersions { keys, after: None };
+
+    let mut objects = Vec::new();
+    for item in machine.access().list_versions(&list).unwrap().items {
+        if let KeyItem::One(object) = item {
+            let version = Some(object.version);
+            let condition = ObjectCondition::default();
+            objects.push(DeleteObject { key: key.clone(), version, condition });
+        }
+    }
+
+    // Delete the oldest first, so that no version becomes current.
+    objects.reverse();
+    let request = DeleteObjects { objects, bypasses_governance: false };
+    let results = machine.as_user("eve", |machine| machine.once(request)).unwrap();
+    assert_eq!(
+        results,
+        [Err(BucketRefusal::Denied), Err(BucketRefusal::Denied), Ok(None), Ok(None)]
+    );
+    assert_eq!(files_of(machine.access().list_versions(&list).unwrap()), ["d/a 0", "d/a 30"]);
+}
+
+#[test]
+fn a_directory_moved_under_a_grant_exposes_no_diff_of_an_older_snapshot() {
+    let mut machine = with_nested_root();
+    machine.grant("r/empty", user("eve"), "list,read").unwrap();
+    machine.grant("r/d", user("bob"), "list,read").unwrap();
+    let rename = |machine: &mut Machine| {
+        machine.rename(21, "r/d", "r/empty/d").unwrap();
+    };
+    machine.run_round(goal(2), rename).unwrap();
+    machine.take_snapshot("r/empty/d", "tuesday").unwrap();
+
+    let mut can_diff = |reader: &'static str, from: &str| {
+        let directory = by_name("r/empty/d");
+        let request = DiffSnapshots { directory, from: from.to_owned(), to: None, after: None };
+        machine.as_user(reader, |machine| machine.access().diff_snapshots(&request).is_ok())
+    };
+    assert!(can_diff("bob", "monday"));
+    assert!(can_diff("eve", "tuesday"));
+    assert!(!can_diff("eve", "monday"));
+}
+
+#[test]
+fn a_rename_in_a_round_takes_no_snapshot_from_its_readers() {
+    let mut machine = with_nested_root();
+    machine.grant("r", user("ann"), "list,read").unwrap();
+    machine.grant("r/d", user("bob"), "list,read").unwrap();
+    let rename = |machine: &mut Machine| {
+        machine.rename(21, "r/d", "r/e").unwrap();
+    };
+    machine.run_round(goal(2), rename).unwrap();
+
+    for reader in ["ann", "bob"] {
+        assert!(can_see(&mut machine, reader, "r/.snapshots/latest/e/a"), "{reader}");
+    }
+
+    machine.change_role(Promote { is_forced: true }).unwrap();
+    for reader in ["ann", "bob"] {
+        assert!(can_see(&mut machine, reader, "r/e/.snapshots/monday/a"), "{reader}");
+    }
 }

@@ -1,6 +1,7 @@
-//! Runs the commands of the README and of its longer tour.
+//! Runs the commands in the README, the quick start and the tour.
 //!
-//! The lines of their `sh` blocks run in order, as a new user with an empty home directory.
+//! A command is a line in an `sh` block, or the text after a `$ ` prompt in a `console` block. Each
+//! document's commands run in order, as a new user with an empty home directory.
 //!
 //! Tests cannot run `cargo` inside `cargo test`. So the program under test replaces `cargo build`,
 //! `sim/tests/command.rs` runs the simulator's commands, and `.ci/run` must contain the other
@@ -37,10 +38,17 @@ fn commands(document: &str) -> Vec<String> {
         assert_ne!(
             language,
             Some(""),
-            "mark this block as `sh`, or as `text` if it has no commands: {line}"
+            "mark this block as `sh` or `console`, or as `text` if it has no commands: {line}"
         );
-        let command = line.split(" #").next().unwrap().trim();
-        if language == Some("sh") && !command.is_empty() && !command.starts_with('#') {
+
+        let input = match (language, line.trim_start().strip_prefix("$ ")) {
+            (Some("sh"), _) => line,
+            (Some("console"), Some(input)) => input,
+            _ => continue,
+        };
+
+        let command = input.split(" #").next().unwrap().trim();
+        if !command.is_empty() && !command.starts_with('#') {
             commands.push(command.to_owned());
         }
     }
@@ -130,6 +138,11 @@ impl Drop for User {
 #[test]
 fn the_commands_of_the_readme_succeed() {
     run_commands_of("README.md");
+}
+
+#[test]
+fn the_commands_of_the_quick_start_succeed() {
+    run_commands_of("docs/getting-started/quick-start.md");
 }
 
 #[test]

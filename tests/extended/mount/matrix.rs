@@ -352,8 +352,8 @@ fn all_interfaces_agree_with_one_model_in_each_kind_of_place() {
 /// tests check.
 #[test]
 fn the_manual_has_the_table_of_the_matrix() {
-    let mut table = "| interface | operation | directory | with a quota | bucket | with snapshots \
-                     | source of a mirror | with versioning | with object lock |\n"
+    let mut table = "| Interface | Operation | Directory | With a quota | Bucket | With snapshots \
+                     | Mirror source | With versioning | With object lock |\n"
         .to_owned();
     table += "|---|---|---|---|---|---|---|---|---|\n";
     for (interface, kind, operation) in CELLS {
@@ -372,7 +372,7 @@ fn the_manual_has_the_table_of_the_matrix() {
     // Replace the page's table, which ends at the first empty line, and compare the result.
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/concepts/interfaces.md");
     let page = fs::read_to_string(path).unwrap();
-    let start = page.find("| interface | operation |").expect("the table");
+    let start = page.find("| Interface | Operation |").expect("the table");
     let after_table = page[start..].find("\n\n").map_or("", |length| &page[start + length + 1..]);
     let updated_page = [&page[..start], &table, after_table].concat();
 

@@ -269,7 +269,7 @@ impl RunningRead<'_> {
             _ if self.reader == Reader::Client => false,
             // The mount cannot know whether its failed change has taken effect.
             _ if self.subject.is_abandoned.get() && self.reader.is_author_of(self.subject) => true,
-            // The kernel caches the names of directories by a timer, as `docs/guides/mount.md`
+            // The kernel caches the names of directories by a timer, as `docs/reference/mount.md`
             // says.
             Observation::Present => self.subject.kind == ChangeKind::MoveDirectory,
             // POSIX lets a listing show both names of a concurrent rename, or neither.

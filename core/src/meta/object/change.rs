@@ -1,11 +1,13 @@
 //! S3 changes that write no data: creating directories, and setting tags and locks.
 
+use super::version_scope::VersionScope;
 use crate::id::InodeId;
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::{bucket, facts, inodes, retention};
 use crate::meta::record::{InodeBody, InodeRecord};
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateError};
+use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::{directory, object, path};
 use crate::model::{
     BucketRefusal, ChangeObject, MakeDirectory, ObjectChange, ObjectKey, ObjectLock, ObjectVersion,
@@ -16,6 +18,17 @@ use crate::refusal::Refusal;
 /// Returns the caller's rights in the deepest existing directory above an object key.
 pub fn rights_above(tx: &Transaction<'_>, key: &ObjectKey) -> Result<Rights, StateError> {
     Requester::of(tx)?.in_directory(&tx.state, path::last_directory(&tx.state, &key.path())?)
+}
+
+/// Refuses a change to a version that the caller's `write` permission on its key does not cover.
+pub fn check_write_scope(
+    tx: &Transaction<'_>,
+    key: &ObjectKey,
+    version: &FoundObject,
+) -> Result<(), MetadataError> {
+    let requester = Requester::of(tx)?;
+    let scope = VersionScope::of(&tx.state, &requester, key.bucket, &key.text(), Right::Write)?;
+    if scope.covers(version) { Ok(()) } else { Err(BucketRefusal::Denied.into()) }
 }
 
 /// Creates the directory of a key, or replaces its headers, user metadata and tags.
@@ -61,6 +74,9 @@ pub fn change(
     }
 
     let target = object::existing(&tx.state, &bucket, key, *version)?;
+    if version.is_some() {
+        check_write_scope(tx, key, &target)?;
+    }
     let reported_version =
         if bucket.versioning == Versioning::Off { None } else { Some(target.version()) };
 

@@ -3,10 +3,8 @@
 //! Each key is checked before it is changed, so one refused key does not affect the others in a
 //! request.
 
-use super::change::rights_above;
-use super::version_scope::VersionScope;
+use super::change::{check_write_scope, rights_above};
 use crate::limit::DELETED_FILES_MAX;
-use crate::meta::inode::requester::Requester;
 use crate::meta::inode::{bucket, mark, quota, retention};
 use crate::meta::record::{Amount, EntryTarget, KeptItem, KeptVersion};
 use crate::meta::state::{QuotaAllowance, Transaction};
@@ -63,11 +61,7 @@ fn delete_checked(
         return Err(BucketRefusal::Denied.into());
     }
     if let (Some(target), Some(_)) = (&target, version) {
-        let requester = Requester::of(tx)?;
-        let scope = VersionScope::of(&tx.state, &requester, key.bucket, &key.text(), Right::Write)?;
-        if !scope.covers(target) {
-            return Err(BucketRefusal::Denied.into());
-        }
+        check_write_scope(tx, key, target)?;
     }
     if let Some(target) = &target {
         target.check(condition)?;

@@ -382,3 +382,16 @@ fn a_rename_in_a_round_takes_no_snapshot_from_its_readers() {
         assert!(can_see(&mut machine, reader, "r/e/.snapshots/monday/a"), "{reader}");
     }
 }
+
+#[test]
+fn a_grant_moved_to_a_prefix_allows_changing_only_later_versions() {
+    let (mut machine, keys) = with_moved_grant();
+    let mut clear_tags = |version: Option<ObjectVersion>| {
+        let key = ObjectKey::new(keys.bucket, "d/a").unwrap();
+        let request = ChangeObject { key, version, change: ObjectChange::Tags(BTreeMap::new()) };
+        machine.as_user("eve", |machine| machine.once(request))
+    };
+
+    clear_tags(None).unwrap();
+    assert_eq!(clear_tags(Some(ObjectVersion::Null)), Err(BucketRefusal::Denied.into()));
+}

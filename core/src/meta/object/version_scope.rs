@@ -5,7 +5,7 @@
 
 use crate::id::{CommitNumber, InodeId};
 use crate::meta::inode::requester::Requester;
-use crate::meta::record::InodePlace;
+use crate::meta::record::{InodePlace, KeptItem};
 use crate::meta::state::ARRIVALS;
 use crate::meta::table::{StateError, StateReader};
 use crate::meta::tree::object::FoundObject;
@@ -51,9 +51,12 @@ impl VersionScope {
 
     /// Returns false for an older version that predates the move and belonged to another directory.
     pub fn covers(&self, version: &FoundObject) -> bool {
-        let Some((number, _)) = &version.row else { return true };
-        let former_ancestors = match version.inode.as_ref().map(|(_, file)| &file.place) {
-            Some(InodePlace::Kept(marked)) => marked.0.as_slice(),
+        let Some((number, row)) = &version.row else { return true };
+        let place = version.inode.as_ref().map(|(_, file)| &file.place);
+        let former_ancestors = match (&row.item, place) {
+            (KeptItem::Marker { marked, .. }, _) | (_, Some(InodePlace::Kept(marked))) => {
+                marked.0.as_slice()
+            }
             _ => &[],
         };
 

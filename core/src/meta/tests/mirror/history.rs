@@ -395,3 +395,18 @@ fn a_grant_moved_to_a_prefix_allows_changing_only_later_versions() {
     clear_tags(None).unwrap();
     assert_eq!(clear_tags(Some(ObjectVersion::Null)), Err(BucketRefusal::Denied.into()));
 }
+
+#[test]
+fn a_grant_that_returns_to_its_prefix_covers_its_own_versions_and_markers() {
+    let (mut machine, session, keys) = with_versioning(Versioning::Enabled);
+    machine.grant("pics/d", user("bob"), "list,read").unwrap();
+    machine.in_session(session, |machine| {
+        machine.remove("pics/d/a");
+        machine.rename(21, "pics/d", "pics/e").unwrap();
+        machine.rename(22, "pics/e", "pics/d").unwrap();
+    });
+
+    let list = ListVersions { keys: KeySelection { prefix: "d/".to_owned(), ..keys }, after: None };
+    let page = machine.as_user("bob", |machine| machine.access().list_versions(&list)).unwrap();
+    assert_eq!(files_of(page), ["d/a 0", "d/a 30"]);
+}

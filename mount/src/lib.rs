@@ -1,4 +1,4 @@
-//! Mounts a cluster as a directory, with FUSE. `docs/reference/mount.md` says what programs can
+//! Mounts a cluster as a directory with FUSE. `docs/reference/mount.md` says what programs can rely
 //! rely on.
 //!
 //! The [`FileSystem`] has one method for each kernel request. It does not depend on FUSE, so the

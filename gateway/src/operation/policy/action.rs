@@ -2,7 +2,7 @@
 //!
 //! One right allows several actions. A policy grants the right only if it lists all of the right's
 //! main actions. Otherwise a statement meant to allow uploads would also allow deletions.
-//! `docs/guides/s3.md` has the same table.
+//! `docs/reference/s3.md` has the same table.
 
 use dfs_core::wire::metadata::{Right, Rights};
 use s3s::{S3Result, s3_error};

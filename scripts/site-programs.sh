@@ -42,7 +42,7 @@ start_driver() {
 
 # Starts all programs at site $1, with new keys. The first call creates the volume, whose id never changes.
 start_programs() {
-    runbook "Move the programs"
+    runbook "Move your applications"
     rm -f login.toml
     follow $(($1 + 10)) "dfs-cli join INVITATION --client-file login.toml" "$(follow "$1" "dfs-cli invite user login" | find_invitation)"
     on_server "$1" mkdir -p /mnt/dfs

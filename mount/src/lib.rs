@@ -1,5 +1,5 @@
 //! Mounts a cluster as a directory with FUSE. `docs/reference/mount.md` says what programs can rely
-//! rely on.
+//! on.
 //!
 //! The [`FileSystem`] has one method for each kernel request. It does not depend on FUSE, so the
 //! simulator can call it too. It delegates to `volume`, which talks to the cluster. The modules

@@ -416,7 +416,7 @@ mod tests {
                 .issue(&at(ca_expiry), Role::Client, "me", 365)
                 .unwrap_err()
                 .message
-                .contains("authority expired")
+                .contains("authority's certificate expired")
         );
     }
 

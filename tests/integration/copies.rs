@@ -83,7 +83,7 @@ fn copies_take_no_space_and_do_not_depend_on_the_original() {
     cluster.run(&["copy", "--from", "d/a", "--to", "copy/a"]).fails(4, "copy/a already exists");
     cluster.run(&["copy", "--from", "d/e/b", "--to", "copy/a", "--overwrite"]).succeeds();
     cluster.run(&["copy", "--from", "d/a", "--to", "single"]).succeeds();
-    cluster.run(&["copy", "--from", "d", "--to", "d/inside"]).fails(4, "below d itself");
+    cluster.run(&["copy", "--from", "d", "--to", "d/inside"]).fails(4, "inside d itself");
     cluster
         .run(&["copy", "--from", "nothing", "--to", "x"])
         .fails(3, "no such file or directory: nothing");

@@ -85,7 +85,7 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
         "replication home/alice/pay --copies 1",
         "grant home/alice --user bob --allow all",
     ] {
-        run(bob, line).fails(DENIED, "access denied: bob lacks");
+        run(bob, line).fails(DENIED, "access denied: bob does not have");
     }
     run(bob, "status").fails(DENIED, "groups add observers bob");
     run(bob, "meta backup stolen").fails(DENIED, "admin");

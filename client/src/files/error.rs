@@ -656,7 +656,7 @@ mod tests {
 
         let replaced = ClientError::of_refusal(Refusal::Replaced, Subject::Commit(&commit));
         assert_eq!(replaced.kind(), ErrorKind::AlreadyExists);
-        assert_eq!(replaced.to_string(), "another upload replaced a/b meanwhile");
+        assert_eq!(replaced.to_string(), "another upload replaced a/b in the meantime");
 
         let other = ClientError::of_refusal(Refusal::NotFound, Subject::Cluster);
         assert!(matches!(other, ClientError::Refused(Refusal::NotFound)));

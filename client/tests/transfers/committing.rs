@@ -198,7 +198,7 @@ async fn an_unchanged_or_removed_file_is_replaced_and_a_changed_one_is_not() {
     let append = async { drop(client.append("file", &b"x"[..]).await.unwrap()) };
     let source = After { event: Some(append), bytes: content(5) };
     let error = client.upload(source, unchanged()).await.unwrap_err();
-    assert_eq!(error.to_string(), "another upload replaced file meanwhile");
+    assert_eq!(error.to_string(), "another upload replaced file in the meantime");
 
     let delete = async { drop(client.tree().delete(named("file"), None).await.unwrap()) };
     let source = After { event: Some(delete), bytes: content(6) };

@@ -68,7 +68,7 @@ fn a_join_that_cannot_succeed_says_why_and_uses_nothing_up() {
     );
 
     // The data directories are wrong.
-    assert_refused(&line, "--data a1", 4, "it has the data of storage-1");
+    assert_refused(&line, "--data a1", 4, "it contains the data of storage-1");
     assert_refused(&line, "--data a2 b2", 2, "on the same disk");
     assert_refused(&line, "--data a2 a2", 2, "overlap");
     assert_refused(&line, "--data no/such", 8, "cannot find");

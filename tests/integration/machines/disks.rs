@@ -19,7 +19,7 @@ fn disks_are_added_replaced_and_removed_while_the_service_runs() {
     site.until_nodes_healthy(1, 4);
 
     // A working disk cannot be replaced.
-    site.run(1, "disks replace b --same-disk").fails(4, "it has the data of storage-2");
+    site.run(1, "disks replace b --same-disk").fails(4, "it contains the data of storage-2");
     site.run(1, "disks replace b e --same-disk").fails(6, "still works");
     site.until_repaired();
 

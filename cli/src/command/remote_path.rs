@@ -8,6 +8,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_core::name::FileName;
+use dfs_mount::MountPoint;
 use std::os::unix::ffi::OsStrExt;
 
 /// One or more names, as positional arguments or with `--name`.
@@ -34,6 +35,24 @@ pub fn remote_path() -> impl TypedValueParser<Value = RemotePath> {
     // The closure says whether a prefix is the name of a known cluster.
     OsStringValueParser::new()
         .try_map(|text| RemotePath::parse(text.as_bytes(), |name| name.path().is_ok()))
+        .try_map(|path| check_outside_mounts(&path).map(|()| path).map_err(|error| error.message))
+}
+
+/// Fails if a path is written as `/NAME` and lies in a dfs mount on this machine.
+///
+/// A user who types `/mnt/dfs/a` does not mean the cluster's directory `mnt/dfs`.
+pub fn check_outside_mounts(path: &RemotePath) -> Result<(), Failure> {
+    let Some(local_path) = path.local_namesake() else { return Ok(()) };
+    let mounts = MountPoint::all();
+    let Some(mount) = mounts.iter().rfind(|mount| local_path.starts_with(mount.path())) else {
+        return Ok(());
+    };
+
+    let message = format!(
+        "{} is a mount point; use the path within the cluster, without a leading slash",
+        mount.path().display()
+    );
+    Err(Failure::new(FailureKind::Usage, message))
 }
 
 impl ClusterArgs {

@@ -82,3 +82,14 @@ fn the_helper_takes_options_from_fstab_and_bad_input_is_explained() {
         is content cat "a b/$PREFIX/f"; fails Read-only mkdir 'a b/d'"#,
     );
 }
+
+#[test]
+fn a_local_path_in_a_mount_is_not_mistaken_for_a_cluster_path() {
+    needs!();
+    let script = r#"echo x >a
+        fails 'is a mount point' $DFS put a $PWD/b
+        fails 'is a mount point' $DFS mkdir -p $PWD/c
+        fails 'is a mount point' $DFS ls $PWD
+        $DFS put $PWD/a /$PREFIX/b; is x $DFS cat /$PREFIX/b"#;
+    Mounted::shared().run(script);
+}

@@ -4,6 +4,7 @@ use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::preservation::PreservationArgs;
+use crate::command::remote_path::check_outside_mounts;
 use crate::command::runtime;
 use crate::local::standard_stream::standard_input;
 use crate::view::omission::note_omissions;
@@ -151,6 +152,7 @@ impl UploadArgs {
     pub fn run(self) -> Result<(), Failure> {
         let paths = if self.file.is_some() { self.file.as_slice() } else { &self.paths[..] };
         let operands = Operands::of(paths, self.name.as_ref(), self.recursion())?;
+        check_outside_mounts(&operands.target)?;
         if self.preservation.archive && operands.reads_input() {
             return Err(Failure::new(
                 FailureKind::Usage,

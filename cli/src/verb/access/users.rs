@@ -294,11 +294,11 @@ impl AddArgs {
         let quota = if settings.quota == Quota::default() {
             String::new()
         } else {
-            format!(", and {}", settings.quota)
+            format!(" and a quota of {}", settings.quota)
         };
         match home {
             Some(home) => {
-                note(format_args!("added {name}, with all rights on {home}{quota}"));
+                note(format_args!("added {name} with full access to {home}{quota}"));
                 note_home_sharers(client, name, home).await;
             }
             None => note(format_args!("added {name}; give them access with `dfs-cli grant`")),

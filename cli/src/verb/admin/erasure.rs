@@ -183,7 +183,7 @@ impl ErasureState {
                 size_if_any(report.leaving_bytes, "; it is being converted back to copies"),
             ),
             ("waiting", size_if_any(report.waiting_bytes, &waiting_remark)),
-            ("not worth it", exclusions.join("\n")),
+            ("skipped", exclusions.join("\n")),
             ("disagreed", disagreements),
         ];
         labelled(lines.into_iter().filter(|(_, text)| !text.is_empty()))
@@ -215,7 +215,7 @@ impl OnArgs {
                 "saves",
                 format!("{} of disk space, by coding {data}", ByteCount(report.saving_bytes)),
             ),
-            ("will survive", coding_forecast(&state.nodes).to_owned()),
+            ("survives", coding_forecast(&state.nodes).to_owned()),
             ("takes", state.duration()),
         ]))?;
         if report.coded_bytes > 0

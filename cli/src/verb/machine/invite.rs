@@ -166,7 +166,7 @@ async fn add_if_new(client: &Client, name: &str) -> Result<(), Failure> {
 
     match client.users().add(name, Some(home)).await {
         Ok(()) => {
-            note(format_args!("added {name}, with all rights on {directory}"));
+            note(format_args!("added {name} with full access to {directory}"));
             note_home_sharers(client, name, directory).await;
         }
         Err(ClientError::Refused(Refusal::UserExists { .. })) => {}

@@ -163,7 +163,7 @@ impl KeyArgs {
                 KeyVerb::List { user, json, .. } => list(client, user.as_deref(), *json).await,
                 KeyVerb::Revoke { id, .. } => {
                     let key = client.access_keys().revoke(id).await?;
-                    note(format_args!("revoked access key {id} of {}", key.user));
+                    note(format_args!("revoked access key {id} for {}", key.user));
                     Ok(())
                 }
                 KeyVerb::Import { id, user, .. } => {

@@ -189,6 +189,11 @@ impl Introductions {
         }
     }
 
+    /// Returns true if the last measurement, if any, found this node's disk low on space.
+    pub(super) fn is_own_disk_low(&self) -> bool {
+        self.low_disks.contains(self.local.member().node)
+    }
+
     /// Returns the last measurement of this node's disk.
     pub(super) fn own_space(&self) -> MetadataSpace {
         *self.own_space.lock()

@@ -114,7 +114,7 @@ impl RaftServer {
             FetchSnapshot::METHOD => self.serve_fetch_snapshot(inbound, peer).await,
             Introduce::METHOD => self.serve_introduction(inbound, peer).await,
             AskLowSpace::METHOD => {
-                reply(inbound.exchange, &self.introductions.own_space().is_low()).await;
+                reply(inbound.exchange, &self.introductions.is_own_disk_low()).await;
             }
             _ => refuse(inbound.exchange, Refusal::UnknownMethod).await,
         }

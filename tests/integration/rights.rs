@@ -75,9 +75,9 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
         "{}",
         refusal.stderr
     );
+    run(bob, "ls home/alice").fails(DENIED, "bob does not have `list` permission");
     for line in [
         "cat home/alice/none",
-        "ls home/alice",
         "mv home/alice/pay home/bob/",
         "cp home/alice/pay home/bob/",
         "rm home/alice/pay",

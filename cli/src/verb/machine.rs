@@ -18,26 +18,31 @@ use dfs_machine::network;
 /// The directories that the packaged systemd unit makes read-only.
 const PROTECTED: [&str; 3] = ["/usr", "/etc", "/boot"];
 
+/// The minimum width of the column of node names.
+const NAME_WIDTH_MIN: usize = 11;
+
 /// Prints a machine's nodes and ports, and how to start its service.
 ///
 /// `file` is the machine's configuration.
 fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failure> {
     // The packaged systemd unit uses the default directory.
     let runs_under_systemd = directory.root() == std::path::Path::new(DEFAULT);
+    let name_lengths = file.nodes.iter().map(|node| node.name.to_string().len());
+    let width = name_lengths.fold(NAME_WIDTH_MIN, usize::max);
 
     for node in &file.nodes {
         let Some(data) = directory.data_of(node) else {
             // A gateway has no data directory, so print only its listening address.
             let settings = file.settings_of(node);
             note(format_args!(
-                "  {:<11} {}",
+                "  {:<width$} {}",
                 node.name,
                 settings["listen"].as_str().unwrap_or_default()
             ));
             continue;
         };
 
-        note(format_args!("  {:<11} {}  {}", node.name, file.address_of(node), data.display()));
+        note(format_args!("  {:<width$} {}  {}", node.name, file.address_of(node), data.display()));
         if runs_under_systemd
             && let Some(protected) = PROTECTED.iter().find(|protected| data.starts_with(protected))
         {

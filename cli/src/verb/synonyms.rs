@@ -36,15 +36,19 @@ fn synonyms(group: &str, verb: &str) -> &'static [&'static str] {
     }
 }
 
-/// Rewrites the forms that an alias cannot express: `version`, and `nodes list` for `nodes`.
+/// Rewrites the forms that an alias cannot express: `version`, `nodes list` and `meta list`.
 pub fn rewrite(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let word = |index: usize| arguments.get(index).and_then(|word| word.to_str()).unwrap_or("");
     let is_version = word(1) == "version";
     let has_needless_list = LISTING_COMMANDS.contains(&word(1)) && LIST.contains(&word(2));
+    let lists_metadata_nodes = word(1) == "meta" && LIST.contains(&word(2));
 
     if is_version {
         arguments[1] = "--version".into();
     } else if has_needless_list {
+        arguments.remove(2);
+    } else if lists_metadata_nodes {
+        arguments[1] = "nodes".into();
         arguments.remove(2);
     }
     arguments
@@ -77,6 +81,7 @@ mod tests {
             ("s3 bucket rm s3://isos/", "s3 bucket remove isos"),
             ("invite rm 3f", "invite revoke 3f"),
             ("settings list", "settings show"),
+            ("meta ls", "nodes"),
             ("nodes ls --json", "nodes --json"),
         ] {
             assert_eq!(meaning(synonym), meaning(command));

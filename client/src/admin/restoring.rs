@@ -451,6 +451,8 @@ impl Selection {
                 latest_first.next().map(|tally| Selection::Operation(tally.id))
             }
             RestoreScope::Since(_) => first_number.map(Selection::From),
+            // Earlier operations matter only to explain why there is nothing to undo.
+            RestoreScope::AsOf(_) if first_number.is_none() => None,
             RestoreScope::AsOf(_) => return Ok((first_number.map(Selection::From), Vec::new())),
         };
         Ok((selection, latest_first.map(|tally| tally.summary).collect()))

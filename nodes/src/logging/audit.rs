@@ -1,4 +1,4 @@
-//! Writes the audit log of a metadata node to a file, as lines of JSON. See docs/guides/access.md.
+//! Writes a metadata node's audit log to a file, as lines of JSON. See docs/reference/access.md.
 
 use crate::AUDIT_TARGET;
 use dfs_client::failure::{Failure, plain};

@@ -238,7 +238,7 @@ fn a_restore_names_the_directories_that_come_back_without_their_settings() {
         $DFS quota team --bytes 1MiB; $DFS grant team --group everyone --allow list; $DFS snapshot create dfs:/ s
         $DFS rm -r team --yes; $DFS rm bucket/o; $DFS s3 bucket remove bucket
         report=$($DFS snapshot restore dfs:/ s --yes 2>&1)
-        grep -q 'team was restored without its grants, quota' <<<"$report"
+        grep -qE 'team was restored without its grants(,| and) quota' <<<"$report"
         grep -q 'bucket was restored without its .*bucket settings' <<<"$report""#;
     Mounted::new(Cluster::start(1, 1), &[]).run(script);
 }

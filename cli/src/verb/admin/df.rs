@@ -81,7 +81,7 @@ impl DfArgs {
         )
     }
 
-    /// Shows the space of each of the user's directories, as a mount of it would report it.
+    /// Shows the space of each of the user's directories.
     async fn show_own(&self, client: &Client) -> Result<(), Failure> {
         let rows = own_spaces(client).await?;
         let Some((_, first)) = rows.first() else {

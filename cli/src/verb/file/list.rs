@@ -206,7 +206,18 @@ impl CommonArgs {
         let mut checked_selections = Vec::new();
         if !self.all {
             for path in &self.paths {
-                checked_selections.push(path.select(client).await?);
+                let selection = match path.select(client).await {
+                    // The lookup's refusal names `read`. Let the listing report what it needs.
+                    Err(failure) if failure.kind == FailureKind::Denied => {
+                        let prefix = path.prefix();
+                        let request =
+                            ListLevel { start: InodeId::ROOT, prefix, after: None, limit: 1 };
+                        client.tree().list_level_page(&request).await?;
+                        return Err(failure);
+                    }
+                    outcome => outcome?,
+                };
+                checked_selections.push(selection);
             }
         }
         let selections =
@@ -505,10 +516,10 @@ mod tests {
             deleted_table(&files).to_string().lines().collect::<Vec<_>>(),
             [
                 "   ID   SIZE  WHAT HAPPENED               RESTORABLE FOR  NAME",
-                "    -      -  deleted 4 min 10 s ago      1 h 0 min       photos/",
-                "    7  2 KiB  deleted 4 min 10 s ago      1 h 0 min       photos/cat.jpg",
-                "    7  2 KiB  replaced 4 min 10 s ago     1 h 0 min       photos/cat.jpg",
-                "7@230  2 KiB  overwritten 4 min 10 s ago  1 h 0 min       photos/cat.jpg",
+                "    -      -  deleted 4 min 10 s ago      1 h             photos/",
+                "    7  2 KiB  deleted 4 min 10 s ago      1 h             photos/cat.jpg",
+                "    7  2 KiB  replaced 4 min 10 s ago     1 h             photos/cat.jpg",
+                "7@230  2 KiB  overwritten 4 min 10 s ago  1 h             photos/cat.jpg",
             ]
         );
 

@@ -147,10 +147,13 @@ impl DisksArgs {
                     let replacement = Replacement { old, new, keep_data, same_disk, force };
                     let (node, path) = replacement.run(world, &directory, &file, client).await?;
                     note(format_args!(
-                        "{node} is restarting in {}; `dfs-cli status` shows when its data has \
-                         been restored",
+                        "{node} now uses {}; `dfs-cli status` shows when its data has been \
+                         restored",
                         path.display()
                     ));
+                    if matches!(directory.service_lock().is_held(), Ok(false)) {
+                        note("the service is not running; start it to bring the node back");
+                    }
                     Ok(())
                 }
                 DisksVerb::Remove { disk, .. } => {

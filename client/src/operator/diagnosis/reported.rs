@@ -172,7 +172,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         Reported::StorageDisksHang(nodes) => {
             let remedy =
                 advise_on_first(nodes, summary, "check the disk, or drain the node", "drain");
-            (format!("the disk of {} does not respond", storage_names(nodes, summary)), remedy)
+            (format!("{}: the disk does not respond", storage_names(nodes, summary)), remedy)
         }
         Reported::NoSpaceForBackup(nodes) => (
             format!(
@@ -315,21 +315,22 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::NoRecentBackup => no_recent_backup(summary),
         Reported::MetadataDisksFull(nodes) => (
-            format!("the disk of {} is nearly full", metadata_names(nodes)),
+            format!("almost no disk space is left on {}", metadata_names(nodes)),
             advise(
                 "free up space there: uploads need free space on a majority of metadata nodes, \
                  and a node exits when its disk is full",
             ),
         ),
         Reported::MetadataDisksLow(nodes) => (
-            format!("the metadata is outgrowing the disk of {}", metadata_names(nodes)),
+            format!("the metadata is outgrowing the disk space on {}", metadata_names(nodes)),
             advise(
                 "free up space there, or enlarge the disk, before the metadata grows by a fifth",
             ),
         ),
-        Reported::StorageDisksFull(nodes) => {
-            (format!("the disk of {} is full", storage_names(nodes, summary)), free_space(summary))
-        }
+        Reported::StorageDisksFull(nodes) => (
+            format!("no free space is left on {}", storage_names(nodes, summary)),
+            free_space(summary),
+        ),
         Reported::MetadataNodesBehind(nodes) => (
             format!("the log of {} is far behind the leader's", metadata_names(nodes)),
             advise("check its disk and its network; see the progress").run("nodes"),
@@ -442,7 +443,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::StorageDiskErrors(nodes) => (
             format!(
-                "the disk of {} has returned errors or corrupt data",
+                "disk errors or corrupt data were detected on {}",
                 storage_names(nodes, summary)
             ),
             advise_on_first(

@@ -72,6 +72,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::Snapshot(
             SnapshotRefusal::NoSuchSnapshot | SnapshotRefusal::TooDeep,
         )) => "see `dfs-cli snapshot list`",
+        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::ReadOnly)) => {
+            "to remove a whole snapshot, use `dfs-cli snapshot delete DIRECTORY NAME`"
+        }
         ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::IsRoot)) => {
             "see `dfs-cli snapshot list`; remove the snapshots with `dfs-cli snapshot delete \
              DIRECTORY NAME`, and a schedule with `dfs-cli snapshot schedule DIRECTORY --off`"

@@ -84,10 +84,14 @@ impl UserSettingsReport {
         let settings: Vec<String> = self
             .labelled_lines()
             .into_iter()
-            .map(|(label, text)| format!("{label} {text}"))
+            .map(|(label, text)| match label {
+                "state" => text,
+                "limits" => format!("limited to {text}"),
+                _ => format!("{label} {text}"),
+            })
             .collect();
         if settings.is_empty() {
-            "enabled, without a uid, a quota or object lock".to_owned()
+            "enabled, with no uid, quota or object lock".to_owned()
         } else {
             settings.join("; ")
         }

@@ -17,12 +17,17 @@ pub fn utc(time: impl Into<FileTime>) -> String {
 /// Formats a duration in a suitable unit: `850 ms`, `12.3 s`, `4 min 10 s`, `2 h 5 min`, `3 d 4 h`.
 pub fn span(duration: Duration) -> String {
     let seconds = duration.as_secs();
+    let two_units = |major: u64, major_unit: &str, minor: u64, minor_unit: &str| match minor {
+        0 => format!("{major} {major_unit}"),
+        _ => format!("{major} {major_unit} {minor} {minor_unit}"),
+    };
+
     match seconds {
         0 => format!("{} ms", duration.as_millis()),
         1..=59 => format!("{}.{} s", seconds, duration.subsec_millis() / 100),
-        60..=3599 => format!("{} min {} s", seconds / 60, seconds % 60),
-        3600..=86_399 => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
-        _ => format!("{} d {} h", seconds / 86_400, seconds % 86_400 / 3600),
+        60..=3599 => two_units(seconds / 60, "min", seconds % 60, "s"),
+        3600..=86_399 => two_units(seconds / 3600, "h", seconds % 3600 / 60, "min"),
+        _ => two_units(seconds / 86_400, "d", seconds % 86_400 / 3600, "h"),
     }
 }
 
@@ -111,6 +116,7 @@ mod tests {
     fn spans_are_shown_in_the_unit_that_fits() {
         let shown = [850, 12_345, 250_000, 7_500_000, 273_600_000].map(span_ms);
         assert_eq!(shown, ["850 ms", "12.3 s", "4 min 10 s", "2 h 5 min", "3 d 4 h"]);
+        assert_eq!([60_000, 3_600_000, 86_400_000].map(span_ms), ["1 min", "1 h", "1 d"]);
     }
 
     #[test]

@@ -150,7 +150,13 @@ impl RollbackReport {
             lines.push(format!("not restored: {subject}{error}"));
         }
         for MissingSettings { directory, settings } in &self.missing_settings {
-            lines.push(format!("{directory} was restored without its {}", settings.join(", ")));
+            let list = match &settings[..] {
+                [others @ .., last] if !others.is_empty() => {
+                    format!("{} and {last}", others.join(", "))
+                }
+                _ => settings.join(", "),
+            };
+            lines.push(format!("{directory} was restored without its {list}"));
         }
         for directory in &self.kept_directories {
             lines.push(format!(
@@ -158,11 +164,11 @@ impl RollbackReport {
             ));
         }
 
-        lines.push(format!(
-            "restored {} and moved {} to the trash",
-            count(self.files, "file", "files"),
-            count(self.removed, "name", "names")
-        ));
+        let mut summary = format!("restored {}", count(self.files, "file", "files"));
+        if self.removed > 0 {
+            summary += &format!(" and moved {} to the trash", count(self.removed, "item", "items"));
+        }
+        lines.push(summary);
         lines.push(format!("a restore does not bring back: {}", self.not_restored.join(", ")));
         lines
     }

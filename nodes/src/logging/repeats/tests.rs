@@ -61,7 +61,7 @@ async fn a_lasting_condition_is_logged_once_and_then_every_ten_minutes_with_a_co
 
     let report = |count, node| {
         format!(
-            "WARN repeated {count} times in 10 min 0 s: dfs_nodes::logging::repeats::tests: no \
+            "WARN repeated {count} times in 10 min: dfs_nodes::logging::repeats::tests: no \
              response node={node}"
         )
     };

@@ -118,7 +118,7 @@ pub const CELLS: [(Interface, Kind, &str); 16] = [
 /// S3 needs a bucket, and a bucket with versioning allows neither appends nor renames.
 pub fn refusal(place: Place, interface: Interface, kind: Kind) -> Option<&'static str> {
     match (interface, kind) {
-        (Interface::S3, _) if place < Place::Bucket => Some("no bucket"),
+        (Interface::S3, _) if place < Place::Bucket => Some("not a bucket"),
         (_, Kind::Append) if place >= Place::Versioned => Some("a version never changes"),
         (_, Kind::Rename) if place >= Place::Versioned => Some("copy and delete"),
         _ => None,

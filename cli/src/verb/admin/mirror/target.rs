@@ -284,6 +284,9 @@ impl AddArgs {
                 "{directory} is read-only and follows {name} in the cluster {}",
                 invitation.cluster
             ));
+            if let Some(snapshot) = &self.keep {
+                note(format_args!("any local changes were saved in the held snapshot {snapshot}"));
+            }
             note(format_args!("not copied: {LEFT_OUT}"));
             note(
                 "after the first round, `dfs-cli mirror prepare` can copy the users, grants, \

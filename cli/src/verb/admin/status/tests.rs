@@ -65,7 +65,7 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
         "limited by storage-2; 512 MiB on other nodes cannot be used for 3 copies\n",
         "deleted    3 MiB can be restored for up to 24 h; 1 MiB to be freed by the storage nodes\n",
         "copies     replication 3; 17 copies pending\n",
-        "backups    latest 12 min 0 s ago; 3 storage nodes have a recent one\n",
+        "backups    latest 12 min ago; 3 storage nodes have a recent one\n",
     ] {
         assert!(screen.contains(lines), "{lines} is not in\n{screen}");
     }

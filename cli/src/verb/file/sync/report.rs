@@ -281,7 +281,7 @@ impl Journal {
             changes.push(format!("{unchanged} unchanged"));
         }
         if self.totals.dry_run {
-            return format!("dry run; {target} would have {}", changes.join(", "));
+            return format!("dry run for {target}: {}", changes.join(", "));
         }
 
         let verb = if is_complete { "synced" } else { "partly synced" };

@@ -62,6 +62,8 @@ digits. To get the name back, replace every `\xNN` in one pass. Commands take th
 $'caf\xe9'`.
 ";
 
+const ONE_OBJECT: &str = "The output is a single JSON object.";
+
 /// The part of the page about one or several commands.
 struct Section {
     /// The command lines, separated by commas.
@@ -109,94 +111,127 @@ fn example_listing() -> ListReport {
 fn sections() -> Vec<Section> {
     vec![
         Section::new("upload, download")
-            .prints::<TransferReport>("One line per file.")
+            .prints::<TransferReport>("The output contains one line per file.")
             .prints::<TransferTotalsReport>("With `-r`, a final line gives the totals."),
         Section::new("sync")
             .prints::<SyncChangeReport>(
-                "One line per change. Files that are up to date are not listed.",
+                "The output contains one line per change. Files that are up to date are not \
+                 listed.",
             )
             .prints::<SyncTotalsReport>("A final line gives the totals."),
-        Section::new("append")
-            .prints::<FileReport>("One line: the file as in `list`, with its new size."),
-        Section::new("list, ls").prints::<ListReport>("One object.").example(&example_listing()),
+        Section::new("append").prints::<FileReport>(
+            "The output is a single line that describes the file, including its new size. \
+             The fields are the same as for `list`.",
+        ),
+        Section::new("list, ls").prints::<ListReport>(ONE_OBJECT).example(&example_listing()),
         Section::new("list --all").prints::<UploadListReport>(
-            "The same object as for `list`, with these additional fields.",
+            "The output is the same as for `list`, with the following additional fields.",
         ),
-        Section::new("list --deleted").prints::<DeletedListReport>("One object."),
-        Section::new("certs list").prints::<CredentialReport>("One line per credential."),
-        Section::new("snapshot list").prints::<SnapshotRootReport>("One line per directory."),
-        Section::new("snapshot diff")
-            .prints::<DifferenceReport>("One line per difference, sorted by name."),
-        Section::new("snapshot restore")
-            .prints::<RollbackReport>("One line. `--dry-run` prints the lines of `snapshot diff`."),
-        Section::new("erasure status").prints::<ErasureReport>("One object."),
-        Section::new("mirror status").prints::<MirrorReport>("One line per directory."),
-        Section::new("mirror prepare").prints::<PreparationReport>("One object."),
-        Section::new("mirror verify").prints::<MirrorVerifyReport>("One object."),
-        Section::new("purge").prints::<PurgeReport>("One line."),
-        Section::new("stat FILE").prints::<StatReport>("One object."),
-        Section::new("stat DIRECTORY").prints::<DirectoryStatReport>("One line."),
-        Section::new("df").prints::<SpaceReport>("One object."),
+        Section::new("list --deleted").prints::<DeletedListReport>(ONE_OBJECT),
+        Section::new("certs list")
+            .prints::<CredentialReport>("The output contains one line per credential."),
+        Section::new("snapshot list")
+            .prints::<SnapshotRootReport>("The output contains one line per directory."),
+        Section::new("snapshot diff").prints::<DifferenceReport>(
+            "The output contains one line per difference, sorted by name.",
+        ),
+        Section::new("snapshot restore").prints::<RollbackReport>(
+            "The output is a single line of JSON. With `--dry-run`, it has the same format \
+             as the output of `snapshot diff`.",
+        ),
+        Section::new("erasure status").prints::<ErasureReport>(ONE_OBJECT),
+        Section::new("mirror status")
+            .prints::<MirrorReport>("The output contains one line per directory."),
+        Section::new("mirror prepare").prints::<PreparationReport>(ONE_OBJECT),
+        Section::new("mirror verify").prints::<MirrorVerifyReport>(ONE_OBJECT),
+        Section::new("purge").prints::<PurgeReport>("The output is a single line of JSON."),
+        Section::new("stat FILE").prints::<StatReport>(ONE_OBJECT),
+        Section::new("stat DIRECTORY")
+            .prints::<DirectoryStatReport>("The output is a single line of JSON."),
+        Section::new("df").prints::<SpaceReport>(ONE_OBJECT),
         Section::new("du").prints::<UsageReport>(
-            "One line per directory, with subdirectories before their parent.",
+            "The output contains one line per directory. Subdirectories are listed before \
+             their parent.",
         ),
-        Section::new("du --keepers")
-            .prints::<ReferenceUsageReport>("One line per name and kind of reference."),
-        Section::new("quota").prints::<QuotaReport>("One line per quota."),
+        Section::new("du --keepers").prints::<ReferenceUsageReport>(
+            "The output contains one line for each combination of name and reference type.",
+        ),
+        Section::new("quota").prints::<QuotaReport>("The output contains one line per quota."),
         Section::new("verify").prints::<VerifyReport>(
-            "One object. After an error or an interruption, it contains the results so far.",
+            "The output is a single JSON object. If the command fails or is interrupted, \
+             the object contains the results collected so far.",
         ),
-        Section::new("fsck").prints::<FsckReport>("One object."),
-        Section::new("give-up")
-            .prints::<GiveUpReport>("One line per file, version or other reference."),
-        Section::new("status").prints::<StatusReport>("One object, if the cluster has a leader."),
-        Section::new("status --actors").prints::<ProcessesReport>("One object."),
+        Section::new("fsck").prints::<FsckReport>(ONE_OBJECT),
+        Section::new("give-up").prints::<GiveUpReport>(
+            "The output contains one line per file, version or other reference.",
+        ),
+        Section::new("status").prints::<StatusReport>(
+            "If the cluster has a leader, the output is a single JSON object with the \
+             following fields.",
+        ),
+        Section::new("status --actors").prints::<ProcessesReport>(ONE_OBJECT),
         Section::new("status and nodes without a leader")
-            .prints::<LeaderlessReport>("One object. The exit code is 5.")
+            .prints::<LeaderlessReport>(
+                "Both commands print a single JSON object and exit with code 5.",
+            )
             .prints::<DiagnosisReport>(
                 "If no metadata node responds, `status` prints only these fields.",
             ),
-        Section::new("nodes").prints::<NodesReport>("One object, if the cluster has a leader."),
+        Section::new("nodes").prints::<NodesReport>(
+            "If the cluster has a leader, the output is a single JSON object with the \
+             following fields.",
+        ),
         Section::new("nodes NODE").prints::<NodeDetailReport>(
-            "One object, with the same fields as in `nodes` and a few more.",
+            "The output is a single JSON object that contains the fields shown by `nodes`, \
+             plus a few more.",
         ),
         Section::new("events").prints::<EventReport>(
-            "One line per event. The `type` field says what happened and determines the other \
-             fields.",
+            "The output contains one line per event. The `type` field says what happened \
+             and determines the other fields.",
         ),
         Section::new("locks")
-            .prints::<SessionReport>("One line per session.")
-            .prints::<DelegationReport>("With `--delegations`, one line per delegation."),
-        Section::new("scans").prints::<ScansReport>("One object."),
-        Section::new("invite list").prints::<InvitationReport>("One line per invitation."),
-        Section::new("disks list").prints::<DiskReport>("One line per node on the machine."),
-        Section::new("doctor").prints::<Finding>("One line per check."),
-        Section::new("whoami").prints::<WhoamiReport>("One object."),
-        Section::new("users add, users issue").prints::<IssuedClientFile>("One object."),
-        Section::new("users list").prints::<UserReport>("One line per user."),
-        Section::new("users show").prints::<UserRightsReport>("One object."),
-        Section::new("groups list").prints::<GroupMembersReport>("One line per group."),
-        Section::new("grants").prints::<GrantReport>("One line per grant, from the root down."),
-        Section::new("s3 key create").prints::<NewAccessKeyReport>("One object."),
-        Section::new("s3 key list").prints::<AccessKeyReport>("One line per access key."),
-        Section::new("s3 bucket list").prints::<BucketReport>("One line per bucket."),
-        Section::new("why").prints::<WhyReport>(
-            "One object that maps each label in the text output to its lines. For numbers, use \
-             `stat`, `nodes` and `fsck`.",
+            .prints::<SessionReport>("The output contains one line per session.")
+            .prints::<DelegationReport>(
+            "With `--delegations`, the output contains one line per delegation.",
         ),
-        Section::new("chaos").prints::<ChaosReport>("One object."),
-        Section::new("upgrade status").prints::<UpgradeReport>("One object."),
-        Section::new("settings show").prints::<SettingsReport>("One object."),
-        Section::new("bench").prints::<BenchReport>("One object."),
-        Section::new("bench --compare").prints::<ComparisonReport>("One object."),
-        Section::new("bench mount").prints::<MountBenchReport>("One object."),
-        Section::new("bench s3").prints::<S3BenchReport>("One object."),
-        Section::new("bench disk").prints::<ScaleBenchReport>("One object."),
-        Section::new("bench mirror").prints::<ScaleBenchReport>("One object."),
-        Section::new("bench scale").prints::<ScaleBenchReport>("One object."),
-        Section::new("cluster env").prints::<LocalS3Report>("One object."),
-        Section::new("cluster status").prints::<LocalClusterReport>("One object."),
-        Section::new("cluster list").prints::<ClusterListReport>("One object."),
+        Section::new("scans").prints::<ScansReport>(ONE_OBJECT),
+        Section::new("invite list")
+            .prints::<InvitationReport>("The output contains one line per invitation."),
+        Section::new("disks list")
+            .prints::<DiskReport>("The output contains one line for each node on the machine."),
+        Section::new("doctor").prints::<Finding>("The output contains one line per check."),
+        Section::new("whoami").prints::<WhoamiReport>(ONE_OBJECT),
+        Section::new("users add, users issue").prints::<IssuedClientFile>(ONE_OBJECT),
+        Section::new("users list").prints::<UserReport>("The output contains one line per user."),
+        Section::new("users show").prints::<UserRightsReport>(ONE_OBJECT),
+        Section::new("groups list")
+            .prints::<GroupMembersReport>("The output contains one line per group."),
+        Section::new("grants").prints::<GrantReport>(
+            "The output contains one line per grant, starting at the root directory.",
+        ),
+        Section::new("s3 key create").prints::<NewAccessKeyReport>(ONE_OBJECT),
+        Section::new("s3 key list")
+            .prints::<AccessKeyReport>("The output contains one line per access key."),
+        Section::new("s3 bucket list")
+            .prints::<BucketReport>("The output contains one line per bucket."),
+        Section::new("why").prints::<WhyReport>(
+            "The output is a single JSON object. Each key is a label from the text output, \
+             and its value holds the lines printed for that label. If you need numeric \
+             values, use `stat`, `nodes` or `fsck`.",
+        ),
+        Section::new("chaos").prints::<ChaosReport>(ONE_OBJECT),
+        Section::new("upgrade status").prints::<UpgradeReport>(ONE_OBJECT),
+        Section::new("settings show").prints::<SettingsReport>(ONE_OBJECT),
+        Section::new("bench").prints::<BenchReport>(ONE_OBJECT),
+        Section::new("bench --compare").prints::<ComparisonReport>(ONE_OBJECT),
+        Section::new("bench mount").prints::<MountBenchReport>(ONE_OBJECT),
+        Section::new("bench s3").prints::<S3BenchReport>(ONE_OBJECT),
+        Section::new("bench disk").prints::<ScaleBenchReport>(ONE_OBJECT),
+        Section::new("bench mirror").prints::<ScaleBenchReport>(ONE_OBJECT),
+        Section::new("bench scale").prints::<ScaleBenchReport>(ONE_OBJECT),
+        Section::new("cluster env").prints::<LocalS3Report>(ONE_OBJECT),
+        Section::new("cluster status").prints::<LocalClusterReport>(ONE_OBJECT),
+        Section::new("cluster list").prints::<ClusterListReport>(ONE_OBJECT),
     ]
 }
 

@@ -96,7 +96,7 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
     run(admin, "groups add team alice bob").succeeds();
     run(alice, "grant home/alice/team --group team --allow list,read").succeeds();
     assert_eq!(run(bob, "cat home/alice/team/pay").succeeds().stdout, "secret");
-    run(bob, "rm home/alice/team/pay").fails(DENIED, "`write` on home/alice/team");
+    run(bob, "rm home/alice/team/pay").fails(DENIED, "`write` permission on home/alice/team");
 
     let grants = run(alice, "grants home/alice/team/pay").succeeds().stdout;
     let expected = "DIRECTORY GRANTED TO RIGHTS home/alice user alice list,read,write,manage \

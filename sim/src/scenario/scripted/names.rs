@@ -134,7 +134,7 @@ async fn overtaken(stage: &Stage<'_>) {
     let overwrite = stage.overwrite("a", kib(6_000)).spawn();
     stage.wait(milliseconds(20)).await;
     stage.by_user(2).overwrite("a", kib(10)).await;
-    overwrite.refused("another upload replaced a meanwhile").await;
+    overwrite.refused("another upload replaced a in the meantime").await;
     stage.read_back("a").await;
 
     stage.overwrite("a", kib(30)).await;

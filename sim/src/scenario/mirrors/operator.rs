@@ -300,19 +300,23 @@ impl MirrorOperator<'_> {
         }
 
         tree::put(source.admin(), "unreadable", vec![1; 100].into()).await?;
-        self.serve_until_problem(ProblemKind::MirrorFails).await?;
 
-        let failure = target.mirrors().show().await?.activity.and_then(|activity| activity.failure);
-        if !failure
-            .as_ref()
-            .is_some_and(|failure| failure.message.contains("cannot mirror unreadable"))
-        {
-            return Err(Failure::correctness(
-                SHOWS_FAULTS,
-                format!("the file is not named: {failure:?}"),
-            )
-            .into());
-        }
+        // The status may still show an earlier failure, if the service was stopped before it could
+        // report its recovery.
+        let file_is_named = async {
+            loop {
+                let activity = target.mirrors().show().await?.activity;
+                let failure = activity.and_then(|activity| activity.failure);
+                if failure
+                    .is_some_and(|failure| failure.message.contains("cannot mirror unreadable"))
+                {
+                    return Ok(());
+                }
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        self.serve_until_reported("the unreadable file's name", file_is_named).await?;
+        self.serve_until_problem(ProblemKind::MirrorFails).await?;
 
         self.clusters.source.recover_all().await?;
         site::connect(source, target, self.clusters.source, self.link);
@@ -485,10 +489,19 @@ impl MirrorOperator<'_> {
             Ok(())
         };
 
-        target.shared.tally.checked(SHOWS_FAULTS, 1);
+        self.serve_until_reported(kind.name(), wait).await
+    }
+
+    /// Runs the service until `wait` finishes. `subject` names the awaited report in a failure.
+    async fn serve_until_reported(
+        &self,
+        subject: &'static str,
+        wait: impl Future<Output = Verdict>,
+    ) -> Verdict {
+        self.direction.target.shared.tally.checked(SHOWS_FAULTS, 1);
         tokio::select! {
             biased;
-            outcome = timeout(CATCH_UP_WITHIN, wait) => outcome.map_err(|_| Failure::liveness(SHOWS_FAULTS, kind.name()))?,
+            outcome = timeout(CATCH_UP_WITHIN, wait) => outcome.map_err(|_| Failure::liveness(SHOWS_FAULTS, subject))?,
             failure = Box::pin(serve(&self.direction, self.limits)) => failure,
         }
     }

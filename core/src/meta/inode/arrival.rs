@@ -1,15 +1,15 @@
 //! Keeps a mirror's source from exposing the target's history by moving directories. See ADR 0101.
 //!
-//! Access to snapshots and older versions depends on where directories are now, which the source
-//! decides. So the target records each directory that a round moves, and the access gained by that
-//! move covers only later history.
+//! Access to snapshots, older versions and the trash depends on where directories are now, which
+//! the source decides. So the target records each directory that a round moves, and the access
+//! gained by that move covers only later history.
 
 use super::past_view::{PastView, Snapshot};
-use super::{fence, grants, inodes, mark};
+use super::{fence, grants, inodes, mark, past_file};
 use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
-use crate::meta::record::{ArrivalRecord, DirectoryGrants};
+use crate::meta::record::{ArrivalRecord, DirectoryGrants, TrashItem, TrashRecord};
 use crate::meta::state::{ARRIVALS, BUCKET_SETTINGS, INODES, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use std::collections::BTreeSet;
@@ -82,6 +82,36 @@ pub fn grants_covering(
     }
     grants.0.retain(|_, rights| !rights.is_empty());
     Ok(grants)
+}
+
+/// Returns the commit as of which the grants on `directory` apply to an item in its trash.
+///
+/// A removal has no commit number, so the item's former path decides: a bucket policy covers what
+/// was removed below the path that it names. An item without a path is as old as its contents.
+pub fn commit_of_trash_item(
+    view: &dyn StateReader,
+    directory: InodeId,
+    item: &TrashRecord,
+) -> Result<CommitNumber, StateError> {
+    const BEFORE_ANY_MOVE: CommitNumber = CommitNumber(0);
+
+    if !ARRIVALS.contains(view, directory)? {
+        return Ok(CommitNumber::NOW);
+    }
+
+    if let Some(origin) = &item.origin {
+        let current_prefix = past_file::prefix_of(view, directory)?;
+        let was_removed_here = origin.name.as_bytes().starts_with(&current_prefix);
+        return Ok(if was_removed_here { CommitNumber::NOW } else { BEFORE_ANY_MOVE });
+    }
+
+    Ok(match item.item {
+        TrashItem::Entry(target) => inodes::get(view, target.inode())?
+            .and_then(|record| Some(record.version()?.commit))
+            .unwrap_or(BEFORE_ANY_MOVE),
+        TrashItem::Version(version) => version.created,
+        TrashItem::Change(change) => change.before,
+    })
 }
 
 fn arrival_after(

@@ -130,15 +130,25 @@ impl Requester {
         view: &dyn StateReader,
         marked: &MarkedDirectories,
     ) -> Result<Rights, StateError> {
-        self.below_as_of(view, marked, CommitNumber::NOW)
+        self.below_as_of(view, marked, |_| Ok(CommitNumber::NOW))
     }
 
-    /// Like [`Self::below`], for a file that was in these directories at `commit`.
+    /// Returns the rights at the location where a trash item was removed.
+    pub fn on_trash_item(
+        &self,
+        view: &dyn StateReader,
+        item: &TrashRecord,
+    ) -> Result<Rights, StateError> {
+        let commit_for = |directory| arrival::commit_of_trash_item(view, directory, item);
+        self.below_as_of(view, &item.marked, commit_for)
+    }
+
+    /// Like [`Self::below`], but applies each directory's grants as of `commit_for(directory)`.
     fn below_as_of(
         &self,
         view: &dyn StateReader,
         marked: &MarkedDirectories,
-        commit: CommitNumber,
+        commit_for: impl Fn(InodeId) -> Result<CommitNumber, StateError>,
     ) -> Result<Rights, StateError> {
         if self.is_privileged {
             return Ok(Rights::ALL);
@@ -146,6 +156,7 @@ impl Requester {
 
         let mut rights = self.granted_on(view, InodeId::ROOT)?;
         for &directory in &marked.0 {
+            let commit = commit_for(directory)?;
             let extra_rights = self.granted_as_of(view, directory, commit)?.without(rights);
             if !extra_rights.is_empty() && inodes::referred(view, directory)?.links() > 0 {
                 rights = rights | extra_rights;
@@ -166,8 +177,13 @@ impl Requester {
         if self.is_privileged {
             return Ok(Rights::ALL);
         }
-        if let (InodePlace::Kept(marked), Some(version)) = (&record.place, record.version()) {
-            return self.below_as_of(view, marked, version.commit);
+        if let (InodePlace::Kept(marked) | InodePlace::Held(marked), Some(version)) =
+            (&record.place, record.version())
+        {
+            return self.below_as_of(view, marked, |_| Ok(version.commit));
+        }
+        if let InodePlace::Trash(key) = record.place {
+            return self.on_trash_item(view, &TRASH.referred(view, key)?);
         }
         if record.links() == 0 {
             return self.below(view, &mark::of_inode(view, id, record)?);
@@ -202,12 +218,12 @@ impl Requester {
         view: &dyn StateReader,
         old: &OldVersion,
     ) -> Result<Rights, StateError> {
-        self.below(view, &TRASH.referred(view, old.trash)?.marked)
+        self.on_trash_item(view, &TRASH.referred(view, old.trash)?)
     }
 
     /// Returns true if the requester may list a trash item.
     pub fn sees(&self, view: &dyn StateReader, item: &TrashRecord) -> Result<bool, StateError> {
-        if !self.below(view, &item.marked)?.has(Right::List) {
+        if !self.on_trash_item(view, item)?.has(Right::List) {
             return Ok(false);
         }
         if self.is_privileged {

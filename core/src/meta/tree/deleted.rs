@@ -235,7 +235,7 @@ fn select_for_purge(
     {
         if !requester.is_privileged
             && !requester
-                .below(&tx.state, &TRASH.referred(&tx.state, key)?.marked)?
+                .on_trash_item(&tx.state, &TRASH.referred(&tx.state, key)?)?
                 .has(Right::Manage)
         {
             forbidden_items += 1;

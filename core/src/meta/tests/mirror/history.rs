@@ -251,6 +251,17 @@ fn a_directory_moved_under_a_grant_exposes_only_its_later_snapshots() {
     assert!(!can_see(&mut machine, "eve", "r/empty/e/.snapshots/monday/a"));
 }
 
+/// Sets a bucket policy that lets everyone read the prefix `public/`.
+fn open_public_prefix(machine: &mut Machine, bucket: InodeId) {
+    let grant = PolicyGrant {
+        below: Some("public".parse().unwrap()),
+        principal: Principal::Group(crate::model::EVERYONE.to_owned()),
+        rights: Right::Read.into(),
+    };
+    let policy = BucketPolicy { text: "{}".to_owned(), grants: vec![grant] };
+    machine.once(ChangeBucket { bucket, change: BucketChange::Policy(Some(policy)) }).unwrap();
+}
+
 #[test]
 fn a_directory_moved_to_a_policy_prefix_exposes_no_older_snapshot() {
     let mut machine = with_target();
@@ -259,18 +270,39 @@ fn a_directory_moved_to_a_policy_prefix_exposes_no_older_snapshot() {
     let session = machine.begin(goal(2)).unwrap();
     let bucket = machine.serve_target().bucket;
 
-    let grant = PolicyGrant {
-        below: Some("public".parse().unwrap()),
-        principal: Principal::Group(crate::model::EVERYONE.to_owned()),
-        rights: Right::Read.into(),
-    };
-    let policy = BucketPolicy { text: "{}".to_owned(), grants: vec![grant] };
-    machine.once(ChangeBucket { bucket, change: BucketChange::Policy(Some(policy)) }).unwrap();
+    open_public_prefix(&mut machine, bucket);
     machine.in_session(session, |machine| machine.rename(21, "pics/d", "pics/public")).unwrap();
 
     assert!(can_see(&mut machine, "eve", "pics/public/a"));
     assert!(can_see(&mut machine, "bob", "pics/.snapshots/monday/d/a"));
     assert!(!can_see(&mut machine, "eve", "pics/.snapshots/monday/d/a"));
+}
+
+#[test]
+fn a_directory_moved_to_a_policy_prefix_exposes_only_its_later_trash() {
+    let mut machine = with_target();
+    machine.grant("r/d", user("bob"), "read").unwrap();
+    let session = machine.begin(goal(2)).unwrap();
+    let bucket = machine.serve_target().bucket;
+    open_public_prefix(&mut machine, bucket);
+
+    let deleted_files = machine.in_session(session, |machine| {
+        machine.send(new_file("pics/d/secret", Expect::Absent, 5)).unwrap();
+        let before_move = machine.remove("pics/d/secret");
+        machine.rename(21, "pics/d", "pics/public").unwrap();
+        let after_move = machine.remove("pics/public/a");
+        [before_move.inode, after_move.inode]
+    });
+    let visible_to = |machine: &mut Machine, reader: &'static str| {
+        machine.as_user(reader, |machine| {
+            deleted_files.map(|inode| machine.access().stat(&FileTarget::Inode(inode)).is_ok())
+        })
+    };
+    assert_eq!(visible_to(&mut machine, "bob"), [true, true]);
+    assert_eq!(visible_to(&mut machine, "eve"), [false, true]);
+
+    promote_bucket(&mut machine, session);
+    assert_eq!(visible_to(&mut machine, "eve"), [false, true]);
 }
 
 /// Returns a bucket in which a round gave the path `d` to eve's directory, and all its keys.

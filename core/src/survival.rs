@@ -20,7 +20,7 @@ pub use layout::{SharedPairs, SpreadGoal};
 use crate::erasure::{Holder, survived_failures};
 use crate::id::NodeId;
 use crate::location::{DomainKind, Domains};
-use crate::unit::count;
+use crate::unit::{count, join_list};
 use crate::wire::metadata::{Health, NodeMode, StorageNodeInfo};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -110,10 +110,10 @@ impl fmt::Display for Tolerance {
 
         match &losses[..] {
             [] => f.write_str("may not survive the loss of a disk"),
-            [disks] => write!(f, "survives the loss of any {disks}, but maybe not of a host"),
-            [others @ .., last] => {
-                write!(f, "survives the loss of any {} or {last}", others.join(", "))
+            [disks] => {
+                write!(f, "survives the loss of any {disks}, but may not survive a host failure")
             }
+            _ => write!(f, "survives the loss of any {}", join_list(&losses, "or")),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::limit::{BLOCK_BYTES, CHUNK_BYTES_DEFAULT, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
 use serde::{Deserialize, Serialize};
+use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
 
@@ -216,9 +217,28 @@ pub fn count(number: u64, singular: &str, plural: &str) -> String {
     format!("{number} {}", if number == 1 { singular } else { plural })
 }
 
+/// Formats a list with `conjunction` before its last item, such as `a, b or c`.
+#[must_use]
+pub fn join_list<S: Borrow<str>>(items: &[S], conjunction: &str) -> String {
+    match items {
+        [others @ .., last] if !others.is_empty() => {
+            let last: &str = last.borrow();
+            format!("{} {conjunction} {last}", others.join(", "))
+        }
+        _ => items.concat(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_has_its_conjunction_before_the_last_item() {
+        let items = ["a", "b", "c"];
+        let lists = [0, 1, 2, 3].map(|length: usize| join_list(&items[..length], "or"));
+        assert_eq!(lists, ["", "a", "a or b", "a, b or c"]);
+    }
 
     #[test]
     fn sizes_are_parsed_as_users_write_them() {

@@ -2,7 +2,7 @@
 
 use super::rfc3339;
 use crate::admin::rollback::Rollback;
-use dfs_core::unit::count;
+use dfs_core::unit::{count, join_list};
 use dfs_core::wire::metadata::{
     Difference, DifferenceKind, DirectorySetting, RootInfo, SnapshotAuthor, SnapshotInfo,
 };
@@ -150,12 +150,7 @@ impl RollbackReport {
             lines.push(format!("not restored: {subject}{error}"));
         }
         for MissingSettings { directory, settings } in &self.missing_settings {
-            let list = match &settings[..] {
-                [others @ .., last] if !others.is_empty() => {
-                    format!("{} and {last}", others.join(", "))
-                }
-                _ => settings.join(", "),
-            };
+            let list = join_list(settings, "and");
             lines.push(format!("{directory} was restored without its {list}"));
         }
         for directory in &self.kept_directories {

@@ -74,7 +74,7 @@ fn without_a_leader_status_shows_which_nodes_respond() {
     let run = |arguments: &[&str]| cluster.run(&[arguments, &["--timeout", "2s"]].concat());
     let result = run(&["status"]).fails(
         5,
-        "1 of 3 metadata nodes are responding, but a majority is needed: start the others",
+        "1 of 3 metadata nodes is responding, but a majority is needed: start the others",
     );
     assert!(result.stdout.starts_with("unavailable: 1 problem\n"), "{}", result.stdout);
     assert_eq!(run(&["status", "--check"]).code, 2);

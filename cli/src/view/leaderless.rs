@@ -129,7 +129,7 @@ mod tests {
         let hint = leaderless(1).hint();
         assert_eq!(
             hint,
-            "1 of 3 metadata nodes are responding, but a majority is needed: start the others"
+            "1 of 3 metadata nodes is responding, but a majority is needed: start the others"
         );
         assert!(leaderless(2).hint().ends_with("try again"));
     }

@@ -23,19 +23,16 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
 
     let responding = members.len();
     let total = leadership.members.len();
+    let verb = if responding == 1 { "is" } else { "are" };
+    let responses = format!("{responding} of {total} metadata nodes {verb} responding");
+
     // A node counts as a voter unless it reports a fault, or that it has no vote.
     let voters = members
         .iter()
         .filter(|member| member.votes != Some(false) && member.fault.is_none())
         .count();
     if 2 * voters > total {
-        return problem(
-            format!(
-                "{responding} of {total} metadata nodes are responding and should soon elect a \
-                 leader"
-            ),
-            "try again",
-        );
+        return problem(format!("{responses} and should soon elect a leader"), "try again");
     }
 
     let too_few_votes =
@@ -50,9 +47,7 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
     // vote yet.
     let wiped_nodes = if leadership.cluster.is_some() { responding - voters } else { 0 };
     if wiped_nodes == 0 {
-        let message = format!(
-            "{responding} of {total} metadata nodes are responding, but a majority is needed"
-        );
+        let message = format!("{responses}, but a majority is needed");
         return problem(message, "start the others");
     }
 
@@ -61,9 +56,9 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
         return problem(too_few_votes, "start the others");
     }
 
+    let loss = if wiped_nodes == 1 { "has lost its metadata" } else { "have lost their metadata" };
     let message = format!(
-        "{wiped_nodes} of {total} metadata nodes have lost their metadata, so the others cannot \
-         elect a leader"
+        "{wiped_nodes} of {total} metadata nodes {loss}, so the others cannot elect a leader"
     );
     let command = Some("dfs-cli meta recover --help".to_owned());
     Problem {

@@ -18,7 +18,8 @@ Examples:
   dfs-cli fsck --full
   dfs-cli fsck --unavailable --json | jq -r '.files[].name'
 
-A copy that is known to be damaged or missing does not count as live. Exits with code 7 if a \
+A copy that is known to be damaged or missing does not count as live, and neither does a copy on \
+a node that is suspect or dead. Exits with code 7 if a \
 chunk has no live copy, or with code 10 if one has too few. Misplaced chunks share a failure \
 domain unnecessarily, and are moved automatically. To check the data itself, use `verify`.
 

@@ -73,11 +73,19 @@ fn files_inherit_the_copies_of_their_directory() {
 }
 
 #[test]
+fn why_counts_the_copies_on_nodes_that_have_just_registered() {
+    let cluster = Cluster::start(1, 3);
+    cluster.put_replicated("a", b"content");
+
+    let output = cluster.run(&["why", "a"]).succeeds().stdout;
+    assert!(output.contains("3 of 3 live copies"), "{output}");
+}
+
+#[test]
 fn a_killed_node_is_not_called_alive_while_the_leader_still_waits_for_it() {
     let cluster = Cluster::start(1, 3);
     cluster.run(&["settings", "set", "suspect_after_ms=10min", "dead_after_ms=1h"]).succeeds();
     cluster.put_replicated("a", b"content");
-    wait_for_output(&cluster, &["why", "a"], "3 of 3 live copies");
     cluster.launcher(&["kill", "storage-2"]).succeeds();
 
     for command in [&["why", "a"][..], &["nodes"]] {

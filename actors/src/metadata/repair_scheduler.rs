@@ -694,12 +694,22 @@ impl RepairState {
         self.read(me);
     }
 
-    /// Replies with the state of the least healthy chunk in `groups`. A follower does not reply.
+    /// Replies with the state of the least healthy chunk in `groups`.
+    ///
+    /// A follower does not reply, nor does a leader that has yet to observe a new storage node. The
+    /// client then tries again.
     fn explain(&self, groups: &[GroupFacts], port: RpcReplyPort<Option<ChunkExplanation>>) {
         let RepairProgress { observation: Some(observation), leases, backlog, .. } = &self.progress
         else {
             return;
         };
+
+        // The replicas on a node that registered after the last observation would seem lost.
+        let registry = self.arguments.raft.storage_nodes();
+        if registry.iter().any(|record| !observation.nodes.contains_key(&record.node)) {
+            return;
+        }
+
         let now = self.now();
         let time = self.arguments.raft.cluster_time();
         let view =

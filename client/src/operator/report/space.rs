@@ -1,14 +1,11 @@
 //! Reports about space usage, for the whole cluster and for each kind of reference.
 
 use crate::files::client::Client;
-use crate::files::error::ErrorKind;
 use crate::files::tree::Tree;
 use crate::operator::failure::Failure;
 use dfs_core::name::NameBytes;
 use dfs_core::unit::{ByteCount, count};
-use dfs_core::wire::metadata::{
-    ClusterSummary, FileTarget, QuotaEffect, QuotaKind, ReferenceKind, ReferenceNames, Usage,
-};
+use dfs_core::wire::metadata::{ClusterSummary, QuotaEffect, ReferenceKind, ReferenceNames, Usage};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -158,12 +155,6 @@ impl SpaceFigures {
     pub fn new(total_bytes: u64, free_bytes: u64) -> SpaceFigures {
         SpaceFigures { total_bytes, used_bytes: total_bytes.saturating_sub(free_bytes), free_bytes }
     }
-
-    /// Reduces the total, which is a quota, if the cluster or an outer quota cannot provide it all.
-    fn with_quota_usage(self, used_bytes: u64) -> SpaceFigures {
-        let reachable_bytes = used_bytes.saturating_add(self.free_bytes);
-        SpaceFigures::new(self.total_bytes.min(reachable_bytes), self.free_bytes)
-    }
 }
 
 impl From<ClusterSummary> for SpaceReport {
@@ -198,37 +189,8 @@ pub async fn own_spaces(client: &Client) -> Result<Vec<(String, SpaceFigures)>, 
     let mut rows = Vec::new();
     for grant in grants.iter().take(OWN_DIRECTORIES_MAX) {
         let space = client.tree().space(grant.directory).await?;
-        let quotas = match client.tree().usage(FileTarget::Inode(grant.directory)).await {
-            Ok(reply) => reply.quotas,
-            // Not every grant allows the user to see the usage.
-            Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::NotFound) => {
-                Vec::new()
-            }
-            Err(error) => return Err(error.into()),
-        };
-
-        let mut figures = SpaceFigures::new(space.total_bytes, space.free_bytes);
-        if let Some(nearest) = quotas.iter().find(|info| info.quota.bytes.is_some()) {
-            figures = figures.with_quota_usage(nearest.taken(QuotaKind::Bytes));
-        }
+        let figures = SpaceFigures::new(space.total_bytes, space.free_bytes);
         rows.push((format!("{}/", grant.name), figures));
     }
     Ok(rows)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::SpaceFigures;
-
-    #[test]
-    fn quota_that_the_cluster_cannot_provide_is_not_counted_as_used() {
-        let total_and_used = |free_bytes, used_bytes| {
-            let figures = SpaceFigures::new(200, free_bytes).with_quota_usage(used_bytes);
-            (figures.total_bytes, figures.used_bytes)
-        };
-
-        assert_eq!(total_and_used(7, 2), (9, 2));
-        assert_eq!(total_and_used(198, 2), (200, 2));
-        assert_eq!(total_and_used(0, 250), (200, 200));
-    }
 }

@@ -6,7 +6,7 @@ use super::super::tree::recount::check_usage;
 use super::super::tree::usage::{list_quotas, list_usage, show_usage, write_limits};
 use super::quota::bytes;
 use super::*;
-use crate::limit::{LIST_PAGE_MAX, RECOUNTED_ENTRIES_MAX};
+use crate::limit::{BLOCK_BYTES, LIST_PAGE_MAX, RECOUNTED_ENTRIES_MAX};
 
 /// Returns the usage totals of the tree below a directory.
 fn sums(machine: &Machine, text: &str) -> TreeUsage {
@@ -103,8 +103,7 @@ fn du_reads_no_files_and_lists_directories_in_pages() {
     assert!(machine.state.touched.get() < 20, "{:?}", machine.state.touched);
 }
 
-/// The reported capacity is the nearest quota's, and the free space is the smallest under any
-/// quota.
+/// The free space is the smallest under any quota. A capacity below one block is never reduced.
 #[test]
 fn space_is_that_of_the_nearest_quota_and_free_is_the_least_of_all() {
     let mut machine = Machine::with_quota(Quota { bytes: Some(100), files: Some(10) });
@@ -135,6 +134,30 @@ fn space_is_that_of_the_nearest_quota_and_free_is_the_least_of_all() {
 
     let page = list_quotas(&machine.state, &ListQuotas { after: None }, |_| Ok(true)).unwrap();
     assert_eq!(Vec::from_iter(page.quotas.iter().map(QuotaInfo::percent)), [60, 12]);
+}
+
+#[test]
+fn quota_that_cannot_be_provided_is_not_counted_as_used() {
+    let mut machine = Machine::with_quota(bytes(1_000_000));
+    machine.set_quota("q/inner", bytes(5_000_000));
+    machine.store("q/a", 50).unwrap();
+    machine.store("q/inner/b", 10).unwrap();
+
+    let total_and_free = |directory: &str, free_bytes: u64| {
+        let limits =
+            query(write_limits(&machine.state, machine.inode(directory))).unwrap().unwrap();
+        let nodes = NodesSpace { total_bytes: 9_000_000, free_bytes };
+        let space = Space::partial(0).within(&limits.quotas).with_nodes(nodes);
+        (space.total_bytes, space.free_bytes)
+    };
+
+    assert_eq!(total_and_free("q", 8_000_000), (1_000_000, 999_940));
+    assert_eq!(total_and_free("q", 200_000), (200_060, 200_000));
+    assert_eq!(total_and_free("q/inner", 8_000_000), (999_950, 999_940));
+    assert_eq!(total_and_free("q/inner", 200_000), (200_010, 200_000));
+
+    // A nearly empty directory of a full cluster still has a size.
+    assert_eq!(total_and_free("q", 0), (u64::from(BLOCK_BYTES), 0));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use super::{FileTarget, Quota, QuotaChange, QuotaExcess, QuotaKind};
 use crate::format::Added;
 use crate::id::InodeId;
-use crate::limit::QUOTA_NEARLY_FULL_PERCENT;
+use crate::limit::{BLOCK_BYTES, QUOTA_NEARLY_FULL_PERCENT};
 use crate::name::NameBytes;
 use crate::time::FileTime;
 use serde::{Deserialize, Serialize};
@@ -137,6 +137,9 @@ pub struct ShowSpace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Space {
     /// The nearest byte quota, or the cluster's usable space if there is none.
+    ///
+    /// Excludes the part of the quota that the cluster or an outer quota cannot provide, so that
+    /// the total minus the free space is the usage.
     pub total_bytes: u64,
     /// The free space under the tightest byte quota, or in the cluster if that is less.
     pub free_bytes: u64,
@@ -325,13 +328,14 @@ impl Space {
     #[must_use]
     pub fn with_nodes(self, nodes: NodesSpace) -> Space {
         let has_quota = self.total_bytes < u64::MAX;
-        Space {
-            total_bytes: if has_quota { self.total_bytes } else { nodes.total_bytes },
-            free_bytes: self.free_bytes.min(nodes.free_bytes),
-            nodes: Added(Some(nodes)),
-            is_partial: Added(false),
-            ..self
-        }
+        let space = if has_quota {
+            self.with_free_at_most(nodes.free_bytes)
+        } else {
+            let free_bytes = self.free_bytes.min(nodes.free_bytes);
+            Space { total_bytes: nodes.total_bytes, free_bytes, ..self }
+        };
+
+        Space { nodes: Added(Some(nodes)), is_partial: Added(false), ..space }
     }
 
     /// Returns this space, reduced to what `quotas` allow. The nearest quota must come first.
@@ -339,18 +343,34 @@ impl Space {
     pub fn within(self, quotas: &[QuotaInfo]) -> Space {
         let least_free = |kind| quotas.iter().filter_map(|quota| quota.room(kind)).min();
         let nearest_file_quota = quotas.iter().find(|info| info.quota.files.is_some());
+        let nearest_byte_quota = quotas.iter().find_map(|info| {
+            Some(Space {
+                total_bytes: info.quota.bytes?,
+                free_bytes: info.room(QuotaKind::Bytes)?,
+                ..self
+            })
+        });
 
-        // The total size and the file count come from the nearest quota of their kind. The free
-        // amounts come from the tightest one.
+        // The usage comes from the nearest quota of its kind. The free amounts come from the
+        // tightest one.
+        let free_bytes = least_free(QuotaKind::Bytes).unwrap_or(u64::MAX).min(self.free_bytes);
         Space {
-            total_bytes: quotas
-                .iter()
-                .find_map(|info| info.quota.bytes)
-                .unwrap_or(self.total_bytes),
-            free_bytes: least_free(QuotaKind::Bytes)
-                .map_or(self.free_bytes, |bytes| bytes.min(self.free_bytes)),
             files: nearest_file_quota.map_or(self.files, |info| info.taken(QuotaKind::Files)),
             free_files: least_free(QuotaKind::Files),
+            ..nearest_byte_quota.unwrap_or(self).with_free_at_most(free_bytes)
+        }
+    }
+
+    /// Limits the free space, and reduces the total by as much, so that the usage stays the same.
+    fn with_free_at_most(self, free_bytes_max: u64) -> Space {
+        let shortfall = self.free_bytes.saturating_sub(free_bytes_max);
+        // Keep one block: `df` hides a file system of size zero, and the CSI driver takes that size
+        // for an outage.
+        let total_bytes_min = self.total_bytes.min(u64::from(BLOCK_BYTES));
+
+        Space {
+            total_bytes: self.total_bytes.saturating_sub(shortfall).max(total_bytes_min),
+            free_bytes: self.free_bytes - shortfall,
             ..self
         }
     }

@@ -41,7 +41,10 @@ fn a_backup_on_a_storage_node_brings_back_the_names() {
     recover(&cluster, &[]).fails(1, "there is no metadata in the data directory");
     recover(&cluster, &["--from", text(&backups)])
         .fails(1, "metadata-2 and metadata-3 do not respond");
-    recover(&cluster, &["--lost", "metadata-2,metadata-3", "--from", text(&backups)]).succeeds();
+
+    let arguments = ["--lost", "metadata-2,metadata-3", "--from", text(&backups)];
+    let restored = recover(&cluster, &arguments).succeeds();
+    assert!(restored.stderr.contains("some disks keep outdated backups"), "{}", restored.stderr);
     recover(&cluster, &["--from", text(old_disks.path())]).fails(8, "cannot read");
 
     for node in NODES {

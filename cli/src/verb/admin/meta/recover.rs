@@ -154,6 +154,12 @@ impl RecoverArgs {
         }
 
         report_recovery(&outcome.state);
+        if self.from.is_some() {
+            note(
+                "some disks keep outdated backups; before you start this node, check that no \
+                 storage node has a newer one",
+            );
+        }
         if self.until.is_some() {
             note(
                 "warning: files that were deleted after this entry may have lost their content; \

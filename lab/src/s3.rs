@@ -10,7 +10,7 @@ mod link;
 mod signature;
 
 pub use connection::{Connection, Response};
-pub use discovery::discover;
+pub use discovery::{DiscoveredGateway, discover};
 pub use endpoint::Endpoint;
 pub use link::{object_path, validity};
 pub use signature::{Request, presign};

@@ -2,6 +2,8 @@
 //!
 //! The cluster knows each gateway's host address and port. It does not know whether the gateway
 //! uses TLS or listens only on loopback, so this module sends a health check to find out.
+//!
+//! Anyone on the network can forge the response, so only a loopback address gets an `http` URL.
 
 use super::Endpoint;
 use futures_util::future::join_all;
@@ -18,8 +20,31 @@ const GATEWAYS_MAX: usize = 8;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const HEALTH_CHECK: &[u8] = b"GET /_health/live HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
-/// Returns the URL of the first gateway that responds. Loopback addresses are the last choice.
-pub async fn discover(gateways: &[SocketAddr]) -> Option<Endpoint> {
+/// A gateway that responded to the health check.
+#[derive(Clone, Copy, Debug)]
+pub struct DiscoveredGateway {
+    address: SocketAddr,
+    is_http: bool,
+}
+
+impl DiscoveredGateway {
+    /// Returns the URL for clients. It uses TLS unless the gateway serves HTTP on loopback.
+    pub fn endpoint(&self) -> Endpoint {
+        if self.is_http && self.address.ip().is_loopback() {
+            Endpoint::http(self.address)
+        } else {
+            Endpoint::https(self.address)
+        }
+    }
+
+    /// Returns the `http` URL if the response came over the network without TLS.
+    pub fn unverified_endpoint(&self) -> Option<Endpoint> {
+        (self.is_http && self.endpoint().uses_tls()).then(|| Endpoint::http(self.address))
+    }
+}
+
+/// Returns the first gateway that responds. Loopback addresses are the last choice.
+pub async fn discover(gateways: &[SocketAddr]) -> Option<DiscoveredGateway> {
     let gateways = &gateways[..gateways.len().min(GATEWAYS_MAX)];
 
     let mut addresses = gateways.to_vec();
@@ -35,20 +60,29 @@ pub async fn discover(gateways: &[SocketAddr]) -> Option<Endpoint> {
     join_all(probes).await.into_iter().find_map(|outcome| outcome.ok()?.ok())
 }
 
-/// Returns the URL of the server at `address`, with the scheme that it serves.
-async fn probe(address: SocketAddr) -> io::Result<Endpoint> {
+/// Checks whether the server at `address` responds in plain HTTP.
+async fn probe(address: SocketAddr) -> io::Result<DiscoveredGateway> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(HEALTH_CHECK).await?;
 
     // A TLS server responds to plain text with an alert, or closes the connection.
     let mut prefix = [0; 5];
     let is_http = stream.read_exact(&mut prefix).await.is_ok() && prefix == *b"HTTP/";
-    Ok(if is_http { Endpoint::http(address) } else { Endpoint::https(address) })
+    Ok(DiscoveredGateway { address, is_http })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_response_from_the_network_cannot_turn_off_tls() {
+        let address = SocketAddr::from(([192, 0, 2, 1], 9000));
+        let gateway = DiscoveredGateway { address, is_http: true };
+
+        assert_eq!(gateway.endpoint(), Endpoint::https(address));
+        assert_eq!(gateway.unverified_endpoint(), Some(Endpoint::http(address)));
+    }
 
     #[tokio::test]
     async fn a_gateway_on_loopback_is_found_with_its_scheme() {
@@ -65,9 +99,11 @@ mod tests {
 
             // The cluster knows the gateway by another address of this machine.
             let gateways = [SocketAddr::from(([127, 0, 0, 2], address.port()))];
-            let (endpoint, _stream) =
+            let (gateway, _stream) =
                 tokio::join!(discover(&gateways), timeout(PROBE_TIMEOUT, respond));
-            assert_eq!(endpoint.unwrap().to_string(), format!("{scheme}://{address}"));
+            let gateway = gateway.unwrap();
+            assert_eq!(gateway.endpoint().to_string(), format!("{scheme}://{address}"));
+            assert_eq!(gateway.unverified_endpoint(), None);
         }
     }
 }

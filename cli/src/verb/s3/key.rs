@@ -230,14 +230,22 @@ impl CreateArgs {
             return None;
         };
 
-        let Some(endpoint) = discover(&gateways).await else {
+        let Some(gateway) = discover(&gateways).await else {
             advise(format!(
                 "the gateway at {first_gateway} does not respond, so check the URL below; it may \
                  be down, or listen only on loopback"
             ));
             return Some(Endpoint::https(first_gateway));
         };
-        if endpoint.uses_tls() {
+
+        let endpoint = gateway.endpoint();
+        if let Some(http_endpoint) = gateway.unverified_endpoint() {
+            // Print this even with `--json`, because the URL probably does not work as it is.
+            note(format_args!(
+                "the gateway responded without TLS; if you know that it was set up with \
+                 --allow-http, replace {endpoint} with {http_endpoint}"
+            ));
+        } else if endpoint.uses_tls() {
             advise(format!(
                 "if the gateway's certificate is for a host name, use that name in {endpoint}"
             ));

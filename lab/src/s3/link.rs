@@ -1,6 +1,7 @@
 //! Parses the object and the validity of a presigned URL.
 
 use dfs_client::FileName;
+use dfs_client::naming::remote_path::strip_root;
 use dfs_client::report::moment::parse_span;
 use dfs_core::wire::metadata::BucketName;
 use std::ops::RangeInclusive;
@@ -15,7 +16,7 @@ const VALIDITY: RangeInclusive<Duration> =
 /// # Errors
 /// The text has no key, or a name is not valid.
 pub fn object_path(text: &str) -> Result<String, String> {
-    let path = text.strip_prefix("s3://").or(text.strip_prefix('/')).unwrap_or(text);
+    let path = str::from_utf8(strip_root(text.as_bytes())).map_err(|error| error.to_string())?;
     let (bucket, _) = path.split_once('/').ok_or("specify an object as BUCKET/KEY")?;
     bucket.parse::<BucketName>().map_err(|error| error.to_string())?;
     FileName::new(path).map_err(|error| error.to_string())?;

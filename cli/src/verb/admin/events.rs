@@ -9,7 +9,7 @@ use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::report::{DiskLabels, EventReport};
 use dfs_client::{Client, ClientError, ErrorKind};
-use dfs_core::wire::metadata::Event;
+use dfs_core::wire::metadata::{Decision, Event, StorageNodeInfo};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -52,10 +52,12 @@ impl EventsArgs {
                     None => None,
                 };
 
+                let mut known_nodes = Vec::new();
                 let mut next_number = 0;
                 let mut limit = self.last;
                 loop {
-                    let (mut events, labels) = match fetch_events(client, next_number).await {
+                    let batch = fetch_events(client, next_number, &mut known_nodes).await;
+                    let (mut events, labels) = match batch {
                         // Once events have arrived, `--follow` keeps polling through an outage.
                         Err(error) if next_number > 0 && error.kind() == ErrorKind::Unavailable => {
                             (Vec::new(), DiskLabels::default())
@@ -89,17 +91,29 @@ impl EventsArgs {
 }
 
 /// Fetches the events from number `first` onwards, and the labels for their disks.
+///
+/// `known_nodes` caches the list of storage nodes between calls.
 async fn fetch_events(
     client: &Client,
     first: u64,
+    known_nodes: &mut Vec<StorageNodeInfo>,
 ) -> Result<(Vec<(u64, Event)>, DiskLabels), ClientError> {
     let events = client.admin().events(first).await?;
-    if events.is_empty() {
-        return Ok((events, DiskLabels::default()));
+    if events.iter().any(|(_, event)| has_unknown_disk(&event.decision, known_nodes)) {
+        *known_nodes = client.admin().nodes().await?.storage;
     }
 
-    let labels = DiskLabels::new(&client.admin().nodes().await?.storage, &events);
+    let labels = DiskLabels::new(known_nodes.iter(), &events);
     Ok((events, labels))
+}
+
+/// Returns true if `decision` is about a storage node whose disk may be missing from `known_nodes`.
+fn has_unknown_disk(decision: &Decision, known_nodes: &[StorageNodeInfo]) -> bool {
+    let Some(id) = decision.storage_node() else { return false };
+
+    // A node can restart with another disk.
+    matches!(decision, Decision::StorageNodeStarted { .. })
+        || !known_nodes.iter().any(|node| node.address.node == id && node.disk.is_some())
 }
 
 #[cfg(test)]

@@ -143,6 +143,21 @@ fn events_name_a_disk_unless_it_was_removed_or_replaced_later() {
 }
 
 #[test]
+fn the_nodes_are_listed_again_only_for_an_unknown_or_restarted_node() {
+    let mut node = storage_node(2);
+    let disk =
+        DiskDescription { directory: "/mnt/a".to_owned(), device: String::new(), fault: None };
+    node.disk = Some(HostDisk { host: "h4".to_owned(), disk }).into();
+    let known_nodes = [node];
+
+    assert!(has_unknown_disk(&death(), &[]));
+    for (decision, sentence) in decisions() {
+        let is_start = matches!(decision, Decision::StorageNodeStarted { .. });
+        assert_eq!(has_unknown_disk(&decision, &known_nodes), is_start, "{sentence}");
+    }
+}
+
+#[test]
 fn the_json_has_the_node_and_the_evidence() {
     let json = value(&EventReport::new(0, &event(death()), &DiskLabels::default()));
     assert!(

@@ -294,15 +294,19 @@ fn a_gateway_stops_hashing_a_copy_when_its_client_has_gone() {
 }
 
 /// The files are found even if the trash is empty, or their modification time was set back.
+///
+/// The command converts the time into an age, so a stall can move the cutoff past the edits. It
+/// changes nothing here, so the test retries it.
 #[test]
 fn undelete_names_the_files_that_were_changed_in_place() {
     needs!();
     Mounted::shared().run(
         r#"mkdir t; for name in edited grown same; do echo good > t/$name; done; sync t/*
-        sleep 2.5; time=$(date -u -d '1 second ago' '+%F %T')
+        time=$(date -u -d '3 seconds' '+%F %T'); sleep 5
         printf x 1<> t/edited; touch -d 2020-01-01 t/edited; echo more >> t/grown; sync t/*
+        reports() ( fails "$1" $DFS undelete -qr $PREFIX/t --as-of "$time" )
         for text in 't/edited: changed in place' 'skipped 2 files' 'snapshot restore'; do
-            fails "$text" $DFS undelete -qr $PREFIX/t --as-of "$time"
+            soon reports "$text"
         done"#,
     );
 }

@@ -173,6 +173,18 @@ fn a_path_may_begin_with_a_slash_or_the_s3_scheme() {
     );
 }
 
+#[test]
+fn a_write_to_a_mistyped_bucket_creates_nothing() {
+    User::new().run(
+        r#"mkdir d; echo x >d/x; dfs-cli put d/x spelled/x
+        for line in 'put d/x' 'put -r d' 'cp d/x' 'cp dfs:spelled/x' 'mv dfs:spelled/x' \
+            'sync d' 'append d/x' mkdir; do
+            fails 3 'no such bucket: misspelled' dfs-cli $line s3://misspelled/x
+        done
+        fails 3 misspelled dfs-cli stat misspelled"#,
+    );
+}
+
 /// A cluster's alias works in `--cluster`, `DFS_CLUSTER` and paths, and Bash completes it.
 ///
 /// In the script, `is TEXT COMMAND` checks the output, and `fails CODE TEXT COMMAND` the error.

@@ -120,6 +120,11 @@ impl AppendArgs {
         request: UploadRequest<'_>,
     ) -> Result<FileInfo, Failure> {
         let client = self.cluster.of(&self.target)?.client(world)?;
+        if let Err(failure) = self.target().check_bucket(&client).await {
+            client.close().await;
+            return Err(failure);
+        }
+
         let outcome = client.upload(source, request).await;
         client.close().await;
 

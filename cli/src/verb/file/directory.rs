@@ -88,6 +88,7 @@ impl CommonArgs {
             |world| self.cluster.of(&paths)?.client(world),
             async |world, client| {
                 for_each(&paths, async |path| {
+                    path.check_bucket(client).await?;
                     let name = path.below_root()?;
                     change(world, client, name.clone())
                         .await

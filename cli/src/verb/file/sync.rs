@@ -119,7 +119,7 @@ impl SyncArgs {
 pub async fn synchronise(
     world: &World,
     source: &Location,
-    target: &Location,
+    target_location: &Location,
     options: &SyncOptions,
     cluster: &TransferArgs,
     kept: &Kept,
@@ -133,11 +133,17 @@ pub async fn synchronise(
             location.to_string(),
         )),
     };
-    let view_title = target.to_string();
     let source = open(source)?;
-    let target = open(target)?;
+    let target = open(target_location)?;
 
-    let view = SyncView::new(options, view_title);
+    if let (Location::Cluster(root), Side::Cluster(side)) = (target_location, &target)
+        && let Err(failure) = root.check_bucket(&side.client).await
+    {
+        tokio::join!(source.close(), target.close());
+        return Err(failure);
+    }
+
+    let view = SyncView::new(options, target_location.to_string());
     let transfer = Transfer {
         world,
         source: &source,

@@ -174,6 +174,7 @@ impl UploadArgs {
                     .map_err(|failure| operands.missing_source().unwrap_or(failure))
             },
             async |world, client| {
+                operands.target.check_bucket(client).await?;
                 for_each(&operands.plan(client).await?, async |upload| {
                     self.upload(world, client, upload).await
                 })

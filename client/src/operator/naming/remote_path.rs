@@ -37,9 +37,11 @@ pub struct RemotePath {
 /// How a path begins, which determines whether the user could have meant a local one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Spelling {
-    /// It begins with `dfs:`, `CLUSTER:` or `s3://`, or came from an option.
+    /// It begins with `dfs:` or `CLUSTER:`, or came from an option.
     #[default]
     Qualified,
+    /// It begins with `s3://`.
+    Bucket,
     /// It begins with a slash.
     Absolute,
     /// It has no prefix.
@@ -79,6 +81,9 @@ impl RemotePath {
         exists: impl Fn(&ClusterName) -> bool,
     ) -> Result<RemotePath, InvalidName> {
         let (spelling, cluster, text) = match split_cluster(text, exists) {
+            Some((None, path)) if text.starts_with(S3_SCHEME.as_bytes()) => {
+                (Spelling::Bucket, None, path)
+            }
             Some((cluster, path)) => (Spelling::Qualified, cluster, path),
             None if text.starts_with(b"/") => (Spelling::Absolute, None, text),
             None => (Spelling::Relative, None, text),
@@ -110,9 +115,9 @@ impl RemotePath {
         paths.iter().cloned().chain(name.cloned().map(RemotePath::from)).collect()
     }
 
-    /// True if this is written without `dfs:` or `CLUSTER:`.
+    /// True if this is written without `dfs:`, `CLUSTER:` or `s3://`.
     pub fn is_bare(&self) -> bool {
-        self.spelling != Spelling::Qualified
+        matches!(self.spelling, Spelling::Absolute | Spelling::Relative)
     }
 
     /// Returns true for `.`, which means the cluster's root but looks like a local path.
@@ -185,6 +190,31 @@ impl RemotePath {
         }
 
         Ok(())
+    }
+
+    /// Fails if the path is written as `s3://BUCKET/KEY`, and there is no directory `BUCKET`.
+    ///
+    /// Writes create missing parents, so a mistyped bucket would otherwise become a directory that
+    /// S3 clients cannot see.
+    pub async fn check_bucket(&self, client: &Client) -> Result<(), Failure> {
+        let Some(bucket) = self.bucket() else { return Ok(()) };
+
+        match client.tree().find(bucket.clone()).await.map_err(Failure::from) {
+            Ok(Some(ListEntry::Directory(_))) => Ok(()),
+            Ok(_) => Err(Failure::new(
+                FailureKind::NotFound,
+                format_args!("no such bucket: {bucket}"),
+            )
+            .hint("see `dfs-cli s3 bucket list`, or create it with `dfs-cli s3 bucket create`")),
+            // Let the write report which permission is missing.
+            Err(failure) if failure.kind == FailureKind::Denied => Ok(()),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    fn bucket(&self) -> Option<FileName> {
+        let name = self.name.as_ref().filter(|_| self.spelling == Spelling::Bucket)?;
+        FileName::new(name.as_bytes().split(|byte| *byte == b'/').next()?).ok()
     }
 
     /// Returns true if the path must be a directory: it is the root, or ends with a slash.

@@ -149,7 +149,7 @@ fn the_trash_counts_stored_bytes_and_a_pipe_must_have_its_size() {
     Mounted::new(Cluster::start(1, 1), &[]).run(
         r#"echo whole > f; fails 'has 5 bytes instead of 6' $DFS put - $PREFIX/f --overwrite --size 6 <<< half; is whole cat f
         $DFS put -q - $PREFIX/f --overwrite --size 4 <<< new; is new cat f
-        truncate -s 20G sparse; rm sparse; $DFS df | grep -q '; 6 B can be undeleted'"#,
+        truncate -s 20G sparse; rm sparse; $DFS df | grep -q '; 6 B in the trash'"#,
     );
 }
 

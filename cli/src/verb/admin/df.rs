@@ -161,7 +161,7 @@ mod tests {
                 "for files (3 copies)  4 GiB  1 GiB  3 GiB  25 %",
                 "on disks                0 B    0 B    0 B     -",
                 "",
-                "1 file (2 KiB); 0 B can be undeleted; snapshots hold 4 KiB",
+                "1 file (2 KiB); 0 B in the trash; snapshots hold 4 KiB",
             ]
         );
     }

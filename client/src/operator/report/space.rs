@@ -135,7 +135,7 @@ impl SpaceReport {
 
         let files = count(self.files, "file", "files");
         let bytes = ByteCount(self.file_bytes);
-        format!("{files} ({bytes}); {} can be undeleted{details}", ByteCount(self.restorable_bytes))
+        format!("{files} ({bytes}); {} in the trash{details}", ByteCount(self.restorable_bytes))
     }
 }
 

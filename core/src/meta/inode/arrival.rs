@@ -21,18 +21,6 @@ pub fn note_move(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), Sta
     if is_round_at(tx, directory)? { record(tx, directory) } else { forget(tx, directory) }
 }
 
-/// Records that a bucket policy reaches a directory because a round moved one of its ancestors.
-pub fn note_policy(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
-    if is_round_at(tx, directory)? {
-        for ancestor in with_ancestors(&tx.state, directory)? {
-            if ARRIVALS.contains(&tx.state, ancestor)? {
-                return record(tx, directory);
-            }
-        }
-    }
-    Ok(())
-}
-
 /// Deletes a directory's record, if there is one.
 pub fn forget(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
     if ARRIVALS.contains(&tx.state, directory)? {
@@ -67,7 +55,7 @@ pub fn grants_covering(
     commit: CommitNumber,
 ) -> Result<DirectoryGrants, StateError> {
     let mut grants = grants::on(view, directory)?;
-    if grants.0.is_empty() || arrival_after(view, directory, commit)?.is_none() {
+    if grants.0.is_empty() || !has_path_changed_since(view, directory, commit)? {
         return Ok(grants);
     }
 
@@ -95,7 +83,7 @@ pub fn commit_of_trash_item(
 ) -> Result<CommitNumber, StateError> {
     const BEFORE_ANY_MOVE: CommitNumber = CommitNumber(0);
 
-    if !ARRIVALS.contains(view, directory)? {
+    if !has_path_changed_since(view, directory, BEFORE_ANY_MOVE)? {
         return Ok(CommitNumber::NOW);
     }
 
@@ -114,14 +102,29 @@ pub fn commit_of_trash_item(
     })
 }
 
+/// Returns true if a round moved the directory, or one of its ancestors, after `commit`.
+fn has_path_changed_since(
+    view: &dyn StateReader,
+    directory: InodeId,
+    commit: CommitNumber,
+) -> Result<bool, StateError> {
+    if commit == CommitNumber::NOW {
+        return Ok(false);
+    }
+
+    for id in with_ancestors(view, directory)? {
+        if arrival_after(view, id, commit)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 fn arrival_after(
     view: &dyn StateReader,
     directory: InodeId,
     commit: CommitNumber,
 ) -> Result<Option<ArrivalRecord>, StateError> {
-    if commit == CommitNumber::NOW {
-        return Ok(None);
-    }
     Ok(ARRIVALS.get(view, directory)?.filter(|arrival| commit < arrival.next_commit))
 }
 

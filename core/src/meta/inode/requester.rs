@@ -156,10 +156,10 @@ impl Requester {
 
         let mut rights = self.granted_on(view, InodeId::ROOT)?;
         for &directory in &marked.0 {
-            let commit = commit_for(directory)?;
-            let extra_rights = self.granted_as_of(view, directory, commit)?.without(rights);
+            // Check the current grants first, because the check for moves reads all ancestors.
+            let extra_rights = self.granted_on(view, directory)?.without(rights);
             if !extra_rights.is_empty() && inodes::referred(view, directory)?.links() > 0 {
-                rights = rights | extra_rights;
+                rights = rights | self.granted_as_of(view, directory, commit_for(directory)?)?;
             }
         }
         Ok(rights)

@@ -8,7 +8,7 @@ use super::path;
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::cluster::{origin, revocation};
-use crate::meta::inode::{arrival, description, grants, inodes, mark, past_file};
+use crate::meta::inode::{description, grants, inodes, mark, past_file};
 use crate::meta::record::{DetachedGrant, EntryTarget, PolicyRights};
 use crate::meta::state::{BUCKET_SETTINGS, GRANTED_TO, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -180,7 +180,6 @@ fn attach(
     let old_rights = grants::on(&tx.state, directory)?.0.remove(&principal).unwrap_or_default();
     let added = rights.without(old_rights);
 
-    arrival::note_policy(tx, directory)?;
     grants::set_as(tx, author, directory, &principal, old_rights | rights)?;
     for right in added.iter() {
         let id = CredentialId::Grant(directory, principal.clone(), right.into());

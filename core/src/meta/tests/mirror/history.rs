@@ -251,10 +251,10 @@ fn a_directory_moved_under_a_grant_exposes_only_its_later_snapshots() {
     assert!(!can_see(&mut machine, "eve", "r/empty/e/.snapshots/monday/a"));
 }
 
-/// Sets a bucket policy that lets everyone read the prefix `public/`.
-fn open_public_prefix(machine: &mut Machine, bucket: InodeId) {
+/// Sets a bucket policy that lets everyone read the keys below `directory`.
+fn open_prefix(machine: &mut Machine, bucket: InodeId, directory: &str) {
     let grant = PolicyGrant {
-        below: Some("public".parse().unwrap()),
+        below: Some(directory.parse().unwrap()),
         principal: Principal::Group(crate::model::EVERYONE.to_owned()),
         rights: Right::Read.into(),
     };
@@ -270,7 +270,7 @@ fn a_directory_moved_to_a_policy_prefix_exposes_no_older_snapshot() {
     let session = machine.begin(goal(2)).unwrap();
     let bucket = machine.serve_target().bucket;
 
-    open_public_prefix(&mut machine, bucket);
+    open_prefix(&mut machine, bucket, "public");
     machine.in_session(session, |machine| machine.rename(21, "pics/d", "pics/public")).unwrap();
 
     assert!(can_see(&mut machine, "eve", "pics/public/a"));
@@ -279,12 +279,50 @@ fn a_directory_moved_to_a_policy_prefix_exposes_no_older_snapshot() {
 }
 
 #[test]
+fn a_policy_below_a_moved_directory_exposes_no_older_history() {
+    for is_policy_first in [true, false] {
+        let mut machine = with_target();
+        let add_subdirectory = |machine: &mut Machine| {
+            for name in ["r/d/inner/kept", "r/d/inner/secret"] {
+                machine.send(new_file(name, Expect::Absent, 5)).unwrap();
+            }
+        };
+        machine.run_round(goal(2), add_subdirectory).unwrap();
+        machine.grant("r/d/inner", user("bob"), "read").unwrap();
+        machine.take_snapshot("r", "monday").unwrap();
+        let session = machine.begin(goal(3)).unwrap();
+        let bucket = machine.serve_target().bucket;
+
+        if is_policy_first {
+            open_prefix(&mut machine, bucket, "site/inner");
+        }
+        let deleted_file = machine.in_session(session, |machine| {
+            let file = machine.remove("pics/d/inner/secret");
+            machine.rename(21, "pics/d", "pics/site").unwrap();
+            FileTarget::Inode(file.inode)
+        });
+        if !is_policy_first {
+            open_prefix(&mut machine, bucket, "site/inner");
+        }
+
+        assert!(can_see(&mut machine, "eve", "pics/site/inner/kept"));
+        for (reader, has_access) in [("bob", true), ("eve", false)] {
+            let in_snapshot =
+                can_see(&mut machine, reader, "pics/.snapshots/monday/d/inner/secret");
+            let in_trash =
+                machine.as_user(reader, |machine| machine.access().stat(&deleted_file).is_ok());
+            assert_eq!([in_snapshot, in_trash], [has_access; 2], "{reader}");
+        }
+    }
+}
+
+#[test]
 fn a_directory_moved_to_a_policy_prefix_exposes_only_its_later_trash() {
     let mut machine = with_target();
     machine.grant("r/d", user("bob"), "read").unwrap();
     let session = machine.begin(goal(2)).unwrap();
     let bucket = machine.serve_target().bucket;
-    open_public_prefix(&mut machine, bucket);
+    open_prefix(&mut machine, bucket, "public");
 
     let deleted_files = machine.in_session(session, |machine| {
         machine.send(new_file("pics/d/secret", Expect::Absent, 5)).unwrap();

@@ -177,8 +177,10 @@ fn a_path_may_begin_with_a_slash_or_the_s3_scheme() {
 fn a_write_to_a_mistyped_bucket_creates_nothing() {
     User::new().run(
         r#"mkdir d; echo x >d/x; dfs-cli put d/x spelled/x
+        dfs-cli put d/x spelled/gone; dfs-cli rm spelled/gone; dfs-cli snapshot create spelled s
         for line in 'put d/x' 'put -r d' 'cp d/x' 'cp dfs:spelled/x' 'mv dfs:spelled/x' \
-            'sync d' 'append d/x' mkdir; do
+            'sync d' 'append d/x' mkdir 'undelete spelled/gone --to' \
+            'snapshot restore spelled s --to'; do
             fails 3 'no such bucket: misspelled' dfs-cli $line s3://misspelled/x
         done
         fails 3 misspelled dfs-cli stat misspelled"#,

@@ -1,7 +1,7 @@
 //! Parsers for arguments that are names in the cluster. Like local paths, they need not be UTF-8.
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use dfs_client::naming::remote_path::strip_root;
+use dfs_client::naming::remote_path::{RemotePath, strip_root};
 use dfs_client::{FileName, NameBytes};
 use dfs_core::wire::metadata::BucketName;
 use std::os::unix::ffi::OsStrExt;
@@ -11,9 +11,14 @@ pub fn file_name() -> impl TypedValueParser<Value = FileName> {
     OsStringValueParser::new().try_map(FileName::new)
 }
 
-/// Parses the full name of a file, with an optional leading `/` or `s3://`.
-pub fn file_path() -> impl TypedValueParser<Value = FileName> {
-    any_prefix().try_map(|name| FileName::new(&name[..]))
+/// Parses the path to which something is restored. It is in the same cluster, and is not the root.
+pub fn restore_path() -> impl TypedValueParser<Value = RemotePath> {
+    OsStringValueParser::new()
+        .try_map(|text| RemotePath::parse(text.as_bytes(), |_| false))
+        .try_map(|path| match path.name {
+            Some(_) => Ok(path),
+            None => Err("the name must not be empty or the root"),
+        })
 }
 
 /// Parses the full name of a directory, with an optional leading `/` or `s3://` and trailing slash.

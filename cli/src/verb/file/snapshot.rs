@@ -3,7 +3,7 @@
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::deletion::DeletionArgs;
-use crate::command::name_argument::directory_name;
+use crate::command::name_argument::{directory_name, restore_path};
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_reader;
 use crate::view::output::{note, print, print_lines, show};
@@ -158,8 +158,8 @@ struct RestoreArgs {
     #[arg(value_parser = directory_name())]
     path: Option<FileName>,
     /// Restore to this full path instead, as a copy
-    #[arg(long, value_name = "NAME", value_parser = directory_name(), conflicts_with = "dry_run")]
-    to: Option<FileName>,
+    #[arg(long, value_name = "NAME", value_parser = restore_path(), conflicts_with = "dry_run")]
+    to: Option<RemotePath>,
     /// Do not take an undo snapshot first; replaced files are then only in the trash
     #[arg(long, conflicts_with = "to")]
     no_undo: bool,
@@ -322,8 +322,11 @@ impl RestoreArgs {
         let request = RollbackRequest {
             snapshot: name.clone(),
             part: self.path.clone(),
-            to: self.to.clone(),
+            to: self.to.as_ref().and_then(|path| path.name.clone()),
         };
+        if let Some(path) = &self.to {
+            path.check_bucket(client).await?;
+        }
 
         // A restore in place changes existing files, so ask first, and take a snapshot that can
         // undo it.

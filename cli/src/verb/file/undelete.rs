@@ -2,7 +2,7 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::many_files::failure_notes;
-use crate::command::name_argument::{any_prefix, file_name, file_path};
+use crate::command::name_argument::{any_prefix, file_name, restore_path};
 use crate::command::operands::for_each;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
@@ -52,8 +52,8 @@ pub struct UndeleteArgs {
     #[arg(short, long, group = "many", conflicts_with = "id")]
     recursive: bool,
     /// Restore the file under this name
-    #[arg(long, value_name = "NAME", conflicts_with = "many", value_parser = file_path())]
-    to: Option<FileName>,
+    #[arg(long, value_name = "NAME", conflicts_with = "many", value_parser = restore_path())]
+    to: Option<RemotePath>,
     /// Replace an existing file
     #[arg(long, conflicts_with = "many")]
     overwrite: bool,
@@ -156,9 +156,21 @@ impl UndeleteArgs {
         self.restore_all(client, &path.prefix(), scope).await
     }
 
+    /// Checks and returns the value of `--to`, if there is one.
+    async fn new_name(&self, client: &Client) -> Result<Option<FileName>, Failure> {
+        let Some(path) = &self.to else { return Ok(None) };
+        if path.is_directory() {
+            return Err(Failure::new(FailureKind::Usage, "--to must not end with a slash")
+                .hint("specify the full new name"));
+        }
+
+        path.check_bucket(client).await?;
+        Ok(path.name.clone())
+    }
+
     /// Restores the most recently deleted or replaced file with this name.
     async fn restore_name(&self, client: &Client, name: &FileName) -> Result<(), Failure> {
-        let new_name = self.to.clone().unwrap_or_else(|| name.clone());
+        let new_name = self.new_name(client).await?.unwrap_or_else(|| name.clone());
         let file = client.tree().restore(name, new_name, self.replace()).await.map_err(explain)?;
 
         self.report(&restored_message(&ListEntry::File(file)));
@@ -168,8 +180,8 @@ impl UndeleteArgs {
     /// Restores an inode by linking it again, or a revision by copying it.
     async fn restore_id(&self, client: &Client, id: FileTarget) -> Result<(), Failure> {
         let tree = client.tree();
-        let new_name = match &self.to {
-            Some(new_name) => new_name.clone(),
+        let new_name = match self.new_name(client).await? {
+            Some(new_name) => new_name,
             None => last_name(&id, tree.stat(id.clone()).await.map_err(explain)?)?,
         };
 

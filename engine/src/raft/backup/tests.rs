@@ -15,17 +15,30 @@ use std::io::IoSlice;
 
 const LEADER: LeadershipId = LeadershipId(1);
 
-/// Fetches the entries up to `last` from a leader, one per page. Every fifth has no command.
+/// Fetches the entries up to `last` from a leader, one per page.
 fn fetch(tip: BackupCursor, last: u64, leader: LeadershipId) -> Result<Increment, LogMismatch> {
+    fetch_in_pages(tip, last, leader, 1)
+}
+
+/// Fetches the entries up to `last` from a leader. Every fifth has no command.
+fn fetch_in_pages(
+    tip: BackupCursor,
+    last: u64,
+    leader: LeadershipId,
+    entries_per_page: u64,
+) -> Result<Increment, LogMismatch> {
+    let entry = |index: u64| {
+        let tick = Entry::new(ClusterTime(1), leader, Caller::Cluster, Tick);
+        let payload = if index.is_multiple_of(5) { Payload::Blank } else { Payload::Normal(tick) };
+        encode_entry(&LogEntry { log_id: log_id(1, index), payload })
+    };
+
     let mut increment = Increment::to_newest(tip);
     while let Some(position) = increment.next_page() {
-        let tick = Entry::new(ClusterTime(1), leader, Caller::Cluster, Tick);
-        let is_blank = position.next.is_multiple_of(5);
-        let payload = if is_blank { Payload::Blank } else { Payload::Normal(tick) };
-        let entry = encode_entry(&LogEntry { log_id: log_id(1, position.next), payload });
-
-        let next = Some(BackupPosition { next: position.next + 1, end: last + 1, ..position });
-        increment.add_page(&BackupPage { bytes: entries_frame(vec![entry]).unwrap(), next })?;
+        let page_end = (position.next + entries_per_page).min(last + 1);
+        let bytes = entries_frame((position.next..page_end).map(entry).collect()).unwrap();
+        let next = Some(BackupPosition { next: page_end, end: last + 1, ..position });
+        increment.add_page(&BackupPage { bytes, next })?;
     }
     Ok(increment)
 }
@@ -136,7 +149,11 @@ fn increments_grow_one_file_by_their_own_size_also_after_restarts() {
 fn a_chain_is_not_continued_from_another_log_with_the_same_terms_and_indexes() {
     // Entry 10 has no command, so it is the same in both logs.
     let tip = Holder::new().tip();
-    assert!(fetch(tip, 20, LeadershipId(2)).is_err());
+    // A large page contains both the entries that are compared and the new ones.
+    for entries_per_page in [1, 100] {
+        assert!(fetch_in_pages(tip, 20, LEADER, entries_per_page).is_ok());
+        assert!(fetch_in_pages(tip, 20, LeadershipId(2), entries_per_page).is_err());
+    }
     assert!(fetch(tip, 9, LEADER).is_err(), "the leader's log is shorter");
 }
 

@@ -112,6 +112,10 @@ fn damaged_parity_is_recorded_as_a_source_that_does_not_count() {
 fn found_parity_permits_no_deletion() {
     let mut leader = Leader::on(on_hosts(&THREE_HOSTS));
     let shards = leader.forget_conversion();
+
+    // The first parity chunk creates the record of the coding, and the others update it.
+    leader.report_found(&shards[4]);
+    assert!(leader.stages().contains(&Some(CodingStage::Leaving)));
     leader.take_inventories(&shards);
     assert_eq!((leader.replica_count(), leader.margin()), (30, HEALTHY_MARGIN));
     assert!(leader.groups().iter().all(|group| assess(group, &leader.nodes()).chunks_below > 0));

@@ -43,7 +43,8 @@ impl Machine {
         })
     }
 
-    fn revoke(&mut self, text: &str, principal: Principal) -> Result<ChangedGrant, Refusal> {
+    /// Withdraws all rights on the directory named `text`.
+    pub fn revoke(&mut self, text: &str, principal: Principal) -> Result<ChangedGrant, Refusal> {
         self.once(ChangeGrant {
             directory: directory(text),
             principal,

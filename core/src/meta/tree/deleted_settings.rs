@@ -71,9 +71,10 @@ pub fn all(view: &dyn StateReader, root: InodeId) -> Result<Vec<DeletedSettings>
     Ok(records)
 }
 
-/// Lets `clear` drop a setting from the record for the path that `directory` has now.
+/// Lets `clear` drop a setting from the records of `directory`, and of the path that it has now.
 ///
-/// Call it when somebody decides that setting again, so that the old one is no longer offered.
+/// Call it when somebody decides that setting again, so that the old one is no longer offered. A
+/// directory has a record of its own if it was deleted, but stays for its snapshots or versions.
 pub fn supersede(
     tx: &mut Transaction<'_>,
     directory: InodeId,
@@ -85,9 +86,11 @@ pub fn supersede(
 
     for root in past::find_roots(&tx.state, directory)? {
         let path = path_below(&tx.state, root, directory)?;
-        if let Some(mut record) = DELETED_SETTINGS.get(&tx.state, (root, path))? {
-            clear(&mut record);
-            store(tx, root, &record);
+        for mut record in stored(&tx.state, root)? {
+            if record.path == path || record.directory == directory {
+                clear(&mut record);
+                store(tx, root, &record);
+            }
         }
     }
     Ok(())

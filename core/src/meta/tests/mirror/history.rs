@@ -195,6 +195,30 @@ fn the_schedule_of_a_nested_root_pauses_while_it_is_deleted() {
 }
 
 #[test]
+fn a_setting_that_is_withdrawn_from_a_kept_directory_is_not_offered_to_its_successor() {
+    let mut machine = with_nested_root();
+    let kept_path = format!("r/{KEPT_ROOTS_DIRECTORY}/d-{}", machine.inode("r/d"));
+    machine.grant("r/d", user("bob"), "read").unwrap();
+    machine.grant("r/d", user("eve"), "read").unwrap();
+    machine.set_quota("r/d", bytes(1000));
+
+    let replace = |machine: &mut Machine| {
+        machine.remove("r/d/a");
+        machine.remove_directory(21, "r/d", false).unwrap();
+        machine.make_directory(22, "r/d").unwrap();
+    };
+    machine.run_round(goal(2), replace).unwrap();
+
+    machine.revoke(&kept_path, user("eve")).unwrap();
+    machine.set_quota(&kept_path, Quota::default());
+
+    let request = ListDeletedSettings { root: machine.inode("r"), after: None };
+    let offer = machine.access().list_deleted_settings(&request).unwrap().remove(0);
+    assert_eq!(Vec::from_iter(offer.grants.into_keys()), [user("bob")]);
+    assert_eq!(offer.quota, Quota::default());
+}
+
+#[test]
 fn a_bucket_loses_its_grants_when_a_round_reuses_it() {
     let mut machine = with_root("list,read,write");
     let bucket = machine.serve_target().bucket;

@@ -111,12 +111,17 @@ fn every_type_of_event_has_a_sentence() {
     );
 }
 
+/// Returns the disk `/mnt/new` of the host `h4`.
+fn new_disk() -> HostDisk {
+    let directory = "/mnt/new".to_owned();
+    let disk = DiskDescription { directory, device: String::new(), fault: None };
+    HostDisk { host: "h4".to_owned(), disk }
+}
+
 #[test]
 fn events_name_a_disk_unless_it_was_removed_or_replaced_later() {
     let mut node = storage_node(2);
-    let disk =
-        DiskDescription { directory: "/mnt/new".to_owned(), device: String::new(), fault: None };
-    node.disk = Some(HostDisk { host: "h4".to_owned(), disk }).into();
+    node.disk = Some(new_disk()).into();
 
     let replacement = Decision::StorageNodeStarted {
         node: NodeId(2),
@@ -145,9 +150,7 @@ fn events_name_a_disk_unless_it_was_removed_or_replaced_later() {
 #[test]
 fn the_nodes_are_listed_again_only_for_an_unknown_or_restarted_node() {
     let mut node = storage_node(2);
-    let disk =
-        DiskDescription { directory: "/mnt/a".to_owned(), device: String::new(), fault: None };
-    node.disk = Some(HostDisk { host: "h4".to_owned(), disk }).into();
+    node.disk = Some(new_disk()).into();
     let known_nodes = [node];
 
     assert!(has_unknown_disk(&death(), &[]));

@@ -169,18 +169,22 @@ impl FileSystem {
     /// To support NFS file handles, `.` finds any inode by its number, and `..` finds a directory's
     /// parent.
     pub async fn look_up(&self, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
+        let began_at = Instant::now();
         let inode = match name.as_encoded_bytes() {
             b"." => self.volume.find_by_handle(directory).await?,
             b".." => self.volume.find_parent(&self.inode(directory).await?).await?,
             _ => {
+                let request = self.volume.begin_lookup(directory, name);
                 let parent = self.inode(directory).await?;
                 let inode = self.volume.look_up(&parent, name, self.caller.thread).await?;
-                self.volume.update_found(&inode).await?;
+                self.volume.update_found(&inode, began_at).await?;
+
+                drop(request);
                 return Ok(self.entry_in(directory, &parent, &inode));
             }
         };
 
-        self.volume.update_found(&inode).await?;
+        self.volume.update_found(&inode, began_at).await?;
         Ok(self.entry(&inode))
     }
 
@@ -192,11 +196,12 @@ impl FileSystem {
     /// Returns an inode's attributes, after refreshing them and the kernel's page cache if needed.
     pub async fn attributes(&self, inode: InodeNumber) -> Result<Attributes, Errno> {
         let inode = self.inode(inode).await?;
-        // The guard marks a kernel request as running on this inode until the function returns.
-        let _request = inode.state.lock().kernel().begin_request();
 
+        let request = inode.state.lock().kernel().begin_request();
         self.volume.update_attributes(&inode).await?;
         self.volume.drop_unnoticed_stale_pages(&inode).await;
+
+        drop(request);
         Ok(self.volume.attributes(&inode))
     }
 

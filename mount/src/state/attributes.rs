@@ -145,7 +145,8 @@ pub(super) struct StoredTimes {
 impl InodeState {
     /// Returns the attributes, including pending changes, and records that the kernel has them.
     pub fn show(&mut self, number: InodeNumber, ownership: Ownership, now: Instant) -> Attributes {
-        self.handle_shown(now);
+        let cache_time = self.kernel_cache_time(now);
+        self.handle_shown(cache_time, now);
 
         let attributes = self.shown_attributes();
         let (kind, default_mode, device) = match attributes.file_type {
@@ -182,7 +183,7 @@ impl InodeState {
             // link.
             links: self.links.count().max(self.lifecycle.is_draft().into()),
             device,
-            valid: self.kernel_cache_time(now),
+            valid: cache_time,
             owner: ownership.shown_owner(attributes.owner),
         }
     }
@@ -208,7 +209,12 @@ impl InodeState {
         // early end of file.
         let has_older_size = self.handles.is_open() && self.is_rolled_back();
 
-        if may_change || has_older_size || self.is_expired() { Duration::ZERO } else { CACHE_TIME }
+        // Do not cache a file's attributes while another request waits for them. Its reply may be
+        // newer, but the kernel will ignore it.
+        let is_overlapped = !self.is_directory() && self.kernel.awaits_reply();
+
+        let is_unsafe = may_change || has_older_size || is_overlapped || self.is_expired();
+        if is_unsafe { Duration::ZERO } else { CACHE_TIME }
     }
 
     /// Returns the attributes with the pending changes.

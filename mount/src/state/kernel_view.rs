@@ -1,4 +1,8 @@
 //! Tracks which of an inode's attributes and pages the kernel may have cached.
+//!
+//! Linux ignores the attributes in a reply if it has updated or dropped the inode's attributes
+//! since it sent the request (`attr_version` in `fs/fuse/inode.c`). So of two overlapping requests,
+//! the first reply wins, even if the second one is newer.
 
 use super::{InodeState, Lifecycle};
 use crate::job::JobFlag;
@@ -8,6 +12,7 @@ use dfs_client::Revision;
 use dfs_core::limit::KERNEL_LOAN_MAX;
 use dfs_core::time::FileTime;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 
 #[derive(Debug, Default)]
@@ -26,7 +31,9 @@ pub struct KernelView {
     shown: Option<ShownAttributes>,
     /// Until when the kernel may use these attributes without asking.
     attributes_valid_until: Option<Instant>,
-    /// Counts the running requests for the attributes: each holds a clone.
+    /// The last attributes that the kernel was allowed to cache.
+    cacheable: Option<CacheableAttributes>,
+    /// Counts the running lookups and requests for the attributes: each holds a clone.
     requests: Arc<()>,
     /// Set while a job makes the kernel drop its cache.
     drop_job: JobFlag,
@@ -44,6 +51,12 @@ struct LentName {
 struct ShownAttributes {
     size: u64,
     modified: FileTime,
+    changed: FileTime,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct CacheableAttributes {
+    shown_at: Instant,
     changed: FileTime,
 }
 
@@ -68,9 +81,16 @@ impl KernelView {
         self.lent_name.as_ref().filter(|loan| time < loan.until).map(|loan| &loan.name)
     }
 
-    /// Counts a request for the attributes as running, until the result is dropped.
+    /// Counts a lookup or a request for the attributes as running, until the result is dropped.
+    ///
+    /// Drop it just before showing the attributes for the reply.
     pub fn begin_request(&self) -> Arc<()> {
         Arc::clone(&self.requests)
+    }
+
+    /// Returns true if the kernel is waiting for a reply with this inode's attributes.
+    pub(super) fn awaits_reply(&self) -> bool {
+        Arc::strong_count(&self.requests) > 1
     }
 
     /// Records that the kernel may have known the inode before it entered the mount's cache.
@@ -83,21 +103,35 @@ impl KernelView {
     /// Only then is it safe to drop its cache. Otherwise the kernel could ignore a reply in flight,
     /// and read up to a stale size.
     fn is_idle(&self, now: Instant) -> bool {
-        // Each running request for attributes holds a clone of `requests`.
-        self.attributes_valid_until < Some(now) && Arc::strong_count(&self.requests) == 1
+        self.attributes_valid_until < Some(now) && !self.awaits_reply()
     }
 }
 
 impl InodeState {
-    /// Records that the current attributes are being sent to the kernel, which will cache them.
-    pub(super) fn handle_shown(&mut self, now: Instant) {
+    /// Records that the current attributes are being sent to the kernel, valid for `cache_time`.
+    pub(super) fn handle_shown(&mut self, cache_time: Duration, now: Instant) {
+        let changed = self.shown_changed();
         self.kernel.shown = Some(ShownAttributes {
             size: self.size(),
             modified: self.shown_attributes().modified,
-            changed: self.shown_changed(),
+            changed,
         });
+        if !cache_time.is_zero() {
+            self.kernel.cacheable = Some(CacheableAttributes { shown_at: now, changed });
+        }
+
         // Twice the cache time, because the kernel starts its timer only when it gets the reply.
         self.kernel.attributes_valid_until = Some(now + 2 * CACHE_TIME);
+    }
+
+    /// Returns true if the kernel cached attributes of this file after `time` that are outdated.
+    ///
+    /// It keeps them instead of those in the reply to a request from `time`.
+    pub fn has_outdated_attributes_since(&self, time: Instant) -> bool {
+        let is_outdated = |attributes: CacheableAttributes| {
+            attributes.shown_at > time && attributes.changed != self.shown_changed()
+        };
+        !self.is_directory() && self.kernel.cacheable.is_some_and(is_outdated)
     }
 
     /// Records a read by the kernel, which may now have the file's pages in its cache.
@@ -161,9 +195,10 @@ impl InodeState {
 
     /// Marks the kernel's attributes as expired.
     ///
-    /// Returns true if they were still valid. The caller must then make the kernel drop them.
+    /// Returns true if they were still valid, or if an outdated reply may be on its way. The caller
+    /// must then make the kernel drop them.
     pub fn revoke_kernel_attributes(&mut self, now: Instant) -> bool {
-        self.kernel.attributes_valid_until.take() > Some(now)
+        self.kernel.attributes_valid_until.take() > Some(now) || self.kernel.awaits_reply()
     }
 
     /// Marks the kernel's pages as outdated.

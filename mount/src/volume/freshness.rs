@@ -52,13 +52,23 @@ impl Volume {
         self.combine_changes(inode).await
     }
 
-    /// Brings an inode up to date before a lookup returns it to the kernel.
-    pub async fn update_found(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
+    /// Brings an inode up to date before a lookup from `began_at` returns it to the kernel.
+    pub async fn update_found(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        began_at: Instant,
+    ) -> Result<(), Errno> {
         // If another machine has created or changed the same file, commit our changes on top of
         // theirs. Then drop any outdated pages that the kernel would not notice.
         self.check_new_name(inode).await;
         self.combine_changes(inode).await?;
         self.drop_unnoticed_stale_pages(inode).await;
+
+        // If the name is new to the mount, the lookup was not counted as running on this inode.
+        // Another reply may then have given the kernel attributes that it would keep.
+        if inode.state.lock().has_outdated_attributes_since(began_at) {
+            self.expire_attributes(std::slice::from_ref(inode)).await;
+        }
         Ok(())
     }
 

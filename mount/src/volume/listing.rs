@@ -360,6 +360,9 @@ impl Volume {
             };
             let Some(inode) = inode else { continue };
 
+            // If the kernel ignores these attributes, only a lookup can correct the ones it keeps.
+            let needs_lookup = inode.state.lock().has_outdated_attributes_since(directory.asked_at);
+
             let mut attributes = self.attributes(&inode);
             // For `..`, correct only the inode number. The kernel ignores its other attributes.
             if name == ".." && parent.id != self.live.root() {
@@ -376,7 +379,7 @@ impl Volume {
             if let Some((file, lease)) = leased_file.zip(lease.as_ref()) {
                 let mut state = inode.state.lock();
                 state.adopt_access(lease);
-                if inode.id == file.inode && state.can_be_lent(file.revision()) {
+                if inode.id == file.inode && state.can_be_lent(file.revision()) && !needs_lookup {
                     loan = loan.or_else(|| self.leases.lend(parent.id));
                     name_valid = loan.map_or(Duration::ZERO, |loan| loan.validity);
                     if loan.is_some() {

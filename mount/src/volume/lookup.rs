@@ -135,6 +135,13 @@ impl Volume {
         }
     }
 
+    /// Counts a lookup as running on the inode that last had the name, until the result is dropped.
+    pub fn begin_lookup(&self, directory: InodeNumber, name: &OsStr) -> Option<Arc<()>> {
+        let name = EntryName::new(self.live.id(directory).ok()?, name);
+        let inode = self.live.named(&name)?;
+        Some(inode.state.lock().kernel().begin_request())
+    }
+
     /// Looks up a name among the new files, under a lease, in a recent listing, or in the cluster.
     pub async fn look_up(
         &self,

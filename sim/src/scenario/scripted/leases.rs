@@ -32,6 +32,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("No kind of change, through any interface, leaves a mount or its kernel stale."),
         scripted("lease-races", 1, 3, races)
             .shows("A mount does not cache a reply that has crossed a change."),
+        scripted("lookups-overlap", 3, 3, lookups_overlap)
+            .shows("The kernel does not keep the older reply to two overlapping lookups."),
         scripted("leases-recall-each-other", 1, 3, recall_each_other)
             .shows("Two holders that create files in one directory do not block each other."),
         scripted("lease-holder-cut-off", 1, 3, holder_cut_off).shows(
@@ -112,6 +114,17 @@ async fn races(stage: &Stage<'_>) {
             stage.inject(BadLink, Leader).await;
         }
         stage.race_first_read(&tree, subject).await;
+    }
+}
+
+/// Starts lookups after a change is acknowledged, while earlier ones still wait for their replies.
+async fn lookups_overlap(stage: &Stage<'_>) {
+    let tree = stage.create_hot_tree().await;
+    let [subject] = stage.add_subjects(&tree, [Append]).await;
+    stage.read_subject(&tree, Plain, &subject).await;
+
+    for _ in 0..20 {
+        stage.race_lookups(&tree, &subject).await;
     }
 }
 

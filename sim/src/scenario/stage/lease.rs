@@ -10,6 +10,7 @@ use dfs_core::id::MountId;
 use dfs_core::limit::READ_LEASE_TERM;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::wire::metadata::{BucketChange, Versioning};
+use futures_util::future::try_join_all;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,6 +18,8 @@ use tokio::time::{sleep, timeout};
 
 /// The read and the change of a race each begin within this many milliseconds.
 const RACE_OFFSET_MS_MAX: u64 = 30;
+/// The number of lookups that race one change. At one per millisecond, they outlast it.
+const OVERLAPPING_LOOKUPS: u64 = 80;
 
 impl<'s> Stage<'s> {
     /// Creates the hot tree. User 1 has [`HotMount::Holder`], and user 3 is the guest.
@@ -124,6 +127,20 @@ impl<'s> Stage<'s> {
         };
 
         self.step(format_args!("{writer:?} races the first read of {subject}"), race).await;
+    }
+
+    /// Changes a file while a new program calls `stat` on it every millisecond, without a lease.
+    pub async fn race_lookups(&self, tree: &HotTree<'s>, subject: &Subject) {
+        let lookups = try_join_all((0..OVERLAPPING_LOOKUPS).map(async |index| {
+            sleep(Duration::from_millis(index)).await;
+            tree.stat(HotMount::Plain, subject).await
+        }));
+        let race = async {
+            tokio::try_join!(biased; tree.change(Writer::Client, subject), lookups)?;
+            Verdict::Ok(())
+        };
+
+        self.step(format_args!("lookups race a change of {subject}"), race).await;
     }
 
     /// Lets a hostile mount of the guest lease a subject, and misbehave for two terms.

@@ -25,7 +25,7 @@ pub struct Caches {
     pub inodes: BTreeMap<InodeNumber, CachedInode>,
     /// Maps a directory and a name to the name's inode and the time at which the entry expires.
     pub names: BTreeMap<(InodeNumber, String), (InodeNumber, Instant)>,
-    /// Counts the file system's invalidations of attributes, like `attr_version` in Linux.
+    /// Counts the updates and invalidations of attributes, like `attr_version` in Linux.
     pub version: u64,
 }
 
@@ -34,8 +34,8 @@ pub struct Caches {
 pub struct CachedInode {
     pub size: u64,
     modified: Option<FileTime>,
-    /// The value of [`Caches::version`] when the file system last invalidated the attributes.
-    dropped_at: u64,
+    /// The value of [`Caches::version`] when the attributes were last updated or invalidated.
+    version: u64,
     /// When the cached attributes expire. `None` if they are invalid.
     pub valid_until: Option<Instant>,
     /// Whole pages by their numbers. Bytes beyond the end of the file are zero.
@@ -56,16 +56,21 @@ impl Caches {
 
     /// Caches attributes that were requested when [`Caches::version`] was `request_version`.
     ///
-    /// Like Linux, ignores them if they were invalidated after the request.
+    /// Like Linux, ignores them if they were updated or invalidated after the request.
     pub fn update(&mut self, attributes: &Attributes, ttl: Duration, request_version: u64) {
-        let inode = self.inode(attributes.number);
-        if inode.dropped_at <= request_version {
-            // Drop the pages if the modification time changed, as with `FUSE_AUTO_INVAL_DATA`.
-            if inode.modified != Some(attributes.modified) {
-                inode.pages.clear();
-            }
-            inode.set_attributes(attributes, ttl);
+        let inode = self.inodes.entry(attributes.number).or_default();
+        if inode.version > request_version {
+            return;
         }
+
+        // Drop the pages if the modification time changed, as with `FUSE_AUTO_INVAL_DATA`.
+        if inode.modified != Some(attributes.modified) {
+            inode.pages.clear();
+        }
+        inode.set_attributes(attributes, ttl);
+
+        self.version += 1;
+        inode.version = self.version;
     }
 
     /// Caches an up-to-date directory entry, and returns its inode.
@@ -76,7 +81,7 @@ impl Caches {
     /// Caches the reply to a lookup, increments the inode's lookup count, and returns the inode.
     ///
     /// `request_version` is [`Caches::version`] at the time of the request. The attributes are
-    /// ignored if they were invalidated since.
+    /// ignored if they were updated or invalidated since.
     pub fn enter_found(
         &mut self,
         directory: InodeNumber,
@@ -151,7 +156,7 @@ impl KernelCache for SharedCaches {
 
         if let Some(inode) = inodes.get_mut(&inode) {
             inode.valid_until = None;
-            inode.dropped_at = *version;
+            inode.version = *version;
         }
     }
 

@@ -366,6 +366,7 @@ impl Kernel {
 
         loop {
             let mut entries = Vec::new();
+            let cache_version = self.caches().version;
             // `next` is the offset after an entry. Returning true stops the listing: the reply is
             // full.
             self.files.read_directory(handle, offset).await?.fill(|next, name, entry| {
@@ -383,7 +384,7 @@ impl Kernel {
             for (_, name, entry) in
                 entries.into_iter().filter(|(_, name, _)| !matches!(&**name, "." | ".."))
             {
-                self.caches().enter(directory, &name, &entry);
+                self.caches().enter_found(directory, &name, &entry, cache_version);
                 if !names.insert(name) {
                     // Report a duplicate name with an error that the model never expects, so that
                     // the run fails.

@@ -65,6 +65,12 @@ impl HotTree<'_> {
         Ok(())
     }
 
+    /// Reads the size of a subject's file through a mount.
+    pub async fn stat(&self, mount: HotMount, subject: &Subject) -> Verdict {
+        let path = subject.path(subject.versions.borrow().latest);
+        self.probe(Reader::Mount(mount), subject, &Probe::Size(path)).await
+    }
+
     /// Reads what a running mount shows at once, so that it does not wait for a faulty one.
     pub async fn glance(&self, mount: HotMount, subject: &Subject) -> Verdict {
         if !self.mounts.borrow().contains_key(&mount) {

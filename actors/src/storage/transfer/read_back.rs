@@ -118,7 +118,8 @@ pub async fn read_from_disk(
 
     let mut is_disk_readable = test_keys.is_empty() && node.store.can_read_identity().await?;
     for test_key in test_keys {
-        if read(test_key).await.is_ok() {
+        // A disk that returns damaged bytes is online too.
+        if matches!(read(test_key).await, Ok(_) | Err(Refusal::ChunkDamaged)) {
             is_disk_readable = true;
             break;
         }

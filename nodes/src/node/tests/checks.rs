@@ -6,6 +6,8 @@ use dfs_core::wire::chunk::{CheckCopies, CheckedCopies, CopyState, RecordedCopy}
 use dfs_core::wire::metadata::ChangeSettings;
 use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace};
 use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A disk whose reads of segment files fail if they begin before the offset `unreadable`.
@@ -91,71 +93,126 @@ impl DiskFile for UnreadableFile {
     }
 }
 
-#[tokio::test]
-async fn an_unreadable_copy_counts_as_damaged_if_the_disk_reads_others() {
-    let mut cluster = TestCluster::new();
-    let _metadata = cluster.metadata_node().await;
+/// An offset in the first segment that lies within the first chunk of [`TwoChunks`].
+const IN_FIRST_CHUNK: u64 = 10_000;
+/// An offset in the first segment that lies within the second chunk of [`TwoChunks`].
+const IN_SECOND_CHUNK: u64 = 450_000;
 
-    let role = RoleSettings::Storage {
-        metadata: vec![cluster.metadata.into()],
-        reserve: Some(Default::default()),
-        disk_kind: None,
-    };
-    let settings = cluster.settings(role, 1);
-    let unreadable: Arc<AtomicU64> = Arc::default();
-    let disk = UnreadableDisk {
-        disk: DirectoryDisk::open(&settings.data).unwrap(),
-        unreadable: unreadable.clone(),
-    };
-    let storage = cluster.start_on(settings, Arc::new(disk)).await;
+/// A cluster whose only storage node holds two chunks on an [`UnreadableDisk`].
+struct TwoChunks {
+    client: TestClient,
+    storage: Node,
+    _metadata: Node,
+    _cluster: TestCluster,
+    /// The storage node's address.
+    to: Destination,
+    /// The file that contains both chunks.
+    segment: PathBuf,
+    /// The offset before which reads of the segment fail.
+    unreadable: Arc<AtomicU64>,
+    /// Asks for the two chunks, and for a third that does not exist.
+    request: CheckCopies,
+    /// The state of either chunk while it is intact.
+    intact: CopyState,
+}
 
-    let client = cluster.client();
-    client.wait_for_storage(1).await;
+impl TwoChunks {
+    async fn start() -> TwoChunks {
+        let mut cluster = TestCluster::new();
+        let metadata = cluster.metadata_node().await;
 
-    // Store only one replica of each chunk. `key(..).of` adds an idempotency key to the request.
-    let changes = vec![SettingChange { key: SettingKey::Replication, value: 1 }];
-    client.call(&key(u128::MAX).of(ChangeSettings { changes })).await.unwrap();
+        let role = RoleSettings::Storage {
+            metadata: vec![cluster.metadata.into()],
+            reserve: Some(Default::default()),
+            disk_kind: None,
+        };
+        let settings = cluster.settings(role, 1);
+        let segment = settings.data.join("segments/00000000.seg");
+        let unreadable: Arc<AtomicU64> = Arc::default();
+        let disk = UnreadableDisk {
+            disk: DirectoryDisk::open(&settings.data).unwrap(),
+            unreadable: unreadable.clone(),
+        };
+        let storage = cluster.start_on(settings, Arc::new(disk)).await;
 
-    let content = vec![7; 300_000];
-    let TestUpload { commit, request: first, to } = client.create("a", content.len()).await;
-    let reply = client.write(&first, to, &content).await.unwrap();
-    let second = WriteChunk { index: ChunkIndex(1), ..first.clone() };
-    client.write(&second, to, &content).await.unwrap();
-    let info = client.commit(commit, &first, &reply).await;
-    let page = client.holders(&info).await;
+        let client = cluster.client();
+        client.wait_for_storage(1).await;
 
-    // Check the two written chunks, and a third that does not exist.
-    let copies = [0, 1, 2]
-        .map(|index| RecordedCopy { index: ChunkIndex(index), epoch: first.placement.epoch });
-    let request =
-        CheckCopies { blob: first.placement.blob, copies: copies.to_vec(), token: page.tokens[0] };
-    let check = async |request: &CheckCopies| -> Result<Vec<CopyState>, CallError> {
+        // Store only one replica of each chunk. `key(..).of` adds an idempotency key to the request.
+        let changes = vec![SettingChange { key: SettingKey::Replication, value: 1 }];
+        client.call(&key(u128::MAX).of(ChangeSettings { changes })).await.unwrap();
+
+        let content = vec![7; 300_000];
+        let TestUpload { commit, request: first, to } = client.create("a", content.len()).await;
+        let reply = client.write(&first, to, &content).await.unwrap();
+        let second = WriteChunk { index: ChunkIndex(1), ..first.clone() };
+        client.write(&second, to, &content).await.unwrap();
+        let info = client.commit(commit, &first, &reply).await;
+        let page = client.holders(&info).await;
+
+        let copies = [0, 1, 2]
+            .map(|index| RecordedCopy { index: ChunkIndex(index), epoch: first.placement.epoch });
+        let request = CheckCopies {
+            blob: first.placement.blob,
+            copies: copies.to_vec(),
+            token: page.tokens[0],
+        };
+
+        TwoChunks {
+            client,
+            storage,
+            _metadata: metadata,
+            _cluster: cluster,
+            to,
+            segment,
+            unreadable,
+            request,
+            intact: CopyState::Intact { checksum: reply.checksum },
+        }
+    }
+
+    async fn check(&self, request: &CheckCopies) -> Result<Vec<CopyState>, CallError> {
         let end = Instant::now() + PATIENCE;
         let CheckedCopies { states } =
-            client.peers.call(&to, ConnectionClass::Control, request, end).await?;
+            self.client.peers.call(&self.to, ConnectionClass::Control, request, end).await?;
         Ok(states)
-    };
+    }
+}
 
-    let intact = CopyState::Intact { checksum: reply.checksum };
-    assert_eq!(check(&request).await, Ok(vec![intact, intact, CopyState::Missing]));
+#[tokio::test]
+async fn an_unreadable_copy_counts_as_damaged_if_the_disk_reads_others() {
+    let node = TwoChunks::start().await;
+    let (request, intact) = (&node.request, node.intact);
+    assert_eq!(node.check(request).await, Ok(vec![intact, intact, CopyState::Missing]));
 
     // Only the first chunk is unreadable. The node can read another one, so it blames the replica.
-    unreadable.store(10_000, Ordering::Relaxed);
-    assert_eq!(check(&request).await, Ok(vec![CopyState::Damaged, intact, CopyState::Missing]));
+    node.unreadable.store(IN_FIRST_CHUNK, Ordering::Relaxed);
+    assert_eq!(node.check(request).await, Ok(vec![CopyState::Damaged, intact, CopyState::Missing]));
 
     // Now all reads fail, which says nothing about the replica.
-    unreadable.store(u64::MAX, Ordering::Relaxed);
-    let second_only = CheckCopies { copies: copies[1..2].to_vec(), ..request.clone() };
-    assert_eq!(check(&second_only).await, Ok(vec![CopyState::Unreadable]));
+    node.unreadable.store(u64::MAX, Ordering::Relaxed);
+    let second_only = CheckCopies { copies: request.copies[1..2].to_vec(), ..request.clone() };
+    assert_eq!(node.check(&second_only).await, Ok(vec![CopyState::Unreadable]));
 
-    let metrics = storage.metrics().await;
+    let metrics = node.storage.metrics().await;
     for sample in ["dfs_chunks_damaged_total 1", "dfs_chunks_checked_total 4"] {
         assert!(metrics.lines().any(|line| line == sample), "no {sample} in:\n{metrics}");
     }
     assert!(!metrics.contains("dfs_chunk_read_errors_total 0"));
 
     let wrong_blob = CheckCopies { blob: BlobId { random: 1, ..request.blob }, ..request.clone() };
-    assert_eq!(check(&wrong_blob).await, Err(CallError::Refused(Refusal::TokenInvalid)));
-    let oversized_request = CheckCopies { copies: vec![copies[0]; 17], ..request };
-    assert_eq!(check(&oversized_request).await, Err(CallError::Refused(Refusal::TooLarge)));
+    assert_eq!(node.check(&wrong_blob).await, Err(CallError::Refused(Refusal::TokenInvalid)));
+    let oversized_request = CheckCopies { copies: vec![request.copies[0]; 17], ..request.clone() };
+    assert_eq!(node.check(&oversized_request).await, Err(CallError::Refused(Refusal::TooLarge)));
+}
+
+#[tokio::test]
+async fn an_unreadable_copy_counts_as_damaged_if_the_other_chunks_are_corrupt() {
+    let node = TwoChunks::start().await;
+    let segment = std::fs::File::options().write(true).open(&node.segment).unwrap();
+    segment.write_all_at(b"rot", IN_SECOND_CHUNK).unwrap();
+    node.unreadable.store(IN_FIRST_CHUNK, Ordering::Relaxed);
+
+    let states = node.check(&node.request).await;
+    assert_eq!(states, Ok(vec![CopyState::Damaged, CopyState::Damaged, CopyState::Missing]));
 }

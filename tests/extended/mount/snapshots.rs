@@ -216,6 +216,7 @@ fn samba_shows_previous_versions_with_the_settings_of_the_manual() {
 /// A snapshot restore works within a nearly full quota, and continues after one path fails.
 ///
 /// The file `a` cannot be restored because a directory with a quota has taken its name.
+/// A busy debug build can take more than 30 s to list the 509 levels of `long`.
 ///
 /// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, and
 /// `soon COMMAND` retries until it succeeds.
@@ -226,7 +227,7 @@ fn a_restore_makes_space_in_a_quota_and_goes_on_after_a_name_that_it_cannot_rest
         long=t/$(for n in {1..509}; do printf d/; done)f; $DFS put - $PREFIX/$long <<<deep; echo a > t/a; echo z > t/z; $DFS snapshot create $PREFIX/t s
         mkdir t/q/old; mv t/q/a* t/q/old; rm t/a t/z; mkdir t/a; $DFS quota $PREFIX/t/a --files 1; $DFS put - $PREFIX/$long --overwrite <<<other
         fails 'not restored: a: ' $DFS snapshot restore $PREFIX/t s --yes; is z $DFS cat $PREFIX/t/z; soon diff -r t/q $LOCAL/q
-        fails 'a name' $DFS sync dfs:$PREFIX/t/.snapshots/s $LOCAL/synced; is z cat $LOCAL/synced/z
+        fails 'a name' $DFS sync --timeout 5m dfs:$PREFIX/t/.snapshots/s $LOCAL/synced; is z cat $LOCAL/synced/z
         $DFS snapshot create $PREFIX/t later; fails 'earlier snapshot first' $DFS snapshot diff $PREFIX/t later s; $DFS du $PREFIX/t/.snapshots/s"#;
     Mounted::new(Cluster::start(1, 1), &[]).run(script);
 }

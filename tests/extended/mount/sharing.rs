@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, bytes, wait_until};
 use dfs_tests::mount::{MIB, Mounted, wait_for_exit};
 use dfs_tests::needs;
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{Read, Seek, Write};
 use std::os::unix::fs::FileExt;
 
 /// Rewriting a file keeps its inode. Other clients see the old content or a prefix of the new one.
@@ -32,6 +32,33 @@ pub fn others_see_a_new_content_grow_in_place() {
         early_reader.read_to_end(&mut bytes_read).is_ok() && bytes_read == new,
         "an open reader has the same inode"
     );
+}
+
+/// An invalidation during the lookup would make the kernel ignore its reply, and keep the old size.
+#[test]
+fn an_open_right_after_a_remote_append_knows_the_new_size() {
+    needs!();
+    let writer = Mounted::shared();
+
+    for (kind, options) in [("shared", [].as_slice()), ("personal", &["--personal"])] {
+        let reader = writer.mount_again(options);
+        for round in 0..5 {
+            let name = format!("{kind}-{round}");
+            let append = |mount: &Mounted, bytes: &[u8]| {
+                let file = File::options().create(true).append(true).open(mount.path(&name));
+                let mut file = file.unwrap();
+                file.write_all(bytes).unwrap();
+                file.stream_position().unwrap()
+            };
+
+            append(&writer, &[1; 100]);
+            assert_eq!(fs::metadata(reader.path(&name)).unwrap().len(), 100);
+            append(&writer, &[2; 900]);
+
+            // Like `mmap` and `sendfile`, an append uses the kernel's size without refreshing it.
+            assert_eq!(append(&reader, &[3]), 1001, "{name}");
+        }
+    }
 }
 
 #[test]

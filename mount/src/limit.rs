@@ -66,7 +66,7 @@ pub const STORING_BYTES_MAX: usize = (chunks_in_memory(PARALLEL) + chunks_in_mem
     * dfs_core::limit::CHUNK_BYTES_DEFAULT as usize;
 /// Maximum memory for the read-ahead of all files, in bytes.
 pub const READ_AHEAD_BYTES_MAX: usize = 44 * MIB;
-/// Valid totals of the [`MetadataMemory`]. The mount's memory bound assumes 56 MiB here.
+/// Valid totals of the `MetadataMemory`. The mount's memory bound assumes 56 MiB here.
 pub const INODE_CACHE_BYTES: RangeInclusive<usize> = MIB / 16..=2048 * MIB;
 /// Estimated memory of an inode, excluding its names and extended attributes.
 pub const INODE_OVERHEAD_BYTES: usize = 1024;

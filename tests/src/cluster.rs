@@ -456,7 +456,7 @@ pub fn bytes(length: usize, seed: u64) -> Vec<u8> {
     bytes
 }
 
-/// The right to run a cluster. At most [`CLUSTERS_MAX`] exist at the same time.
+/// The right to run a cluster. At most `CLUSTERS_MAX` exist at the same time.
 pub struct ClusterPermit;
 
 static RUNNING_CLUSTERS: Mutex<usize> = Mutex::new(0);

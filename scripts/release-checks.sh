@@ -41,12 +41,9 @@ shared_code=("${manifests[@]}" {sha256,core,transport,supervision,engine,actors,
 program=("${shared_code[@]}" gateway dashboard csi transfer lab cli)
 simulator=("${shared_code[@]}" sim ':!sim/mutants')
 no_unit_tests=(':!*/tests/*' ':!*/tests.rs')
-# This file names the checked commit, so it is written after the checks and must not outdate them.
-no_commit_id=":!formats/releases/$version/commit"
-process_tests=("${program[@]}" "${no_unit_tests[@]}" tests formats ':!formats/README.md'
-    "$no_commit_id")
+process_tests=("${program[@]}" "${no_unit_tests[@]}" tests formats ':!formats/README.md')
 hosts=("${program[@]}" "${no_unit_tests[@]}" scripts/hosts{,.sh} packaging/dfs.service)
-all_code=(. ':!*.md' ':!docs' ':!scripts' ':!packaging' ':!sim/mutants' ':!.github' "$no_commit_id")
+all_code=(. ':!*.md' ':!docs' ':!scripts' ':!packaging' ':!sim/mutants' ':!.github')
 
 # nightly PART PATHSPEC ...
 nightly() { check "$1" foreground none ".ci/nightly $1" .ci/nightly "${@:2}"; }
@@ -67,7 +64,7 @@ mutant() {
     check "mutant:$name" background mutants "scripts/mutants --no-build $name" "${files[@]}"
 }
 
-check formats foreground none formats_are_recorded formats/releases "$no_commit_id"
+check formats foreground none formats_are_recorded formats/releases
 
 # These cover the parts `scenarios` and `sweeps` of .ci/nightly, in smaller steps.
 check scenarios background optimised "simulate scenarios" "${simulator[@]}" "${no_unit_tests[@]}"

@@ -244,11 +244,11 @@ fn a_follower_far_behind_catches_up_by_a_snapshot_under_load() {
         wait_until("the follower has caught up", || {
             metric(follower, "dfs_raft_applied_index") >= applied_index
         });
-        let snapshot_index = metric(follower, "dfs_raft_snapshot_index");
-        assert!(
-            snapshot_index > index_at_kill && installed_snapshots() > installs_before,
-            "no snapshot was installed: {snapshot_index}, after {index_at_kill}"
-        );
+        // The follower reports the new applied index before it finishes installing the snapshot.
+        wait_until(&format!("the follower installed a snapshot after {index_at_kill}"), || {
+            metric(follower, "dfs_raft_snapshot_index") > index_at_kill
+                && installed_snapshots() > installs_before
+        });
 
         // Force a failover while the uploads continue.
         let leader = cluster.leader();

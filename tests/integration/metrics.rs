@@ -1,7 +1,7 @@
 //! Tests the metrics that nodes report to Prometheus.
 
 use dfs_tests::cluster::{Cluster, wait_until};
-use dfs_tests::metrics::{http_request, metrics, value};
+use dfs_tests::metrics::{http_request, metrics, sample, value};
 
 #[test]
 fn every_node_serves_metrics_and_refuses_invalid_requests() {
@@ -14,17 +14,23 @@ fn every_node_serves_metrics_and_refuses_invalid_requests() {
         assert!(http_request(&storage, garbage).starts_with("HTTP/1.1 4"), "{garbage:?}");
     }
 
-    let page = metrics(&storage);
+    // The node counts a request only after it has sent the reply.
     let writes_metric =
         "dfs_requests_total{service=\"chunks\",method=\"write_chunk\",outcome=\"done\"}";
+    wait_until("the write is counted", || value(&metrics(&storage), writes_metric) > 0.0);
+
+    let page = metrics(&storage);
     assert_eq!(value(&page, writes_metric), 1.0);
     assert!(value(&page, "dfs_disk_bytes_total{operation=\"write\"}") >= 100_000.0);
     assert!(value(&page, "dfs_network_bytes_total{direction=\"received\"}") >= 100_000.0);
     assert!(value(&page, "process_cpu_seconds_total") > 0.0);
     assert!(value(&page, "process_resident_memory_bytes") > 1_000_000.0);
 
+    // A busy leader omits the cluster-wide metrics, so check a page that has them.
+    let mut leader_page = String::new();
     wait_until("the leader counts the storage node", || {
-        value(&metrics(&metadata), "dfs_storage_nodes{state=\"alive\"}") == 1.0
+        leader_page = metrics(&metadata);
+        sample(&leader_page, "dfs_storage_nodes{state=\"alive\"}") == Some(1.0)
     });
-    assert_eq!(value(&metrics(&metadata), "dfs_files"), 1.0);
+    assert_eq!(value(&leader_page, "dfs_files"), 1.0);
 }

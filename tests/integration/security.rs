@@ -34,11 +34,11 @@ fn certificates_of_another_authority_are_refused() {
     list_with_authority(&foreign.join("ca.pem")).fails(5, "certificate");
     list_with_authority(&cluster.path().join("certs").join("ca.pem")).fails(8, "trust domain");
 
-    let log = std::fs::read_to_string(cluster.path().join("nodes/metadata-1/log")).unwrap();
-    assert!(
-        log.to_lowercase().contains("certificate"),
-        "the log does not say why the node refused:\n{log}"
-    );
+    // The client can exit before the node has logged the failed handshake.
+    wait_until("the node's log names the certificate as the cause", || {
+        let log = std::fs::read_to_string(cluster.path().join("nodes/metadata-1/log")).unwrap();
+        log.to_lowercase().contains("certificate")
+    });
 }
 
 /// Adds the paths of all key files below a directory to `keys`.

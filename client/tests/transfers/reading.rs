@@ -5,6 +5,7 @@ use crate::finding::{download, upload};
 use crate::storage::Fault;
 use dfs_client::{ClientError, ClientSettings, DownloadRequest, ErrorKind};
 use dfs_core::id::NodeId;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -121,17 +122,22 @@ async fn a_slow_caller_is_not_overrun() {
     let mut reader = client.download(&file, &request).unwrap();
 
     let mut bytes = Vec::new();
+    let mut requested_chunks = BTreeSet::new();
     let mut read_ahead_max = 0;
     while let Some(piece) = reader.next().await.unwrap() {
         tokio::time::sleep(Duration::from_millis(5)).await;
         bytes.extend_from_slice(&piece);
+
+        // Count each chunk once, because the client repeats late reads on a busy machine.
+        let requests = cluster.storage.iter().flat_map(|node| node.take_reads());
+        requested_chunks.extend(requests.map(|request| request.chunk.index.0));
         // The read-ahead is the chunks requested minus the 64 KiB chunks consumed.
-        read_ahead_max = read_ahead_max.max(reads(&cluster) - bytes.len() as u64 / 65536);
+        read_ahead_max = read_ahead_max.max(requested_chunks.len() - bytes.len() / 65536);
     }
 
     assert_eq!(bytes, content(LENGTH));
-    // Five chunks are read ahead. On a busy machine, a few late reads are repeated.
-    assert!(read_ahead_max <= 7, "{read_ahead_max} chunks were read ahead");
+    // The download has memory for its three parallel reads, and for two more chunks.
+    assert!(read_ahead_max <= 5, "{read_ahead_max} chunks were read ahead");
 }
 
 #[tokio::test]

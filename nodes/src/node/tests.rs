@@ -11,7 +11,7 @@ use dfs_core::id::{
     BlobId, BootId, ChunkIndex, GroupIndex, Incarnation, InodeId, OperationId, RequestId, Role,
     UploadNonce,
 };
-use dfs_core::limit::STORE_READS_PER_CLIENT_MAX;
+use dfs_core::limit::{READ_LEASE_TERM, STORE_READS_PER_CLIENT_MAX};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{ClusterTime, FileTime};
@@ -34,6 +34,8 @@ use dfs_transport::authority::Authority;
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::Identity;
 use dfs_transport::peers::{ConnectionClass, Destination, Peers};
+use std::fmt::Debug;
+use std::ops::RangeBounds;
 use std::path::Path;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -69,6 +71,27 @@ struct ServingCluster {
     metadata: Node,
     storage: Vec<Node>,
     client: TestClient,
+}
+
+/// A lease ended before the steps that need it were done.
+struct LeaseLost;
+
+/// Fails the test unless a lease that was requested at `started_at` can have expired by now.
+fn assert_term_passed(started_at: Instant) {
+    let elapsed = started_at.elapsed();
+    assert!(elapsed >= READ_LEASE_TERM, "the lease was lost after only {elapsed:?}");
+}
+
+/// Runs `attempt`, and repeats it if its lease expires, as on a starved machine.
+async fn repeat_after_expiry(attempt: impl AsyncFn() -> Result<(), LeaseLost>) {
+    const ATTEMPTS_MAX: usize = 5;
+
+    for _ in 0..ATTEMPTS_MAX {
+        if attempt().await.is_ok() {
+            return;
+        }
+    }
+    panic!("the lease expired in each of {ATTEMPTS_MAX} attempts");
 }
 
 /// Returns the deadline for a single request.
@@ -552,45 +575,70 @@ async fn every_metric_in_the_alarms_the_grafana_dashboard_and_the_manual_exists(
     drop(client);
 }
 
+/// Waits until one sample of a node's metrics is within `expected`.
+///
+/// A single reading would depend on luck, because the nodes also send requests to each other, and
+/// a request is counted only after its reply has been sent.
+async fn expect_sample(node: &Node, sample: &str, expected: impl RangeBounds<f64> + Debug) {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        let page = node.metrics().await;
+        if sample_value(&page, sample).is_some_and(|value| expected.contains(&value)) {
+            return;
+        }
+
+        assert!(Instant::now() < end, "{sample} is not within {expected:?}:\n{page}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Returns the value of `sample`, which is a metric's name with its labels.
+fn sample_value(page: &str, sample: &str) -> Option<f64> {
+    let value = page.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' '))?;
+    Some(value.parse().unwrap())
+}
+
 #[tokio::test]
 async fn metrics_count_the_work_of_the_node() {
     let ServingCluster { cluster: _cluster, metadata, storage, client } =
         TestCluster::serving().await;
-    let value = |page: &str, sample: &str| -> f64 {
-        let line = page.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' '));
-        line.unwrap_or_else(|| panic!("no {sample} in:\n{page}")).parse().unwrap()
-    };
 
-    let refusals_sample =
-        "dfs_requests_total{service=\"namespace\",method=\"stat_file\",outcome=\"refused\"}";
     let outcome = client.call(&StatFile { target: FileTarget::Inode(InodeId(77)) }).await;
     assert_eq!(outcome.unwrap_err(), CallError::Refused(Refusal::NotFound));
+    let refusals =
+        r#"dfs_requests_total{service="namespace",method="stat_file",outcome="refused"}"#;
+    expect_sample(&metadata, refusals, 1.0..=1.0).await;
 
-    let page = metadata.metrics().await;
-    assert_eq!(value(&page, refusals_sample), 1.0);
-    assert_eq!(value(&page, "dfs_raft_is_leader"), 1.0);
-    assert_eq!(value(&page, "dfs_storage_nodes{state=\"alive\"}"), 3.0);
-    assert!(value(&page, "dfs_raft_applied_index") >= 4.0, "initialised, and three registrations");
-    assert!(value(&page, "dfs_disk_operation_duration_seconds_count{operation=\"fsync\"}") >= 4.0);
-    assert_eq!(value(&page, "dfs_permits_held{pool=\"namespace\"}"), 0.0);
-    assert!(value(&page, "dfs_disk_free_bytes") <= value(&page, "dfs_disk_size_bytes"));
+    expect_sample(&metadata, "dfs_raft_is_leader", 1.0..=1.0).await;
+    expect_sample(&metadata, r#"dfs_storage_nodes{state="alive"}"#, 3.0..=3.0).await;
+    expect_sample(&metadata, r#"dfs_connections{role="storage"}"#, 3.0..).await;
 
-    for queue in ["NamespaceActor", "raft-log", "raft-apply"] {
-        // The leader may be writing its first events.
-        assert!(value(&page, &format!("dfs_queue_length{{queue=\"{queue}\"}}")) <= 2.0);
-    }
+    // The cluster was initialised, and three storage nodes have registered.
+    let flushes = r#"dfs_disk_operation_duration_seconds_count{operation="fsync"}"#;
+    expect_sample(&metadata, flushes, 4.0..).await;
+    expect_sample(&metadata, "dfs_raft_applied_index", 4.0..).await;
     for direction in ["received", "sent"] {
         let bytes =
-            format!("dfs_service_bytes_total{{service=\"membership\",direction=\"{direction}\"}}");
-        assert!(value(&page, &bytes) > 50.0, "registrations and heartbeats: {page}");
+            format!(r#"dfs_service_bytes_total{{service="membership",direction="{direction}"}}"#);
+        expect_sample(&metadata, &bytes, 51.0..).await;
     }
-    assert!(value(&page, "dfs_connections{role=\"storage\"}") >= 3.0);
 
-    let page = storage[0].metrics().await;
-    assert!(value(&page, "dfs_heartbeats_total{outcome=\"done\"}") >= 1.0);
-    assert_eq!(value(&page, "dfs_permits_limit{pool=\"primary_writes\"}"), 32.0);
-    for queue in ["chunk-writes", "chunk-flushes"] {
-        assert_eq!(value(&page, &format!("dfs_queue_length{{queue=\"{queue}\"}}")), 0.0);
+    let disk_size = sample_value(&metadata.metrics().await, "dfs_disk_size_bytes").unwrap();
+    expect_sample(&metadata, "dfs_disk_free_bytes", ..=disk_size).await;
+
+    // Finished requests hold no permits, and are in no queue.
+    expect_sample(&metadata, r#"dfs_permits_held{pool="namespace"}"#, 0.0..=0.0).await;
+    for queue in ["NamespaceActor", "raft-log", "raft-apply"] {
+        let length = format!(r#"dfs_queue_length{{queue="{queue}"}}"#);
+        expect_sample(&metadata, &length, 0.0..=0.0).await;
     }
-    assert_eq!(value(&page, "dfs_actor_running{actor=\"ChunkStoreActor\"}"), 1.0);
+
+    let storage = &storage[0];
+    expect_sample(storage, r#"dfs_heartbeats_total{outcome="done"}"#, 1.0..).await;
+    expect_sample(storage, r#"dfs_permits_limit{pool="primary_writes"}"#, 32.0..=32.0).await;
+    expect_sample(storage, r#"dfs_actor_running{actor="ChunkStoreActor"}"#, 1.0..=1.0).await;
+    for queue in ["chunk-writes", "chunk-flushes"] {
+        let length = format!(r#"dfs_queue_length{{queue="{queue}"}}"#);
+        expect_sample(storage, &length, 0.0..=0.0).await;
+    }
 }

@@ -340,6 +340,12 @@ fn a_disk_is_not_removed_if_the_others_have_no_space() {
     site.start_unchanged(3);
     site.problem("storage_disks_full");
 
+    // Wait for both disks. The first one to return raises the problem, but the space check ignores
+    // a disk that is still offline.
+    for node in ["storage-3", "storage-4"] {
+        site.until_state(node, "alive");
+    }
+
     // Try to remove the fuller of machine 3's nodes, storage-3 and storage-4 (indexes 2 and 3).
     let nodes = site.json("nodes");
     let fullest =

@@ -56,7 +56,12 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
             fs::write(reader.join("new"), "").unwrap_err().kind(),
             ErrorKind::ReadOnlyFilesystem
         );
-        assert_eq!(kubelet.mounts().len(), 3 + 2 * round, "each target gets one further mount");
+
+        // Poll, because the mounter removes its scratch mount only after the pod has the volume.
+        let mount_count = 3 + 2 * round;
+        wait_until(&format!("each target has one further mount, {mount_count} in all"), || {
+            kubelet.mounts().len() == mount_count
+        });
     }
 
     // A new pod cannot start while the mount hangs.

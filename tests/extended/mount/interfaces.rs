@@ -87,7 +87,8 @@ fn a_program_in_a_directory_that_s3_has_emptied_sees_the_next_object() {
 
 /// `undelete --as-of` restores overwritten, replaced and deleted files to their earlier content.
 ///
-/// It leaves newer files alone, and a name to which an older file was moved.
+/// It leaves newer files alone, and a name to which an older file was moved. The command converts
+/// the time into an age, so the edits start well after it, where a stall cannot move the cutoff.
 ///
 /// In the script, `is TEXT COMMAND` checks the output, and `fails TEXT COMMAND` expects an error.
 #[test]
@@ -95,7 +96,7 @@ fn one_command_restores_a_tree_whose_files_were_overwritten() {
     needs!();
     Mounted::shared().run(
         r#"mkdir -p t/d; for name in t/a t/d/b t/c t/e t/from t/to; do echo good > $name; done; chmod 600 t/a
-        sleep 2.5; time=$(date -u -d '1 second ago' '+%F %T')
+        sync t/a t/d/b t/c t/e t/from t/to; time=$(date -u -d '3 seconds' '+%F %T'); sleep 8
         echo bad > t/a; echo worse > t/a; echo bad > t/new; mv t/new t/d/b; rm t/c; echo later > t/later; rm t/later; echo kept > t/kept
         moved=$(stat -c %i t/from); mv t/from t/to
         $DFS undelete -r $PREFIX/t --as-of "$time" 2>&1 | grep -q 'restored 3 files.*1 file (name in use).*1 file (written after'; is $moved stat -c %i t/to

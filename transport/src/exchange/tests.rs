@@ -407,30 +407,34 @@ async fn only_temporary_errors_are_retryable() {
 #[tokio::test]
 async fn a_peer_that_sends_keep_alives_has_more_time() {
     let fixture = Fixture::new();
+    // The request's only byte tells the server for how many seconds to work.
     let (peers, to) = pair(&fixture, |request, mut exchange| async move {
-        exchange.keep_alive_while(sleep(Duration::from_millis(1500))).await;
+        let work_time = Duration::from_secs(request.0[0].into());
+        exchange.keep_alive_while(sleep(work_time)).await;
         let _ = exchange.reply(&request).await;
     });
 
-    // The server needs 1.5 s. A call fails after `silence_ms` without a frame, or `total_ms`
-    // overall.
-    let call = async |silence_ms, total_ms| {
+    // A call fails after `silence_ms` without a frame, or `total_ms` overall.
+    let call = async |work_seconds: u8, silence_ms, total_ms| {
+        let request = Echo(vec![work_seconds]);
         let silence = Duration::from_millis(silence_ms);
         let deadline = Instant::now() + Duration::from_millis(total_ms);
-        let exchange = peers
-            .open_patiently(&to, ConnectionClass::Control, &request(), silence, deadline)
-            .await;
+        let exchange =
+            peers.open_patiently(&to, ConnectionClass::Control, &request, silence, deadline).await;
         exchange.unwrap().receive_message::<Echo>().await
     };
 
-    assert_eq!(call(1000, 10_000).await, Ok(request()));
+    assert_eq!(call(2, 1000, 10_000).await, Ok(Echo(vec![2])));
+
+    // Timeouts pause while this process gets no CPU time, but the server's sleep does not. So the
+    // server must work for much longer, or its reply could arrive first on a busy machine.
     assert_eq!(
-        call(100, 10_000).await,
+        call(20, 100, 60_000).await,
         Err(CallError::TimedOut),
         "the first keep-alive is too late"
     );
     assert_eq!(
-        call(1000, 1200).await,
+        call(20, 1000, 1200).await,
         Err(CallError::TimedOut),
         "keep-alives do not extend the deadline for ever"
     );

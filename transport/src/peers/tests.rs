@@ -347,11 +347,15 @@ async fn callers_share_one_attempt_and_fail_fast_while_backing_off() {
 
     // Each failure makes the next wait longer, up to a second and a half.
     let mut waits = Vec::new();
+    let mut last_call_at = Instant::now();
     for attempt in 2..=7 {
-        let start = Instant::now();
+        // Measure from before the previous failure, so that a stall of this thread cannot make the
+        // wait look shorter.
+        let start = last_call_at;
         while client.shared.quinn.stats().outgoing_handshakes < attempt {
-            assert!(call(&client, &wrong_node).await.is_err());
             tokio::time::sleep(Duration::from_millis(2)).await;
+            last_call_at = Instant::now();
+            assert!(call(&client, &wrong_node).await.is_err());
         }
         waits.push(start.elapsed());
     }

@@ -42,6 +42,14 @@ impl TestClient {
         self.call_until(request, deadline()).await
     }
 
+    /// Sends a request that may have to wait until a lease expires.
+    pub(super) async fn call_patiently<R: Request>(
+        &self,
+        request: &R,
+    ) -> Result<R::Reply, CallError> {
+        self.call_until(request, Instant::now() + PATIENCE).await
+    }
+
     /// Sends a request to the metadata node, and waits for the reply until `deadline`.
     pub(super) async fn call_until<R: Request>(
         &self,

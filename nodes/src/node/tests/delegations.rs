@@ -20,6 +20,18 @@ struct TestMount {
     client: TestClient,
     holder: HolderHeader,
     delegation: DelegationId,
+    /// When the mount asked for the lease on which the delegation depends.
+    started_at: Instant,
+}
+
+/// Runs `test` with a new cluster and mount, and repeats it if the mount's lease expires.
+async fn within_one_term(test: impl AsyncFn(&ServingCluster, &TestMount) -> Result<(), LeaseLost>) {
+    repeat_after_expiry(async || {
+        let serving = TestCluster::serving().await;
+        let mount = TestMount::start(&serving.cluster).await;
+        Box::pin(test(&serving, &mount)).await.inspect_err(|_| assert_term_passed(mount.started_at))
+    })
+    .await;
 }
 
 impl TestClient {
@@ -42,23 +54,28 @@ impl TestMount {
 
         // The leader grants nothing before the storage nodes have reported their free space.
         loop {
+            let started_at = Instant::now();
             let id = client.call(&StartLeases { mount: MOUNT }).await.unwrap().unwrap();
             let holder = HolderHeader { id, acknowledged: 0, abandoned: 0 };
             if let Some(grant) = client.send_batch(Vec::new(), ask_for_root(holder)).await.grant {
-                return TestMount { client, holder, delegation: grant.id };
+                return TestMount { client, holder, delegation: grant.id, started_at };
             }
             assert!(Instant::now() < end, "the delegation is granted");
             sleep(Duration::from_millis(200)).await;
         }
     }
 
-    async fn await_recall(&self) {
+    async fn await_recall(&self) -> Result<(), LeaseLost> {
         let recall =
             Recalls::Listed { last: 1, recalls: vec![Recall::Delegation(self.delegation)] };
         let renewal = RenewLeases { holder: self.holder };
         let end = Instant::now() + PATIENCE;
-        while self.client.call(&renewal).await.unwrap().recalls != recall {
-            assert!(Instant::now() < end, "the delegation is recalled");
+        loop {
+            match self.client.call(&renewal).await.unwrap().recalls {
+                Recalls::Ended => return Err(LeaseLost),
+                recalls if recalls == recall => return Ok(()),
+                _ => assert!(Instant::now() < end, "the delegation is recalled"),
+            }
         }
     }
 
@@ -69,9 +86,13 @@ impl TestMount {
         self.client.send_batch(vec![change], DelegationStep::Return(self.delegation)).await
     }
 
-    async fn store_file_on_recall(&self) {
-        self.await_recall().await;
-        assert_eq!(self.drain(empty_file()).await.refusal, None);
+    async fn store_file_on_recall(&self) -> Result<(), LeaseLost> {
+        self.await_recall().await?;
+        match self.drain(empty_file()).await.refusal {
+            None => Ok(()),
+            Some(Refusal::DelegationLost) => Err(LeaseLost),
+            Some(refusal) => panic!("the deferred file was refused: {refusal:?}"),
+        }
     }
 }
 
@@ -91,58 +112,70 @@ fn empty_file() -> Commit {
 
 #[tokio::test]
 async fn readers_wait_for_a_deferred_file_without_using_up_their_users_share() {
-    let serving = TestCluster::serving().await;
-    let mount = TestMount::start(&serving.cluster).await;
+    within_one_term(async |serving, mount| {
+        // All readers belong to the mount's user. Each group starts once the last is on its way.
+        let clients = [(); 4].map(|()| serving.cluster.client());
+        let stat = StatFile { target: file_name().into() };
+        let mut reads = FuturesUnordered::new();
+        for client in &clients {
+            client.call(&WhoLeads {}).await.unwrap();
+            let group_size = METADATA_REQUESTS_PER_CLIENT_MAX / 3;
+            reads.extend((0..group_size).map(|_| client.call_patiently(&stat)));
 
-    // All readers belong to the mount's user. Each group starts once the last one is on its way.
-    let clients = [(); 4].map(|()| serving.cluster.client());
-    let stat = StatFile { target: file_name().into() };
-    let mut reads = FuturesUnordered::new();
-    for client in &clients {
-        client.call(&WhoLeads {}).await.unwrap();
-        reads.extend((0..METADATA_REQUESTS_PER_CLIENT_MAX / 3).map(|_| client.call(&stat)));
-        tokio::select! {
-            biased;
-            result = reads.next() => panic!("{result:?} came too early"),
-            reply = client.call(&ShowTime {}) => assert!(reply.is_ok()),
+            tokio::select! {
+                biased;
+                Some(result) = reads.next() => {
+                    assert_eq!(result, Err(Refusal::NotFound.into()), "the reply came too early");
+                    return Err(LeaseLost);
+                }
+                reply = client.call_patiently(&ShowTime {}) => assert!(reply.is_ok()),
+            }
         }
-    }
 
-    let (results, ()) = tokio::join!(reads.collect::<Vec<_>>(), mount.store_file_on_recall());
-    assert!(results.iter().all(Result::is_ok));
+        let (results, stored) =
+            tokio::join!(reads.collect::<Vec<_>>(), mount.store_file_on_recall());
+        stored?;
+        assert_eq!(results.into_iter().find_map(Result::err), None);
 
-    let second_attempt = mount.client.send_batch(Vec::new(), ask_for_root(mount.holder)).await;
-    assert_eq!(second_attempt.grant, None, "the directory is barred");
+        let second_attempt = mount.client.send_batch(Vec::new(), ask_for_root(mount.holder)).await;
+        assert_eq!(second_attempt.grant, None, "the directory is barred");
+        Ok(())
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_write_runs_again_after_the_deferred_changes() {
-    let serving = TestCluster::serving().await;
-    let mount = TestMount::start(&serving.cluster).await;
-
-    let rival = key(2).of(empty_file());
-    let (result, ()) = tokio::join!(serving.client.call(&rival), mount.store_file_on_recall());
-    assert_eq!(result, Err(Refusal::NameExists.into()));
+    within_one_term(async |serving, mount| {
+        let rival = key(2).of(empty_file());
+        let (result, stored) =
+            tokio::join!(serving.client.call_patiently(&rival), mount.store_file_on_recall());
+        stored?;
+        assert_eq!(result, Err(Refusal::NameExists.into()));
+        Ok(())
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_write_that_is_cancelled_during_a_recall_has_no_effect() {
-    let serving = TestCluster::serving().await;
-    let mount = TestMount::start(&serving.cluster).await;
-
-    let cancelled = key(2).of(empty_file());
-    tokio::select! {
-        biased;
-        result = serving.client.call_until(&cancelled, Instant::now() + PATIENCE) => {
-            panic!("{result:?} came too early")
+    within_one_term(async |serving, mount| {
+        let cancelled = key(2).of(empty_file());
+        tokio::select! {
+            biased;
+            result = serving.client.call_patiently(&cancelled) => {
+                panic!("{result:?} came too early")
+            }
+            recalled = mount.await_recall() => recalled?,
         }
-        () = mount.await_recall() => {}
-    }
 
-    // The leader notices the cancellation with its next keep-alive.
-    sleep(Duration::from_millis(6 * STILL_WORKING_INTERVAL_MS)).await;
-    mount.client.send_batch(Vec::new(), DelegationStep::Return(mount.delegation)).await;
-    serving.client.call(&key(3).of(empty_file())).await.expect("the name is still free");
+        // The leader notices the cancellation with its next keep-alive.
+        sleep(Duration::from_millis(6 * STILL_WORKING_INTERVAL_MS)).await;
+        mount.client.send_batch(Vec::new(), DelegationStep::Return(mount.delegation)).await;
+        serving.client.call(&key(3).of(empty_file())).await.expect("the name is still free");
+        Ok(())
+    })
+    .await;
 }
 
 #[tokio::test]

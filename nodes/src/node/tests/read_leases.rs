@@ -2,43 +2,28 @@
 
 use super::*;
 use dfs_core::id::{HolderId, MountId};
-use dfs_core::limit::{CONNECTION_WAITERS_MAX, DECLARED_ITEMS_MAX, READ_LEASE_TERM};
+use dfs_core::limit::{CONNECTION_WAITERS_MAX, DECLARED_ITEMS_MAX};
 use dfs_core::wire::metadata::{
     CachedItem, Declaration, EndLeases, ForwardRequest, HolderHeader, LeaseQuery, ListUsers, Once,
     ReadLeased, Recall, Recalls, RenewLeases, ServeHolder, StartLeases,
 };
 use futures_util::future::join_all;
 
-/// How many times a test may begin before the loss of its lease counts as a failure.
-const ATTEMPTS_MAX: usize = 5;
-
-/// The lease ended before the steps that need it were done.
-struct LeaseLost;
-
-/// Runs `test` on a new cluster, and repeats it if its lease expires, as on a starved machine.
+/// Runs `test` on a new cluster, and repeats it if its lease expires.
 async fn within_one_term(test: impl AsyncFn(&TestCluster) -> Result<(), LeaseLost>) {
-    for _ in 0..ATTEMPTS_MAX {
+    repeat_after_expiry(async || {
         let mut cluster = TestCluster::new();
         let metadata = cluster.metadata_node().await;
-        let started_at = Instant::now();
-        let result = Box::pin(test(&cluster)).await;
-        let elapsed = started_at.elapsed();
-        metadata.stop().await;
 
-        if result.is_ok() {
-            return;
-        }
-        assert!(elapsed >= READ_LEASE_TERM, "the lease was lost after only {elapsed:?}");
-    }
-    panic!("the lease expired in each of {ATTEMPTS_MAX} attempts");
+        let started_at = Instant::now();
+        let result = Box::pin(test(&cluster)).await.inspect_err(|_| assert_term_passed(started_at));
+        metadata.stop().await;
+        result
+    })
+    .await;
 }
 
 impl TestClient {
-    /// Sends a request that may have to wait until a lease expires.
-    async fn call_patiently<R: Request>(&self, request: &R) -> Result<R::Reply, CallError> {
-        self.call_until(request, Instant::now() + PATIENCE).await
-    }
-
     /// Starts a holder with a lease on the root directory.
     async fn lease_root(&self) -> Result<HolderHeader, LeaseLost> {
         let id = self.call(&StartLeases { mount: MountId(1) }).await.unwrap().ok_or(LeaseLost)?;

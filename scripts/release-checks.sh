@@ -28,7 +28,7 @@ run_seed() { simulate sweep "${@:1:$#-1}" --seeds "${!#}..=${!#}"; }
 on_hosts() { DFS_CLI=$work/dfs-cli "scripts/$1"; }
 
 formats_are_recorded() {
-    [[ -f formats/releases/$version/logs.gz && ! -e formats/releases/unreleased ]] && return
+    [[ -f support/formats/releases/$version/logs.gz && ! -e support/formats/releases/unreleased ]] && return
     echo "error: the formats are not frozen; run scripts/record-formats $version" >&2
     return 1
 }
@@ -41,7 +41,7 @@ shared_code=("${manifests[@]}" {sha256,core,transport,supervision,engine,actors,
 program=("${shared_code[@]}" gateway dashboard csi transfer lab cli)
 simulator=("${shared_code[@]}" sim ':!sim/mutants')
 no_unit_tests=(':!*/tests/*' ':!*/tests.rs')
-process_tests=("${program[@]}" "${no_unit_tests[@]}" tests formats ':!formats/README.md')
+process_tests=("${program[@]}" "${no_unit_tests[@]}" tests formats ':!support/formats/README.md')
 hosts=("${program[@]}" "${no_unit_tests[@]}" scripts/hosts{,.sh} packaging/dfs.service)
 all_code=(. ':!*.md' ':!docs' ':!scripts' ':!packaging' ':!sim/mutants' ':!.github')
 
@@ -64,7 +64,7 @@ mutant() {
     check "mutant:$name" background mutants "scripts/mutants --no-build $name" "${files[@]}"
 }
 
-check formats foreground none formats_are_recorded formats/releases
+check formats foreground none formats_are_recorded support/formats/releases
 
 # These cover the parts `scenarios` and `sweeps` of .ci/nightly, in smaller steps.
 check scenarios background optimised "simulate scenarios" "${simulator[@]}" "${no_unit_tests[@]}"

@@ -8,7 +8,7 @@ use dfs_core::job::Cost;
 
 #[test]
 fn every_command_that_the_dashboard_suggests_is_valid() {
-    for command in include_str!("../../dashboard/src/page/tests/commands.txt").lines() {
+    for command in include_str!("../../interfaces/console/src/page/tests/commands.txt").lines() {
         // Ignore errors that go to stdout, because clap also returns the output of --help as an
         // error.
         let error =

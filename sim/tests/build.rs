@@ -1,7 +1,7 @@
 //! Tests that the build finds the commit in every layout of a git directory.
 
 #[expect(dead_code, reason = "only the macro uses the list of files")]
-#[path = "../../stamp/src/commit.rs"]
+#[path = "../../support/stamp/src/commit.rs"]
 mod build;
 
 use std::fs;

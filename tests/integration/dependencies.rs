@@ -31,7 +31,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dfs-gateway",
         ],
     ),
-    ("dfs-dashboard", &["dfs-core", "dfs-transport", "dfs-client"]),
+    ("dfs-console", &["dfs-core", "dfs-transport", "dfs-client"]),
     ("dfs-csi", &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-client", "dfs-mount"]),
     ("dfs-machine", &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-client", "dfs-nodes"]),
     (
@@ -47,7 +47,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dfs-client",
             "dfs-mount",
             "dfs-nodes",
-            "dfs-dashboard",
+            "dfs-console",
             "dfs-csi",
             "dfs-transfer",
             "dfs-machine",
@@ -216,7 +216,7 @@ fn all_commands_share_one_build() {
         let rebuilds = &libraries(&selection) - &workspace;
         assert!(
             rebuilds.is_empty(),
-            "`{selection}` lacks features; see features/src/lib.rs: {rebuilds:#?}"
+            "`{selection}` lacks features; see support/features/src/lib.rs: {rebuilds:#?}"
         );
     }
 }
@@ -280,7 +280,13 @@ fn folders_do_not_use_the_folders_above_them() {
 #[test]
 fn the_libraries_of_the_command_line_do_not_print() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for folder in ["csi/src", "dashboard/src", "lab/src", "machine/src", "transfer/src"] {
+    for folder in [
+        "interfaces/csi/src",
+        "interfaces/console/src",
+        "tools/lab/src",
+        "machine/src",
+        "tools/transfer/src",
+    ] {
         for text in [
             "print!",
             "println!",
@@ -299,8 +305,9 @@ fn the_libraries_of_the_command_line_do_not_print() {
 /// The mount's logic must work without a kernel, because the simulator runs it.
 #[test]
 fn only_one_folder_of_the_mount_uses_fuser() {
-    let entries = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../mount/src"))
-        .expect("the sources");
+    let entries =
+        std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../interfaces/mount/src"))
+            .expect("the sources");
     let paths = entries.map(|entry| entry.expect("an entry").path());
 
     for path in paths.filter(|path| !path.ends_with("kernel")) {

@@ -163,7 +163,7 @@ fn damaged_replicas_complete_each_other_and_an_offline_one_is_tried_once() {
     assert_eq!(offline_reads, 1);
 }
 
-/// Stored parity must stay readable, so `formats/parity.txt` must never change.
+/// Stored parity must stay readable, so `support/formats/parity.txt` must never change.
 #[test]
 fn parity_is_encoded_as_recorded() {
     // The blob fills three data shards. Shards 4 and 5 are the parity.
@@ -176,8 +176,9 @@ fn parity_is_encoded_as_recorded() {
         format!("{} {} {}\n", stripe.chunk(shard), bytes.len(), Digest::of(&bytes))
     };
 
-    let recorded =
-        include_str!("../../../formats/parity.txt").lines().filter(|line| !line.starts_with('#'));
+    let recorded = include_str!("../../../support/formats/parity.txt")
+        .lines()
+        .filter(|line| !line.starts_with('#'));
     assert_eq!(line(4) + &line(5), String::from_iter(recorded.map(|line| format!("{line}\n"))));
 }
 

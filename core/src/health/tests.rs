@@ -193,7 +193,7 @@ fn every_alarm_belongs_to_a_problem_and_every_problem_raises_an_alarm() {
 
 #[test]
 fn a_client_of_the_previous_release_can_decode_all_problems_and_gets_the_same_verdict() {
-    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats/releases");
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../support/formats/releases");
     let catalog = ["0.1.0", "0.2.0"]
         .map(|release| std::fs::read_to_string(releases.join(release).join("core.txt")).unwrap())
         .concat();

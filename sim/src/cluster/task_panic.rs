@@ -112,9 +112,9 @@ mod tests {
         &[S3Listener, HttpsReload, MetricsListener, CertificateReload, NameLookup, RuntimeThread],
         // transport/src/endpoint/tests.rs
         &[PacketFlush],
-        // csi/src/mounter/tests.rs
+        // interfaces/csi/src/mounter/tests.rs
         &[CsiListener, SecretCheck, MountTable, VolumeMount],
-        // csi/src/tree.rs
+        // interfaces/csi/src/tree.rs
         &[VolumeAdoption],
         // machine/src/node/background.rs
         &[ChaosFaults, LogRepeats],

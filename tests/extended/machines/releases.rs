@@ -1,5 +1,5 @@
 //! Tests guarantee 166 (`docs/reference/guarantees.md`): this build works with the data of each
-//! release in `formats/releases`.
+//! release in `support/formats/releases`.
 //!
 //! Machines 1, 2 and 4 each have a metadata node and two disks, and machine 3 is a gateway. Machine
 //! 5 is another cluster, with a mirror in each direction. Release 0.1.0 has only one metadata node

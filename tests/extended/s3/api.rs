@@ -1,7 +1,7 @@
 //! Tests guarantees A158 and A159 (`docs/reference/guarantees.md`).
 //!
 //! The gateway either does exactly what a request says, or refuses it. The unit tests of
-//! `gateway/src/api.rs` cover all operations.
+//! `interfaces/gateway/src/api.rs` cover all operations.
 
 use dfs_tests::s3::S3;
 

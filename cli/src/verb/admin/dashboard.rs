@@ -5,7 +5,7 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind, plain};
-use dfs_dashboard::Dashboard;
+use dfs_console::Dashboard;
 use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use tokio::net::TcpListener;

@@ -1,6 +1,6 @@
 //! Compares tables, commands, messages and signed bytes with their encodings in each release.
 //!
-//! See `formats/README.md`.
+//! See `support/formats/README.md`.
 
 use crate::checksum::{ChunkSums, Digest};
 use crate::encoding::encode;

@@ -1,4 +1,4 @@
-//! Replays the logs that each release has recorded. See `formats/README.md`.
+//! Replays the logs that each release has recorded. See `support/formats/README.md`.
 //!
 //! During an upgrade, Raft members of two releases apply the same entries. Every build must
 //! therefore make the same changes and return the same results.

@@ -1,6 +1,6 @@
 //! Checks that a storage node's on-disk formats match every release.
 //!
-//! This covers records, the index and the small files. See `formats/README.md`.
+//! This covers records, the index and the small files. See `support/formats/README.md`.
 
 use super::machine::Machine;
 use crate::chunk_store::identity::{Identity, StoreMembership};

@@ -1,4 +1,4 @@
-//! Checks that hellos, frames and close codes match every release. See `formats/README.md`.
+//! Checks that hellos, frames and close codes match every release. See `support/formats/README.md`.
 
 use crate::frame::{FrameHeader, FrameKind, RequestHeader};
 use crate::hello::Hello;

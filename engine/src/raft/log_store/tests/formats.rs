@@ -1,6 +1,6 @@
 //! Checks that Raft's messages, log, snapshots and backups match every release.
 //!
-//! See `formats/README.md`.
+//! See `support/formats/README.md`.
 
 use crate::chunk_store::tests::machine::Machine;
 use crate::raft::backup;

@@ -288,7 +288,11 @@ fn every_command_to_copy_is_listed() {
     assert!(commands.len() > 20, "{commands:?}");
 
     let list = BTreeSet::from_iter(include_str!("tests/commands.txt").lines());
-    assert_eq!(BTreeSet::from_iter(commands), list, "update dashboard/src/page/tests/commands.txt");
+    assert_eq!(
+        BTreeSet::from_iter(commands),
+        list,
+        "update interfaces/console/src/page/tests/commands.txt"
+    );
 }
 
 #[test]

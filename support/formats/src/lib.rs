@@ -1,6 +1,6 @@
 //! Checks that this build encodes messages and records exactly as every release did.
 //!
-//! Only tests depend on this crate. `formats/README.md` explains the stored files.
+//! Only tests depend on this crate. `support/formats/README.md` explains the stored files.
 //!
 //! A test adds its messages and records to a [`Catalog`], and calls [`Catalog::check`]. The catalog
 //! makes a sample of each type, and lists the fields and variants of all types in it. The tests are

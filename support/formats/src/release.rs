@@ -1,4 +1,4 @@
-//! Reads and writes the recorded formats in `formats/releases`.
+//! Reads and writes the recorded formats in `support/formats/releases`.
 //!
 //! Each release has a directory. Its text files contain only the lines that were new in that
 //! release.
@@ -10,7 +10,7 @@ use std::process::Command;
 
 /// The advice to print if a recorded line was changed or removed.
 const CHANGED: &str = "A released format never changes. Keep it, and add a new version or row: \
-                       see formats/README.md.";
+                       see support/formats/README.md.";
 /// The advice to print if lines were only added.
 const NEW: &str = "To store new encodings, run `scripts/record-formats unreleased`.";
 
@@ -92,7 +92,7 @@ pub(crate) fn check(file: &str, current_lines: &Lines, new_lines: NewLines) {
     let differences = differences(&recorded_lines, &current_lines);
     assert!(
         differences.is_empty(),
-        "this build differs from formats/releases/*/{file}:\n{}",
+        "this build differs from support/formats/releases/*/{file}:\n{}",
         differences.join("\n")
     );
 }

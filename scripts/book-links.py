@@ -1,8 +1,9 @@
 """An mdBook preprocessor that keeps links to the rest of the repository working in the book.
 
 The manual is written to be read in a checkout too, so it links to files outside docs/. Each of
-those files becomes a page in an appendix. Links to a README.md are pointed at index.html, which is
-what mdBook calls that page. A link to a missing file fails the build.
+those files becomes a page in an appendix. Pages for contributors are not part of the book, so a
+link to one becomes its path in the source tree. Links to a README.md are pointed at index.html,
+which is what mdBook calls that page. A link to a missing file fails the build.
 """
 
 import json
@@ -13,10 +14,13 @@ from pathlib import Path
 
 DOCS = Path("docs")
 APPENDIX = Path("repository")
+FOR_CONTRIBUTORS = ["docs/adr", "docs/development", "CONTRIBUTING.md", "sim", "support"]
 
 # Code is matched first, so that anything in it that looks like a link is left alone.
 CODE_OR_LINK = re.compile(
-    r"(?P<ticks>`+).*?(?P=ticks)|\]\((?P<file>[^\s():#]+)(?P<anchor>#[^\s)]*)?\)", re.DOTALL
+    r"(?P<ticks>`+).*?(?P=ticks)"
+    r"|\[(?P<text>[^\[\]]*)\]\((?P<file>[^\s():#]+)(?P<anchor>#[^\s)]*)?\)",
+    re.DOTALL,
 )
 
 
@@ -59,11 +63,13 @@ def rewrite_links(source, text, appendix_sources):
             target /= "README.md"
         if not target.exists():
             sys.exit(f"error: {source} links to {match['file']}, which does not exist")
+        if any(target.is_relative_to(path) for path in FOR_CONTRIBUTORS):
+            return f"{match['text']} (`{target}`)"
         if not is_in_docs(target):
             appendix_sources.add(target)
 
         link = os.path.relpath(book_path(target), book_path(source).parent)
-        return f"]({link}{match['anchor'] or ''})"
+        return f"[{match['text']}]({link}{match['anchor'] or ''})"
 
     return CODE_OR_LINK.sub(rewrite, text)
 

@@ -6,7 +6,7 @@
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 if [[ ${1-} != --inside ]]; then
-    [[ ${DFS_CLI-} ]] || cargo build --release --quiet --manifest-path "$root/Cargo.toml"
+    [[ ${DFS_CLI-} ]] || cargo build --release --quiet --bin dfs-cli --manifest-path "$root/Cargo.toml"
     # All processes, namespaces and mounts disappear when the script exits.
     exec env -i PATH="/usr/bin:/usr/sbin:$PATH" PREVIOUS_BUILD="${PREVIOUS_BUILD-}" unshare --net --pid --kill-child --mount-proc \
         "$(realpath "$0")" --inside "$(realpath "${DFS_CLI:-$root/target/release/dfs-cli}")"

@@ -4,7 +4,7 @@ pub mod backup_actor;
 pub mod chunk_store_actor;
 pub mod heartbeat;
 pub mod replicator;
-pub mod revocation_keeper;
+pub mod revocation_store;
 pub mod scrub_actor;
 pub mod storage_node;
 pub mod transfer;

@@ -18,7 +18,7 @@ use crate::command::machine_options::MachineArgs;
 use crate::verb::lab::{cluster, sim};
 use access::{grant, groups, users, whoami};
 use admin::{
-    dashboard, df, erasure, events, fsck, give_up, locks, meta, mirror, nodes, rebalance, scans,
+    abandon, dashboard, df, erasure, events, fsck, locks, meta, mirror, nodes, rebalance, scans,
     settings, status, top, upgrade, why,
 };
 use clap::Subcommand;
@@ -80,7 +80,7 @@ pub enum Verb {
     /// List files with missing copies
     Fsck(fsck::FsckArgs),
     /// Write off lost files and versions, and clear the alert
-    GiveUp(give_up::GiveUpArgs),
+    Abandon(abandon::AbandonArgs),
     /// Create a directory
     Mkdir(directory::MakeDirectoryArgs),
     /// Remove an empty directory
@@ -235,7 +235,7 @@ impl Verb {
             Verb::Top(arguments) => arguments.run(),
             Verb::Dashboard(arguments) => arguments.run(),
             Verb::Fsck(arguments) => arguments.run(),
-            Verb::GiveUp(arguments) => arguments.run(),
+            Verb::Abandon(arguments) => arguments.run(),
             Verb::Drain(arguments) => arguments.run(),
             Verb::Rebalance(arguments) => arguments.run(),
             Verb::Upgrade(arguments) => arguments.run(),

@@ -51,9 +51,11 @@ pub mod sample;
 
 pub use admin::secret_file;
 pub use files::cluster;
-pub use operator::{diagnosis, failure, local_file, naming, rate_limit, report, why};
+pub use operator::{
+    diagnosis, failure, local_file, mount_point, naming, rate_limit, report, s3, why,
+};
 
-pub use admin::access::{Grants, Users};
+pub use admin::access::{Grants, MembershipChange, Users};
 pub use admin::access_key::AccessKeys;
 pub use admin::boundary::{BoundaryKind, CrossedBoundary, CrossingDirection, CrossingItem};
 pub use admin::cluster::{
@@ -65,8 +67,9 @@ pub use admin::deletion::{Deletion, Excerpt};
 pub use admin::invitation::{InvalidInvitation, Invitation};
 pub use admin::joining::Joining;
 pub use admin::mirror::{
-    ComparedBytes, DescribeMirrorError, MirrorDifference, MirrorError, MirrorRunner,
-    MirrorVerification, Mirrors, Preparation, RoundLimits, RoundProgress, TargetOptions,
+    ComparedBytes, DescribeMirrorError, MirrorDifference, MirrorError, MirrorJob, MirrorRunner,
+    MirrorVerification, Mirrors, Preparation, Promotion, RoundLimits, RoundProgress,
+    SourceVersions, TargetOptions,
 };
 pub use admin::references::{AppliedReplication, KeptCopies, ReferenceListing};
 pub use admin::restoring::{EarlierOperation, Restoration, RestoreScope};
@@ -75,31 +78,32 @@ pub use admin::selection::Selection;
 pub use admin::verification::{
     AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport,
 };
-pub use files::bucket::Buckets;
+pub use files::change::removal::Removal;
+pub use files::change::writer::{FileChange, FileMerge, FileWriter, Merging};
 pub use files::client::Client;
-pub use files::download::{DownloadRequest, FileReader, FileRevision, ReadCache, SpanKind};
-pub use files::error::{ClientError, ErrorKind, TransferFailure};
-pub use files::facts::Preserve;
-pub use files::leader_share::LeaderShare;
-pub use files::lease::{
-    ChangeObserver, ChangeQueue, DeferredChange, LeaseHolder, LostChange, QueueSlot,
-};
-pub use files::listing::{ListedName, Listing, SnapshotCheck};
-pub use files::memory::TransferMemory;
+pub use files::commit::{CommitTries, ContentCache, Preserve, Replace, StagedUpload};
+pub use files::connection::leader_share::LeaderShare;
+pub use files::connection::threads::ThreadTraffic;
+pub use files::connection::waiter::Waiter;
+pub use files::error::{ClientError, ErrorKind, SourceChanged, TransferFailure};
+pub use files::lease::{ChangeQueue, LeaseHolder, QueueSlot};
+pub use files::lease_state::{ChangeObserver, DeferredChange, LostChange};
 pub use files::object::Objects;
-pub use files::progress::{AlreadyStored, Progress};
-pub use files::removal::Removal;
+pub use files::object::bucket::{BucketDirectory, Buckets};
 pub use files::session::{Session, Sessions};
 pub use files::settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
-pub use files::snapshot::{SnapshotError, Snapshots};
-pub use files::snapshot_usage::SnapshotUsage;
-pub use files::source::{FileSource, PipeSource, ReaderSource, Source, SourceChanged};
-pub use files::sparse::{LocalCopy, SparseLayout};
-pub use files::threads::ThreadTraffic;
+pub use files::source::sparse::{LocalCopy, SparseLayout};
+pub use files::source::{FileSource, PipeSource, ReaderSource, Source};
+pub use files::transfer::download::{
+    DownloadRequest, FileReader, FileRevision, ReadCache, SpanKind,
+};
+pub use files::transfer::memory::TransferMemory;
+pub use files::transfer::progress::{AlreadyStored, Progress};
+pub use files::transfer::upload::{Resume, StageRequest, UploadRequest};
 pub use files::tree::Tree;
-pub use files::upload::{Resume, StageRequest, StagedUpload, UploadRequest};
-pub use files::waiter::Waiter;
-pub use files::writer::{CommitTries, FileChange, FileMerge, FileWriter, Merging, Replace};
+pub use files::tree::listing::{ListedName, Listing, SnapshotCheck};
+pub use files::tree::snapshot::{SnapshotError, Snapshots};
+pub use files::tree::snapshot_usage::SnapshotUsage;
 
 pub use dfs_core::delegation::{Confirmation, SubqueueId};
 pub use dfs_core::id::{InodeId, OperationId, Revision, SessionId};

@@ -115,14 +115,23 @@ pub fn no_report(name: &str) -> NodeReport {
     NodeReport { description: Err("no response".to_owned()), ..report(name) }
 }
 
+/// A metadata node's role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RaftRole {
+    /// The node is the leader.
+    Leader,
+    /// The node is a follower.
+    Follower,
+}
+
 /// Returns a metadata node that has a vote and no fault.
 ///
 /// `node` is its id, and `silent_ms` is the time since it last responded to the leader.
-pub fn metadata_node(node: u64, leads: bool, silent_ms: Option<u64>) -> MetadataNodeInfo {
+pub fn metadata_node(node: u64, role: RaftRole, silent_ms: Option<u64>) -> MetadataNodeInfo {
     MetadataNodeInfo {
         host: Default::default(),
         address: address(node),
-        leads,
+        leads: role == RaftRole::Leader,
         term: 1,
         matched: None,
         silent_ms,
@@ -231,12 +240,12 @@ pub fn summary() -> ClusterSummary {
         metadata_responding: 2,
         metadata_troubled: vec![silent_node, diverged_node],
         restorable_bytes: 3 << 20,
-        snapshot_bytes: 0.into(),
+        snapshot_bytes: 0,
         mirrors: Default::default(),
         coding: Default::default(),
         delete_grace_ms: 24 * 3_600_000,
         pending_deletion_bytes: 1 << 20,
-        reclaimable_bytes: 0.into(),
+        reclaimable_bytes: 0,
         freeing_waits: None,
         storage_nodes: 4,
         storage_alive: 1,

@@ -7,7 +7,7 @@ use crate::format::LevelRange;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Identifies the build of a program. Displayed like `0.1.0+8d6aba2c31`.
+/// Identifies the build of a program. Displayed like `0.4.0+8d6aba2c31`.
 ///
 /// The default is this library's version, without a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -365,7 +365,7 @@ mod tests {
         assert_eq!(lacking(&[(0, 1, 999), (0, 2, 20), (0, 3, 20), (0, 4, 20)]), Some(40));
         assert!(
             lacking(&[(0, 1, 0), (0, 2, 999), (0, 3, 0), (0, 4, 0)]).is_some(),
-            "one host has all the room"
+            "one host has all the space"
         );
     }
 

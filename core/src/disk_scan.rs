@@ -6,7 +6,6 @@
 #[cfg(test)]
 mod tests;
 
-use crate::format::FormatLevel;
 use crate::id::{ClusterIdentity, Incarnation};
 use crate::model::InventoryRecord;
 use crate::scan::{PacedScan, ScanPace};
@@ -40,21 +39,14 @@ pub struct CleanStop {
     pub cluster: ClusterIdentity,
     /// The incarnation of the process that stopped.
     pub incarnation: Incarnation,
-    /// The cluster's format level. A higher one may adopt parity that a recovery left unknown.
-    pub level: FormatLevel,
 }
 
 impl CleanStop {
     /// Returns true if a process with this registration need not check its disk.
     #[must_use]
-    pub fn directly_precedes(
-        &self,
-        cluster: ClusterIdentity,
-        incarnation: Incarnation,
-        level: FormatLevel,
-    ) -> bool {
+    pub fn directly_precedes(&self, cluster: ClusterIdentity, incarnation: Incarnation) -> bool {
         let is_next_process = incarnation.0 == self.incarnation.0 + 1;
-        is_next_process && cluster == self.cluster && level == self.level
+        is_next_process && cluster == self.cluster
     }
 }
 

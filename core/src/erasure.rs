@@ -28,6 +28,7 @@ use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Range;
+use strum::IntoStaticStr;
 
 /// The number of data chunks in a stripe.
 pub const DATA_SHARDS: usize = 4;
@@ -53,7 +54,8 @@ const FIRST_PARITY_GROUP: u32 = 1 << 27;
 const DIGEST_BYTES: u32 = size_of::<Digest>() as u32;
 
 /// The erasure coding stage of a group. A group without parity has no stage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum CodingStage {
     /// The parity is being computed. The data chunks still have all their replicas.
     Building,
@@ -117,8 +119,6 @@ pub enum CodingObstacle {
     Disks,
     /// Too few live storage nodes have free space for a stripe.
     Space,
-    /// Clients that cannot read coded data were seen in the last week.
-    OldClients,
     /// The bandwidth budget for rebalancing is zero.
     NoBudget,
 }
@@ -413,11 +413,7 @@ impl CodingStage {
     /// Returns the name of the stage in lower case.
     #[must_use]
     pub fn word(self) -> &'static str {
-        match self {
-            CodingStage::Building => "building",
-            CodingStage::Coded => "coded",
-            CodingStage::Leaving => "leaving",
-        }
+        self.into()
     }
 }
 
@@ -429,9 +425,6 @@ impl fmt::Display for CodingObstacle {
             }
             CodingObstacle::Space => {
                 "too few disks are in service with enough free space for a stripe"
-            }
-            CodingObstacle::OldClients => {
-                "0.1.0 clients were seen in the last week, and the upgrade is not finalized"
             }
             CodingObstacle::NoBudget => "the setting rebalance_mib_per_s is 0",
         })

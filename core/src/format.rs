@@ -3,12 +3,14 @@
 //! A cluster runs at one level, and writes and sends only that level's formats. A build supports a
 //! range of levels. An operator raises the level once all nodes support it, and it never decreases.
 //! HDFS finalizes its upgrades in the same way.
+//!
+//! Raft members of two releases apply the same log, so `apply` never changes at a released level.
+//! New behaviour goes behind a comparison such as `tx.state.level >= FormatLevel::NEWEST`. The next
+//! release removes the comparison, because it no longer runs at the lower level.
 
 mod added;
-mod behaviour;
 
-pub use added::{Added, AtLevel, at_level};
-pub use behaviour::Behaviour;
+pub use added::{Added, at_level};
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -20,28 +22,28 @@ use std::fmt;
 pub struct FormatLevel(pub u16);
 
 impl FormatLevel {
-    /// The level of the first release.
-    pub const FIRST: FormatLevel = FormatLevel(1);
-    /// The level of release 0.2.0.
-    pub const SECOND: FormatLevel = FormatLevel(2);
-    /// The level of release 0.3.0.
-    pub const THIRD: FormatLevel = FormatLevel(3);
-    /// The lowest level at which programs of this source tree run: that of the release before.
-    ///
-    /// They still read and apply all lower levels. See ADR 0071.
-    pub const OLDEST: FormatLevel = FormatLevel::SECOND;
+    /// The lowest level that programs of this source tree support.
+    pub const OLDEST: FormatLevel = FormatLevel(4);
     /// The highest level that programs of this source tree support.
-    pub const NEWEST: FormatLevel = FormatLevel::THIRD;
+    pub const NEWEST: FormatLevel = FormatLevel(4);
     /// The level of a fictional next release, used to test that formats can be extended.
     ///
     /// No released program supports it. It adds a command, a field and a setting: see
     /// [`SetNote`](crate::model::SetNote).
     pub const TRIAL: FormatLevel = FormatLevel(FormatLevel::NEWEST.0 + 1);
+
+    /// The level of data that does not record its level. Only releases before 0.4.0 wrote it.
+    pub const UNRECORDED: FormatLevel = FormatLevel(1);
+
+    /// The level of release 0.4.0. No upgrade leads to it from a lower level.
+    ///
+    /// Values without added fields have this level, so it stays when `OLDEST` rises.
+    pub const BASE: FormatLevel = FormatLevel(4);
 }
 
 impl Default for FormatLevel {
     fn default() -> FormatLevel {
-        FormatLevel::FIRST
+        FormatLevel::OLDEST
     }
 }
 
@@ -51,7 +53,7 @@ impl fmt::Display for FormatLevel {
     }
 }
 
-/// The levels that a build supports. Displayed as `level 1` or `levels 1 to 2`.
+/// The levels that a build supports. Displayed as `level 4` or `levels 4 to 5`.
 ///
 /// The default is the range of this source tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -77,15 +79,6 @@ impl LevelRange {
         } else {
             Err(UnsupportedLevel { level, supported: self })
         }
-    }
-
-    /// Checks that this build can read data of `level`. It reads all lower levels.
-    ///
-    /// # Errors
-    /// The level is above the range.
-    pub fn check_readable(self, level: FormatLevel) -> Result<(), UnsupportedLevel> {
-        // Raise an older level into the range, so that only the upper bound is checked.
-        self.check(level.max(self.oldest))
     }
 
     /// Returns true if both ranges have a level in common.
@@ -123,13 +116,20 @@ pub struct UnsupportedLevel {
 }
 
 impl UnsupportedLevel {
+    /// Returns true if the level is that of release 0.3.0 or earlier, which cannot be upgraded.
+    #[must_use]
+    pub fn predates_upgrades(&self) -> bool {
+        self.level < FormatLevel::BASE
+    }
+
     /// Returns advice for the operator.
     #[must_use]
     pub fn fix(&self) -> &'static str {
         if self.level > self.supported.newest {
             "install a newer release"
-        } else if self.level == FormatLevel::FIRST {
-            "install release 0.2.0, and run `dfs-cli upgrade finalize` with it first"
+        } else if self.predates_upgrades() {
+            "release 0.3.0 and earlier cannot be upgraded: copy the files through a mount of that \
+             release, as the changelog describes"
         } else {
             "install an earlier release, and run `dfs-cli upgrade finalize` with it first"
         }
@@ -141,22 +141,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_build_runs_at_its_levels_and_also_reads_lower_ones() {
-        let range = LevelRange { oldest: FormatLevel(2), newest: FormatLevel(3) };
-        let levels = [1, 2, 3, 4].map(FormatLevel);
+    fn a_build_runs_only_at_its_levels() {
+        let range = LevelRange { oldest: FormatLevel(5), newest: FormatLevel(6) };
+        let levels = [4, 5, 6, 7].map(FormatLevel);
         assert_eq!(levels.map(|level| range.check(level).is_ok()), [false, true, true, false]);
-        assert_eq!(
-            levels.map(|level| range.check_readable(level).is_ok()),
-            [true, true, true, false]
-        );
 
         let only = |level| LevelRange { oldest: level, newest: level };
         assert_eq!(levels.map(|level| range.overlaps(only(level))), [false, true, true, false]);
+    }
 
-        let text = range.check(FormatLevel(4)).unwrap_err().to_string();
+    #[test]
+    fn the_advice_for_an_unsupported_level_depends_on_the_level() {
+        let range = LevelRange { oldest: FormatLevel(5), newest: FormatLevel(6) };
+        let refusal = |level| range.check(FormatLevel(level)).unwrap_err().to_string();
+
         assert_eq!(
-            text,
-            "it has format level 4, but this build supports levels 2 to 3; install a newer release"
+            refusal(7),
+            "it has format level 7, but this build supports levels 5 to 6; install a newer release"
         );
+        assert!(refusal(4).contains("upgrade finalize"));
+        assert!(refusal(3).contains("copy the files through a mount"));
     }
 }

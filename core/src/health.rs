@@ -290,85 +290,6 @@ impl Problem {
     pub fn severity(&self) -> Severity {
         self.kind().severity()
     }
-
-    /// Translates the problem into one that a 0.2.0 client can decode.
-    ///
-    /// A newer problem becomes a released one with the same health verdict. Returns `None` for
-    /// newer notices.
-    fn for_second_level(self) -> Option<Problem> {
-        match self {
-            Problem::ChunksNeedOneDomain(exposure) => {
-                Some(Problem::ChunksUnderReplicated(exposure.chunks))
-            }
-            Problem::MajorityInOneDomain(_, name) => Some(Problem::MajorityOnOneHost(name)),
-            Problem::StorageNodesUnchecked(_) => Some(Problem::CopiesUnchecked),
-            Problem::NoSpaceForRepair(..) => None,
-            Problem::GatewayOverloaded(..) => None,
-            Problem::MetadataDisksLow(_) => None,
-            Problem::KeysExpire(keys) => {
-                // The released problem can name only a node, so the number is a placeholder.
-                let owner = NodeName { role: keys.holder.role, id: NodeId(0) };
-                Some(Problem::CertificateExpires(owner, keys.expiry.time))
-            }
-            Problem::IdleKeys(_) => None,
-            Problem::UploadsRefused(Refusal::DisksFullOfTrash { full, nodes }) => {
-                Some(Problem::UploadsRefused(Refusal::DisksFull { full, nodes }))
-            }
-            Problem::MetadataOutdated(_)
-            | Problem::HistoryRefused(_)
-            | Problem::UnknownChunks(_)
-            | Problem::CopiesUnchecked
-            | Problem::ChunksUnavailable(_)
-            | Problem::StorageDisksHang(_)
-            | Problem::NoSpaceForBackup(_)
-            | Problem::ChunksWithLastCopy(_)
-            | Problem::ChunksUnderReplicated(_)
-            | Problem::MetadataNodesDegraded(_)
-            | Problem::MetadataNodesDiverged(_)
-            | Problem::MetadataNodeFaulty(..)
-            | Problem::StorageNodesDegraded(_)
-            | Problem::UploadsRefused(_)
-            | Problem::FewHosts(_)
-            | Problem::WriteDomainsLowered(_)
-            | Problem::Incomplete { .. }
-            | Problem::IssuerExposed(_)
-            | Problem::IssuerLost
-            | Problem::KeysUnknown(_)
-            | Problem::ChunksOnOneHost(_)
-            | Problem::StorageDisksFull(_)
-            | Problem::HostDown(_)
-            | Problem::DiskFailed(_)
-            | Problem::RevocationsAwaited(_)
-            | Problem::MajorityOnOneHost(_)
-            | Problem::KeysWaiting(_)
-            | Problem::NoRecentBackup
-            | Problem::MetadataDisksFull(_)
-            | Problem::MetadataNodesBehind(_)
-            | Problem::DrainStuck(_)
-            | Problem::RepairIndexIncomplete(_)
-            | Problem::RevocationsFull
-            | Problem::SnapshotsLate(_)
-            | Problem::MirrorFaulty(..)
-            | Problem::SessionsNearlyFull(_)
-            | Problem::AccessSecretLost
-            | Problem::NoLeader
-            | Problem::GatewaysDown(_)
-            | Problem::WastefulFiles(..)
-            | Problem::Unreachable
-            | Problem::CertificateExpires(..)
-            | Problem::AuthorityExpires(_)
-            | Problem::FewMetadataNodes(_)
-            | Problem::SingleCopies
-            | Problem::SpaceLow
-            | Problem::QuotasNearlyFull(_)
-            | Problem::StorageNodesDraining(_)
-            | Problem::StorageNodesSlow(_)
-            | Problem::StorageDiskErrors(_)
-            | Problem::CodingHeldBack(_)
-            | Problem::ParityDisputed(_)
-            | Problem::UpgradeNotFinalized(_) => Some(self),
-        }
-    }
 }
 
 impl ClusterSummary {
@@ -379,7 +300,7 @@ impl ClusterSummary {
             return self;
         }
 
-        for mirror in &mut self.mirrors.0 {
+        for mirror in &mut self.mirrors {
             mirror.hide_names();
         }
         for problem in &mut self.problems {
@@ -408,27 +329,5 @@ impl ClusterSummary {
     #[must_use]
     pub fn has(&self, kind: ProblemKind) -> bool {
         self.problems.iter().any(|problem| problem.kind() == kind)
-    }
-
-    /// Translates the summary for a client that supports formats only up to `level`.
-    #[must_use]
-    pub fn limited_to(mut self, level: FormatLevel) -> ClusterSummary {
-        if level > FormatLevel::SECOND {
-            return self;
-        }
-
-        // Replace each problem that a 0.2.0 client cannot decode, unless its substitute is already
-        // listed.
-        let is_decodable =
-            |problem: &Problem| problem.clone().for_second_level().as_ref() == Some(problem);
-        let (old_problems, new_problems): (Vec<_>, Vec<_>) =
-            self.problems.into_iter().partition(is_decodable);
-        self.problems = old_problems;
-        for substitute in new_problems.into_iter().filter_map(Problem::for_second_level) {
-            if !self.has(substitute.kind()) {
-                self.problems.push(substitute);
-            }
-        }
-        self
     }
 }

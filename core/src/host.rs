@@ -26,7 +26,7 @@ pub struct DescribedNode {
 
 /// The nodes that the machines' services have described.
 ///
-/// Excludes nodes that run without a service. Empty before format level 2.
+/// Excludes nodes that run without a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DescribedNodes(pub BTreeMap<NodeName, DescribedNode>);
 

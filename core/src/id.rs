@@ -7,6 +7,7 @@ use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
+use strum::{Display, IntoStaticStr, VariantArray};
 
 /// Error: the text is not a valid identifier of the expected kind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -420,7 +421,22 @@ impl fmt::Display for ChunkId {
 }
 
 /// The role of a node or client, as stated in its certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    IntoStaticStr,
+    Display,
+    VariantArray,
+)]
+#[strum(serialize_all = "lowercase")]
 pub enum Role {
     /// A metadata node: a member of the Raft cluster that stores the names and the chunk locations
     /// of files.
@@ -443,15 +459,7 @@ pub enum Role {
 
 impl Role {
     /// All roles, in the order of their encoding in messages.
-    pub const ALL: [Role; 7] = [
-        Role::Metadata,
-        Role::Storage,
-        Role::Client,
-        Role::Admin,
-        Role::Gateway,
-        Role::Host,
-        Role::Joiner,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 
     /// Returns true for every role except metadata and storage nodes.
     #[must_use]
@@ -462,21 +470,7 @@ impl Role {
     /// Returns the role as written in certificates and settings, such as `storage`.
     #[must_use]
     pub fn word(self) -> &'static str {
-        match self {
-            Role::Metadata => "metadata",
-            Role::Storage => "storage",
-            Role::Client => "client",
-            Role::Admin => "admin",
-            Role::Gateway => "gateway",
-            Role::Host => "host",
-            Role::Joiner => "joiner",
-        }
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        self.into()
     }
 }
 

@@ -5,9 +5,10 @@
 //! `docs/reference/costs.md`. The scenario `costs-at-two-sizes` measures it.
 
 use crate::task::TaskName::{self, *};
+use strum::VariantArray;
 
 /// What the cost of a job follows, apart from the numbers of nodes, users, quotas and snapshots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub enum Cost {
     /// The job costs the same in an empty cluster and in a full one.
     Nothing,
@@ -21,7 +22,7 @@ pub enum Cost {
 
 impl Cost {
     /// All costs, lowest first.
-    pub const ALL: [Cost; 4] = [Cost::Nothing, Cost::Change, Cost::Damage, Cost::Size];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 
     /// Returns the background tasks with this cost.
     #[must_use]
@@ -208,7 +209,7 @@ impl Cost {
                 "demo",
             ],
             Cost::Damage => {
-                &["status", "fsck", "give-up", "why", "maintenance", "dashboard", "doctor"]
+                &["status", "fsck", "abandon", "why", "maintenance", "dashboard", "doctor"]
             }
             Cost::Size => &[
                 "list",

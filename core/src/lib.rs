@@ -8,6 +8,10 @@
 //! Excluded: tokio, `async`, clocks, random numbers of the operating system, files and sockets. The
 //! crate has no dependency that provides them.
 
+// The checker of the metadata tables names this crate as the simulator does.
+#[cfg(test)]
+extern crate self as dfs_core;
+
 pub mod backoff;
 pub mod backup;
 pub mod build;
@@ -50,7 +54,6 @@ pub mod scan;
 pub mod settings;
 pub mod slowness;
 pub mod survival;
-pub mod synthetic;
 pub mod task;
 pub mod time;
 pub mod token;

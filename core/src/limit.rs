@@ -99,14 +99,12 @@ pub const MERGE_PAUSE_MAX_MS: u64 = 10_000;
 /// Maximum size that an edit can give a file, in bytes: 256 TiB.
 pub const EDITED_FILE_BYTES_MAX: u64 = 1 << 48;
 
+/// Maximum size of an object's headers, metadata and tags, including their names, in bytes.
+pub const OBJECT_PROPERTIES_BYTES_MAX: usize = 8192;
 /// Maximum size of an inode's extended attributes, including their names, in bytes.
 ///
-/// The same as in ext4.
-pub const EXTENDED_ATTRIBUTES_BYTES_MAX: usize = 8192;
-/// Maximum size of an inode's extended attributes from format level 2 on, in bytes.
-///
 /// This fits one value of the largest size that Linux allows, plus some small ones.
-pub const LARGE_ATTRIBUTES_BYTES_MAX: usize = 72 * 1024;
+pub const EXTENDED_ATTRIBUTES_BYTES_MAX: usize = 72 * 1024;
 /// Maximum object lock retention, in days: 100 years.
 ///
 /// It bounds both a bucket's default and the limit that an administrator sets for a user.
@@ -208,7 +206,7 @@ pub const DISPLACED_KEPT_MS: u64 = 15 * 60 * 1000;
 /// Uploads into a directory with a quota wait while the user exceeds both this and twice the quota.
 /// These bytes cannot be freed early, so the limit allows overwriting at 73 MiB/s.
 pub const DISPLACED_BYTES_ALLOWED: u64 = 64 << 30;
-/// The trash that all quotas have given up may take 1/N of the cluster's free space.
+/// The trash that all quotas have released may take 1/N of the cluster's free space.
 pub const OVERDRAFT_PART: u64 = 10;
 /// Maximum number of users who share one directory's overdraft. Further writers wait.
 pub const OVERDRAFT_USERS_MAX: usize = 256;
@@ -674,7 +672,7 @@ const _: () = {
         "copies to send and copies to check"
     );
     assert!(ORDERS_PER_HEARTBEAT_MAX < COPIES_QUEUED_MAX);
-    assert!(COPIES_AT_ONCE_MAX < REPLICA_WRITES_MAX, "copies leave room for writes of clients");
+    assert!(COPIES_AT_ONCE_MAX < REPLICA_WRITES_MAX, "copies leave capacity for writes of clients");
 
     assert!(2 * INVENTORY_PAGES_AT_ONCE_MAX < METADATA_SCANS_MAX, "clients keep most scans");
     assert!(STORE_READS_PER_CLIENT_MAX < STORE_READS_MAX, "one client leaves reads to others");
@@ -688,7 +686,7 @@ const _: () = {
         "one client leaves requests to others"
     );
 
-    assert!(ORDER_WITHIN_MS < ORDER_LEASE_MS, "an order is given up before it is planned again");
+    assert!(ORDER_WITHIN_MS < ORDER_LEASE_MS, "an order times out before it is planned again");
     assert!(
         CONTROL_KEEP_ALIVE_MS * 2 < CONTROL_IDLE_MS,
         "one lost keep-alive does not end a connection"

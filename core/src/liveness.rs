@@ -23,6 +23,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
+/// Whether the sender of a heartbeat keeps running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// The node is shutting down, so it gets no new work.
+    Leaving,
+    /// The node keeps running.
+    Staying,
+}
+
 /// Tracks the health of all storage nodes for one leader.
 #[derive(Clone, Debug)]
 pub struct HealthTracker {
@@ -186,20 +195,21 @@ impl HealthTracker {
     }
 
     /// Records a node's heartbeat or registration, unless it is from an older incarnation.
-    ///
-    /// `leaving` means that the node is shutting down, so it gets no new work.
     pub fn record_heartbeat(
         &mut self,
         node: NodeId,
         incarnation: Incarnation,
         load: StorageLoad,
-        leaving: bool,
+        presence: Presence,
         now: Duration,
     ) {
         let last = self.heartbeats.get(&node);
         if last.is_none_or(|last| incarnation >= last.incarnation) {
             let at = last.map_or(now, |last| now.max(last.at));
-            self.heartbeats.insert(node, LastHeartbeat { at, incarnation, load, leaving });
+            self.heartbeats.insert(
+                node,
+                LastHeartbeat { at, incarnation, load, leaving: presence == Presence::Leaving },
+            );
         }
     }
 

@@ -7,12 +7,13 @@ use crate::checksum::Digest;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
+use strum::VariantArray;
 
 /// The kinds of failure domains, largest first.
 pub const LEVELS: [&str; 3] = ["zone", "rack", "host"];
 
 /// A kind of failure domain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, VariantArray)]
 pub enum DomainKind {
     /// A group of racks, such as a building.
     Zone,
@@ -24,7 +25,7 @@ pub enum DomainKind {
 
 impl DomainKind {
     /// All kinds, in the order of [`LEVELS`].
-    pub const ALL: [DomainKind; 3] = [DomainKind::Zone, DomainKind::Rack, DomainKind::Host];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 
     /// Returns the name of this kind in lower case.
     #[must_use]

@@ -11,7 +11,7 @@
 //!
 //! Each folder imports only from those before it: `table`, `record`, `state`, `cluster`, `blob`,
 //! `inode`, `session`, `tree`, `snapshot`, `commit`, `object`, `replica`, `reference`, `access`,
-//! `delegation`, `upkeep`, `log`, `lease`, `synthetic`.
+//! `delegation`, `upkeep`, `log`, `lease`.
 //!
 //! Commands and records consist of their own types and those of the [`model`](crate::model). They
 //! contain no message of the protocol.
@@ -52,7 +52,6 @@ mod replica;
 mod session;
 mod snapshot;
 mod state;
-mod synthetic;
 mod table;
 mod tree;
 mod upkeep;
@@ -104,12 +103,12 @@ pub use commit::upload::{CreateUpload, CreatedUpload};
 pub use delegation::lifetime::{ForgetDelegations, RevokeDelegation};
 pub use delegation::query::{changed_delegations, delegations, has_delegations};
 pub(crate) use inode::facts::{NewAttributes, Origin as InodeOrigin};
-pub use inode::overdraft::{SetOverdraftLimit, plan_overdraft_limit};
+pub use inode::overdraft::{SetOverdraftLimit, SpaceReports, plan_overdraft_limit};
 pub use inode::reclaimable::reclaimable_bytes;
 pub use lease::change::apply_tracked;
 pub use lease::conflict::{MountOrigin, delegation_conflicts, entry_conflicts};
 pub use lease::footprint::TrackedView;
-pub use lease::offer::{LeaseOffer, LeasedResult};
+pub use lease::offer::{LeaseOffer, LeasedResult, Offering};
 pub use log::batch::CheckedBatch;
 pub use log::command::{Command, LogCommand, Outcome, Proposal, Tick};
 pub use log::digest::extend_digest;
@@ -117,22 +116,21 @@ pub use log::entry::{AppliedEntry, Entry, apply};
 pub use record::{
     Caller, CopyChange, DelegationRecord, HistoryProgress, NodeRecord, ReceiptRecord, ReservedIds,
 };
-pub use reference::give_up::AbandonReference;
-pub use replica::census::{AdvanceCensus, CensusChanges, CensusView, MemoryCensus};
-pub use replica::coding::{AdvanceCoding, CodingStep, RecordOldClient, may_code, survey_coding};
+pub use reference::abandon::AbandonReference;
+pub use replica::census::{AdvanceCensus, CensusView};
+pub use replica::coding::{AdvanceCoding, CodingStep, survey_coding};
 pub use replica::copies::{KnownChunk, KnownPage, known_chunks};
 pub use replica::copy_count::LiveNodes;
 pub use replica::group_facts::{chunk_facts, group_facts};
 pub use replica::inventory::{check_inventory, check_writes};
 pub use replica::receipt::{RecordReceipts, find_receipts, receipts};
 pub use replica::search::{convertible_groups, movable_groups};
-pub use replica::surplus::{OtherCopies, UncountCopies, UncountSpreadCopies};
+pub use replica::surplus::{OtherCopies, UncountCopies};
 pub use session::cached::{CachedClaim, cached_claim};
 pub use session::expired::abandoned_sessions;
 pub use session::lifetime::all_sessions;
 pub use snapshot::checkpoint::RecordCheckpointRead;
 pub use snapshot::schedule::{RunSchedule, due_schedules, late_schedules};
-pub use synthetic::SyntheticState;
 pub use table::{
     Changes, DamagedRecord, MetadataError, Pairs, ReadScope, StateError, StateOverlay, StateReader,
 };

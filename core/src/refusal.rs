@@ -48,9 +48,9 @@ pub enum Refusal {
     #[error("the certificate's role does not allow this request")]
     NotPermitted,
     /// The sender and the receiver have no protocol version or no format level in common.
-    #[error(
-        "the peers have no protocol version in common; upgrade the older one, one release at a time"
-    )]
+    ///
+    /// All releases decode this variant, so it must keep its position.
+    #[error("the two programs are from releases that cannot work together")]
     UnsupportedVersion,
     /// The node does not know the service, the request or the request's version.
     #[error("the node does not support this request")]

@@ -56,7 +56,6 @@ mod working_space;
 #[cfg(test)]
 mod tests;
 
-use crate::format::Added;
 pub use audit::{AUDIT_PACE, assess_audited};
 pub use backlog::{DegradedBlobs, GroupNeeds, RepairBacklog, assess};
 pub use balancer::{BalanceLeft, BalanceState, BalanceSummary, Balancer};
@@ -414,5 +413,5 @@ pub struct RepairSummary {
     /// The progress of rebalancing.
     pub balance: BalanceSummary,
     /// The remaining rebalancing work; absent unless replicas are moving to emptier nodes.
-    pub balance_left: Added<2, Option<BalanceLeft>>,
+    pub balance_left: Option<BalanceLeft>,
 }

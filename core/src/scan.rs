@@ -15,6 +15,7 @@ use crate::time::{WallTime, whole_milliseconds};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use strum::IntoStaticStr;
 
 /// The time from a resume to the first store.
 const STORE_INTERVAL_MIN: Duration = Duration::from_secs(2);
@@ -22,7 +23,10 @@ const STORE_INTERVAL_MIN: Duration = Duration::from_secs(2);
 const STORE_INTERVAL_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The purpose of a scan. The order of the variants is part of the stored format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, IntoStaticStr,
+)]
+#[strum(serialize_all = "kebab-case")]
 pub enum ScanKind {
     /// The leader compares all groups of chunks with the indexes that repair relies on.
     Audit,
@@ -43,6 +47,7 @@ pub enum ScanKind {
     /// A metadata node verifies its Raft snapshot and log. An item is a MiB.
     RaftScrub,
     /// A storage node verifies the checksums of its metadata backup. The items are bytes.
+    #[strum(to_string = "backup-check")]
     Backup,
     /// The leader looks for groups that depend on one host or zone, although there are others.
     Spread,
@@ -52,19 +57,7 @@ impl ScanKind {
     /// Returns the name that operators see.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            ScanKind::Audit => "audit",
-            ScanKind::Lifecycle => "lifecycle",
-            ScanKind::Census => "census",
-            ScanKind::Balance => "balance",
-            ScanKind::Conversion => "conversion",
-            ScanKind::Scrub => "scrub",
-            ScanKind::Inventory => "inventory",
-            ScanKind::DiskCheck => "disk-check",
-            ScanKind::RaftScrub => "raft-scrub",
-            ScanKind::Backup => "backup-check",
-            ScanKind::Spread => "spread",
-        }
+        self.into()
     }
 }
 

@@ -74,9 +74,6 @@ pub struct ClusterSettings {
     pub erasure: u64,
     /// The age at which a blob is erasure-coded, in milliseconds of cluster time.
     pub erasure_after_ms: u64,
-    /// 1 to erasure-code blobs even if clients that cannot read them were seen in the last week,
-    /// otherwise 0.
-    pub erasure_despite_old_clients: u64,
     /// 1 if mounts get [read leases](crate::read_lease), and 0 if they do not.
     pub read_leases: u64,
     /// 1 if nodes without `metrics_listen` also serve metrics to other machines, otherwise 0.
@@ -157,7 +154,6 @@ impl Default for ClusterSettings {
             purge_after_ms: 0,
             erasure: 0,
             erasure_after_ms: 60 * 60 * 1000,
-            erasure_despite_old_clients: 0,
             read_leases: 1,
             remote_metrics: 0,
             trial_note_max: 1_000,
@@ -241,7 +237,7 @@ impl ClusterSettings {
         self.erasure == 1
     }
 
-    /// Returns true if mounts may get read leases, provided that the format level has them.
+    /// Returns true if mounts may get read leases.
     #[must_use]
     pub fn has_read_leases(&self) -> bool {
         self.read_leases == 1

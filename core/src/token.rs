@@ -119,8 +119,6 @@ pub enum Permission<'a> {
         checksum: Digest,
     },
     /// A storage node can read one group and its parity, to encode or rebuild it.
-    ///
-    /// Added in format level 3.
     ReadGroup {
         /// The node that reads.
         reader: NodeId,

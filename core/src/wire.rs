@@ -10,6 +10,8 @@
 //!
 //! Chunk data is not part of a message. It follows the message as raw bytes (see `dfs-transport`).
 
+use strum::{IntoStaticStr, VariantArray};
+
 pub mod chunk;
 pub mod membership;
 pub mod metadata;
@@ -20,11 +22,12 @@ pub use crate::model::NodeAddress;
 pub use request::{Request, RequestRow, RequestTable, Requirement};
 
 /// The protocol versions that this build supports, from the oldest to the newest.
-pub const PROTOCOL_VERSIONS: std::ops::RangeInclusive<u16> = 16..=16;
+pub const PROTOCOL_VERSIONS: std::ops::RangeInclusive<u16> = 17..=17;
 
 /// A group of related requests. Each request on the network contains the number of its service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr, VariantArray)]
 #[repr(u8)]
+#[strum(serialize_all = "lowercase")]
 pub enum Service {
     /// Requests about files and directories, from clients to the metadata leader.
     Namespace = 1,
@@ -43,26 +46,12 @@ pub enum Service {
 
 impl Service {
     /// All services, ordered by their number in messages.
-    pub const ALL: [Service; 6] = [
-        Service::Namespace,
-        Service::Membership,
-        Service::Raft,
-        Service::Chunks,
-        Service::Replicas,
-        Service::Node,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 
     /// Returns the name of the service in logs and metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Service::Namespace => "namespace",
-            Service::Membership => "membership",
-            Service::Raft => "raft",
-            Service::Chunks => "chunks",
-            Service::Replicas => "replicas",
-            Service::Node => "node",
-        }
+        self.into()
     }
 
     /// Returns the service with this number in messages, or `None` if there is none.

@@ -4,7 +4,7 @@
 //! process subscribes to that target. If a request came through a gateway, its line also names the
 //! gateway and the access key. Secrets are never logged.
 
-use dfs_core::meta::{Caller, Command, Entry, Outcome};
+use dfs_core::meta::{Caller, Entry, Outcome};
 use dfs_core::model::{ANONYMOUS, Signer};
 use dfs_core::refusal::Refusal;
 use tracing::Level;
@@ -31,7 +31,7 @@ impl AuditedChange {
             return None;
         }
 
-        let requests = entry.parts().iter().map(|part| describe(&part.command)).collect();
+        let requests = entry.parts().iter().map(|part| part.command.to_string()).collect();
         Some(AuditedChange { caller: entry.caller.clone(), key_user, requests })
     }
 
@@ -49,24 +49,6 @@ impl AuditedChange {
         {
             record_refusal(&self.caller, key_user, request, refusal);
         }
-    }
-}
-
-/// Describes a command, with all names that it deletes.
-fn describe(command: &Command) -> String {
-    match command {
-        Command::DeleteFiles(delete) => {
-            let paths: Vec<_> = delete.files.iter().map(|file| file.path.to_string()).collect();
-            format!("delete {paths:?}")
-        }
-        Command::DeleteObjects(delete) => {
-            let names = delete.objects.iter().map(|object| match object.version {
-                Some(version) => format!("{} version {version}", object.key.path()),
-                None => object.key.path().to_string(),
-            });
-            format!("delete objects {:?}", names.collect::<Vec<_>>())
-        }
-        command => command.to_string(),
     }
 }
 

@@ -44,7 +44,7 @@ mod hang;
 mod health;
 mod holes;
 mod identity;
-mod index;
+pub mod index;
 pub mod inspect;
 mod lost;
 mod maintenance;
@@ -58,7 +58,6 @@ mod recovery;
 mod scan;
 mod segment;
 mod space;
-pub mod synthetic;
 mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -67,12 +66,12 @@ mod writer;
 
 pub use allocator::release_for_index;
 pub use deletion::{ClaimedRecords, DeletionCounts};
-pub use identity::StoreMembership;
+pub use identity::{Identity, StoreMembership};
 pub use index::{forget_index_damage, is_index_damaged};
 pub use maintenance::{CheckCounts, ChunkCheck, StoredChunk};
 pub use reader::ChunkReader;
 pub use record::{Position, RecordKey};
-pub use segment::DIRECTORY;
+pub use segment::{DIRECTORY, path as segment_path};
 pub use space::WritePurpose;
 pub use writer::ChunkWriter;
 
@@ -92,7 +91,6 @@ use dfs_core::wire::metadata::StorageLoad;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use flush::WriteWorkers;
-use identity::Identity;
 use records::StoredRecords;
 use std::convert::Infallible;
 use std::future::pending;
@@ -104,7 +102,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Default maximum size of a segment file, in bytes.
-const SEGMENT_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;
+pub const SEGMENT_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;
 /// How often the store refreshes its free space and checks whether an index checkpoint is due.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
 /// The store saves an index checkpoint after this many bytes of new records.

@@ -1,8 +1,11 @@
 //! The file `FORMAT`, which has the format level of a data directory.
 //!
-//! A node stores a level here before it writes any data of that level. A build that is too old
-//! therefore exits before it changes the directory. A directory without the file has the first
-//! level. The file is one line of text, which ends with a CRC32C.
+//! A node stores a level here before it writes any data of that level. A build that does not
+//! support the level exits before it changes the directory. The file is one line of text, which
+//! ends with a CRC32C.
+//!
+//! Releases before 0.4.0 did not always write the file, so data without it is refused. The copy
+//! `FORMAT.copy`, which they never wrote, tells a lost or damaged file from that case.
 
 use crate::disk::{Disk, try_read};
 use dfs_core::checksum::crc32c;
@@ -12,8 +15,12 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-const PATH: &str = "FORMAT";
+const COPY: &str = "FORMAT.copy";
+/// The files with the level, in the order in which they are written.
+const PATHS: [&str; 2] = ["FORMAT", COPY];
 const UNFINISHED: &str = "FORMAT.new";
+/// The entries of a data directory in which nodes store their data.
+const DATA_NAMES: [&str; 5] = ["raft", "stores", "segments", "STORE", "backups"];
 
 /// The format level of a data directory.
 pub struct DirectoryLevel {
@@ -25,15 +32,22 @@ pub struct DirectoryLevel {
 }
 
 impl DirectoryLevel {
-    /// Reads the directory's level, and checks that it is `supported`.
+    /// Runs [`check`], and then stores the level if the directory is new or a file is damaged.
     ///
-    /// Changes nothing. Blocks the thread.
+    /// Call this before anything writes data into the directory. Blocks the thread.
     ///
     /// # Errors
-    /// The errors of the disk, and an [`UnsupportedLevel`] as [`io::ErrorKind::Unsupported`].
+    /// Those of [`check`].
     pub fn open(disk: Arc<dyn Disk>, supported: LevelRange) -> io::Result<DirectoryLevel> {
-        let level = read(&*disk)?;
-        supported.check_readable(level).map_err(into_io)?;
+        let stored_level = check(&*disk, supported)?;
+        let level = stored_level.unwrap_or(supported.oldest);
+
+        if stored_level.is_none() {
+            write(&*disk, level)?;
+        } else if let Err(error) = repair(&*disk, level) {
+            tracing::warn!(%error, "cannot rewrite the format level file");
+        }
+
         Ok(DirectoryLevel {
             disk,
             supported,
@@ -45,18 +59,6 @@ impl DirectoryLevel {
     /// Returns the data directory's current format level. Does not block.
     pub fn get(&self) -> FormatLevel {
         FormatLevel(self.stored.load(Ordering::Acquire))
-    }
-
-    /// Returns true if the directory has the file `FORMAT`, even a damaged one. Blocks the thread.
-    ///
-    /// # Errors
-    /// The errors of the disk.
-    pub fn is_recorded(&self) -> io::Result<bool> {
-        let create = false;
-        match self.disk.open(PATH, create) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            file => file.map(|_| true),
-        }
     }
 
     /// Returns the levels that this build supports.
@@ -74,24 +76,89 @@ impl DirectoryLevel {
         if level <= self.get() {
             return Ok(());
         }
-        self.supported.check_readable(level).map_err(into_io)?;
+        self.supported.check(level).map_err(into_io)?;
 
         // Read the level again under the lock, because another thread may have raised it further.
         let _replacing = self.replacing.lock();
         let level = level.max(self.get());
-
-        let create = true;
-        let file = self.disk.open(UNFINISHED, create)?;
-        file.set_length(0)?;
-        file.write_at(0, &[IoSlice::new(encode(level).as_bytes())])?;
-        file.sync_data()?;
-        self.disk.rename(UNFINISHED, PATH)?;
-        self.disk.sync_directory("")?;
+        write(&*self.disk, level)?;
 
         self.stored.store(level.0, Ordering::Release);
         tracing::info!(%level, "the data directory has a new format level");
         Ok(())
     }
+}
+
+/// Checks that a data directory is new or has a `supported` level, and returns that level.
+///
+/// Changes nothing. Blocks the thread.
+///
+/// # Errors
+/// The errors of the disk, and an [`UnsupportedLevel`] as [`io::ErrorKind::Unsupported`].
+pub fn check(disk: &dyn Disk, supported: LevelRange) -> io::Result<Option<FormatLevel>> {
+    check_entries(&disk.list("")?, |path| read(disk, path), supported)
+}
+
+/// Like [`check`], for a directory with the entries `names`. `read` returns an entry's content.
+///
+/// # Errors
+/// The errors of `read`, and an [`UnsupportedLevel`] as [`io::ErrorKind::Unsupported`].
+pub fn check_entries(
+    names: &[impl PartialEq<str>],
+    read: impl Fn(&str) -> io::Result<Vec<u8>>,
+    supported: LevelRange,
+) -> io::Result<Option<FormatLevel>> {
+    let exists = |path: &str| names.iter().any(|name| name == path);
+
+    let mut level = None;
+    for path in PATHS.into_iter().filter(|path| exists(path)) {
+        level = level.max(decode(&read(path)?));
+    }
+
+    let level = match level {
+        Some(level) => level,
+        // Both files are damaged. The cluster sends the level again, and refuses an unfit build.
+        None if exists(COPY) => supported.oldest,
+        None if DATA_NAMES.into_iter().any(exists) => FormatLevel::UNRECORDED,
+        None => return Ok(None),
+    };
+    supported.check(level).map_err(into_io)?;
+    Ok(Some(level))
+}
+
+/// Stores `level` in both files, atomically and durably. Blocks the thread.
+///
+/// # Errors
+/// The errors of the disk.
+pub fn write(disk: &dyn Disk, level: FormatLevel) -> io::Result<()> {
+    for path in PATHS {
+        let file = disk.open_or_create(UNFINISHED)?;
+        file.set_length(0)?;
+        file.write_at(0, &[IoSlice::new(encode(level).as_bytes())])?;
+        file.sync_data()?;
+
+        disk.rename(UNFINISHED, path)?;
+        disk.sync_directory("")?;
+    }
+    Ok(())
+}
+
+/// Stores `level` again, unless both files have it.
+fn repair(disk: &dyn Disk, level: FormatLevel) -> io::Result<()> {
+    let is_intact = |path| read(disk, path).is_ok_and(|bytes| decode(&bytes) == Some(level));
+    if PATHS.into_iter().all(is_intact) {
+        return Ok(());
+    }
+
+    tracing::warn!("a format level file is missing or damaged, and will be rewritten");
+    write(disk, level)
+}
+
+/// Returns the beginning of a file, or no bytes if the disk cannot read them.
+fn read(disk: &dyn Disk, path: &str) -> io::Result<Vec<u8>> {
+    let mut bytes = [0; 64];
+    let length = try_read(&*disk.open(path)?, 0, &mut bytes)?;
+    Ok(bytes[..length.unwrap_or(0)].to_vec())
 }
 
 pub(crate) fn into_io(unsupported: UnsupportedLevel) -> io::Error {
@@ -118,55 +185,83 @@ fn decode(bytes: &[u8]) -> Option<FormatLevel> {
     if encode(level) == text { Some(level) } else { None }
 }
 
-/// Reads the stored level. A missing or damaged file counts as the first level.
-///
-/// Damage does not stop the node: the cluster sends the level again, and refuses the node if its
-/// build is too old.
-fn read(disk: &dyn Disk) -> io::Result<FormatLevel> {
-    let create = false;
-    let file = match disk.open(PATH, create) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(FormatLevel::FIRST),
-        file => file?,
-    };
-
-    let mut bytes = [0; 64];
-    let level = try_read(&*file, 0, &mut bytes)?.and_then(|length| decode(&bytes[..length]));
-    if level.is_none() {
-        tracing::warn!(path = PATH, "the format level file is damaged and will be rewritten");
-    }
-    Ok(level.unwrap_or_default())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::disk::directory::DirectoryDisk;
+    use std::fs;
+    use tempfile::TempDir;
+
+    fn open(directory: &TempDir, levels: LevelRange) -> io::Result<DirectoryLevel> {
+        DirectoryLevel::open(Arc::new(DirectoryDisk::open(directory.path()).unwrap()), levels)
+    }
+
+    fn directory_with(files: &[(&str, &str)]) -> TempDir {
+        let directory = tempfile::tempdir().unwrap();
+        for (name, text) in files {
+            fs::write(directory.path().join(name), text).unwrap();
+        }
+        directory
+    }
 
     #[test]
     fn a_directory_opens_with_an_older_build_until_its_level_is_raised() {
-        let directory = tempfile::tempdir().unwrap();
-        let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
-        let open = |levels| DirectoryLevel::open(disk.clone(), levels);
+        let directory = directory_with(&[]);
+        let open = |levels| open(&directory, levels);
         // The default range stands for an older build, which does not support the level `TRIAL`.
         let too_old = LevelRange::default().check(FormatLevel::TRIAL).err();
 
         // The older build cannot raise the level, and can still open the directory.
         let error = open(LevelRange::default()).unwrap().raise(FormatLevel::TRIAL).unwrap_err();
         assert_eq!(unsupported_level(&error), too_old);
-        assert_eq!(open(LevelRange::default()).unwrap().get(), FormatLevel::FIRST);
+        assert_eq!(open(LevelRange::default()).unwrap().get(), FormatLevel::OLDEST);
 
         // A newer build raises the level, which never falls again. That locks the older build out.
+        open(LevelRange::default()).unwrap().raise(FormatLevel::NEWEST).unwrap();
         let level = open(LevelRange::WITH_TRIAL).unwrap();
         level.raise(FormatLevel::TRIAL).unwrap();
-        level.raise(FormatLevel::FIRST).unwrap();
+        level.raise(FormatLevel::NEWEST).unwrap();
         assert_eq!(open(LevelRange::WITH_TRIAL).unwrap().get(), FormatLevel::TRIAL);
         assert_eq!(unsupported_level(&open(LevelRange::default()).err().unwrap()), too_old);
+    }
+
+    #[test]
+    fn data_of_an_earlier_release_is_refused_even_without_an_intact_level() {
+        let third_level = encode(FormatLevel(3));
+        for files in [
+            &[("FORMAT", third_level.as_str())][..],
+            &[("FORMAT", "damaged"), ("STORE", "")],
+            &[("STORE", "")],
+            &[("raft", "")],
+        ] {
+            let directory = directory_with(files);
+            let error = open(&directory, LevelRange::default()).err().unwrap();
+            assert!(unsupported_level(&error).unwrap().predates_upgrades(), "{files:?}");
+            assert_eq!(fs::read_dir(directory.path()).unwrap().count(), files.len());
+        }
+    }
+
+    #[test]
+    fn an_interrupted_creation_and_a_lost_or_damaged_file_are_repaired() {
+        let line = encode(FormatLevel::OLDEST);
+        for files in [
+            &[("LOCK", ""), (UNFINISHED, "lev")][..],
+            &[("FORMAT", line.as_str())],
+            &[(COPY, line.as_str()), ("STORE", "")],
+            &[("FORMAT", "damaged"), (COPY, "damaged"), ("STORE", "")],
+        ] {
+            let directory = directory_with(files);
+            open(&directory, LevelRange::default()).unwrap();
+            for path in PATHS {
+                assert_eq!(fs::read_to_string(directory.path().join(path)).unwrap(), line);
+            }
+        }
     }
 
     /// A `FORMAT` file with any bit flipped, or cut short anywhere, fails to decode.
     #[test]
     fn damage_never_gives_another_level() {
-        let bytes = encode(FormatLevel(2)).into_bytes();
+        let bytes = encode(FormatLevel::NEWEST).into_bytes();
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);

@@ -18,15 +18,29 @@ use std::sync::Arc;
 /// Number of attempts that [`try_read`] makes before it reports a range as unreadable.
 const READS_MAX: usize = 3;
 
+/// What [`Disk::open_with`] does if the file does not exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfMissing {
+    /// Creates an empty file.
+    Create,
+    /// Fails with [`io::ErrorKind::NotFound`].
+    Fail,
+}
+
 /// Access to a node's data directory, on a real or a simulated disk.
 pub trait Disk: Send + Sync + 'static {
-    /// Opens a file for reading and writing. If `create` is true, creates the file if it does not
-    /// exist.
-    ///
-    /// # Errors
-    /// [`io::ErrorKind::NotFound`] if the file does not exist and `create` is false, and other
-    /// errors of the file system.
-    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>>;
+    /// Opens a file for reading and writing.
+    fn open_with(&self, path: &str, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>>;
+
+    /// Opens an existing file. Fails with [`io::ErrorKind::NotFound`] if there is none.
+    fn open(&self, path: &str) -> io::Result<Arc<dyn DiskFile>> {
+        self.open_with(path, IfMissing::Fail)
+    }
+
+    /// Opens a file, and creates it if it does not exist.
+    fn open_or_create(&self, path: &str) -> io::Result<Arc<dyn DiskFile>> {
+        self.open_with(path, IfMissing::Create)
+    }
 
     /// Renames a file. An existing file with the new name is replaced.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;

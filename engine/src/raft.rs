@@ -44,7 +44,6 @@ mod snapshot;
 mod space;
 mod state;
 mod state_machine;
-mod stored_level;
 mod types;
 mod view;
 mod waiting;
@@ -137,9 +136,6 @@ pub enum RaftOpenError {
     /// A recovery of this node's metadata was interrupted.
     #[error("a recovery of this node's metadata was interrupted; run `dfs-cli meta recover` again")]
     RecoveryInterrupted,
-    /// The cluster's format level is below those at which this build runs.
-    #[error("{0}")]
-    NotFinalized(UnsupportedLevel),
     /// The data directory belongs to another metadata node.
     #[error(
         "the data directory belongs to metadata node {found}; start it under that id, or use \
@@ -206,7 +202,6 @@ impl RaftEngine {
         if is_interrupted.map_err(io::Error::from).flatten().map_err(RaftOpenError::Storage)? {
             return Err(RaftOpenError::RecoveryInterrupted);
         }
-        stored_level::check(&open).await?;
 
         let OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels } =
             open;

@@ -20,8 +20,7 @@ const BYTES_MAX: u64 = 64 << 20;
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] if the file is damaged, and the errors of the disk.
 pub fn load(disk: &dyn Disk) -> io::Result<Vec<SignedRevocations>> {
-    let create = false;
-    let file = match disk.open(PATH, create) {
+    let file = match disk.open(PATH) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         file => file?,
     };
@@ -48,8 +47,7 @@ fn decode(bytes: &[u8]) -> Option<Vec<SignedRevocations>> {
 pub fn save(disk: &dyn Disk, pages: &[SignedRevocations]) -> io::Result<()> {
     let content = encoding::encode_after(&[VERSION], &pages);
 
-    let create = true;
-    let file = disk.open(UNFINISHED, create)?;
+    let file = disk.open_or_create(UNFINISHED)?;
     file.set_length(0)?;
     file.write_at(0, &[IoSlice::new(&crc32c(&content).to_le_bytes()), IoSlice::new(&content)])?;
     file.sync_data()?;

@@ -1,4 +1,10 @@
 //! The client file that `init`, `join` and `certs admin` write for the user who runs them.
+//!
+//! A [`ClientFileRequest`] issues a client file for someone else.
+
+mod issue;
+
+pub use issue::{ClientFileRequest, IssuedClientFile, PreparedClientFile, authority_directory};
 
 use crate::Notes;
 use crate::directory::host_in;

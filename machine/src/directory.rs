@@ -9,15 +9,15 @@
 //!
 //! Commands write `machine.toml` last, so files left by an interrupted command have no effect.
 
-use super::file::{HEADING, MachineFile, MachineNode};
+use super::file::{FORMAT, HEADING, MachineFile, MachineNode};
 use super::lock::LockFile;
 use super::privileges::{Owner, Privileges, user_name};
 use crate::system::Lock;
 use crate::system::{Linux, System};
-use crate::{Program, local};
+use crate::{Program, format, local};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, local_file};
-use dfs_core::id::ClusterId;
+use dfs_core::id::{ClusterId, NodeName};
 use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
 use dfs_transport::identity::Identity;
 use dfs_transport::key::{OwnKey, certificates_pem};
@@ -61,17 +61,50 @@ pub struct MachineDirectory {
 impl MachineDirectory {
     /// Opens an existing machine directory, and switches to the user who owns it.
     ///
-    /// Call this before any thread starts.
+    /// Refuses the directory of an unsupported release. Call this before any thread starts.
     pub fn open(path: PathBuf, program: Program) -> Result<MachineDirectory, Failure> {
-        match path.metadata() {
-            Err(cause) if cause.kind() == ErrorKind::NotFound => Err(not_joined(&path)),
-            Err(cause) => Err(Failure::local_file("read", &path, &cause)),
-            Ok(metadata) => MachineDirectory::enter(
-                path,
-                Owner { user: metadata.uid(), group: metadata.gid() },
-                program,
-            ),
+        let owner = match path.metadata() {
+            Err(cause) if cause.kind() == ErrorKind::NotFound => return Err(not_joined(&path)),
+            Err(cause) => return Err(Failure::local_file("read", &path, &cause)),
+            Ok(metadata) => Owner { user: metadata.uid(), group: metadata.gid() },
+        };
+
+        let directory = MachineDirectory::enter(path, owner, program)?;
+        directory.check_release()?;
+        Ok(directory)
+    }
+
+    /// Fails if an unsupported release wrote the directory. Leaves other errors to later reads.
+    fn check_release(&self) -> Result<(), Failure> {
+        if let Ok(Some(text)) = read_text(&*self.system, &self.path(FILE)) {
+            return self.check_format(&text);
         }
+
+        // A machine that left its cluster still has the data of its metadata node.
+        let names = self.file_names("", "").unwrap_or_default();
+        for name in names.iter().filter(|name| name.parse::<NodeName>().is_ok()) {
+            self.check_data(&self.path(name))?;
+        }
+        self.check_data(self.root())
+    }
+
+    /// Fails if `text` is a `machine.toml` of another format. A damaged file passes.
+    fn check_format(&self, text: &str) -> Result<(), Failure> {
+        let table: toml::Table = toml::from_str(text).unwrap_or_default();
+        match table.get("format").map(toml::Value::as_integer) {
+            None if table.contains_key("cluster") => Err(format::earlier_release(self.root())),
+            Some(Some(number)) if number != i64::from(FORMAT) => {
+                let path = self.path(FILE);
+                let message = format!("{} has the unknown format {number}", path.display());
+                Err(Failure::new(FailureKind::Usage, message).hint("install a newer release"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if this build does not support the format level of the data directory `path`.
+    pub(crate) fn check_data(&self, path: &Path) -> Result<(), Failure> {
+        format::check_data(&*self.system, path, self.program.build.levels)
     }
 
     /// Opens a machine's state directory, creating it if needed, and switches to its owner.
@@ -203,6 +236,7 @@ impl MachineDirectory {
     pub fn find(&self) -> Result<Option<MachineFile>, Failure> {
         let path = self.path(FILE);
         let Some(text) = read_text(&*self.system, &path)? else { return Ok(None) };
+        self.check_format(&text)?;
 
         toml::from_str(&text).map(Some).map_err(|error| {
             let text_before_error =

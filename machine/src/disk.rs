@@ -77,8 +77,7 @@ impl NewDirectory {
     /// Resolves a path from the command line, with the caller's privileges.
     pub fn named(path: &NamedPath, machine: &MachineDirectory) -> Result<NewDirectory, Failure> {
         check_not_device(path.path())?;
-        let directory =
-            NewDirectory::resolve(path.path(), machine.privileges, machine.system.clone())?;
+        let directory = NewDirectory::resolve(path.path(), machine.privileges, machine)?;
 
         // A symbolic link may lead to a device too.
         check_not_device(directory.path())?;
@@ -87,15 +86,18 @@ impl NewDirectory {
 
     /// Resolves a path that the service user could have chosen, with only that user's privileges.
     pub fn of_service(path: &Path, machine: &MachineDirectory) -> Result<NewDirectory, Failure> {
-        NewDirectory::resolve(path, machine.privileges.of_owner(), machine.system.clone())
+        NewDirectory::resolve(path, machine.privileges.of_owner(), machine)
     }
 
     /// Makes `path` absolute and resolves its symbolic links. Fails unless the result is UTF-8.
+    ///
+    /// Also fails if the directory has the data of an unsupported release.
     fn resolve(
         path: &Path,
         privileges: Privileges,
-        system: Arc<dyn System>,
+        machine: &MachineDirectory,
     ) -> Result<NewDirectory, Failure> {
+        let system = machine.system.clone();
         let path = privileges.as_caller(|| {
             system.resolve(path).map_err(|cause| Failure::local_file("find", path, &cause))
         })?;
@@ -106,6 +108,7 @@ impl NewDirectory {
             ));
         }
 
+        privileges.as_caller(|| machine.check_data(&path))?;
         Ok(NewDirectory { path, privileges, system })
     }
 

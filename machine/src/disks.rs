@@ -35,7 +35,8 @@ pub struct DiskReport {
     /// Its state as in `nodes`, or `not in the cluster`; absent for a gateway.
     pub state: Option<String>,
     /// The result of testing its directory: `ok`, `no data`, `of NODE` if it holds another node's
-    /// disk, `fails`, `no response` or `unknown`. `doctor` gives the details.
+    /// disk, `of an earlier release`, `fails`, `no response` or `unknown`. `doctor` gives the
+    /// details.
     pub disk: Option<String>,
     /// The size of its chunks.
     pub used_bytes: Option<u64>,
@@ -155,6 +156,7 @@ fn describe(
             DiskCondition::Works { .. } => "ok".to_owned(),
             DiskCondition::Unlabelled => "no data".to_owned(),
             DiskCondition::OfOtherNode(other) => format!("of {other}"),
+            DiskCondition::OfEarlierRelease => "of an earlier release".to_owned(),
             DiskCondition::Fails(_) | DiskCondition::Refuses(_) => "fails".to_owned(),
             DiskCondition::Silent => "no response".to_owned(),
             DiskCondition::Unknown(_) => "unknown".to_owned(),

@@ -8,7 +8,7 @@ use dfs_client::{Client, DrainProgress};
 use dfs_core::id::NodeName;
 use dfs_core::repair::WaitReason;
 use dfs_core::unit::{ByteCount, count};
-use dfs_core::wire::metadata::{FileKind, Health, NodeMode};
+use dfs_core::wire::metadata::{FileAtRisk, Health, NodeMode, ReferenceKind};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -130,7 +130,7 @@ fn stuck_files(reason: WaitReason, progress: &DrainProgress) -> String {
 
     let files: String = progress.files.iter().map(|file| format!("\n  {file}")).collect();
     let loss_advice = if progress.left.unavailable > 0 {
-        "\nif they are permanently lost, see `dfs-cli give-up --help`"
+        "\nif they are permanently lost, see `dfs-cli abandon --help`"
     } else {
         ""
     };
@@ -146,9 +146,13 @@ fn too_many_copies(notes: Notes, node: NodeName, progress: &DrainProgress) -> Fa
     }
 
     let remaining_nodes = progress.staying;
-    // The operator can lower the replica count of a committed (`Named`) file, but must wait for an
-    // upload.
-    let alternative = if progress.oversized.iter().any(|file| file.kind == FileKind::Named) {
+    // The operator can lower the replica count of committed data, but must wait for an upload or
+    // the trash.
+    let can_be_lowered = |file: &FileAtRisk| {
+        let kind = file.reference.role.kind();
+        !matches!(kind, ReferenceKind::Upload | ReferenceKind::Trash | ReferenceKind::Displaced)
+    };
+    let alternative = if progress.oversized.iter().any(can_be_lowered) {
         format!(
             "run `dfs-cli replication --name NAME --copies {remaining_nodes}` for each file that \
              is not locked"

@@ -9,7 +9,7 @@
 
 use super::directory::{HOST, MachineDirectory, PENDING};
 use super::disk::{NamedPath, NewDirectory};
-use super::file::{MachineFile, MachineNode, RESERVE, RoleTables};
+use super::file::{FORMAT, MachineFile, MachineNode, RESERVE, RoleTables};
 use super::network;
 use crate::local::LocalPlace;
 use crate::mount_point;
@@ -85,6 +85,7 @@ impl HostOptions {
             self.reserve_bytes.map(|bytes| (RESERVE.to_owned(), bytes.0.to_string().into()));
 
         Ok(MachineFile {
+            format: FORMAT,
             cluster,
             // The cluster assigns the real id when the machine joins.
             id: 0,

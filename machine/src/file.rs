@@ -14,6 +14,8 @@ use std::path::PathBuf;
 
 /// The setting for the space that a storage node keeps free.
 pub const RESERVE: &str = "reserve_bytes";
+/// The version of `machine.toml` and of the machine's directory.
+pub const FORMAT: u32 = 1;
 /// The first lines of the file.
 pub const HEADING: &str = "\
 # What `dfs-cli serve` runs on this machine. `dfs-cli disks` changes the nodes.
@@ -27,6 +29,8 @@ pub const HEADING: &str = "\
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MachineFile {
+    /// The version of this file: [`FORMAT`]. Releases before 0.4.0 wrote none.
+    pub format: u32,
     /// The cluster that the machine has joined.
     #[serde(with = "text")]
     pub cluster: ClusterId,

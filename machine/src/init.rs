@@ -220,6 +220,7 @@ async fn create_cluster(
 
     // Discard the data of an interrupted `init`.
     let data = directory.data_of(&node).unwrap_or_default();
+    directory.check_data(&data)?;
     if data.exists() {
         std::fs::remove_dir_all(&data)
             .map_err(|cause| Failure::local_file("remove", &data, &cause))?;

@@ -49,17 +49,26 @@ pub async fn last_gateways(
     if runs_elsewhere { Vec::new() } else { own_gateways }
 }
 
+/// How a machine leaves its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    /// Skips the drain and the removal from the cluster.
+    Forced,
+    /// Drains the nodes and removes them from the cluster first.
+    Orderly,
+}
+
 /// Drains the machine, removes it from the cluster, and deletes its settings and keys.
 ///
-/// With `force`, skips the drain and the removal from the cluster. The nodes' data is never
-/// deleted: the result lists where it remains.
+/// With `Departure::Forced`, skips the drain and the removal from the cluster. The nodes' data is
+/// never deleted: the result lists where it remains.
 pub async fn leave(
     world: &World,
     directory: &MachineDirectory,
     file: MachineFile,
-    force: bool,
+    departure: Departure,
 ) -> Result<Vec<LeftData>, Failure> {
-    let (retirement, file) = if force {
+    let (retirement, file) = if departure == Departure::Forced {
         let (lock, file) = directory.lock_and_read(&file).await?;
         (Retirement { removals: BTreeMap::new(), locks: vec![lock] }, file)
     } else {

@@ -7,6 +7,7 @@
 //! of the caller.
 
 pub mod address;
+pub mod certificate;
 pub mod client_file;
 mod device;
 pub mod directory;
@@ -16,6 +17,7 @@ pub mod doctor;
 pub mod drain;
 pub mod enrolment;
 pub mod file;
+pub mod format;
 pub mod init;
 pub mod interrupt;
 pub mod join;

@@ -16,8 +16,8 @@ use crate::system::Lock;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::mirror_name;
 use dfs_client::{
-    Client, ClientError, ClientSettings, FileName, InodeId, Invitation, MirrorError, MirrorRunner,
-    Mirrors, RoundLimits, RoundProgress, TargetOptions,
+    Client, ClientError, ClientSettings, FileName, InodeId, Invitation, MirrorError, MirrorJob,
+    MirrorRunner, Mirrors, RoundLimits, RoundProgress, SourceVersions, TargetOptions,
 };
 use dfs_core::wire::metadata::{InvitedRole, MirrorRefusal, MirrorRole, MirrorStatus, MirrorWork};
 use dfs_transport::world::World;
@@ -261,16 +261,14 @@ impl<'m> MachineMirror<'m> {
     pub async fn resync(
         &self,
         source: Option<InvitedSource>,
-        accepts_versions: bool,
+        versions: SourceVersions,
     ) -> Result<(), Failure> {
         if source.is_none() {
             // Check that this machine has credentials for the current source.
             self.source_file(&self.mirrors().show().await?)?;
         }
 
-        self.mirrors()
-            .resync(source.as_ref().map(|source| &source.status), accepts_versions)
-            .await?;
+        self.mirrors().resync(source.as_ref().map(|source| &source.status), versions).await?;
         match source {
             Some(source) => self.store_keys(source).await,
             None => Ok(()),
@@ -328,14 +326,13 @@ impl<'m> MachineMirror<'m> {
 
     /// Stops the mirror's background runner, and runs `work` in this process instead.
     ///
-    /// `is_verification` says whether `work` verifies the mirror rather than updating it. `show`
-    /// receives the progress every few seconds.
+    /// `show` receives the progress every few seconds.
     ///
     /// # Errors
     /// Fails if `work` fails, or if this machine has no key for the source.
     pub async fn take_over<T>(
         &self,
-        is_verification: bool,
+        job: MirrorJob,
         show: &dyn Fn(MirrorWork),
         work: impl AsyncFn(&Mirrors, &Client, &RoundProgress) -> Result<T, MirrorError>,
     ) -> Result<T, Failure> {
@@ -345,7 +342,7 @@ impl<'m> MachineMirror<'m> {
 
         let connect = |settings| Client::from_file(self.world, &path, settings);
         Ok(MirrorRunner::new(self.admin, root, &self.host, &connect)
-            .take_over(is_verification, show, work)
+            .take_over(job, show, work)
             .await?)
     }
 }

@@ -5,8 +5,10 @@
 
 use super::label::DiskLabel;
 use super::space::DiskSpace;
+use crate::format;
 use crate::system::{FileSystem, Linux, System};
 use dfs_client::failure::plain;
+use dfs_core::format::LevelRange;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -43,6 +45,8 @@ pub enum DiskCondition {
     Unlabelled,
     /// The directory belongs to another node, which has this name.
     OfOtherNode(String),
+    /// The directory belongs to release 0.3.0 or earlier.
+    OfEarlierRelease,
     /// The disk returned this error, and is probably broken.
     Fails(String),
     /// The disk returned this error because it is full or the user lacks permission.
@@ -100,8 +104,13 @@ pub fn respond(request: &str) -> DiskCondition {
     })
 }
 
-/// Checks the directory's label, and then measures its free space and fsync latency.
+/// Checks the directory's release and label, and then measures its free space and fsync latency.
 fn examine(directory: &Path, expected: Option<DiskLabel>) -> io::Result<DiskCondition> {
+    let unsupported = format::unsupported_level(&Linux, directory, LevelRange::default());
+    if unsupported.is_some_and(|unsupported| unsupported.predates_upgrades()) {
+        return Ok(DiskCondition::OfEarlierRelease);
+    }
+
     if let Some(expected) = expected {
         match DiskLabel::read(&Linux, directory)? {
             None => return Ok(DiskCondition::Unlabelled),

@@ -13,7 +13,8 @@ use crate::enrolment::HostOptions;
 use crate::file::{MachineFile, MachineNode};
 use crate::node::environment::{self, with_node};
 use crate::recovery_key::RecoveryKey;
-use crate::{Program, network};
+use crate::system::Linux;
+use crate::{Program, format, network};
 use administrator::AdministratorSigner;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::{ClusterId, NodeId, NodeName, Role};
@@ -71,6 +72,8 @@ impl Recovery {
         settings: NodeSettings,
         program: Program,
     ) -> Result<Recovered, Failure> {
+        format::check_data(&Linux, &settings.data, program.build.levels)?;
+
         // A standalone node has no `machine.toml` that names its cluster, and cannot create a new
         // administrator.
         let expected_cluster = None;
@@ -110,6 +113,8 @@ impl Recovery {
             (Some(file), Some(node)) => (file, node),
             (existing_file, _) => self.add_node(world, directory, existing_file).await?,
         };
+
+        directory.check_data(&directory.data_of(&node).unwrap_or_default())?;
 
         let recover = async {
             if let Some(root) = &self.root {
@@ -253,6 +258,7 @@ impl Recovery {
         // Delete the data that an interrupted recovery has left. That is safe: the cluster has
         // never seen it.
         let data = directory.data_of(&node).unwrap_or_default();
+        directory.check_data(&data)?;
         if data.exists() {
             std::fs::remove_dir_all(&data)
                 .map_err(|cause| Failure::local_file("remove", &data, &cause))?;

@@ -88,9 +88,7 @@ pub async fn serve(
     })?;
 
     // Fail at once if the host's key is unusable.
-    if link::is_needed(&file) {
-        directory.client(world, &file)?;
-    }
+    directory.client(world, &file)?;
     tracing::info!(host = file.name, version = directory.program.build.to_string(), "starting");
 
     let process_actors = DynamicChildren::default();

@@ -3,7 +3,7 @@
 //! They do not affect the node's key-value stores or its Prometheus endpoint.
 
 use crate::Environment;
-use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
+use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
 use dfs_transport::world::Network;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
@@ -15,12 +15,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
+use strum::VariantArray;
 
 /// How much longer each read and fsync of a slow disk takes.
 const DELAY: Duration = Duration::from_millis(400);
 
 /// A fault inside a node's process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub enum NodeFault {
     /// The disk reports no free space, and every allocation fails.
     FullDisk = 1,
@@ -32,8 +33,7 @@ pub enum NodeFault {
 
 impl NodeFault {
     /// All faults.
-    pub const ALL: [NodeFault; 3] =
-        [NodeFault::FullDisk, NodeFault::SlowDisk, NodeFault::Partition];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 }
 
 /// Turns a node's faults on and off. At most one fault is active at a time.
@@ -85,8 +85,8 @@ struct Faulty<T: ?Sized> {
 }
 
 impl Disk for Faulty<dyn Disk> {
-    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.switch.wrap(self.real.open(path, create)?))
+    fn open_with(&self, path: &str, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.switch.wrap(self.real.open_with(path, if_missing)?))
     }
 
     fn space(&self) -> io::Result<DiskSpace> {

@@ -20,12 +20,11 @@ pub mod settings;
 mod tree;
 
 pub use dfs_engine::audit::AUDIT_TARGET;
-pub use dfs_engine::chunk_store::synthetic::SyntheticStore;
+pub use dfs_engine::directory_level;
 pub use dfs_engine::disk::buffer::DiskBuffer;
 pub use dfs_engine::disk::directory::DirectoryDisk;
 pub use dfs_engine::disk::{Disk, DiskFile};
 pub use dfs_engine::raft::backup::{BackupDefect, BackupSource, RestoreProgress};
-pub use dfs_engine::raft::seed;
 pub use dfs_engine::raft::{
     InitialiseError, RaftOpenError, RecoveredState, RecoveryError, RecoverySource,
 };

@@ -451,7 +451,7 @@ fn add_data_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     let help = "Bytes of deleted and replaced files that can be restored, without replication.";
     metrics.gauge("dfs_restorable_bytes", help, cluster.restorable_bytes);
     let help = "Bytes held only by snapshots, without replication.";
-    metrics.gauge("dfs_snapshot_bytes", help, *cluster.snapshot_bytes);
+    metrics.gauge("dfs_snapshot_bytes", help, cluster.snapshot_bytes);
 
     let coding = cluster.coding.unwrap_or_default();
     let stages = [

@@ -16,20 +16,19 @@ use dfs_actors::runtime::meter::Meter;
 use dfs_actors::storage::backup_actor::{BackupArguments, BackupHandle};
 use dfs_actors::storage::heartbeat::{HeartbeatArguments, HeartbeatHandle};
 use dfs_actors::storage::replicator::ReplicatorHandle;
-use dfs_actors::storage::revocation_keeper::RevocationKeeper;
+use dfs_actors::storage::revocation_store::RevocationStore;
 use dfs_actors::storage::scrub_actor::ScrubHandle;
 use dfs_actors::storage::storage_node::{
     ClientActivity, LastClusterTime, MeasuredLatencies, StorageNode,
 };
 use dfs_core::build::Build;
-use dfs_core::format::UnsupportedLevel;
 use dfs_core::id::{BootId, ClusterId, NodeId, Role};
 use dfs_core::location::Location;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::task::TaskName;
 use dfs_core::token::TokenSecret;
 use dfs_engine::chunk_store::{self, ChunkStore, OpenStore, StoreError, StoreSettings};
-use dfs_engine::directory_level::DirectoryLevel;
+use dfs_engine::directory_level::{self, DirectoryLevel};
 use dfs_engine::disk::metered::MeteredDisk;
 use dfs_engine::disk::{Disk, DiskLock};
 use dfs_engine::key_value::metered::MeteredStores;
@@ -39,7 +38,6 @@ use dfs_engine::report_outbox::ReportOutbox;
 use dfs_supervision::supervisor::{GaveUp, Supervisor, TreeStatus};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{BindError, Endpoint, EndpointSettings};
-use dfs_transport::leader::{MetadataLeader, Patience};
 use dfs_transport::renewal::Renewer;
 use dfs_transport::world::{Killed, OwnedTask, World};
 use futures_util::future::BoxFuture;
@@ -48,12 +46,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-/// How long a storage node whose directory has no format level waits for a metadata node.
-const FIND_CLUSTER_WITHIN: Duration = Duration::from_secs(10);
-/// The timeout of each attempt to find that metadata node, and the pause after it.
-const FIND_CLUSTER_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a stopping storage node tries to report its shutdown to the metadata leader.
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 /// How long transfers may continue on a stopping storage node before they are cancelled.
@@ -75,14 +69,6 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error("cannot use the data directory: {0}")]
     Data(#[from] io::Error),
-    /// A storage node's directory is too old for this build, and the cluster may be too.
-    #[error(
-        "the data directory has format level {}, and no metadata node responds; if the cluster \
-         has that level too, {}",
-        .0.level,
-        .0.fix()
-    )]
-    LevelUnconfirmed(UnsupportedLevel),
     /// The key-value store that contains the index of chunks cannot be opened.
     #[error("cannot open the node's own records: {0}")]
     Records(#[from] KeyValueError),
@@ -154,11 +140,14 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
     let disk = Arc::new(MeteredDisk::new(disk));
     let stores = Arc::new(MeteredStores::new(stores));
 
+    check_level(&world, disk.clone(), build).await?;
     if !settings.may_be_empty && is_empty(&world, settings.role.role(), disk.clone()).await? {
         return Err(StartError::Empty);
     }
     let mut lock = Some(lock(&world, disk.clone()).await?);
-    let level = Arc::new(open_level(&world, disk.clone(), build).await?);
+    let level_disk = disk.clone();
+    let level = world.scope.blocking(move || DirectoryLevel::open(level_disk, build.levels));
+    let level = Arc::new(level.await??);
 
     let NodeSettings { listen, max_udp_payload, large_packets, .. } = settings;
     let endpoint_settings = EndpointSettings {
@@ -193,7 +182,6 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
             opener.open_metadata(stores.clone(), metadata, snapshot_entries).await?
         }
         RoleSettings::Storage { metadata, reserve, disk_kind } => {
-            opener.check_storage_level(&metadata).await?;
             let reserve_bytes = reserve.map(|reserve| reserve.0);
             let store_settings =
                 StoreSettings { reserve_bytes, disk_kind, ..StoreSettings::default() };
@@ -261,13 +249,14 @@ pub(crate) async fn lock(world: &World, disk: Arc<dyn Disk>) -> Result<DiskLock,
     }
 }
 
-/// Reads the format level of the data directory, and fails if `build` is too old for it.
-pub(crate) async fn open_level(
+/// Fails unless `build` supports the format level of the data directory. Changes nothing.
+pub(crate) async fn check_level(
     world: &World,
     disk: Arc<dyn Disk>,
     build: Build,
-) -> Result<DirectoryLevel, StartError> {
-    Ok(world.scope.blocking(move || DirectoryLevel::open(disk, build.levels)).await??)
+) -> Result<(), StartError> {
+    world.scope.blocking(move || directory_level::check(&*disk, build.levels)).await??;
+    Ok(())
 }
 
 /// Opens a node's stored data, and creates the components of its role.
@@ -320,37 +309,6 @@ impl RoleOpener<'_> {
         }))
     }
 
-    /// Keeps a storage node from opening a store of format level 1 until its cluster responds.
-    ///
-    /// The cluster may have been finalized or recovered since, so the directory alone does not
-    /// decide. A metadata node of this build does not run at level 1, and one of 0.2.0 then refuses
-    /// the registration. A new directory gets its level here, so it is never taken for an old one.
-    async fn check_storage_level(&self, seeds: &[HostAddress]) -> Result<(), StartError> {
-        let levels = self.level.supported();
-        let Err(unsupported) = levels.check(self.level.get()) else { return Ok(()) };
-
-        let scope = &self.world.scope;
-        let directory = self.level.clone();
-        if is_empty(self.world, Role::Storage, self.disk.clone()).await? {
-            return Ok(scope.blocking(move || directory.raise(levels.oldest)).await??);
-        }
-        if scope.blocking(move || directory.is_recorded()).await?? {
-            return Ok(());
-        }
-
-        let patience = Patience::only(FIND_CLUSTER_INTERVAL);
-        let leader = MetadataLeader::new(self.endpoint.clone(), seeds.to_vec(), patience);
-        let deadline = Instant::now() + FIND_CLUSTER_WITHIN;
-        while Instant::now() < deadline {
-            let reply = leader.who_leads(&|_| FIND_CLUSTER_INTERVAL).await;
-            if reply.is_ok_and(|leadership| leadership.cluster.is_some()) {
-                return Ok(());
-            }
-            sleep(FIND_CLUSTER_INTERVAL).await;
-        }
-        Err(StartError::LevelUnconfirmed(unsupported))
-    }
-
     /// Opens the chunk store, and creates the state that a storage node's actors share.
     ///
     /// `may_replace` allows this data directory to replace the node's previous one.
@@ -395,7 +353,7 @@ impl RoleOpener<'_> {
         };
 
         let revocations =
-            RevocationKeeper::open(scope.clone(), endpoint.clone(), backup_disk.clone()).await?;
+            RevocationStore::open(scope.clone(), endpoint.clone(), backup_disk.clone()).await?;
         let backups = BackupArguments {
             handle: BackupHandle::default(),
             scope: scope.clone(),

@@ -75,7 +75,7 @@ impl NodeParts {
 
         NodeDescription {
             requests,
-            scans: self.scans().into(),
+            scans: self.scans(),
             role: identity.role,
             cluster: self.endpoint.cluster(),
             certificate_expires: self.endpoint.certificate_expires(),

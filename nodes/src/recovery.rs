@@ -1,7 +1,7 @@
 //! Recovers the metadata cluster on one node that is not running.
 
 use crate::environment::Environment;
-use crate::node::{StartError, lock, open_level};
+use crate::node::{StartError, check_level, lock};
 use crate::settings::{NodeSettings, RoleSettings};
 use dfs_core::format::LevelRange;
 use dfs_core::id::{ClusterId, NodeId};
@@ -49,8 +49,8 @@ pub fn recover(
     };
 
     Box::pin(async move {
+        check_level(&world, disk.clone(), build).await?;
         let _lock = lock(&world, disk.clone()).await?;
-        let levels = open_level(&world, disk.clone(), build).await?.supported();
 
         let work = async {
             // Any free port will do, because a recovery only sends requests to other nodes.
@@ -74,7 +74,7 @@ pub fn recover(
                 lost,
                 cluster,
                 admin,
-                levels,
+                levels: build.levels,
             };
 
             // Outlast the read leases of the lost majority, so that no mount shows lost changes
@@ -144,7 +144,7 @@ pub fn list_backups(path: &Path) -> io::Result<Vec<PathBuf>> {
 ///
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] if the file is incomplete or damaged.
-/// [`io::ErrorKind::Unsupported`] if it is too new for a build with these `levels`.
+/// [`io::ErrorKind::Unsupported`] if a build with these `levels` does not support its level.
 pub fn check_backup(path: &Path, levels: LevelRange) -> io::Result<()> {
     backup::verify(open_to_read(path)?, levels).map(drop)
 }

@@ -59,7 +59,6 @@ enum Command {
     /// Run many seeds, each in its own process
     Sweep(sweep::SweepArgs),
     /// Run every scenario once
-    #[command(alias = "stories")]
     Scenarios(scenarios::ScenariosArgs),
     /// List scenarios, features, faults and invariants
     List(list::ListArgs),

@@ -161,12 +161,6 @@ impl Scenario {
     /// # Errors
     /// No scenario has this name.
     pub fn named(name: &str) -> Result<Scenario, UnknownScenario> {
-        // Accept `life`, the name of the random run in release 0.2.0, for old scripts and sweep
-        // logs.
-        if name == "life" {
-            return Ok(Scenario::RandomRun);
-        }
-
         let failing = Failing::ALL.map(Scenario::Failing);
         let leaks = Leak::ALL.map(Scenario::Leak);
         let mut all = Scenario::all().into_iter().chain(failing).chain(leaks);

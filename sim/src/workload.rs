@@ -13,3 +13,10 @@ pub(crate) mod sleeper;
 pub(crate) mod snapshots;
 pub(crate) mod tenants;
 pub(crate) mod work_gate;
+
+/// Whether faults are injected while a workload runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Faults {
+    Expected,
+    None,
+}

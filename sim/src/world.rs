@@ -398,7 +398,7 @@ mod tests {
         let mut machine = world.add_machine("m");
         // Store a file and a row durably, start an endless task, and bind port 9.
         let first_boot = machine.boot();
-        first_boot.disk.open("file", true).unwrap();
+        first_boot.disk.open_or_create("file").unwrap();
         first_boot.disk.sync_directory("").unwrap();
         let store = first_boot.stores.open("s").unwrap();
         let mut batch = Batch::new();
@@ -412,7 +412,7 @@ mod tests {
         let mut fence_checks = Vec::new();
         machine.crash(Crash::Power, || {
             fence_checks.push(
-                first_boot.disk.open("late", true).is_err()
+                first_boot.disk.open_or_create("late").is_err()
                     && first_boot.world.network.bind(([0, 0, 0, 0], 0).into()).is_err(),
             );
         });
@@ -489,7 +489,7 @@ mod tests {
 
     /// Durably creates a file and a store row, both named `key`.
     fn put(resources: &MachineResources, key: &str) {
-        resources.disk.open(key, true).unwrap().sync_data().unwrap();
+        resources.disk.open_or_create(key).unwrap().sync_data().unwrap();
         resources.disk.sync_directory("").unwrap();
 
         let mut batch = Batch::new();
@@ -500,7 +500,7 @@ mod tests {
     /// Returns whether the file and the store row named `key` exist, in that order.
     fn has(resources: &MachineResources, key: &str) -> [bool; 2] {
         let store = resources.stores.open("s").unwrap();
-        [resources.disk.open(key, false).is_ok(), store.get(key.as_bytes()).unwrap().is_some()]
+        [resources.disk.open(key).is_ok(), store.get(key.as_bytes()).unwrap().is_some()]
     }
 
     #[tokio::test(start_paused = true)]

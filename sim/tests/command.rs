@@ -66,7 +66,7 @@ fn scenarios_can_be_skipped() {
         run(&format!("scenarios --skip {}", others.join(" "))).stdout,
         "1 of 1 scenarios succeeded\n"
     );
-    assert_eq!(run("stories --skip no-such-scenario").code, Some(2));
+    assert_eq!(run("scenarios --skip no-such-scenario").code, Some(2));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn the_commands_of_the_readme_succeed() {
 
 #[test]
 fn a_run_prints_one_line_of_json() {
-    let json = run("run --scenario calls --seed 3 --json").json();
+    let json = run("run --scenario seams --seed 3 --json").json();
     for key in [
         "scenario",
         "seed",
@@ -108,7 +108,7 @@ fn a_run_prints_one_line_of_json() {
     // `held` means that the run passed.
     assert_eq!(
         (&json["held"], &json["scenario"], &json["seed"]),
-        (&true.into(), &"calls".into(), &3.into())
+        (&true.into(), &"seams".into(), &3.into())
     );
 }
 

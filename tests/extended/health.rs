@@ -96,49 +96,39 @@ fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
         repair(&cluster).is_object() && [1, 2].iter().all(|node| health(&cluster, *node) == "alive")
     });
 
-    // Pause node 2, and record each state that it passes through.
-    let earlier_changes = changes(&cluster, 2).len();
     let paused = PausedNode::new(&cluster, "storage-2");
-    let mut observed_states = Vec::new();
-    wait_until("node 2 is dead", || {
-        let state = health(&cluster, 2);
-        if observed_states.last() != Some(&state) {
-            observed_states.push(state);
-        }
-        observed_states.last().is_some_and(|state| state == "dead")
+    let mut unhealthy = Vec::new();
+    wait_until("only node 2 is unhealthy, and it is dead", || {
+        let status = cluster.json(&["status"]);
+        unhealthy = status["storage"]["unhealthy"].as_array().expect("unhealthy nodes").clone();
+        matches!(&unhealthy[..], [node] if node["name"] == "storage-2" && node["state"] == "dead")
     });
-    assert_eq!(observed_states, ["alive", "suspect", "dead"]);
-    assert_eq!(health(&cluster, 1), "alive");
-
-    wait_until("the change is recorded", || {
-        changes(&cluster, 2).last().is_some_and(|change| change.state == "dead")
-    });
-    let status = cluster.json(&["status"])["storage"].clone();
-    let unhealthy = status["unhealthy"].as_array().expect("unhealthy nodes");
-    let names_and_states: Vec<_> =
-        unhealthy.iter().map(|node| (&node["name"], &node["state"])).collect();
-    assert_eq!(names_and_states, [(&"storage-2".into(), &"dead".into())], "{status}");
     assert!(
         unhealthy[0]["cause"].as_str().is_some_and(|cause| cause.starts_with("no heartbeat for ")),
-        "{status}"
+        "{unhealthy:?}"
+    );
+
+    // The node's history shows how long it was suspect.
+    let mut history = Vec::new();
+    wait_until("the change is recorded", || {
+        history = changes(&cluster, 2);
+        history.last().is_some_and(|change| change.state == "dead")
+    });
+    let [.., suspect, dead] = &history[..] else { panic!("{history:?}") };
+    assert_eq!(suspect.state, "suspect");
+    let took_ms = dead.cluster_time_ms - suspect.cluster_time_ms;
+    assert!(
+        took_ms >= 900,
+        "suspect for only {took_ms} ms instead of two seconds, with checks once a second"
     );
 
     drop(paused);
     wait_until("node 2 is alive again", || health(&cluster, 2) == "alive");
     let node = cluster.json(&["nodes", "storage-2"]);
     assert_eq!(node["incarnation"], 1, "the process is the same");
-
-    // The node's history has the same states, and shows how long it was suspect.
-    let changes = changes(&cluster, 2);
-    let states: Vec<&str> =
-        changes[earlier_changes..].iter().map(|change| change.state.as_str()).collect();
-    assert_eq!(states, ["suspect", "dead", "alive"]);
-    let took_ms =
-        changes[earlier_changes + 1].cluster_time_ms - changes[earlier_changes].cluster_time_ms;
-    assert!(
-        took_ms >= 900,
-        "suspect for only {took_ms} ms instead of two seconds, with checks once a second"
-    );
+    wait_until("the return is recorded", || {
+        changes(&cluster, 2).last().is_some_and(|change| change.state == "alive")
+    });
 }
 
 /// Tests guarantee A37 (`docs/reference/guarantees.md`).
@@ -242,14 +232,22 @@ fn files_written_right_after_the_start_keep_their_replicas() {
     let holders_before: Vec<_> =
         copies(&cluster, "first").into_iter().map(|chunk| chunk.holders).collect();
     let counts_before = chunk_counts(&cluster);
-    let copies_made = repair(&cluster)["copies_made"].as_u64().unwrap_or(0);
+    let mut copies_made = None;
+    wait_until("the leader reports on repair", || {
+        copies_made = repair(&cluster)["copies_made"].as_u64();
+        copies_made.is_some()
+    });
     wait_for_repair(&cluster);
 
     let holders_after: Vec<_> =
         copies(&cluster, "first").into_iter().map(|chunk| chunk.holders).collect();
     assert_eq!(holders_after, holders_before);
-    assert!(chunk_counts(&cluster).iter().zip(&counts_before).all(|(now, before)| now >= before));
-    assert_eq!(repair(&cluster)["copies_made"], copies_made);
+    wait_until("no node has lost a replica", || {
+        chunk_counts(&cluster).iter().zip(&counts_before).all(|(now, before)| now >= before)
+    });
+    wait_until("repair has made no copy", || {
+        repair(&cluster)["copies_made"].as_u64() == copies_made
+    });
     assert!(cluster.get("first") == content);
 }
 
@@ -290,27 +288,28 @@ fn status_works_while_nodes_are_down() {
         repair(&cluster)["under_replicated_chunks"] == 3
     });
 
-    let status = cluster.json(&["status"]);
-    assert_eq!(
-        (&status["metadata"]["nodes"], &status["metadata"]["responding"]),
-        (&3.into(), &2.into())
-    );
-    assert_eq!((&status["storage"]["alive"], &status["storage"]["dead"]), (&2.into(), &1.into()));
-    assert_eq!(status["repair"]["missing_copies"], 3);
-    assert_eq!(
-        (&status["repair"]["under_replicated_files"], &status["repair"]["unavailable_files"]),
-        (&1.into(), &0.into())
-    );
+    // On a busy machine, a running node can be late for one probe or heartbeat.
+    wait_until("the status counts the nodes and files", || {
+        let status = cluster.json(&["status"]);
+        let figures = [
+            ("metadata", "nodes", 3),
+            ("metadata", "responding", 2),
+            ("storage", "alive", 2),
+            ("storage", "dead", 1),
+            ("repair", "missing_copies", 3),
+            ("repair", "under_replicated_files", 1),
+            ("repair", "unavailable_files", 0),
+        ];
+        figures.into_iter().all(|(section, field, expected)| status[section][field] == expected)
+    });
 
-    let actors = cluster.json(&["status", "--actors"]);
-    for node in actors["nodes"].as_array().expect("nodes") {
-        let is_down = node["name"] == "storage-3" || node["name"] == leader.as_str();
-        assert_eq!(
-            (node["responding"] == false, node["actors"].is_null()),
-            (is_down, is_down),
-            "{node}"
-        );
-    }
+    wait_until("exactly the running nodes list their actors", || {
+        let actors = cluster.json(&["status", "--actors"]);
+        actors["nodes"].as_array().expect("nodes").iter().all(|node| {
+            let is_down = node["name"] == "storage-3" || node["name"] == leader.as_str();
+            (node["responding"] == false, node["actors"].is_null()) == (is_down, is_down)
+        })
+    });
 
     // Without a live storage node, the capacity is reported as unknown.
     for node in ["storage-1", "storage-2"] {
@@ -336,13 +335,18 @@ fn a_storage_node_logs_that_it_has_lost_and_found_the_metadata() {
     wait_until("the node reports the end", || has_logged("answering heartbeats again"));
 }
 
-#[tokio::test]
-async fn the_free_space_includes_dead_nodes_only_if_no_other_node_is_left() {
+#[test]
+fn the_free_space_includes_dead_nodes_only_if_no_other_node_is_left() {
     let cluster = fast_cluster(1, 3);
     wait_until("all nodes are alive", || (1..=3).all(|node| health(&cluster, node) == "alive"));
 
-    let client = Client::connect(cluster.path()).await.unwrap();
-    let free_bytes = async || client.tree().space(InodeId::ROOT).await.unwrap().free_bytes;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let free_bytes = || {
+        runtime.block_on(async {
+            let client = Client::connect(cluster.path()).await.unwrap();
+            client.tree().space(InodeId::ROOT).await.unwrap().free_bytes
+        })
+    };
     let kill = |nodes: &[u64]| {
         for node in nodes {
             cluster.launcher(&["kill", &format!("storage-{node}")]).succeeds();
@@ -352,10 +356,10 @@ async fn the_free_space_includes_dead_nodes_only_if_no_other_node_is_left() {
 
     // The nodes share a file system, and each stores one replica. A single node therefore has
     // three times as much usable space as all three together.
-    let threshold = 2 * free_bytes().await;
+    let threshold = 2 * free_bytes();
     kill(&[2, 3]);
-    assert!(free_bytes().await > threshold);
+    wait_until("only the live node counts", || free_bytes() > threshold);
 
     kill(&[1]);
-    assert!((1..threshold).contains(&free_bytes().await));
+    wait_until("all nodes count", || (1..threshold).contains(&free_bytes()));
 }

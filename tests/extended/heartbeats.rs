@@ -59,6 +59,7 @@ async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> Registr
         unreached: Default::default(),
         deleted_before: 0,
         is_deleting: false,
+        working_bytes: 0,
         copying: Vec::new(),
         backup: None,
     };

@@ -8,4 +8,3 @@ mod disks;
 mod hosts;
 mod joining;
 mod leaving;
-mod releases;

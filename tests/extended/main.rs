@@ -1,15 +1,15 @@
 //! Tests faults, edge cases and limits, with real processes, disks and sockets.
 //!
-//! Run these tests with `cargo test --workspace --test extended`. The target `integration` tests
+//! Run these tests with `cargo test --test extended`. The target `integration` tests
 //! the normal use of every feature.
 //!
 //! `docs/reference/guarantees.md` lists the guarantees. Doc comments cite them by number, such as
 //! A15.
 
 mod bench_mount;
-mod bench_scale;
 mod chaos;
 mod dashboard;
+mod dependencies;
 mod disks;
 mod downloads;
 mod failures;
@@ -27,6 +27,7 @@ mod mount;
 mod names;
 mod operation;
 mod permissions;
+mod placement;
 mod recovery;
 mod repair;
 mod restoring;
@@ -38,6 +39,7 @@ mod slow;
 mod status;
 mod stopping;
 mod sync;
+mod tour;
 mod upgrade;
 mod uploads;
 mod verify;

@@ -2,16 +2,18 @@
 //!
 //! `tests/integration/mirror/commands.rs` tests the command line and the service.
 
+mod advice;
 mod full_quota;
 mod history;
 
 use dfs_client::{
     Client, ClientError, ComparedBytes, FileInfo, FileName, FileTarget, InodeId, MirrorError,
-    Mirrors, Replace, RoundLimits, RoundProgress, TargetOptions, UploadRequest,
+    Mirrors, Promotion, Replace, RoundLimits, RoundProgress, TargetOptions, UploadRequest,
 };
 use dfs_core::health::ProblemKind;
 use dfs_core::id::{OperationId, RequestId, Role, SessionId};
 use dfs_core::limit::NAME_BYTES_MAX;
+use dfs_core::model::{IfExists, IfNotEmpty};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
 use dfs_core::wire::Request;
@@ -273,7 +275,7 @@ impl Site {
                 .await
                 .map(drop)
             }
-            (9 | 10, Ok(file)) => tree.link(file.inode, to, true).await.map(drop),
+            (9 | 10, Ok(file)) => tree.link(file.inode, to, IfExists::Replace).await.map(drop),
             (11 | 12, Ok(file)) if file.attributes.file_type == FileType::Regular => {
                 self.admin
                     .overwrite(&file, random.below(300_000), &bytes(size.max(1), seed)[..])
@@ -294,7 +296,7 @@ impl Site {
                     .await
                     .map(drop)
             }
-            (_, Err(_)) => tree.remove_directory(path, false, None).await,
+            (_, Err(_)) => tree.remove_directory(path, IfNotEmpty::Fail, None).await,
         };
 
         let is_unavailable =
@@ -431,8 +433,7 @@ async fn a_round_sends_only_changed_bytes_and_a_large_file_resumes() {
     // A move and a new link copy no bytes.
     let copy = target.admin.tree().stat(name("old/large")).await.unwrap();
     source.admin.tree().move_name(name("old"), name("new")).await.unwrap();
-    let replaces = false;
-    source.admin.tree().link(file.inode, name("link"), replaces).await.unwrap();
+    source.admin.tree().link(file.inode, name("link"), IfExists::Fail).await.unwrap();
     assert_eq!(target.mirror_and_check(&source, LIMITS).await, 0);
 
     // An edit copies only the changed bytes, into the target's existing inode.
@@ -494,8 +495,7 @@ async fn sites_switch_with_and_without_force_and_lose_no_write() {
     first.admin.tree().move_name(name("early"), name("moved/early")).await.unwrap();
     first.put("late", bytes(3_000_000, 2)).await.unwrap();
     assert!(second.interrupt(&first, LIMITS, |names, bytes| names >= 3 && bytes > 0).await);
-    let is_forced = true;
-    second.mirror().promote(is_forced).await.unwrap();
+    second.mirror().promote(Promotion::Forced).await.unwrap();
     second.admin.snapshots(FileName::new(ROOT).ok()).create("promoted").await.unwrap();
     require_equal(&second.contents(".snapshots/promoted").await, &checkpoint);
     second.put("after-disaster", bytes(1000, 3)).await.unwrap();
@@ -548,8 +548,7 @@ async fn a_restore_is_exact_also_with_marked_and_implicit_directories() {
     target.run(&source, LIMITS, &RoundProgress::default()).await.unwrap_err();
 
     target.cluster.run(&["quota", "projects/new", "--files", "100"]).succeeds();
-    let is_forced = true;
-    target.mirror().promote(is_forced).await.unwrap();
+    target.mirror().promote(Promotion::Forced).await.unwrap();
     require_equal(
         &target.contents(&format!(".snapshots/{}", target.snapshots().await[0].name)).await,
         &checkpoint,
@@ -579,7 +578,7 @@ async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_th
     }
     for (text, link) in [("x", "x2"), ("y", "y2")] {
         let file = source.admin.tree().stat(name(text)).await.unwrap();
-        source.admin.tree().link(file.inode, name(link), false).await.unwrap();
+        source.admin.tree().link(file.inode, name(link), IfExists::Fail).await.unwrap();
     }
 
     target.mirror_and_check(&source, RoundLimits::default()).await;
@@ -701,8 +700,7 @@ async fn rounds_that_fail_or_are_interrupted_leave_no_uploads() {
     }
 
     // A forced promotion aborts those uploads, and makes the target writable.
-    let is_forced = true;
-    target.mirror().promote(is_forced).await.unwrap();
+    target.mirror().promote(Promotion::Forced).await.unwrap();
     assert_eq!(open_uploads().await, 0);
     target.put("written", bytes(10, 4)).await.unwrap();
 }

@@ -10,6 +10,7 @@ mod copying;
 mod costs;
 mod csi;
 mod delegations;
+mod erasure;
 mod faults;
 mod identity;
 mod interfaces;

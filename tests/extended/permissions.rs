@@ -6,13 +6,14 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::chunk::ReadChunk;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
-    AddMetadataNode, AddUser, AdmitKey, ChangeMirror, ChangeSettings, ChangeUser, CheckUsage,
-    ClearHome, DiscardUnknown, ExcuseMembers, ExportKeySecret, FetchAccessKey, ForwardRequest,
-    GiveUp, ImportKeySecret, Join, ListCredentials, ListDeletedSettings, ListRevocations,
-    ListUsers, Once, ProbePorts, RaiseLevel, ReadBackup, RecordPrepared, RemoveMetadataNode,
-    RemoveUser, RenewCertificate, ReportHost, ReportOverload, RevokeKey, ServeAwaited,
-    ServeForwarded, ServeSigned, SetBucketLimit, SetBucketOwner, SetKeyHost, SetMembership,
-    SetNodeMode, SetNote, SetSnapshotSchedule, SetUpUser, ShowAdmission, ShowUser,
+    Abandon, AddMetadataNode, AddUser, AdmitKey, ChangeMirror, ChangeSettings, ChangeUser,
+    CheckUsage, ClearHome, DiscardUnknown, ExcuseMembers, ExportKeySecret, FetchAccessKey,
+    ForwardRequest, ImportKeySecret, Invite, Join, ListCredentials, ListDeletedSettings,
+    ListHolders, ListInvitations, ListIssuers, ListRevocations, ListUsers, Once, ProbePorts,
+    RaiseLevel, ReadBackup, RecordPrepared, RemoveHost, RemoveMetadataNode, RemoveUser,
+    RenewCertificate, ReportHost, ReportOverload, RevokeInvitation, RevokeIssuers, RevokeKey,
+    ServeForwarded, ServeSigned, SetBucketLimit, SetBucketOwner, SetIssuer, SetKeyHost,
+    SetMembership, SetNodeMode, SetNote, SetSnapshotSchedule, ShowAdmission, ShowUser,
     SkipRevocationLists, StorageLoad, TakeSnapshot, WhoLeads,
 };
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
@@ -59,7 +60,7 @@ pub fn all_calls(service: Service) -> Vec<Call> {
     }
 
     // The numbers 0 to 5 are positions in `Service::ALL`. Service 0 is the namespace.
-    let namespace_calls = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73 74 75 76 77 78 79 80 81 82 83 84 85 86 87 88 89 90 91 92 93 94 95 96 97 98 99 100 101 102 103 104 105 106 107 108 109 110 111 112 113 114 115 116 117 118 119 120 121 122 123 124 125 126 127 128 129 130 131 132 133 134 135 136 137 138 139 140 141 142 143 144 145 146 147 148 149 150 151 152 153 154 155 156 157 158 159 160 161 162 163 164 165 166 167 168 169 170 171 172 173 174 175 176);
+    let namespace_calls = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73 74 75 76 77 78 79 80 81 82 83 84 85 86 87 88 89 90 91 92 93 94 95 96 97 98 99 100 101 102 103 104 105 106 107 108 109 110 111 112 113 114 115 116 117 118 119 120 121 122 123 124 125 126 127 128 129 130 131 132 133 134 135 136 137 138 139 140 141 142 143 144 145 146 147 148 149 150 151 152 153 154 155 156 157 158 159 160 161 162 163 164 165 166 167 168 169 170 171 172);
     let mut calls = Service::ALL.into_iter().zip([
         namespace_calls,
         few::<1>(),
@@ -75,12 +76,15 @@ pub fn all_calls(service: Service) -> Vec<Call> {
 ///
 /// They may send the requests for uploading and reading, and all requests about objects.
 fn is_for_gateways(service: Service, method: u8) -> bool {
-    // The numbers are the method ids in the request tables of `dfs_core::wire::request`.
+    const NAMES: &str = "create_blob allocate_group commit locate_groups show_settings show_time \
+        forward_request list_extents prepare_blob abort_upload map_upload create_bucket \
+        remove_bucket change_bucket find_bucket show_bucket list_buckets open_object list_objects \
+        list_versions put_directory delete_objects change_object create_multipart \
+        complete_multipart abort_multipart list_multiparts list_parts";
+
     match service {
-        Service::Namespace => {
-            matches!(method, 1..=3 | 6 | 12 | 19 | 22 | 28 | 31 | 71 | 81..=97 | 141 | 150)
-        }
-        Service::Chunks => !matches!(method, 3 | 4),
+        Service::Namespace => NAMES.split(' ').any(|name| name == NAMESPACE.name(method)),
+        Service::Chunks => !matches!(CHUNKS.name(method), "held_chunks" | "check_copies"),
         _ => false,
     }
 }
@@ -106,9 +110,15 @@ fn namespace_roles(method: u8) -> &'static [Role] {
         ForwardRequest::METHOD | SetKeyHost::METHOD | ProbePorts::METHOD => {
             &[Role::Client, Role::Admin]
         }
-        // These methods administer invitations, issuers and hosts.
-        100..=102 | 106..=110 => &[Role::Admin],
-        ListCredentials::METHOD
+        Invite::METHOD
+        | ListInvitations::METHOD
+        | RevokeInvitation::METHOD
+        | Once::<SetIssuer>::METHOD
+        | ListIssuers::METHOD
+        | ListHolders::METHOD
+        | Once::<RemoveHost>::METHOD
+        | RevokeIssuers::METHOD
+        | ListCredentials::METHOD
         | ShowAdmission::METHOD
         | Once::<AdmitKey>::METHOD
         | SkipRevocationLists::METHOD
@@ -119,16 +129,12 @@ fn namespace_roles(method: u8) -> &'static [Role] {
         Join::METHOD | RenewCertificate::METHOD | ReportHost::METHOD => &[],
         ServeForwarded::METHOD => &[Role::Metadata],
         ReadBackup::METHOD => &[Role::Admin, Role::Metadata, Role::Storage],
-        ServeSigned::METHOD
-        | ServeAwaited::METHOD
-        | FetchAccessKey::METHOD
-        | ReportOverload::METHOD => &[Role::Gateway],
+        ServeSigned::METHOD | FetchAccessKey::METHOD | ReportOverload::METHOD => &[Role::Gateway],
         Once::<ChangeSettings>::METHOD
         | Once::<AddUser>::METHOD
         | Once::<RemoveUser>::METHOD
         | Once::<SetMembership>::METHOD
         | Once::<SetBucketLimit>::METHOD
-        | Once::<SetUpUser>::METHOD
         | Once::<RecordPrepared>::METHOD
         | Once::<ChangeUser>::METHOD
         | Once::<ClearHome>::METHOD
@@ -142,7 +148,7 @@ fn namespace_roles(method: u8) -> &'static [Role] {
         | Once::<RemoveMetadataNode>::METHOD
         | Once::<SetNodeMode>::METHOD
         | DiscardUnknown::METHOD
-        | Once::<GiveUp>::METHOD
+        | Once::<Abandon>::METHOD
         | ExcuseMembers::METHOD
         | TakeSnapshot::METHOD
         | Once::<RaiseLevel>::METHOD
@@ -277,6 +283,7 @@ async fn a_storage_node_can_only_speak_for_itself() {
         slow: Vec::new(),
         deleted_before: 0,
         is_deleting: false,
+        working_bytes: 0,
         copying: Vec::new(),
         backup: None,
     };

@@ -122,7 +122,7 @@ fn full_disks_are_called_full_and_the_advice_frees_space() {
         "DFS CRITICAL - unavailable: uploads cannot be acknowledged: the disks are full",
     );
     // Expect two serious problems, and both must advise adding disks or purging the trash.
-    wait_until("all advice is to make room", || {
+    wait_until("all advice is to free space", || {
         let problems =
             cluster.json(&["status"])["problems"].as_array().cloned().unwrap_or_default();
         let serious_problems = problems.iter().filter(|problem| problem["severity"] != "notice");

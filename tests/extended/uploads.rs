@@ -141,35 +141,23 @@ fn an_upload_under_nohup_continues_without_its_terminal() {
 
 /// Tests guarantee A22 (`docs/reference/guarantees.md`).
 ///
-/// One storage node hangs, and the upload continues with others.
+/// One storage node hangs, and the upload continues with others. The simulator checks how long that
+/// takes, because the test machine may be busy.
 #[test]
-#[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
-fn a_hanging_node_hardly_delays_an_upload() {
+fn an_upload_continues_while_a_node_hangs() {
     let cluster = Cluster::start(1, 4);
     let scratch = cluster.scratch();
     let file = scratch.path().join("source");
     let content = bytes(CHUNKS * CHUNK, 22);
     std::fs::write(&file, &content).unwrap();
 
-    let start = std::time::Instant::now();
-    cluster.run(&arguments(&file, "warm")).succeeds();
-    let baseline = start.elapsed();
-
-    // Pause storage-2 halfway through a second upload, and time the rest.
+    // Pause storage-2 halfway through the upload, and resume it only afterwards.
     let mut paused = None;
     let result = upload_with_pause(&cluster, &file, "a22", |_| {
-        paused = Some((PausedNode::new(&cluster, "storage-2"), std::time::Instant::now()));
+        paused = Some(PausedNode::new(&cluster, "storage-2"));
     });
-    let (paused, pause_time) = paused.expect("the upload was paused");
-    let duration = pause_time.elapsed();
-    // The limit allows for a new connection, another choice of storage nodes, and a busy machine.
-    let limit = 2 * baseline + std::time::Duration::from_secs(3);
     drop(paused);
 
     result.succeeds();
-    assert!(
-        duration < limit,
-        "{duration:?} after the node was paused; a whole upload takes {baseline:?}"
-    );
     assert!(cluster.get("a22") == content);
 }

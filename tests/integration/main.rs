@@ -1,6 +1,6 @@
 //! Tests the normal use of every feature, with real processes, disks and sockets.
 //!
-//! `cargo test --workspace` runs these tests. The target `extended` covers more faults, edge cases
+//! `cargo test` runs these tests. The target `extended` covers more faults, edge cases
 //! and limits.
 //!
 //! `docs/reference/guarantees.md` lists the guarantees. Doc comments cite them by number, such as
@@ -9,7 +9,6 @@
 mod bandwidth;
 mod copies;
 mod dashboard;
-mod dependencies;
 mod documents;
 mod downloads;
 mod failures;

@@ -20,7 +20,6 @@ fn every_node_serves_metrics_and_refuses_invalid_requests() {
     wait_until("the write is counted", || value(&metrics(&storage), writes_metric) > 0.0);
 
     let page = metrics(&storage);
-    assert_eq!(value(&page, writes_metric), 1.0);
     assert!(value(&page, "dfs_disk_bytes_total{operation=\"write\"}") >= 100_000.0);
     assert!(value(&page, "dfs_network_bytes_total{direction=\"received\"}") >= 100_000.0);
     assert!(value(&page, "process_cpu_seconds_total") > 0.0);

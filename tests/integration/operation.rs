@@ -1,8 +1,10 @@
 //! Tests how clusters are started, configured and stopped.
 
 use dfs_tests::cluster::{Cluster, CommandResult, executable, wait_until};
+use dfs_tests::metrics::{metrics, sample};
 use std::path::Path;
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 /// Tests guarantee A63 (`docs/reference/guarantees.md`).
 #[test]
@@ -92,15 +94,13 @@ fn cluster_settings_can_change_at_run_time_and_contradictions_are_refused() {
 
     // The storage node receives the new heartbeat interval in the reply to its next heartbeat.
     let storage = || cluster.json(&["nodes"])["storage"][0].clone();
-    // Wait for ten polls in a row that see a heartbeat from the last 500 ms.
-    let mut recent_contacts = 0;
-    wait_until("the node sends several heartbeats a second", || {
-        recent_contacts = if storage()["last_contact_ms"].as_u64().is_some_and(|ms| ms < 500) {
-            recent_contacts + 1
-        } else {
-            0
-        };
-        recent_contacts == 10
+    let address = cluster.address("storage-1");
+    let heartbeats = || sample(&metrics(&address), "dfs_heartbeats_total{outcome=\"done\"}");
+    let start = Instant::now();
+    let heartbeats_before = heartbeats().unwrap_or(0.0);
+    // The old interval of three seconds could never reach one heartbeat a second.
+    wait_until("the node sends heartbeats more often", || {
+        heartbeats().unwrap_or(0.0) > heartbeats_before + 5.0 + start.elapsed().as_secs_f64()
     });
 
     // The changed settings still apply after a restart.
@@ -140,13 +140,17 @@ fn a_benchmark_leaves_no_files() {
         assert!(line["cpu_ms_per_operation"]["storage"].is_number(), "{line}");
         assert_eq!(line["rounds"].as_array().map(Vec::len), Some(2), "{line}");
 
-        // The limits allow for the log entries that heartbeats and the clock add.
+        // Heartbeats and the clock add a few log entries, however few operations there were.
+        let other_entries = 10.0 / line["operations"].as_f64().expect("operations");
         let entries_max = match line["work"].as_str() {
             Some("upload" | "small write" | "create") => 2.5,
             Some("delete") => 1.5,
             _ => 0.5,
         };
-        assert!(line["log_entries_per_operation"].as_f64() < Some(entries_max), "{line}");
+        assert!(
+            line["log_entries_per_operation"].as_f64() < Some(entries_max + other_entries),
+            "{line}"
+        );
     }
 
     for part in report["floor"]["parts"].as_array().expect("parts") {

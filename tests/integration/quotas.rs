@@ -132,6 +132,6 @@ async fn a_chunk_that_is_written_with_the_token_of_a_finished_upload_is_deleted(
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, deletion).await.expect("the chunk is deleted");
+    tokio::time::timeout(3 * TIMEOUT, deletion).await.expect("the chunk is deleted");
     assert!(writer.held(0).await.is_some());
 }

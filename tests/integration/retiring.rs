@@ -1,12 +1,13 @@
 //! Tests that operators can take storage nodes out of service without losing files.
 
-use dfs_tests::cluster::bytes;
-use dfs_tests::health::{copies, start_cluster};
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
+use dfs_tests::health::copies;
 
 /// Tests guarantees A88, A89 and A90 (`docs/reference/guarantees.md`).
 #[test]
 fn a_drained_node_is_removed_and_nothing_is_missing() {
-    let cluster = start_cluster(1, 4);
+    let cluster = Cluster::start(1, 4);
+    cluster.run(&["settings", "set", "heartbeat_interval_ms=500ms"]).succeeds();
     let content = bytes(9_000_000, 1);
     cluster.put_replicated("a", &content);
     let holders: Vec<String> =
@@ -29,7 +30,9 @@ fn a_drained_node_is_removed_and_nothing_is_missing() {
 
     cluster.launcher(&["kill", node]).succeeds();
     cluster.run(&["nodes", "remove", node]).succeeds();
-    assert!(copies(&cluster, "a").iter().all(|chunk| chunk.holders.len() == 3));
+    let replica_counts = || copies(&cluster, "a").into_iter().map(|chunk| chunk.holders.len());
+    assert!(replica_counts().all(|count| count >= 3));
+    wait_until("no surplus replica is left", || replica_counts().all(|count| count == 3));
     assert_eq!(cluster.json(&["status"])["storage"]["nodes"], 3);
     assert!(cluster.get("a") == content);
 

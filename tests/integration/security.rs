@@ -27,7 +27,14 @@ fn certificates_of_another_authority_are_refused() {
              {key:?}\n"
         );
         std::fs::write(&file, text).unwrap();
-        cluster.run(&["list", "--cluster", file.to_str().unwrap(), "--timeout", "3s"])
+
+        // On a busy machine, the handshake can outlast the timeout.
+        let mut result = None;
+        wait_until("the node responds", || {
+            let arguments = ["list", "--cluster", file.to_str().unwrap(), "--timeout", "3s"];
+            !result.insert(cluster.run(&arguments)).stderr.contains("no response")
+        });
+        result.unwrap()
     };
 
     // Use the foreign client certificate, first trusting the foreign CA and then the cluster's.

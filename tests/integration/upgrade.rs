@@ -1,5 +1,7 @@
 //! Tests that the documents about setting up and upgrading a cluster are right.
 
+mod earlier_release;
+
 use dfs_tests::cluster::{Cluster, CommandResult, build, executable, this_build, wait_until};
 
 #[test]
@@ -46,7 +48,9 @@ fn nodes_and_clients_run_with_the_example_settings() {
     .unwrap();
 
     cluster.put("a", b"content");
-    assert_eq!(cluster.json(&["nodes"])["storage"][0]["zone"], "east");
+    wait_until("the node has its zone", || {
+        cluster.json(&["nodes"])["storage"][0]["zone"] == "east"
+    });
 }
 
 /// Tests guarantee A101 (`docs/reference/guarantees.md`).
@@ -80,11 +84,19 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
 
     restart(new, "metadata-1");
     assert!(
-        cluster.run(&["upgrade", "status"]).succeeds().stdout.contains("All nodes support level 4")
+        cluster.run(&["upgrade", "status"]).succeeds().stdout.contains("All nodes support level 5")
     );
     finalize().succeeds();
-    assert!(backup.exists() && cluster.data("metadata-1").join("raft/snapshot").exists());
-    assert_eq!(cluster.json(&["upgrade", "status"])["level"], 4);
+    assert!(cluster.data("metadata-1").join("raft/snapshot").exists());
+
+    // The backup from before the upgrade has the old level, and the full one after it the new level.
+    let check_backup = |path: &std::path::Path| {
+        cluster.run(&["meta", "recover", "--dry-run", "--from", path.to_str().unwrap()])
+    };
+    check_backup(&backup).succeeds();
+    check_backup(&scratch.path().join("after-level-5.backup")).fails(2, "needs its own release");
+
+    assert_eq!(cluster.json(&["upgrade", "status"])["level"], 5);
     assert_eq!(cluster.get("a"), b"content", "a client of the release before keeps working");
     // The older client can save a backup, but cannot check its newer format.
     assert!(
@@ -99,14 +111,13 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
     for node in ["storage-1", "metadata-1"] {
         wait_until("the node has stored the level", || {
             std::fs::read_to_string(cluster.data(node).join("FORMAT"))
-                .is_ok_and(|text| text.starts_with("level 4 "))
+                .is_ok_and(|text| text.starts_with("level 5 "))
         });
         cluster.launcher(&["kill", node]).succeeds();
         let mut command = executable();
         command
             .args(["node", node.trim_end_matches("-1"), "--config"])
             .arg(cluster.settings_file(node));
-        CommandResult::run(command)
-            .fails(1, "it has format level 4, but this build supports levels 2 to 3");
+        CommandResult::run(command).fails(2, "has format level 5, but this build supports level 4");
     }
 }

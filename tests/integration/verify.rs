@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// How long repair may take. For a minute, it avoids a node that had a damaged replica.
-const REPAIRED_WITHIN: Duration = Duration::from_secs(120);
+const REPAIRED_WITHIN: Duration = Duration::from_secs(240);
 
 /// Returns the storage nodes that have a replica of any chunk of a file.
 fn holders(cluster: &Cluster, name: &str) -> BTreeSet<u64> {
@@ -91,8 +91,10 @@ fn damaged_and_missing_copies_are_found_and_replaced() {
         .iter()
         .map(|file| file["name"].as_str().unwrap());
     assert_eq!(affected_names.collect::<BTreeSet<_>>(), BTreeSet::from(["copy", "d/a"]));
-    let page = metrics(&cluster.address(&format!("storage-{damaged_node}")));
-    assert_eq!(value(&page, "dfs_chunks_damaged_total"), 1.0);
+    let address = cluster.address(&format!("storage-{damaged_node}"));
+    wait_until("the damage is counted", || {
+        value(&metrics(&address), "dfs_chunks_damaged_total") == 1.0
+    });
 
     // Empty a node that holds `d/b`. It finds the loss when it starts, without `verify`.
     let node = format!("storage-{emptied_node}");
@@ -111,5 +113,7 @@ fn damaged_and_missing_copies_are_found_and_replaced() {
         let (code, report) = verify_all(&cluster);
         code == 0 && report["copies_to_make"] == 0
     });
-    assert!(["d/a", "d/b"].iter().all(|name| holders(&cluster, name).len() == 3));
+    wait_until("three copies of each again", || {
+        ["d/a", "d/b"].iter().all(|name| holders(&cluster, name).len() == 3)
+    });
 }

@@ -22,17 +22,12 @@ pub const TIMEOUT: Duration = Duration::from_secs(40);
 /// To test an optimised build of this tree, set `DFS_CLI` to its absolute path.
 pub fn this_build() -> &'static str {
     static PATH: LazyLock<String> = LazyLock::new(|| {
-        let path =
-            std::env::var("DFS_CLI").or_else(|_| std::env::var("CARGO_BIN_EXE_dfs-under-test"));
+        let path = std::env::var("DFS_CLI").or_else(|_| std::env::var("CARGO_BIN_EXE_dfs-cli"));
         path.unwrap_or_else(|_| {
             // The test runs without Cargo, for example in a debugger. Its executable is in the
             // directory `deps`, which is next to the program.
             let test = std::env::current_exe().expect("the path of this test");
-            test.parent()
-                .expect("a directory")
-                .with_file_name("dfs-under-test")
-                .display()
-                .to_string()
+            test.parent().expect("a directory").with_file_name("dfs-cli").display().to_string()
         })
     });
     &PATH
@@ -231,7 +226,12 @@ impl Cluster {
 
     /// Runs a command with `--json` and returns the JSON that it prints.
     pub fn json(&self, arguments: &[&str]) -> serde_json::Value {
-        let result = self.run(&[arguments, &["--json"]].concat()).succeeds();
+        // These commands wait only five seconds by default, which a busy machine can exceed.
+        let is_impatient =
+            matches!(arguments[0], "nodes" | "status") && !arguments.contains(&"--timeout");
+        let timeout: &[&str] = if is_impatient { &["--timeout", "30s"] } else { &[] };
+
+        let result = self.run(&[arguments, timeout, &["--json"]].concat()).succeeds();
         serde_json::from_str(&result.stdout)
             .unwrap_or_else(|error| panic!("{error}: {}", result.stdout))
     }
@@ -245,8 +245,7 @@ impl Cluster {
 
     /// Returns the name of the metadata leader, such as `metadata-1`.
     pub fn leader(&self) -> String {
-        // Raise the timeout, because a busy machine can exceed the default of five seconds.
-        let nodes = self.json(&["nodes", "--timeout", "30s"]);
+        let nodes = self.json(&["nodes"]);
         let metadata = nodes["metadata"].as_array().expect("metadata nodes");
         let leader = metadata.iter().find(|node| node["leader"] == true).expect("a leader");
         leader["name"].as_str().expect("a name").to_owned()

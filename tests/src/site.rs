@@ -3,7 +3,6 @@
 
 mod credentials;
 mod hosts;
-pub mod stored;
 
 use crate::cluster::{
     ClusterPermit, CommandResult, TIMEOUT, bytes, executable, finish, signal, wait_until,
@@ -248,18 +247,10 @@ impl Site {
         assert!(fs::read(self.path("copy")).unwrap() == bytes(1_500_000, seed));
     }
 
-    /// Makes this cluster mirror `directory` of the cluster `source`. The mirror runs on `machine`.
-    pub fn follow(&self, machine: u8, source: &Site, directory: &str) {
-        let invitation =
-            source.admin(&format!("mirror allow {directory} other-site")).succeeds().stdout;
-        self.run(machine, &format!("mirror add {directory} --from {invitation} --every 1s"))
-            .succeeds();
-    }
-
-    /// Waits until the last snapshot of a mirror has a file with this text.
-    pub fn until_mirrored(&self, directory: &str, name: &str, text: &str) {
-        let read = format!("cat {directory}/.snapshots/latest/{name}");
-        wait_until("the mirror has the file", || self.admin(&read).stdout == text);
+    /// Uploads `bytes` as the file `name`.
+    pub fn put(&self, name: &str, bytes: &[u8]) {
+        fs::write(self.path("source"), bytes).unwrap();
+        self.admin(&format!("put source {name}")).succeeds();
     }
 
     /// Waits until every chunk has all its replicas, and none is misplaced.

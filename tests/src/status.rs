@@ -37,3 +37,9 @@ pub fn wait_for_check(cluster: &Cluster, code: i32, line: &str) {
         true
     });
 }
+
+/// Waits until the output of a command contains `text`.
+#[track_caller]
+pub fn wait_for_output(cluster: &Cluster, arguments: &[&str], text: &str) {
+    wait_until(text, || cluster.run(arguments).stdout.contains(text));
+}

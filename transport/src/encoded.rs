@@ -107,7 +107,7 @@ impl EncodedMessage {
         let header = self.0.first_chunk().and_then(|bytes| FrameHeader::decode(*bytes).ok());
         let level = match header.map(|header| header.kind) {
             Some(FrameKind::GrownMessage(level)) => FormatLevel(level.into()),
-            _ => FormatLevel::FIRST,
+            _ => FormatLevel::BASE,
         };
         (self.0[FRAME_HEADER_BYTES..].to_vec(), level)
     }

@@ -126,7 +126,10 @@ impl FrameHeader {
             4 => FrameKind::Progress,
             // A message with fields from a newer format: the byte is `GROWN` plus the format level.
             // `TRIAL` is the highest level that this build knows.
-            GROWN.. if (2..=FormatLevel::TRIAL.0).contains(&(kind - GROWN).into()) => {
+            GROWN..
+                if (FormatLevel::BASE.0 + 1..=FormatLevel::TRIAL.0)
+                    .contains(&(kind - GROWN).into()) =>
+            {
                 FrameKind::GrownMessage(kind - GROWN)
             }
             _ => return Err(Refusal::Malformed),
@@ -178,7 +181,7 @@ pub(crate) fn encode_message<T: Serialize>(
 
     // If any fields from a newer format were encoded, the header must name that format level.
     let kind = match used_level {
-        FormatLevel::FIRST => FrameKind::Message,
+        FormatLevel::BASE => FrameKind::Message,
         FormatLevel(level) => FrameKind::GrownMessage(level as u8),
     };
 

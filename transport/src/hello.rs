@@ -197,6 +197,19 @@ mod tests {
     }
 
     #[test]
+    fn a_peer_of_release_0_3_is_refused_in_a_form_that_it_can_read() {
+        // Protocol 16, version 0.3.0, levels 2 to 3, and then the fields of storage node 3.
+        let mut bytes = vec![16, 16, 0, 3, 0, 0, 2, 3];
+        bytes.extend(dfs_core::wire::encode(&(None::<()>, Role::Storage, Some(NodeId(3)))));
+        bytes.extend([0, 0, 0, 0]);
+
+        let refusal = Hello::decode(&bytes).unwrap().check(&hello(None), &node("3")).unwrap_err();
+        assert_eq!(refusal, Refusal::UnsupportedVersion);
+        assert_eq!(dfs_core::wire::encode(&refusal), [6]);
+        assert!(crate::peers::UnreachableReason::Hello(refusal).is_lasting());
+    }
+
+    #[test]
     fn fields_appended_by_newer_builds_are_skipped() {
         let mut bytes = dfs_core::wire::encode(&hello(Some(7)));
         bytes.extend([1, 2, 3]);

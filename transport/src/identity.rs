@@ -26,6 +26,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
+use strum::Display;
 use tokio::sync::watch;
 
 mod issued;
@@ -240,13 +241,16 @@ pub(crate) fn key_id(certificate: &CertificateDer<'_>) -> Option<KeyId> {
 }
 
 /// One of the three files that an [`Identity`] is read from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum IdentityPart {
     /// The certificate of the certificate authority.
+    #[strum(to_string = "authority's certificate")]
     Authority,
     /// The certificate of the local node or client.
     Certificate,
     /// The private key of the local node or client.
+    #[strum(to_string = "private key")]
     Key,
 }
 
@@ -277,16 +281,6 @@ pub fn check_private(path: &Path) -> Result<(), IdentityError> {
     let is_exposed =
         path.metadata().is_ok_and(|metadata| metadata.permissions().mode() & GROUP_AND_OTHERS != 0);
     if is_exposed { Err(IdentityError::ExposedKey { path: path.to_owned() }) } else { Ok(()) }
-}
-
-impl fmt::Display for IdentityPart {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            IdentityPart::Authority => "authority's certificate",
-            IdentityPart::Certificate => "certificate",
-            IdentityPart::Key => "private key",
-        })
-    }
 }
 
 /// Why the local certificates or the private key cannot be used.

@@ -55,9 +55,7 @@ impl EventLog {
         loop {
             sleep(WRITE_INTERVAL).await;
 
-            // Drop events that the cluster's format level cannot store.
-            let mut events = std::mem::take(&mut *self.pending.lock());
-            events.retain(|event| event.decision.level() <= raft.state().level);
+            let events = std::mem::take(&mut *self.pending.lock());
 
             for page in events.chunks(EVENTS_PAGE_MAX) {
                 if let Err(refusal) = raft.write(RecordEvents { events: page.to_vec() }).await {

@@ -9,7 +9,6 @@
 //!
 //! It records when the certificates of accepted keys expire. See ADR 0108.
 
-use dfs_core::format::FormatLevel;
 use dfs_core::id::{KeyId, NodeId, NodeName, Role};
 use dfs_core::meta::{self, KeyVerdict, MetadataError, PresentedKey, RecordExpiry, RecordKeyUse};
 use dfs_core::model::KeyHolder;
@@ -39,6 +38,24 @@ const RECORD_EXPIRY_WITHIN: Duration = Duration::from_millis(500);
 /// The pause after that entry could not be written, so that requests do not keep waiting for it.
 const RECORD_EXPIRY_PAUSE: Duration = Duration::from_secs(30);
 
+/// What happens to an acceptable new key if the Raft log cannot be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnlistedKey {
+    /// The key passes without being listed.
+    Accept,
+    /// The check fails.
+    Refuse,
+}
+
+/// Whether a check needs the revocation lists to be restored after a recovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RevocationLists {
+    /// The check fails until they are restored.
+    Required,
+    /// The check does not wait for them.
+    Optional,
+}
+
 /// Decides whether the leader serves a key that is not revoked. Clones share one cache.
 #[derive(Clone)]
 pub struct KeyGate {
@@ -65,7 +82,7 @@ struct PassedKey {
 pub(crate) enum KeyCheckOutcome {
     /// The sender's key is in the cluster's list of keys.
     Listed,
-    /// The request needs no listed key, or the format level has no such list.
+    /// The request needs no listed key.
     Unchecked,
 }
 
@@ -183,12 +200,12 @@ impl KeyGate {
 
     /// Checks the keys of a request's sender and forwarder, and lists them if they are new.
     ///
-    /// With `may_stay_unlisted`, an acceptable new key passes even if the Raft log cannot be
+    /// With `UnlistedKey::Accept`, an acceptable new key passes even if the Raft log cannot be
     /// written.
     pub(crate) async fn check(
         &self,
         sender: &Sender,
-        may_stay_unlisted: bool,
+        unlisted: UnlistedKey,
     ) -> Result<KeyCheckOutcome, Refusal> {
         // A forwarder can name any sender, so check it first.
         if let Some(forwarder) = &sender.forwarder {
@@ -230,9 +247,12 @@ impl KeyGate {
         let Sender { ref peer, key, signed_after, .. } = *sender;
         let key =
             Box::pin(self.identify(&PeerKey { peer: peer.clone(), key, signed_after })).await?;
-        let outcome =
-            Box::pin(self.judge(key, waits_for_revocation_lists(sender), may_stay_unlisted))
-                .await?;
+        let lists = if waits_for_revocation_lists(sender) {
+            RevocationLists::Required
+        } else {
+            RevocationLists::Optional
+        };
+        let outcome = Box::pin(self.judge(key, lists, unlisted)).await?;
 
         if outcome == KeyCheckOutcome::Listed {
             self.cache(sender.key, &sender.peer);
@@ -258,7 +278,7 @@ impl KeyGate {
     /// A failure must not block a request. A later request tries again.
     pub(crate) async fn record_expiry(&self, keys: Vec<KeyId>, expires: WallTime) {
         let Some(&key) = keys.first() else { return };
-        if !self.raft.is_leader() || self.raft.state().level < FormatLevel::THIRD {
+        if !self.raft.is_leader() {
             return;
         }
 
@@ -318,8 +338,8 @@ impl KeyGate {
             return Ok(());
         }
 
-        let may_stay_unlisted = true;
-        if self.judge(presented, needs_lists, may_stay_unlisted).await? == KeyCheckOutcome::Listed {
+        let lists = if needs_lists { RevocationLists::Required } else { RevocationLists::Optional };
+        if self.judge(presented, lists, UnlistedKey::Accept).await? == KeyCheckOutcome::Listed {
             self.cache(node.key, &node.peer);
         }
         Ok(())
@@ -399,20 +419,20 @@ impl KeyGate {
 
     /// Asks the state machine whether it accepts a key, and records the key's first use.
     ///
-    /// With `needs_lists`, it also fails until the revocation lists are restored after a recovery.
-    /// With `may_stay_unlisted`, an acceptable new key passes even if the Raft log cannot be
-    /// written.
+    /// With `RevocationLists::Required`, it also fails until the revocation lists are restored
+    /// after a recovery. With `UnlistedKey::Accept`, an acceptable new key passes even if the Raft
+    /// log cannot be written.
     async fn judge(
         &self,
         presented: PresentedKey,
-        needs_lists: bool,
-        may_stay_unlisted: bool,
+        lists: RevocationLists,
+        unlisted: UnlistedKey,
     ) -> Result<KeyCheckOutcome, Refusal> {
         let key = presented.key;
         let candidate = presented.clone();
         let read = self.raft.read_local(move |view| {
             let verdict = meta::judge_key(view, &candidate)?;
-            if needs_lists && verdict != KeyVerdict::Unknown {
+            if lists == RevocationLists::Required && verdict != KeyVerdict::Unknown {
                 meta::check_lists_returned(view, Some(key))?;
             }
             Ok::<_, MetadataError>(verdict)
@@ -431,7 +451,7 @@ impl KeyGate {
             Ok(true) => Err(Refusal::Unavailable),
             Ok(false) => Err(Refusal::KeyNotAdmitted { key }),
             Err(Refusal::RecoveryNeeded | Refusal::Unavailable | Refusal::NotLeader { .. })
-                if may_stay_unlisted && verdict == KeyVerdict::New =>
+                if unlisted == UnlistedKey::Accept && verdict == KeyVerdict::New =>
             {
                 Ok(KeyCheckOutcome::Unchecked)
             }
@@ -456,8 +476,8 @@ impl KeyGate {
 
             let key = self.endpoint.key_id();
             let expires = self.endpoint.certificate_expires();
-            // Repeat the listing after a renewal, and after an upgrade.
-            let listing = (key, expires, self.raft.state().level);
+            // Repeat the listing after a renewal.
+            let listing = (key, expires);
             if let Some(leader) = leader
                 && last_listing != Some(listing)
             {
@@ -476,9 +496,9 @@ impl KeyGate {
                 let is_listed = match is_up_to_date.await {
                     Ok(true) => true,
                     _ if self.raft.is_leader() => {
-                        let needs_lists = false;
-                        let may_stay_unlisted = false;
-                        let outcome = self.judge(own_key, needs_lists, may_stay_unlisted).await;
+                        let outcome = self
+                            .judge(own_key, RevocationLists::Optional, UnlistedKey::Refuse)
+                            .await;
                         self.record_expiry(vec![key], expires).await;
                         outcome.is_ok()
                     }

@@ -47,7 +47,7 @@ pub use problem::QuotaScanCache;
 pub use small_file::IdPool;
 
 use crate::metadata::event_log::EventLog;
-use crate::metadata::key_gate::{KeyCheckOutcome, KeyGate, Sender};
+use crate::metadata::key_gate::{KeyCheckOutcome, KeyGate, Sender, UnlistedKey};
 use crate::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
 use crate::metadata::repair_scheduler::RepairHandle;
 use crate::metadata::revocation_follower::RevocationFollower;
@@ -283,9 +283,10 @@ impl NamespaceServer {
 
             self.revocations.check(&inbound.peer, inbound.key).await?;
             // The leader checks a forwarded request when it arrives there.
+            let unlisted = if is_diagnostic { UnlistedKey::Accept } else { UnlistedKey::Refuse };
             let key_check = match inbound.method {
                 ForwardRequest::METHOD => KeyCheckOutcome::Unchecked,
-                _ => self.keys.check(&sender, is_diagnostic).await?,
+                _ => self.keys.check(&sender, unlisted).await?,
             };
             self.check_observer(inbound.method, client).await?;
             self.check_mirror_key(inbound.method, client).await.map(|()| key_check)

@@ -27,7 +27,7 @@ use crate::metadata::repair_scheduler::{Observation, RepairHandle};
 use crate::runtime::listener::{AdmittedRequest, Route};
 use dfs_core::disk_errors::{DiskErrors, FailingDisk};
 use dfs_core::id::{Incarnation, NodeId, NodeName, OperationId, RequestId};
-use dfs_core::liveness::{HealthChange, HealthTracker, NodeStatus};
+use dfs_core::liveness::{HealthChange, HealthTracker, NodeStatus, Presence};
 use dfs_core::location::Domains;
 use dfs_core::meta::{self, NodeRecord, StorageNodes};
 use dfs_core::placement::PlacementCandidate;
@@ -409,7 +409,8 @@ impl Actor for NodeWatcher {
                     slow,
                     unreached,
                 } = heartbeat;
-                tracker.record_heartbeat(node, incarnation, load, leaving, now);
+                let presence = if leaving { Presence::Leaving } else { Presence::Staying };
+                tracker.record_heartbeat(node, incarnation, load, presence, now);
                 tracker.record_slow_peers(node, slow, now);
                 tracker.record_unreached(node, &unreached, now);
 

@@ -27,7 +27,6 @@ use crate::metadata::event_log::EventLog;
 use crate::metadata::scan_store::{ScanStatuses, ScanStore};
 use announcer::Announcer;
 use audit::AuditedPage;
-pub use census::CensusSource;
 use census::CensusTask;
 use dfs_core::checksum::Digest;
 use dfs_core::health::Problem;
@@ -131,8 +130,6 @@ pub enum RepairMessage {
     Recorded(NodeId, Vec<Receipt>),
     /// Reply with the progress of repair.
     Summary(RpcReplyPort<RepairStatus>),
-    /// Reply with the census.
-    Census(RpcReplyPort<CensusSource>),
     /// The census found that these groups depend on one failure domain. Check them.
     BadlySpread(Vec<GroupId>),
     /// The audit has read a page. Add the groups that need repair to the backlog.
@@ -261,14 +258,6 @@ impl RepairHandle {
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
     pub async fn summary(&self, deadline: Instant) -> Result<RepairStatus, AskError> {
         self.slot.ask(RepairMessage::Summary, deadline).await
-    }
-
-    /// Returns the census, including all log entries applied so far. Empty on a follower.
-    ///
-    /// # Errors
-    /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
-    pub async fn census(&self, deadline: Instant) -> Result<CensusSource, AskError> {
-        self.slot.ask(RepairMessage::Census, deadline).await
     }
 
     /// Notifies the scheduler that a storage node's receipts are now in the Raft log.
@@ -761,7 +750,7 @@ impl RepairState {
             unindexed_groups: progress.unindexed_groups,
             held_back: backlog.waits(),
             balance: progress.balancer.summary(),
-            balance_left: progress.balancer.left(now).into(),
+            balance_left: progress.balancer.left(now),
             files_below: backlog.files_with(|needs| needs.chunks_below > 0),
             files_unavailable: backlog.files_with(|needs| needs.chunks_unavailable > 0),
             ..RepairSummary::default()
@@ -846,10 +835,6 @@ impl Actor for RepairScheduler {
                 }
             }
             RepairMessage::Advanced(groups) => state.advanced(groups, &me),
-            RepairMessage::Census(port) => match &state.progress.census {
-                Some(census) => census.ask(port),
-                None => drop(port.send(CensusSource::default())),
-            },
             RepairMessage::BadlySpread(groups) => state.check_spread(groups, &me),
             RepairMessage::Summary(port) => {
                 let progress = &state.progress;

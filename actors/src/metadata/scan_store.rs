@@ -1,8 +1,5 @@
 //! Loads and stores the leader's [paced scans](dfs_core::scan), and shows their progress.
-//!
-//! Below format level 3 nothing is stored, so each new leader begins its scans again.
 
-use dfs_core::format::FormatLevel;
 use dfs_core::meta::{self, RecordScan};
 use dfs_core::refusal::Refusal;
 use dfs_core::scan::{PacedScan, ScanKind, ScanPace, ScanRecord, ScanStatus};
@@ -86,11 +83,6 @@ impl ScanStore {
 
     /// Writes a record to the log. Returns false if it may not have been stored.
     pub async fn store(&self, command: RecordScan) -> bool {
-        let level = self.raft.look_up_local(meta::format_level).await;
-        if !level.is_ok_and(|level| level >= FormatLevel::THIRD) {
-            return false;
-        }
-
         let scan = command.kind.as_str();
         let outcome = self.raft.write(command).await;
         if let Err(refusal) = &outcome {

@@ -26,7 +26,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::task::TaskName;
 use dfs_core::wire::metadata::{
     DescribeNode, EndLeases, FetchAccessKey, ForwardRequest, NodeDescription, RenewLeases,
-    ReportOverload, ServeAwaited, ServeForwarded, ServeHolder, ServeSigned, StartLeases,
+    ReportOverload, ServeForwarded, ServeHolder, ServeSigned, StartLeases,
 };
 use dfs_core::wire::request::{NAMESPACE, NODE};
 use dfs_core::wire::{Request, RequestTable, Service};
@@ -277,7 +277,7 @@ impl Router {
             unwrap_forwarded(inbound).map_err(|refusal| Rejection::new(refusal, "malformed"))?;
             check_role(inbound)?;
         }
-        if inbound.service == ServeSigned::SERVICE && SIGNED_METHODS.contains(&inbound.method) {
+        if inbound.service == ServeSigned::SERVICE && inbound.method == ServeSigned::METHOD {
             unwrap_signed(inbound).map_err(|refusal| Rejection::new(refusal, "malformed"))?;
             check_role(inbound)?;
         }
@@ -352,26 +352,20 @@ fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The methods with which a gateway wraps a request that it sends on behalf of an S3 client.
-const SIGNED_METHODS: [u8; 2] = [ServeSigned::METHOD, ServeAwaited::METHOD];
-
 /// Unwraps a request that a gateway sends on behalf of an S3 client (the signer).
 ///
 /// The sender's role stays `Gateway`.
 fn unwrap_signed(inbound: &mut InboundRequest) -> Result<(), Refusal> {
-    // `seen` is when the gateway last saw the client waiting for the reply.
-    let (seen, ServeSigned { signer, request }) = match inbound.method {
-        ServeAwaited::METHOD => {
-            inbound.decode().map(|ServeAwaited { seen, signed }| (Some(seen), signed))?
-        }
-        _ => (None, inbound.decode()?),
-    };
+    let ServeSigned { signer, seen, request } = inbound.decode()?;
 
     // A gateway may send these requests only for itself, never for a signer.
     let is_gateway_only = matches!(
         request.method,
-        ForwardRequest::METHOD | FetchAccessKey::METHOD | ReportOverload::METHOD
-    ) || SIGNED_METHODS.contains(&request.method);
+        ForwardRequest::METHOD
+            | FetchAccessKey::METHOD
+            | ReportOverload::METHOD
+            | ServeSigned::METHOD
+    );
     if is_gateway_only {
         return Err(Refusal::Malformed);
     }
@@ -388,11 +382,10 @@ fn unwrap_signed(inbound: &mut InboundRequest) -> Result<(), Refusal> {
 fn unwrap_holder(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     let ServeHolder { mount, holder, declaration, request } = inbound.decode()?;
 
-    let is_wrapper = SIGNED_METHODS.contains(&request.method)
-        || matches!(
-            request.method,
-            ForwardRequest::METHOD | ServeForwarded::METHOD | ServeHolder::METHOD
-        );
+    let is_wrapper = matches!(
+        request.method,
+        ForwardRequest::METHOD | ServeSigned::METHOD | ServeForwarded::METHOD | ServeHolder::METHOD
+    );
     let is_about_leases =
         matches!(request.method, StartLeases::METHOD | RenewLeases::METHOD | EndLeases::METHOD);
     let item_count = declaration.as_ref().map_or(0, |declaration| declaration.items.len());

@@ -23,7 +23,7 @@ mod position;
 mod probe;
 
 use crate::storage::backup_actor::BackupHandle;
-use crate::storage::revocation_keeper::RevocationKeeper;
+use crate::storage::revocation_store::RevocationStore;
 use crate::storage::scrub_actor::ScrubHandle;
 use crate::storage::storage_node::StorageNode;
 use deletion::Deletion;
@@ -36,8 +36,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::task::TaskName;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::membership::{
-    CopyReason, ExtendedHeartbeat, Heartbeat, HeartbeatReply, OrderMark, Register, Registered,
-    Report,
+    CopyReason, Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report,
 };
 use dfs_core::wire::metadata::StorageLoad;
 use dfs_engine::chunk_store::{StoreError, StoreMembership};
@@ -102,7 +101,7 @@ pub struct HeartbeatArguments {
     /// Keeps metadata backups when the leader asks for them.
     pub backups: BackupHandle,
     /// The revocation list of this node. The actor keeps it up to date.
-    pub revocations: Arc<RevocationKeeper>,
+    pub revocations: Arc<RevocationStore>,
     /// Scrubs the node's chunks. The actor forwards the cluster settings to it.
     pub scrub: ScrubHandle,
     /// This node's endpoint. The actor sets its cluster id and incarnation after registering.
@@ -189,7 +188,7 @@ impl HeartbeatArguments {
         let is_checked = self.scrub.is_checked() && self.node.store.cluster() == Some(cluster);
 
         let is_clean = is_checked && !reports.has_losses() && !may_have_unrecorded;
-        is_clean.then_some(CleanStop { cluster, incarnation, level: self.level.get() })
+        is_clean.then_some(CleanStop { cluster, incarnation })
     }
 
     /// Registers this node and sends heartbeats, until a permanent error occurs.
@@ -271,26 +270,12 @@ impl HeartbeatArguments {
         // True if the node was offline for so long that repair may have replaced its replicas.
         // Assume so at first, because the downtime before the start is unknown.
         let mut was_offline = true;
-        // After a recovery from an older backup, this can be below the data directory's level.
-        let mut cluster_level = registration.level;
 
         loop {
             let sent_at = Instant::now();
-            let heartbeat = self.heartbeat(
-                registration,
-                position,
-                cluster_level,
-                is_leaving,
-                &deletion,
-                &probes,
-            );
+            let heartbeat = self.heartbeat(registration, position, is_leaving, &deletion, &probes);
             let was_unchecked = heartbeat.load.is_unchecked;
-            let outcome = if cluster_level >= FormatLevel::THIRD {
-                let working_bytes = self.node.store.working_bytes();
-                leader.call(&ExtendedHeartbeat { heartbeat, working_bytes }, |_| CALL_WITHIN).await
-            } else {
-                leader.call(&heartbeat, |_| CALL_WITHIN).await
-            };
+            let outcome = leader.call(&heartbeat, |_| CALL_WITHIN).await;
             // A recovery changes the cluster's identity, which ends this registration.
             if !is_leaving && self.endpoint.cluster() != Some(registration.cluster) {
                 return Ok(());
@@ -312,15 +297,9 @@ impl HeartbeatArguments {
                     // replicas that the metadata dropped while it was offline.
                     was_offline |= last_reply_at.elapsed()
                         >= Duration::from_millis(reply.settings.suspect_after_ms);
-                    if *reply.lacks_chunks && std::mem::take(&mut was_offline) {
+                    if reply.lacks_chunks && std::mem::take(&mut was_offline) {
                         self.scrub.take_inventory();
                     }
-
-                    // A higher level may be able to adopt parity that a recovery left unknown.
-                    if reply.level > cluster_level && registration.cluster.history.is_recovered() {
-                        self.scrub.check_disk();
-                    }
-                    cluster_level = cluster_level.max(reply.level);
 
                     interval = reply.settings.heartbeat_interval();
                     last_reply_at = Instant::now();
@@ -429,9 +408,9 @@ impl HeartbeatArguments {
         if is_first_registration {
             // Any disk may be an older copy of itself, unless the node is new or stopped cleanly.
             let is_new_node = previous_cluster.is_none() && registration.incarnation.0 == 1;
-            let is_unchanged = store.take_clean_stop().is_some_and(|stop| {
-                stop.directly_precedes(cluster, registration.incarnation, registration.level)
-            });
+            let is_unchanged = store
+                .take_clean_stop()
+                .is_some_and(|stop| stop.directly_precedes(cluster, registration.incarnation));
             if is_new_node || is_unchanged {
                 self.scrub.set_checked();
             } else {
@@ -471,18 +450,15 @@ impl HeartbeatArguments {
         &self,
         registration: &Registered,
         position: &KnownPosition,
-        cluster_level: FormatLevel,
         leaving: bool,
         deletion: &Deletion,
         probes: &Probes,
     ) -> Heartbeat {
         let StorageNode { store, reports, replicator, latencies, .. } = &self.node;
-        // Skip damage reports for replicas that are no longer damaged, and what a leader of the
-        // previous release could not decode.
+        // Skip damage reports for replicas that are no longer damaged.
         let is_obsolete = |report: &Report| match report {
             Report::Damaged { chunk, epoch } => !store.is_damaged(*chunk, *epoch),
-            Report::Receipt { receipt, .. } => receipt.outcome.level() > cluster_level,
-            Report::Copies { .. } | Report::Written { .. } | Report::Encoded { .. } => false,
+            _ => false,
         };
         let reports = reports.batch(is_obsolete);
 
@@ -529,6 +505,7 @@ impl HeartbeatArguments {
             copying: replicator.copying(),
             deleted_before: deletion.deleted_before(),
             is_deleting: deletion.is_running(),
+            working_bytes: store.working_bytes(),
             backup,
         }
     }

@@ -11,6 +11,7 @@
 
 mod queue;
 
+use crate::storage::replicator::queue::CopyResult;
 use crate::storage::storage_node::StorageNode;
 use crate::storage::transfer::copy::{CopyError, CopyJob, copy_to, send_computed};
 use crate::storage::transfer::read_back::read_back_from_disk;
@@ -271,7 +272,9 @@ impl ReplicatorState {
                     }
                 }
 
-                self.queue.finish(&copy, outcome.is_ok());
+                let result =
+                    if outcome.is_ok() { CopyResult::Succeeded } else { CopyResult::Failed };
+                self.queue.finish(&copy, result);
                 self.report(&copy, outcome);
             }
         }

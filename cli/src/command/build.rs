@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 /// The version with the git commit, which `main` sets at startup.
 pub static STAMP: OnceLock<&str> = OnceLock::new();
 
-/// Returns the version and the git commit, such as `0.1.0+8d6aba2c31`.
+/// Returns the version and the git commit, such as `0.4.0+8d6aba2c31`.
 ///
 /// The commit is missing if [`STAMP`] is unset, or if the program was built outside a git work
 /// tree.

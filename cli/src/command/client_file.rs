@@ -10,7 +10,7 @@ use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientError};
 use dfs_core::id::Role;
-use dfs_lab::client_file::{ClientFileRequest, PreparedClientFile, authority_directory};
+use dfs_machine::client_file::{ClientFileRequest, PreparedClientFile, authority_directory};
 use dfs_transport::world::World;
 use std::path::PathBuf;
 
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
     use dfs_client::failure::FailureKind;
     use dfs_core::id::ClusterId;
-    use dfs_lab::certificate::CertificateDirectory;
+    use dfs_machine::certificate::CertificateDirectory;
     use std::os::unix::fs::PermissionsExt;
     use std::path::Path;
 

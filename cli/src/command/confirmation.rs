@@ -6,7 +6,12 @@ use std::io::{self, IsTerminal, Write};
 
 /// Fails if the command needs a confirmation, but standard input is not a terminal.
 pub fn check_can_confirm(is_confirmed: bool) -> Result<(), Failure> {
-    if is_confirmed || io::stdin().is_terminal() {
+    if is_confirmed { Ok(()) } else { check_can_ask() }
+}
+
+/// Fails if standard input is not a terminal, so that nobody can confirm.
+pub fn check_can_ask() -> Result<(), Failure> {
+    if io::stdin().is_terminal() {
         return Ok(());
     }
 

@@ -71,10 +71,8 @@ pub async fn finish(client: &Client, prepared: PreparedDescent) -> Result<(), Fa
     report(&descendants.map_err(add_hint)?, "revoked");
 
     if unknown_count > 0 {
-        let keys = count(unknown_count, "user key is", "user keys are");
-        note(format_args!(
-            "{keys} from before format level 2, with no known creator: check `dfs-cli certs list`"
-        ));
+        let keys = count(unknown_count, "user key has", "user keys have");
+        note(format_args!("{keys} no known creator: check `dfs-cli certs list`"));
     }
 
     Ok(())

@@ -6,9 +6,9 @@ use crate::command::name_argument::file_name;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::mount_point::MountPoint;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_core::name::FileName;
-use dfs_mount::MountPoint;
 use std::os::unix::ffi::OsStrExt;
 
 /// One or more names, as positional arguments or with `--name`.

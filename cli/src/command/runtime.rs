@@ -1,10 +1,8 @@
 //! Runs a command in a single-threaded Tokio runtime, and cancels it on signals such as Ctrl-C.
 
 use crate::view::output::note;
-use crate::view::table::count;
 use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::limit::COMMIT_HOLES_MAX;
 use dfs_machine::interrupt::Interrupt;
 use dfs_transport::world::World;
 use futures_util::future::LocalBoxFuture;
@@ -106,7 +104,6 @@ pub fn run_with_client<T>(
             outcome = command(&world, &client) => outcome,
             never = show_assessments(&client) => match never {},
         };
-        warn_of_filled_holes(&client);
         client.close().await;
         outcome
     })
@@ -145,18 +142,6 @@ async fn show_assessments(client: &Client) -> std::convert::Infallible {
             let total = total.unwrap_or_default();
             note(format_args!("checked {}{total} chunk groups", progress.read_groups));
         }
-    }
-}
-
-/// Tells the user if the uploads and copies of `client` could not keep all holes.
-pub fn warn_of_filled_holes(client: &Client) {
-    let files = client.files_with_filled_holes();
-    if files > 0 {
-        note(format_args!(
-            "warning: holes in {} were sent as zeros, which take up space; until `dfs-cli upgrade \
-             finalize`, a file keeps only its {COMMIT_HOLES_MAX} largest holes",
-            count(files, "file", "files")
-        ));
     }
 }
 

@@ -11,8 +11,8 @@ use crate::verb::s3::key::{AccessKeyReport, NewAccessKeyReport};
 use crate::view::json::line;
 use clap::{Command, CommandFactory};
 use dfs_client::report::{
-    BucketReport, CredentialReport, DelegationReport, DeletedListReport, DiagnosisReport,
-    DirectoryStatReport, EntryReport, EventReport, FileReport, FsckReport, GiveUpReport,
+    AbandonReport, BucketReport, CredentialReport, DelegationReport, DeletedListReport,
+    DiagnosisReport, DirectoryStatReport, EntryReport, EventReport, FileReport, FsckReport,
     GrantReport, GroupMembersReport, InvitationReport, LeaderlessReport, ListReport,
     NodeDetailReport, NodesReport, ProcessesReport, PurgeReport, QuotaReport, ReferenceUsageReport,
     SessionReport, SettingsReport, SpaceReport, StatReport, StatusReport, TransferReport,
@@ -30,10 +30,9 @@ use dfs_lab::bench::compare::ComparisonReport;
 use dfs_lab::bench::json::BenchReport;
 use dfs_lab::bench::mount::report::MountBenchReport;
 use dfs_lab::bench::s3::report::S3BenchReport;
-use dfs_lab::bench::scale::report::ScaleBenchReport;
 use dfs_lab::chaos::verdict::ChaosReport;
-use dfs_lab::client_file::IssuedClientFile;
 use dfs_lab::launcher::report::LocalClusterReport;
+use dfs_machine::client_file::IssuedClientFile;
 use dfs_machine::disks::DiskReport;
 use dfs_machine::doctor::Finding;
 use schemars::JsonSchema;
@@ -153,7 +152,7 @@ fn sections() -> Vec<Section> {
             "The output contains one line per directory. Subdirectories are listed before \
              their parent.",
         ),
-        Section::new("du --keepers").prints::<ReferenceUsageReport>(
+        Section::new("du --references").prints::<ReferenceUsageReport>(
             "The output contains one line for each combination of name and reference type.",
         ),
         Section::new("quota").prints::<QuotaReport>("The output contains one line per quota."),
@@ -162,7 +161,7 @@ fn sections() -> Vec<Section> {
              the object contains the results collected so far.",
         ),
         Section::new("fsck").prints::<FsckReport>(ONE_OBJECT),
-        Section::new("give-up").prints::<GiveUpReport>(
+        Section::new("abandon").prints::<AbandonReport>(
             "The output contains one line per file, version or other reference.",
         ),
         Section::new("status").prints::<StatusReport>(
@@ -226,9 +225,6 @@ fn sections() -> Vec<Section> {
         Section::new("bench --compare").prints::<ComparisonReport>(ONE_OBJECT),
         Section::new("bench mount").prints::<MountBenchReport>(ONE_OBJECT),
         Section::new("bench s3").prints::<S3BenchReport>(ONE_OBJECT),
-        Section::new("bench disk").prints::<ScaleBenchReport>(ONE_OBJECT),
-        Section::new("bench mirror").prints::<ScaleBenchReport>(ONE_OBJECT),
-        Section::new("bench scale").prints::<ScaleBenchReport>(ONE_OBJECT),
         Section::new("cluster env").prints::<LocalS3Report>(ONE_OBJECT),
         Section::new("cluster status").prints::<LocalClusterReport>(ONE_OBJECT),
         Section::new("cluster list").prints::<ClusterListReport>(ONE_OBJECT),

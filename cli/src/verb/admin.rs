@@ -1,11 +1,11 @@
 //! Commands that show and administer a running cluster.
 
+pub mod abandon;
 pub mod dashboard;
 pub mod df;
 pub mod erasure;
 pub mod events;
 pub mod fsck;
-pub mod give_up;
 pub mod locks;
 pub mod meta;
 pub mod mirror;

@@ -32,7 +32,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
         &[
             "verify",
             "fsck",
-            "give-up",
+            "abandon",
             "maintenance",
             "drain",
             "rebalance",

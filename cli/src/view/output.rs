@@ -96,6 +96,13 @@ pub fn failure_text(failure: &Failure) -> String {
     format!("{} {failure}\n{}", Stream::Error.paint(Tone::Bad, "error:"), hint.unwrap_or_default())
 }
 
+/// How a command prints its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    Json,
+    Text,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -27,6 +27,20 @@ const BAR_INTERVAL: Duration = Duration::from_millis(100);
 /// The assumed width of a terminal that does not report its size.
 const COLUMNS_DEFAULT: usize = 80;
 
+/// Whether a command shows its progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verbosity {
+    Quiet,
+    Normal,
+}
+
+impl Verbosity {
+    /// Converts options such as `--quiet`.
+    pub fn quiet_if(is_quiet: bool) -> Verbosity {
+        if is_quiet { Verbosity::Quiet } else { Verbosity::Normal }
+    }
+}
+
 /// Shows the progress of one upload or download.
 #[derive(Debug)]
 pub struct ProgressDisplay {
@@ -67,9 +81,9 @@ struct TransferState {
 impl ProgressDisplay {
     /// Creates a display whose title is `verb` and `name`, such as `uploading cat.jpg`.
     ///
-    /// The display prints nothing if `quiet` is true.
-    pub fn new(verb: &'static str, name: &str, quiet: bool) -> ProgressDisplay {
-        let style = if quiet {
+    /// The display prints nothing if `verbosity` is `Quiet`.
+    pub fn new(verb: &'static str, name: &str, verbosity: Verbosity) -> ProgressDisplay {
+        let style = if verbosity == Verbosity::Quiet {
             DisplayStyle::Quiet
         } else if std::io::stderr().is_terminal() {
             let style = ProgressStyle::with_template("{msg}").expect("the template is valid");
@@ -277,8 +291,8 @@ impl SharedProgress {
         }
     }
 
-    pub fn new(verb: &'static str, name: &str, quiet: bool) -> SharedProgress {
-        let display = ProgressDisplay::new(verb, name, quiet);
+    pub fn new(verb: &'static str, name: &str, verbosity: Verbosity) -> SharedProgress {
+        let display = ProgressDisplay::new(verb, name, verbosity);
         display.started(None);
         SharedProgress(display)
     }
@@ -413,8 +427,7 @@ mod tests {
 
     #[test]
     fn skipped_and_failed_files_count_as_done() {
-        let is_quiet = true;
-        let progress = SharedProgress::new("uploading", "a", is_quiet);
+        let progress = SharedProgress::new("uploading", "a", Verbosity::Quiet);
         let sent = progress.file();
         let skipped = progress.file();
 

@@ -17,17 +17,17 @@ const LABEL_COLUMNS: usize = 10;
 pub struct Table<const N: usize> {
     heading: [&'static str; N],
     rows: Vec<Vec<String>>,
-    shows_heading: bool,
+    heading_row: Heading,
 }
 
 impl<const N: usize> Table<N> {
     pub fn new(heading: [&'static str; N]) -> Table<N> {
-        Table { heading, rows: Vec::new(), shows_heading: true }
+        Table { heading, rows: Vec::new(), heading_row: Heading::Shown }
     }
 
     /// Omits the heading, for the second and later pages of a long table.
     pub fn without_heading(self) -> Table<N> {
-        Table { shows_heading: false, ..self }
+        Table { heading_row: Heading::Hidden, ..self }
     }
 
     pub fn row(&mut self, cells: [&dyn Display; N]) {
@@ -44,15 +44,21 @@ impl<const N: usize> Display for Table<N> {
 impl<const N: usize> Table<N> {
     /// Formats the table so that no line is wider than `line_width`.
     fn fitted(&self, line_width: usize) -> String {
-        fit(&self.heading, &self.rows, self.shows_heading, line_width)
+        fit(&self.heading, &self.rows, self.heading_row, line_width)
     }
 }
 
 /// Formats a heading and rows as a table that fits the terminal. Library crates take this as a
 /// callback.
 pub fn lay_out(heading: &[&'static str], rows: &[Vec<String>]) -> String {
-    let shows_heading = true;
-    fit(heading, rows, shows_heading, Stream::Output.columns())
+    fit(heading, rows, Heading::Shown, Stream::Output.columns())
+}
+
+/// Whether a table starts with its heading.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Heading {
+    Shown,
+    Hidden,
 }
 
 /// Formats a table whose lines are at most `line_width` wide.
@@ -62,7 +68,7 @@ pub fn lay_out(heading: &[&'static str], rows: &[Vec<String>]) -> String {
 fn fit(
     names: &[&'static str],
     rows: &[Vec<String>],
-    shows_heading: bool,
+    heading_row: Heading,
     line_width: usize,
 ) -> String {
     // A leading `>` in a column's name marks a right-aligned column of numbers.
@@ -82,7 +88,7 @@ fn fit(
         let gap = narrow(&mut columns, line_width);
 
         let mut text = String::new();
-        if shows_heading {
+        if heading_row == Heading::Shown {
             text += &format_row(&heading, &columns, gap, |_| Some(Tone::Heading));
         }
         for row in rows {

@@ -1,7 +1,7 @@
 //! Counts the results of uploads and downloads, prints them, and derives the exit code.
 
 use crate::view::omission::note_omissions;
-use crate::view::output::{JsonLines, note};
+use crate::view::output::{Format, JsonLines, note};
 use crate::view::progress::SharedProgress;
 use crate::view::table::count;
 use dfs_client::failure::{Failure, FailureKind};
@@ -76,10 +76,10 @@ pub struct TransferTotals {
 }
 
 impl TransferTotals {
-    pub fn new(past_verb: &'static str, json: bool) -> TransferTotals {
+    pub fn new(past_verb: &'static str, format: Format) -> TransferTotals {
         TransferTotals {
             past_verb,
-            lines: json.then(JsonLines::default),
+            lines: (format == Format::Json).then(JsonLines::default),
             done: 0,
             unchanged: 0,
             skipped_links: 0,
@@ -96,8 +96,7 @@ impl TransferTotals {
 
     /// Returns the totals of a copy within a cluster. `paths` is a phrase such as `a/ to b/`.
     pub fn of_copy(paths: String) -> TransferTotals {
-        let json = false;
-        let mut totals = TransferTotals::new("copied", json);
+        let mut totals = TransferTotals::new("copied", Format::Text);
         totals.copy_paths = Some(paths);
         totals
     }
@@ -309,11 +308,11 @@ pub fn note_resuming(file: &FileInfo, bytes: u64) {
 mod tests {
     use super::*;
     use crate::view::json::tests::value;
+    use crate::view::progress::Verbosity;
 
     /// Returns the totals of one copied file, one unchanged file, and a failure of each kind.
     fn totals(kinds: &[FailureKind]) -> TransferTotals {
-        let as_json = false;
-        let mut totals = TransferTotals::new("uploaded", as_json);
+        let mut totals = TransferTotals::new("uploaded", Format::Text);
         let mut add = |result: Result<Transferred, Failure>| {
             totals.add(&FileResult {
                 name: None,
@@ -334,8 +333,7 @@ mod tests {
 
     #[test]
     fn the_exit_code_is_that_of_the_failures_if_they_are_alike() {
-        let is_quiet = true;
-        let progress = SharedProgress::new("downloading", "a", is_quiet);
+        let progress = SharedProgress::new("downloading", "a", Verbosity::Quiet);
         // `totals` has two successful files, plus one failed file for each element of `kinds`.
         let verdict = |kinds: &[FailureKind]| totals(kinds).conclude(&progress, None);
         assert_eq!(verdict(&[]), Ok(()));
@@ -356,8 +354,9 @@ mod tests {
             .conclude(&progress, Some(Failure::new(FailureKind::Unavailable, "gone")));
         assert_eq!(stopped.unwrap_err().kind, FailureKind::Unavailable);
 
-        let as_json = false;
-        assert!(TransferTotals::new("uploaded", as_json).is_empty() && !totals(&[]).is_empty());
+        assert!(
+            TransferTotals::new("uploaded", Format::Text).is_empty() && !totals(&[]).is_empty()
+        );
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! The operations on [`Users`], groups and [`Grants`].
 
 use crate::files::client::Client;
-use crate::files::context::ClientContext;
+use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
-use crate::files::listing::all_pages;
+use crate::files::tree::listing::all_pages;
 use dfs_core::id::InodeId;
 use dfs_core::limit::CHANGED_MEMBERS_MAX;
 use dfs_core::name::FileName;
@@ -12,8 +12,16 @@ use dfs_core::wire::metadata::{
     AddUser, CallerInfo, ChangeGrant, ChangedGrant, FileTarget, Grant, Home, ListGrants, ListUsers,
     Principal, RemoveUser, Rights, SetMembership, ShowGrants, ShowUser, UserInfo, WhoAmI,
 };
-use dfs_core::wire::metadata::{ChangeUser, SetUpUser, UserSettings};
-use dfs_core::wire::metadata::{HOMES, ListEntry};
+use dfs_core::wire::metadata::{ChangeUser, UserSettings};
+
+/// Whether users join or leave a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MembershipChange {
+    /// The users become members.
+    Add,
+    /// The users stop being members.
+    Remove,
+}
 
 /// The operations on users and groups. See [`Client::users`].
 ///
@@ -38,14 +46,16 @@ impl Users<'_> {
     pub async fn add(self, name: &str, home: Option<Home>) -> Result<(), ClientError> {
         let path = home.clone().map(|home| home.directory.into());
         let subject = path.as_ref().map_or(Subject::Cluster, Subject::NewName);
-        self.0.ask_once(&AddUser { name: name.to_owned(), home }, subject).await
+        self.0
+            .ask_once(&AddUser { name: name.to_owned(), home, ..AddUser::default() }, subject)
+            .await
     }
 
     /// Adds a user with `settings`, and with all rights on the directory `home`.
     ///
     /// # Errors
     /// The user exists or was removed, or a file has the name of `home`.
-    pub async fn set_up(
+    pub async fn add_with_settings(
         self,
         name: &str,
         home: Option<FileName>,
@@ -56,8 +66,7 @@ impl Users<'_> {
 
         // The quota in `settings` belongs to the user, so the home directory gets none.
         let home = home.map(|directory| Home { directory, quota: Quota::default() });
-        let user = AddUser { name: name.to_owned(), home };
-        self.0.ask_once(&SetUpUser { user, settings }, subject).await
+        self.0.ask_once(&AddUser { name: name.to_owned(), home, settings }, subject).await
     }
 
     /// Changes settings of a user, and returns all of them.
@@ -95,7 +104,7 @@ impl Users<'_> {
         .await
     }
 
-    /// Adds users to a group, or removes them if `is_member` is false.
+    /// Adds users to a group, or removes them if `change` is `Remove`.
     ///
     /// Returns the users whose membership changed. Each request changes up to
     /// [`CHANGED_MEMBERS_MAX`] users.
@@ -106,12 +115,15 @@ impl Users<'_> {
         self,
         group: &str,
         users: &[String],
-        is_member: bool,
+        change: MembershipChange,
     ) -> Result<Vec<String>, ClientError> {
         let mut changed_users = Vec::new();
         for users in users.chunks(CHANGED_MEMBERS_MAX) {
-            let request =
-                SetMembership { group: group.to_owned(), users: users.to_vec(), is_member };
+            let request = SetMembership {
+                group: group.to_owned(),
+                users: users.to_vec(),
+                is_member: change == MembershipChange::Add,
+            };
             changed_users.extend(self.0.ask_once(&request, Subject::Cluster).await?);
         }
 
@@ -219,34 +231,14 @@ impl Grants<'_> {
 }
 
 impl Client {
-    /// Returns the directory to record as a user's home.
-    ///
-    /// Returns `explicit_home` if given. Otherwise looks for the default home directory, because
-    /// version 0.1.0 did not record homes. Returns `None` if the user already has a recorded home,
-    /// or the default one does not exist.
+    /// Returns the inode of the directory to record as a user's home.
     ///
     /// # Errors
-    /// `explicit_home` does not exist.
-    pub async fn find_home(
-        &self,
-        user: &str,
-        explicit_home: Option<&FileName>,
-    ) -> Result<Option<InodeId>, ClientError> {
-        if let Some(home) = explicit_home {
-            return match self.tree().find(home.clone()).await? {
-                Some(entry) => Ok(Some(entry.inode())),
-                None => Err(ClientError::NotFound { target: home.clone().into() }),
-            };
-        }
-
-        if self.users().show(user).await?.home.is_some() {
-            return Ok(None);
-        }
-
-        let default_home = FileName::new(format!("{HOMES}/{user}"))?;
-        match self.tree().find(default_home).await? {
-            Some(ListEntry::Directory(directory)) => Ok(Some(directory.inode)),
-            _ => Ok(None),
+    /// `home` does not exist.
+    pub async fn find_home(&self, home: &FileName) -> Result<InodeId, ClientError> {
+        match self.tree().find(home.clone()).await? {
+            Some(entry) => Ok(entry.inode()),
+            None => Err(ClientError::NotFound { target: home.clone().into() }),
         }
     }
 }

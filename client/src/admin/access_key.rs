@@ -1,8 +1,8 @@
 //! The operations on [`AccessKeys`], with which users sign their requests to an S3 gateway.
 
-use crate::files::context::ClientContext;
+use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
-use crate::files::listing::all_pages;
+use crate::files::tree::listing::all_pages;
 use dfs_core::wire::metadata::{
     AccessKey, AccessKeyId, AccessKeyInfo, AccessSecret, CreateAccessKey, ExportKeySecret,
     FetchAccessKey, ImportKeySecret, KeySecret, ListAccessKeys, RevokeAccessKey,

@@ -24,7 +24,7 @@ pub use reference::LostReference;
 pub use retirement::DrainProgress;
 pub use upgrade::UpgradeStatus;
 
-use crate::files::context::ClientContext;
+use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::id::{ClusterId, History, NodeId, NodeName, Role};
 use dfs_core::limit::METADATA_ATTEMPT_MS;
@@ -194,7 +194,7 @@ impl Admin<'_> {
             let page: NodePage = self.0.leader.ask(&ListNodes { after }, Subject::Cluster).await?;
             nodes.metadata.extend(page.metadata);
             nodes.storage.extend(page.storage);
-            nodes.gateways.extend(page.gateways.0);
+            nodes.gateways.extend(page.gateways);
 
             let last = nodes.storage.last().map(|node| node.address.node);
             if !page.more {
@@ -321,32 +321,13 @@ impl Admin<'_> {
         without: Option<NodeId>,
         mut at_risk: impl FnMut(FileAtRisk),
     ) -> Result<ChunkTotals, ClientError> {
-        // Report only the files that the returned totals include.
-        let report_if_counted = |file, is_counted| {
-            if is_counted {
-                at_risk(file);
-            }
-        };
-        self.count_all_copies(without, report_if_counted).await
-    }
-
-    /// Counts live replicas, and reports all items at risk, even those outside the totals.
-    ///
-    /// If `without` names a node, only that node's chunks are examined, and only their replicas on
-    /// other nodes count. The second argument of `at_risk` says whether the totals include the
-    /// item. They exclude items that raise no alarm or do not delay the node's drain.
-    pub async fn count_all_copies(
-        self,
-        without: Option<NodeId>,
-        mut at_risk: impl FnMut(FileAtRisk, bool),
-    ) -> Result<ChunkTotals, ClientError> {
         let mut totals = ChunkTotals::default();
         let mut after = None;
 
         loop {
             let page = self.0.leader.ask(&CountCopies { without, after }, Subject::Cluster).await?;
             totals += page.totals;
-            assessment::report_files(page.files, page.others.0, &mut at_risk);
+            page.files.into_iter().for_each(&mut at_risk);
 
             after = page.next;
             if after.is_none() {

@@ -8,10 +8,11 @@ use crate::admin::mirror::Mirrors;
 use crate::admin::restoring::TrashListing;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind};
-use crate::files::snapshot::Snapshots;
 use crate::files::tree::Tree;
+use crate::files::tree::snapshot::Snapshots;
 use dfs_core::id::InodeId;
 use dfs_core::limit::LIST_PAGE_MAX;
+use dfs_core::model::NameMatch;
 use dfs_core::name::NameBytes;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::wire::metadata::{
@@ -109,7 +110,7 @@ impl Client {
 
         let mut buckets = self.buckets().list().await?;
         buckets.retain(|bucket| bucket.owner == user.name);
-        let home = change.home.or(*user.home);
+        let home = change.home.or(user.home);
         let mut directories: Vec<_> = buckets.iter().map(|bucket| bucket.directory).collect();
         directories.extend(home.filter(|home| !directories.contains(home)));
 
@@ -196,8 +197,7 @@ impl Tree {
         prefix: &NameBytes,
         mut amount: QuotaAmount,
     ) -> Result<Vec<DeletedFile>, ClientError> {
-        let whole_name = false;
-        let mut trash = TrashListing::new(self, prefix.clone(), whole_name);
+        let mut trash = TrashListing::new(self, prefix.clone(), NameMatch::Prefix);
         let mut by_number = BTreeMap::new();
         while let Some(item) = trash.next().await? {
             by_number.insert(item.number, item);
@@ -220,8 +220,7 @@ impl Tree {
     }
 
     async fn trash_older_than(&self, age_ms: u64) -> Result<Option<Deletion>, ClientError> {
-        let whole_name = false;
-        let mut trash = TrashListing::new(self, NameBytes::default(), whole_name);
+        let mut trash = TrashListing::new(self, NameBytes::default(), NameMatch::Prefix);
         let mut items = Excerpt::new();
 
         while let Some(item) = trash.next().await? {

@@ -7,6 +7,7 @@ use super::access::Grants;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
 use dfs_core::id::InodeId;
+use dfs_core::model::IfExists;
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{
     DirectoryInfo, FileAttributes, FileInfo, FileMode, FileOwner, FilePath, FileTarget, ListEntry,
@@ -79,9 +80,9 @@ impl PinnedName {
         &self,
         tree: &Tree,
         inode: InodeId,
-        may_replace: bool,
+        if_exists: IfExists,
     ) -> Result<ListEntry, ClientError> {
-        let result = tree.link(inode, self.path.clone(), may_replace).await;
+        let result = tree.link(inode, self.path.clone(), if_exists).await;
         result.map(|entry| self.name_entry(entry)).map_err(|error| self.name_error(error))
     }
 

@@ -119,6 +119,18 @@ impl FromStr for Invitation {
 mod tests {
     use super::*;
 
+    #[test]
+    fn encodings_are_as_recorded() {
+        // The catalog generates sample values. It needs valid examples for addresses.
+        let mut catalog = dfs_formats::Catalog::default();
+        let addresses = ["10.0.0.1:7001", "example.com:7001"].map(|text| text.parse().unwrap());
+        catalog.set_list::<HostAddress>("text", &addresses);
+
+        let invitation = catalog.sample::<Invitation>().value;
+        catalog.text("invitation line", invitation.reveal());
+        catalog.check("invitation");
+    }
+
     /// An invitation still parses with added white space, but not if it is cut off or has another
     /// prefix.
     #[test]

@@ -2,7 +2,7 @@
 
 use crate::admin::cluster::Admin;
 use crate::admin::invitation::Invitation;
-use crate::files::context::ClientContext;
+use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::id::NodeId;
 use dfs_core::id::{History, KeyId, NodeName, Role};

@@ -33,15 +33,15 @@ mod writers;
 
 pub use preparation::Preparation;
 pub use round::{RoundLimits, RoundProgress};
-pub use runner::{DescribeMirrorError, MirrorRunner};
+pub use runner::{DescribeMirrorError, MirrorJob, MirrorRunner};
 pub use verification::{ComparedBytes, MirrorDifference, MirrorVerification};
 
 use crate::admin::access::{Grants, Users};
 use crate::admin::joining::Joining;
 use crate::admin::rollback::IncompleteRollback;
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use crate::files::snapshot::{SnapshotError, Snapshots};
 use crate::files::tree::Tree;
+use crate::files::tree::snapshot::{SnapshotError, Snapshots};
 use dfs_core::model::TARGET_USER_PREFIX;
 use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
@@ -51,6 +51,24 @@ use dfs_core::wire::metadata::{
     MirrorRole, MirrorSource, MirrorStatus, NewTarget, Principal, Right, ShowMirror,
     SnapshotAction, SnapshotAuthor, SnapshotRefusal, SourceRole, TargetRole, UserSettings,
 };
+
+/// Whether a promotion may skip its checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Promotion {
+    /// The promotion waives its conditions.
+    Forced,
+    /// The promotion fails unless its conditions hold.
+    Checked,
+}
+
+/// What happens if the source has buckets with versioning.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceVersions {
+    /// The mirror copies only the current versions.
+    CurrentOnly,
+    /// The source is refused.
+    Refuse,
+}
 
 /// The operations on the mirror of one directory. See [`Client::mirrors`](crate::Client::mirrors).
 #[derive(Clone, Debug)]
@@ -188,12 +206,7 @@ impl Tree {
 
     async fn show_mirror(&self, directory: FileTarget) -> Result<MirrorStatus, ClientError> {
         let request = ShowMirror { directory };
-        let mut status: MirrorStatus =
-            self.client.leader.ask(&request, Subject::File(&request.directory)).await?;
-
-        // A leader of 0.2.0 does not send its time.
-        *status.wall_time = status.wall_time.or(Some(self.client.world.wall_clock.now()));
-        Ok(status)
+        self.client.leader.ask(&request, Subject::File(&request.directory)).await
     }
 }
 
@@ -257,10 +270,10 @@ impl Mirrors {
     async fn set_up_user(&self, name: &str) -> Result<UserSettings, MirrorError> {
         let users = Users(&self.0.tree.client);
         let settings = UserSettings { is_mirror: true, ..UserSettings::default() };
-        let settings = match users.set_up(name, None, settings).await {
+        let settings = match users.add_with_settings(name, None, settings).await {
             Ok(()) => settings,
             Err(ClientError::Refused(Refusal::UserExists { .. })) => {
-                *users.show(name).await?.settings
+                users.show(name).await?.settings
             }
             Err(error) => return Err(error.into()),
         };
@@ -318,7 +331,12 @@ impl Mirrors {
             }
             Some(MirrorRole::Target(_)) => return Err(MirrorError::OtherSource),
             _ => {
-                self.check_new_source(&source_status, options.accepts_versions).await?;
+                let versions = if options.accepts_versions {
+                    SourceVersions::CurrentOnly
+                } else {
+                    SourceVersions::Refuse
+                };
+                self.check_new_source(&source_status, versions).await?;
                 self.become_target(source, source_status.place, options.clone()).await?
             }
         };
@@ -339,9 +357,9 @@ impl Mirrors {
     async fn check_new_source(
         &self,
         source: &MirrorStatus,
-        accepts_versions: bool,
+        versions: SourceVersions,
     ) -> Result<(), MirrorError> {
-        if source.has_versions && !accepts_versions {
+        if source.has_versions && versions == SourceVersions::Refuse {
             return Err(MirrorError::HasVersions);
         }
 
@@ -420,7 +438,7 @@ impl Mirrors {
     pub async fn resync(
         &self,
         source: Option<&MirrorStatus>,
-        accepts_versions: bool,
+        versions: SourceVersions,
     ) -> Result<(), MirrorError> {
         let mirror = self.show().await?.mirror.ok_or(MirrorRefusal::NotTarget)?;
         let mut place = mirror.runnable_target()?.source;
@@ -428,7 +446,7 @@ impl Mirrors {
         if let Some(new_source) = source
             && new_source.place != place
         {
-            self.check_new_source(new_source, accepts_versions).await?;
+            self.check_new_source(new_source, versions).await?;
             place = new_source.place;
         }
 
@@ -438,21 +456,23 @@ impl Mirrors {
     /// Makes a target writable, removes its user, and returns the last copied snapshot.
     ///
     /// The source must be demoted (read-only), and the target must have its final state.
-    /// `is_forced` waives both conditions, and undoes an unfinished round. Called on a demoted
-    /// source, `is_forced` makes it writable again, and the result is `None`.
+    /// `Promotion::Forced` waives both conditions, and undoes an unfinished round. Called on a
+    /// demoted source, `Promotion::Forced` makes it writable again, and the result is `None`.
     ///
     /// # Errors
     /// Even a forced promotion fails if no round has completed yet.
-    pub async fn promote(&self, is_forced: bool) -> Result<Option<MirrorGoal>, MirrorError> {
+    pub async fn promote(&self, promotion: Promotion) -> Result<Option<MirrorGoal>, MirrorError> {
         let mut target = self.show().await?.target().cloned();
-        if is_forced && let Some(target) = &mut target {
+        if promotion == Promotion::Forced
+            && let Some(target) = &mut target
+        {
             // Roll back to the last complete round (`checkpoint`), and read the resulting state.
             target.checkpoint.ok_or(MirrorRefusal::NoCheckpoint)?;
             self.stop_round().await?;
             *target = self.role().await?;
         }
 
-        self.change(MirrorChange::Promote { is_forced }).await?;
+        self.change(MirrorChange::Promote { is_forced: promotion == Promotion::Forced }).await?;
 
         let Some(target) = target else { return Ok(None) };
         self.remove_user(&target.user).await;

@@ -94,6 +94,15 @@ pub enum KeptCopies {
     InSnapshot,
 }
 
+/// Whether a reference had the requested replica count before the change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReplicaCount {
+    /// The count has to change.
+    Differs,
+    /// The count was already right, so most refusals count as success.
+    Matches,
+}
+
 /// The result of [`Tree::inherit_replication`] and [`Tree::apply_replication`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedReplication {
@@ -106,12 +115,11 @@ pub struct AppliedReplication {
 impl AppliedReplication {
     /// Counts the result of changing one reference's replica count. Returns unexpected errors.
     ///
-    /// `differs` is false if the reference already has the right replica count. Most refusals then
-    /// count as success.
+    /// Most refusals then count as success.
     fn add(
         &mut self,
         kind: ReferenceKind,
-        differs: bool,
+        replica_count: ReplicaCount,
         result: Result<(), ClientError>,
     ) -> Result<(), ClientError> {
         // Find why the count stayed unchanged. `None` means success.
@@ -127,10 +135,10 @@ impl AppliedReplication {
             Err(ClientError::Refused(Refusal::AccessDenied { .. }))
                 if kind != ReferenceKind::File =>
             {
-                differs.then_some(KeptCopies::Denied)
+                (replica_count == ReplicaCount::Differs).then_some(KeptCopies::Denied)
             }
             Err(ClientError::Refused(Refusal::NotPermitted)) if kind == ReferenceKind::Snapshot => {
-                differs.then_some(KeptCopies::InSnapshot)
+                (replica_count == ReplicaCount::Differs).then_some(KeptCopies::InSnapshot)
             }
             Err(error) => return Err(error),
         };
@@ -219,8 +227,7 @@ impl Tree {
         let totals = Mutex::new(AppliedReplication::default());
         let inherit = async |name: FileName| {
             let result = self.set_replication(name, None).await.map(|_| on_file());
-            let differs = true;
-            totals.lock().add(ReferenceKind::File, differs, result)
+            totals.lock().add(ReferenceKind::File, ReplicaCount::Differs, result)
         };
         files.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, inherit).await?;
 
@@ -267,7 +274,9 @@ impl Tree {
             if kind.follows_replication() {
                 let request = SetReferenceCopies { reference: item.reference.id, copies };
                 let result = self.ask_once(request, Subject::Cluster).await;
-                return totals.lock().add(kind, differs, result.map(drop));
+                let replica_count =
+                    if differs { ReplicaCount::Differs } else { ReplicaCount::Matches };
+                return totals.lock().add(kind, replica_count, result.map(drop));
             }
 
             // The count of an open upload, or of a deleted file that is still open, cannot change.

@@ -7,14 +7,14 @@ mod parents;
 mod trash;
 
 use super::former_access::PinnedName;
-use crate::files::bucket::Buckets;
+use crate::files::commit::{Preserve, Replace};
 use crate::files::error::{ClientError, ErrorKind};
-use crate::files::facts::Preserve;
 use crate::files::object::Objects;
+use crate::files::object::bucket::Buckets;
 use crate::files::tree::Tree;
-use crate::files::writer::Replace;
 use dfs_core::id::OperationId;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LIST_PAGE_MAX};
+use dfs_core::model::{IfExists, NameMatch};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
@@ -107,8 +107,7 @@ impl Tree {
         replace: Replace,
     ) -> Result<FileInfo, ClientError> {
         // Take the name's latest file from the trash, or else an older S3 version.
-        let whole_name = true;
-        let mut trash = TrashListing::new(self, name.into(), whole_name);
+        let mut trash = TrashListing::new(self, name.into(), NameMatch::Whole);
         let mut parents = ParentRestorer::new(self);
         let is_in_place = to == *name;
 
@@ -148,7 +147,9 @@ impl Tree {
 
         let to = parents.resolve(&to);
         if let FileTarget::Inode(inode) = id {
-            match to.link(self, inode, replace == Replace::Any).await {
+            let if_exists =
+                if replace == Replace::Any { IfExists::Replace } else { IfExists::Fail };
+            match to.link(self, inode, if_exists).await {
                 // Fall back to a copy, because a bucket with versioning accepts only new versions.
                 Err(error) if error.bucket_refusal() == Some(&BucketRefusal::Sealed) => {}
                 result => return result,
@@ -173,8 +174,7 @@ impl Tree {
 
         // The trash lists a directory with a trailing slash.
         for listed_name in [NameBytes::from(name), name.prefix()] {
-            let whole_name = true;
-            let mut trash = TrashListing::new(self, listed_name, whole_name);
+            let mut trash = TrashListing::new(self, listed_name, NameMatch::Whole);
             while let Some(item) = trash.next().await? {
                 if item.entry.inode() == inode {
                     return Ok(Some(item));
@@ -213,7 +213,9 @@ impl Tree {
     ) -> Result<FileInfo, ClientError> {
         // An overwritten version must be copied, because its inode now holds newer bytes.
         if reason != RemovalReason::Overwritten {
-            match to.link(self, file.inode, replace == Replace::Any).await {
+            let if_exists =
+                if replace == Replace::Any { IfExists::Replace } else { IfExists::Fail };
+            match to.link(self, file.inode, if_exists).await {
                 Ok(ListEntry::File(linked_file)) => return Ok(linked_file),
                 Ok(ListEntry::Directory(_)) => {
                     return Err(ClientError::InvalidReply("a restored file is a directory"));
@@ -246,8 +248,7 @@ impl Tree {
 
         // Only the trash reports when a file was written. So check the replaced file there, and
         // undo the replacement if it is too old.
-        let whole_name = true;
-        let item = TrashListing::new(self, (&name).into(), whole_name).next().await?;
+        let item = TrashListing::new(self, (&name).into(), NameMatch::Whole).next().await?;
         if let Some(DeletedFile {
             entry: ListEntry::File(replaced_file), number, written_ms, ..
         }) = item
@@ -328,16 +329,26 @@ pub(super) struct TrashListing<'a> {
 }
 
 impl<'a> TrashListing<'a> {
-    /// Lists the names that begin with `prefix`, or only that exact name if `whole_name` is true.
-    pub(super) fn new(tree: &'a Tree, prefix: NameBytes, whole_name: bool) -> TrashListing<'a> {
-        let limit = if whole_name {
+    /// Lists the names that begin with `prefix`, or only that exact name if `name_match` is
+    /// `Whole`.
+    pub(super) fn new(
+        tree: &'a Tree,
+        prefix: NameBytes,
+        name_match: NameMatch,
+    ) -> TrashListing<'a> {
+        let limit = if name_match == NameMatch::Whole {
             NAME_PAGE_ITEMS
         } else {
             u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX)
         };
         TrashListing {
             tree,
-            request: Some(ListDeleted { prefix, whole_name, after: None, limit }),
+            request: Some(ListDeleted {
+                prefix,
+                whole_name: name_match == NameMatch::Whole,
+                after: None,
+                limit,
+            }),
             page: VecDeque::new(),
             requested_at: Instant::now(),
         }
@@ -512,8 +523,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
     ) -> Result<(), ClientError> {
         let tree = self.tree;
         let start = Instant::now();
-        let whole_name = false;
-        let list = || TrashListing::new(tree, prefix.clone(), whole_name);
+        let list = || TrashListing::new(tree, prefix.clone(), NameMatch::Prefix);
 
         // Find the leader first. That can take seconds, which would skew the ages in the reply to
         // the first listing.

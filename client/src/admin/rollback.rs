@@ -9,13 +9,14 @@
 
 use super::former_access::{PinnedDirectories, admits_more, is_foreign};
 use super::mirror::kept_roots::{candidates_above, is_kept_roots};
+use crate::files::change::writer::FileCopy;
+use crate::files::commit::{Preserve, Replace};
 use crate::files::error::{ClientError, ErrorKind};
-use crate::files::facts::Preserve;
-use crate::files::snapshot::Snapshots;
 use crate::files::tree::Tree;
-use crate::files::writer::{FileCopy, Replace};
+use crate::files::tree::snapshot::Snapshots;
 use dfs_core::id::InodeId;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
+use dfs_core::model::{IfExists, IfNotEmpty};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::count;
@@ -32,8 +33,18 @@ const MOVE_ROUNDS_MAX: usize = 8;
 /// The mode of a file or directory while neither its past nor its live permissions are safe.
 const CLOSED_MODE: u32 = 0;
 
-/// The names to restore. If a name maps to true, everything below it is restored too.
-type PendingNames = BTreeMap<Vec<u8>, bool>;
+/// The names to restore.
+type PendingNames = BTreeMap<Vec<u8>, Depth>;
+
+/// How much to restore for a name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Depth {
+    /// Only the name itself.
+    #[default]
+    Name,
+    /// The name and everything below it.
+    Tree,
+}
 
 /// What [`Snapshots::roll_back`] restores.
 #[derive(Clone, Debug)]
@@ -59,8 +70,6 @@ pub struct Rollback {
     pub failed: BTreeMap<NameBytes, ClientError>,
     /// The directories that are new since the snapshot, by full path, each with the settings that
     /// the snapshot's directory had.
-    ///
-    /// A leader of release 0.2.0 does not report these settings.
     pub missing_settings: BTreeMap<NameBytes, Vec<DirectorySetting>>,
     /// The full paths of the directories that the snapshot lacks, but that stay because they are
     /// buckets, or have grants, a quota or snapshots.
@@ -209,7 +218,7 @@ impl Snapshots {
             run.check_copy(request, destination).await?;
 
             // Copy the root with everything below it.
-            PendingNames::from([(Vec::new(), true)])
+            PendingNames::from([(Vec::new(), Depth::Tree)])
         } else {
             let mut differences = snapshots.plan_rollback(request).await?;
             Box::pin(run.restore_parents(b"")).await?;
@@ -408,8 +417,6 @@ impl RollbackRun {
     }
 
     /// Returns the names below the path `part` that must be restored to undo `differences`.
-    ///
-    /// A name maps to true if everything below it must be restored too.
     fn affected_names(&self, differences: &[Difference], part: &[u8]) -> PendingNames {
         let mut names = PendingNames::new();
 
@@ -419,11 +426,14 @@ impl RollbackRun {
             for path in old_name.into_iter().chain([name]) {
                 if let Some(name) = relative_to(path.without_slash(), part) {
                     // A rename affects everything below both of its names.
-                    *names.entry(name.to_vec()).or_default() |= old_name.is_some();
+                    let depth = names.entry(name.to_vec()).or_default();
+                    if old_name.is_some() {
+                        *depth = Depth::Tree;
+                    }
                     self.add_ancestors(&mut names, name);
                 } else if relative_to(part, path.without_slash()).is_some() {
                     // An ancestor of `part` has changed, so restore everything in `part`.
-                    names.insert(Vec::new(), true);
+                    names.insert(Vec::new(), Depth::Tree);
                 }
             }
         }
@@ -459,8 +469,7 @@ impl RollbackRun {
 
             let quota_failures =
                 self.report.failed.iter().filter(|(_, error)| error.kind() == ErrorKind::Quota);
-            let is_recursive = true;
-            names = quota_failures.map(|(name, _)| (name.to_vec(), is_recursive)).collect();
+            names = quota_failures.map(|(name, _)| (name.to_vec(), Depth::Tree)).collect();
             if names.is_empty() || names.len() >= previous_failures {
                 break;
             }
@@ -500,14 +509,14 @@ impl RollbackRun {
             // tree (`live`).
             let batch: Vec<_> =
                 std::iter::from_fn(|| names.pop_first()).take(CHANGES_IN_FLIGHT_MAX).collect();
-            let look_up = async |(name, _): &(Vec<u8>, bool)| tokio::try_join!(biased; self.find_past(name), self.find_live(name));
+            let look_up = async |(name, _): &(Vec<u8>, Depth)| tokio::try_join!(biased; self.find_past(name), self.find_live(name));
             let lookups = join_all(Vec::from_iter(batch.iter().map(look_up))).await;
 
             // Handle removals, directories and hard links in order, and collect the other files.
             let mut file_names = Vec::new();
             let mut file_steps = Vec::new();
             let mut remaining = batch.into_iter().zip(lookups);
-            for ((name, is_recursive), lookup) in remaining.by_ref() {
+            for ((name, depth), lookup) in remaining.by_ref() {
                 // Skip the name: its directory is another one, or lacks its permissions.
                 if self.is_below_failure(&name) {
                     continue;
@@ -521,12 +530,12 @@ impl RollbackRun {
                 {
                     let result = Box::pin(self.remove_foreign(&name, live, past)).await;
                     if self.record(&name, result)?.is_some() {
-                        names.insert(name, true);
+                        names.insert(name, Depth::Tree);
                     }
                     break;
                 }
 
-                let pending = if is_recursive { Some(&mut names) } else { None };
+                let pending = if depth == Depth::Tree { Some(&mut names) } else { None };
                 let result = match lookup {
                     Ok((past, live)) => self.restore_name(&name, past, live, pending).await,
                     Err(error) => Err(error),
@@ -539,8 +548,9 @@ impl RollbackRun {
             }
 
             // The removal of a foreign directory makes the remaining lookups stale.
-            for ((name, is_recursive), _) in remaining {
-                *names.entry(name).or_default() |= is_recursive;
+            for ((name, depth), _) in remaining {
+                let pending = names.entry(name).or_default();
+                *pending = depth.max(*pending);
             }
 
             // Restore the collected files concurrently.
@@ -644,8 +654,7 @@ impl RollbackRun {
         name: &[u8],
     ) -> Result<(), ClientError> {
         for entry in self.entries(&join(root, name)).await? {
-            let is_recursive = true;
-            pending.insert(join(name, base_of(&entry)), is_recursive);
+            pending.insert(join(name, base_of(&entry)), Depth::Tree);
         }
         Ok(())
     }
@@ -832,7 +841,6 @@ impl RollbackRun {
                     Box::pin(self.remove(child)).await?;
                 }
 
-                let when_empty = false;
                 match self.tree.usage(FileTarget::Inode(inode)).await {
                     // Keep a directory that has grants, a quota or snapshots. Only these report
                     // `unnamed` usage.
@@ -840,7 +848,7 @@ impl RollbackRun {
                         self.report.kept_directories.insert(NameBytes::from(&name));
                         return Ok(());
                     }
-                    _ => self.tree.remove_directory(name, when_empty, Some(inode)).await,
+                    _ => self.tree.remove_directory(name, IfNotEmpty::Fail, Some(inode)).await,
                 }
             }
         };
@@ -875,8 +883,7 @@ impl RollbackRun {
         if let Some(inode) = link_target
             && step.live.as_ref().is_none_or(|live| live.inode != inode)
         {
-            let may_replace = true;
-            match self.pins.resolve(&step.name).link(&self.tree, inode, may_replace).await {
+            match self.pins.resolve(&step.name).link(&self.tree, inode, IfExists::Replace).await {
                 Ok(ListEntry::File(file)) => {
                     step.live = Some(file);
                     has_new_link = true;

@@ -1,5 +1,6 @@
 //! The [`Selection`] of names for a job: one file, or all names with a prefix.
 
+use dfs_core::model::NameMatch;
 use dfs_core::name::{FileName, NameBytes};
 
 /// The names in a cluster that a command works on.
@@ -23,5 +24,10 @@ impl Selection {
     /// Returns true if one file is selected.
     pub fn is_file(&self) -> bool {
         matches!(self, Selection::File(_))
+    }
+
+    /// Returns how [`Selection::text`] selects names.
+    pub(crate) fn name_match(&self) -> NameMatch {
+        if self.is_file() { NameMatch::Whole } else { NameMatch::Prefix }
     }
 }

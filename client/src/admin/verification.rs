@@ -13,8 +13,8 @@ pub use report::{AffectedFile, CopyCounts, CopyProblems, Verification, Verificat
 
 use crate::admin::references::ReferenceListing;
 use crate::files::client::Client;
-use crate::files::download::{FileRevision, list_all};
 use crate::files::error::ClientError;
+use crate::files::transfer::download::{FileRevision, list_all};
 use dfs_core::id::{BlobNumber, GroupIndex, InodeId};
 use dfs_core::limit::{CHUNKS_PER_GROUP, COPY_CHECK_BYTES_MAX, FILES_VERIFIED_AT_ONCE};
 use dfs_core::name::{FileName, NameBytes};
@@ -124,7 +124,7 @@ struct Owner {
     /// Otherwise the replica counts of its blobs can differ from `copies`.
     is_single_blob: bool,
     /// True if an operator has accepted the loss of its data, so lost chunks are not problems.
-    is_given_up: bool,
+    is_abandoned: bool,
 }
 
 impl Owner {
@@ -203,7 +203,7 @@ impl<'a> VerificationRun<'a> {
 
     /// Checks all blobs of an older version, trash item or the like, and records the result.
     async fn check_reference(&self, item: ListedReference) -> Result<(), ClientError> {
-        let ListedReference { reference, copies, is_given_up, may_read, .. } = &item;
+        let ListedReference { reference, copies, is_abandoned, may_read, .. } = &item;
         if !may_read {
             self.results.add_denied();
             return Ok(());
@@ -214,14 +214,14 @@ impl<'a> VerificationRun<'a> {
         };
 
         // `is_single_blob` makes the check expect `copies` replicas of each chunk. That does not
-        // apply to open uploads, or to data that an operator has given up as lost.
+        // apply to open uploads, or to data that an operator has abandoned as lost.
         let is_single_blob =
-            item.blob.is_some() && reference.role != ReferenceRole::Upload && !is_given_up;
+            item.blob.is_some() && reference.role != ReferenceRole::Upload && !is_abandoned;
         let owner = Owner {
             inode: reference.id.inode(),
             copies: *copies,
             is_single_blob,
-            is_given_up: *is_given_up,
+            is_abandoned: *is_abandoned,
         };
 
         let mut totals = CopyProblems::default();
@@ -232,7 +232,7 @@ impl<'a> VerificationRun<'a> {
                 // one.
                 Err(error) if is_gone(&error) => {}
                 problems => {
-                    totals.add(&problems?);
+                    totals += problems?;
                     checked_blobs += 1;
                 }
             }
@@ -290,18 +290,18 @@ impl<'a> VerificationRun<'a> {
             inode: Some(file.inode),
             copies: file.replication,
             is_single_blob: file.extents <= 1,
-            is_given_up: false,
+            is_abandoned: false,
         };
         let mut problems = CopyProblems::default();
         for blob in blobs.into_values() {
-            problems.add(&self.check_once(owner, blob).await?);
+            problems += self.check_once(owner, blob).await?;
         }
         Ok(problems)
     }
 
     /// Checks all replicas of a blob, unless that was done for another reference.
     async fn check_once(&self, owner: Owner, blob: KeptBlob) -> Result<CopyProblems, ClientError> {
-        if owner.is_given_up {
+        if owner.is_abandoned {
             // Do not cache this result for other references of the blob, because it leaves out the
             // lost chunks.
             return self.check_blob(owner, blob).await;
@@ -371,14 +371,14 @@ impl<'a> VerificationRun<'a> {
                 if checks.len() >= GROUPS_AT_ONCE
                     && let Some(group) = checks.next().await
                 {
-                    problems.add(&group?.problems());
+                    problems += group?.problems();
                 }
                 next_group += 1;
             }
         }
 
         while let Some(group) = checks.next().await {
-            problems.add(&group?.problems());
+            problems += group?.problems();
         }
 
         Ok(problems)
@@ -410,11 +410,11 @@ impl<'a> VerificationRun<'a> {
             }
         }
 
-        // For data that an operator has given up as lost, do not report the lost chunks as
+        // For data that an operator has abandoned as lost, do not report the lost chunks as
         // problems.
         let length =
             |slot| blob.chunk_size.chunk_length(blob.size, u64::from(group.group.chunk(slot).0));
-        let summary = if owner.is_given_up {
+        let summary = if owner.is_abandoned {
             CheckedGroup::without_lost(group, holders, length)
         } else {
             CheckedGroup::new(group, owner.expected_replicas(), &holders, length)
@@ -453,7 +453,7 @@ impl<'a> VerificationRun<'a> {
         }
 
         let summary =
-            CheckedGroup::of_stripes(&data, &parity, owner.expected_replicas(), owner.is_given_up);
+            CheckedGroup::of_stripes(&data, &parity, owner.expected_replicas(), owner.is_abandoned);
         self.results.add_group(&summary);
         Ok(summary)
     }

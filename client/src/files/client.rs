@@ -2,26 +2,29 @@
 
 mod editing;
 
-use crate::files::bucket::Buckets;
+use crate::files::change::writer::{Destination, FileMerge, MergePriority, SourceUpload};
 use crate::files::cluster::{ClusterFile, ClusterFileStore};
-use crate::files::context::ClientContext;
-use crate::files::download::{self, DownloadRequest, FileReader, FileRevision};
+use crate::files::commit::Replace;
+use crate::files::connection::ClientContext;
+use crate::files::connection::leader_share::LeaderShare;
+use crate::files::connection::threads::ThreadTraffic;
+use crate::files::connection::waiter::Waiter;
 use crate::files::error::{ClientError, Subject};
-use crate::files::leader_share::LeaderShare;
-use crate::files::lease::{HolderState, LeaseHolder};
+use crate::files::lease::LeaseHolder;
+use crate::files::lease_state::HolderState;
 use crate::files::object::Objects;
+use crate::files::object::bucket::Buckets;
 use crate::files::session::Sessions;
 use crate::files::settings::ClientSettings;
-use crate::files::snapshot::Snapshots;
+use crate::files::source::sparse::{LocalCopy, SparseLayout};
 use crate::files::source::{FileSource, ReaderSource, Source};
-use crate::files::sparse::{LocalCopy, SparseLayout};
-use crate::files::threads::ThreadTraffic;
+use crate::files::transfer::download::{self, DownloadRequest, FileReader, FileRevision};
+use crate::files::transfer::upload::{StageRequest, Stager, UploadRequest};
 use crate::files::tree::Tree;
-use crate::files::upload::{StageRequest, Stager, UploadRequest};
-use crate::files::waiter::Waiter;
-use crate::files::writer::{Destination, FileMerge, Replace, SourceUpload};
+use crate::files::tree::snapshot::Snapshots;
 use dfs_core::id::{ClusterId, History, KeyId};
 use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
+use dfs_core::limit::HOLES_MAX;
 use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
@@ -41,7 +44,6 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::io::AsyncRead;
 
 /// A handle for reading and writing the files of one cluster.
@@ -381,7 +383,7 @@ impl Client {
         );
         let layout = match request.replace {
             Replace::Append => None,
-            _ => SparseLayout::of_source(&self.context, &mut source).await?,
+            _ => source.skip_holes(HOLES_MAX).await.map_err(ClientError::of_source)?,
         };
 
         self.write(source, layout, StageRequest::from(&request), destination).await
@@ -401,7 +403,7 @@ impl Client {
         request: UploadRequest<'_>,
         object: NewObject,
     ) -> Result<FileInfo, ClientError> {
-        let layout = SparseLayout::of_source(&self.context, &mut source).await?;
+        let layout = source.skip_holes(HOLES_MAX).await.map_err(ClientError::of_source)?;
         self.write(
             source,
             layout,
@@ -526,11 +528,10 @@ impl Client {
 
         // Merge only after an overwrite, or if the file has too many extents (`crowded`). An append
         // wastes no space itself, so it is not delayed by a merge that only frees space.
-        let is_background = false;
         let should_merge = overwrites || !outcome.crowded.is_empty();
         if should_merge
             && let Some(mut merge) = FileMerge::after(&outcome)
-            && let Err(error) = Box::pin(merge.run(&self.context, is_background)).await
+            && let Err(error) = Box::pin(merge.run(&self.context, MergePriority::Foreground)).await
         {
             tracing::warn!(
                 name = %outcome.file.name,
@@ -584,12 +585,6 @@ impl Client {
     /// Only a client's first hook is used. It must not block.
     pub fn on_space_wait(&self, hook: fn(&Refusal)) {
         self.context.leader.on_space_wait.get_or_init(|| hook);
-    }
-
-    /// Returns how many uploads and copies sent holes as zeros, because of the format level.
-    #[must_use]
-    pub fn files_with_filled_holes(&self) -> u64 {
-        self.context.files_with_filled_holes.load(Ordering::Relaxed)
     }
 
     /// Closes all connections and notifies the nodes.

@@ -3,7 +3,6 @@
 //! Each message is one line that says what is wrong. [`ErrorKind`] says what the caller can do.
 
 use crate::files::cluster::ClusterFileError;
-use crate::files::source::SourceChanged;
 use dfs_core::id::{ChunkId, InodeId, NodeId, NodeName};
 use dfs_core::limit::STANDSTILL_ENDS_CONNECTIONS_MS;
 use dfs_core::maintenance::MaintenanceRisk;
@@ -14,16 +13,15 @@ use dfs_core::range::BeyondEnd;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::InvalidSettings;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::SnapshotRefusal;
 use dfs_core::wire::metadata::{
-    BucketRefusal, Commit, CommitTarget, FilePath, FileTarget, QuotaExcess, UploadTarget,
+    BucketRefusal, Commit, CommitTarget, FilePath, FileTarget, QuotaExcess, SnapshotRefusal,
+    UploadTarget,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::BindError;
 use dfs_transport::exchange::{CallError, UnreachableReason};
 use dfs_transport::identity::IdentityError;
-use dfs_transport::world::Killed;
-use dfs_transport::world::Stopwatch;
+use dfs_transport::world::{Killed, Stopwatch};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -264,12 +262,6 @@ impl ErrorKind {
 }
 
 impl ClientError {
-    /// Returns true if the request needs a cluster upgrade, or the finalization of one.
-    #[must_use]
-    pub fn needs_upgrade(&self) -> bool {
-        matches!(self, ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod))
-    }
-
     /// Returns true if a commit has failed, but would succeed with a new upload of the same bytes.
     #[must_use]
     pub fn needs_new_upload(&self) -> bool {
@@ -597,6 +589,22 @@ fn describe_attempts(attempts: &[(NodeId, TransferFailure)]) -> String {
     let attempts: Vec<String> =
         attempts.iter().map(|(node, failure)| format!("storage node {node}: {failure}")).collect();
     attempts.join("; ")
+}
+
+/// Reports that the source of an upload changed while it was read.
+///
+/// A [`Source`](crate::Source) returns this wrapped in an [`io::Error`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{what} changed while it was being read")]
+pub struct SourceChanged {
+    /// The source's name in the error message, usually its path.
+    pub what: String,
+}
+
+impl From<SourceChanged> for io::Error {
+    fn from(changed: SourceChanged) -> io::Error {
+        io::Error::other(changed)
+    }
 }
 
 #[cfg(test)]

@@ -1,46 +1,31 @@
 //! Answers reads of metadata from a cache that [read leases](dfs_core::read_lease) keep coherent.
 //!
-//! [`LeaseCache`] has the rules. This module sends the requests: reads that miss the cache, the
-//! client's other requests (`envelope`), and the start, renewals and end of each epoch (`epoch`).
+//! [`LeaseCache`] has the rules. This module sends the requests: reads that miss the cache, and
+//! the start, renewals and end of each epoch (`epoch`). Its state is in `lease_state`.
 //! All reads show the changes that the holder has deferred (`queue`).
 
-mod change;
-mod envelope;
 mod epoch;
 mod queue;
 
-pub(crate) use change::{ChangeDescription, TreeChange};
-pub(crate) use envelope::{Enclosure, RunningRequest};
 pub(crate) use queue::SubqueuePosition;
-pub use queue::{ChangeObserver, ChangeQueue, DeferredChange, LostChange, QueueSlot};
+pub use queue::{ChangeQueue, QueueSlot};
 
 use crate::files::error::{ClientError, Subject};
+use crate::files::lease_state::{HolderState, RecallHook};
 use crate::files::tree::Tree;
-use dfs_core::id::{HolderId, InodeId, MountId};
-use dfs_core::limit::{KERNEL_LOAN_PAUSE, LISTED_RECALLS_MAX};
+use dfs_core::id::{HolderId, InodeId};
+use dfs_core::limit::KERNEL_LOAN_PAUSE;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::read_lease::{CacheMiss, KernelLoan, LeaseCache, LoanId};
-use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    EntryPage, FileInfo, FilePath, FileTarget, FoundEntry, GroupPage, HolderHeader, LeaseAnswer,
-    LeaseQuery, ListEntry, ListLevel, OpenedEntry, ReadLeased, Recall, Recalls,
-    SNAPSHOTS_DIRECTORY,
+    EntryPage, FileInfo, FilePath, FileTarget, FoundEntry, GroupPage, LeaseAnswer, LeaseQuery,
+    ListEntry, ListLevel, OpenedEntry, ReadLeased, Recalls, SNAPSHOTS_DIRECTORY,
 };
-use dfs_transport::lock::Mutex;
-use dfs_transport::world::World;
-use epoch::HolderPhase;
 use futures_util::future::BoxFuture;
-use queue::SharedQueue;
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
-use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout};
-
-/// How long a read waits for another read's listing of its directory, before it asks for itself.
-const SHARED_LISTING_WAIT_MAX: Duration = Duration::from_secs(1);
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 const WRONG_ANSWER: ClientError = ClientError::InvalidReply("it answers a different kind of query");
 
@@ -51,158 +36,6 @@ const WRONG_ANSWER: ClientError = ClientError::InvalidReply("it answers a differ
 pub struct LeaseHolder {
     tree: Tree,
     state: Arc<HolderState>,
-}
-
-/// The state that a holder's reads, changes and renewals share.
-#[derive(Debug)]
-pub(crate) struct HolderState {
-    world: World,
-    mount: MountId,
-    cache: Mutex<LeaseCache>,
-    phase: watch::Sender<HolderPhase>,
-    /// When the cache was last asked.
-    used_at: Mutex<Instant>,
-    /// The directories that a request is listing. Each channel closes when its request ends.
-    listings: Mutex<BTreeMap<InodeId, watch::Receiver<()>>>,
-    recalls: watch::Sender<()>,
-    recent_recalls: Mutex<RecentRecalls>,
-    confirmed_loans: Notify,
-    recall_hook: OnceLock<RecallHook>,
-    /// True once an epoch has shown that the cluster understands envelopes.
-    uses_envelopes: AtomicBool,
-    queue: SharedQueue,
-}
-
-/// See [`LeaseHolder::on_recalls`].
-struct RecallHook(Box<RecallFn>);
-
-type RecallFn = dyn Fn(&Recalls) + Send + Sync;
-
-impl fmt::Debug for RecallHook {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("RecallHook")
-    }
-}
-
-/// Hints about dropped leases, for caches that otherwise expire by time.
-#[derive(Debug, Default)]
-struct RecentRecalls {
-    leases: BTreeSet<InodeId>,
-    last_at: Option<Instant>,
-    /// When a recall last had to wait for names in the kernel.
-    delayed_at: Option<Instant>,
-}
-
-impl HolderState {
-    pub(crate) fn new(world: &World, cache_bytes: usize) -> HolderState {
-        let phase = if cache_bytes == 0 { HolderPhase::Stopped } else { HolderPhase::Idle };
-
-        HolderState {
-            world: world.clone(),
-            mount: MountId(world.entropy.number()),
-            cache: Mutex::new(LeaseCache::new(cache_bytes)),
-            phase: watch::Sender::new(phase),
-            used_at: Mutex::new(Instant::now()),
-            listings: Mutex::default(),
-            recalls: watch::Sender::new(()),
-            recent_recalls: Mutex::default(),
-            confirmed_loans: Notify::new(),
-            recall_hook: OnceLock::new(),
-            uses_envelopes: AtomicBool::new(false),
-            queue: SharedQueue::new(),
-        }
-    }
-
-    fn now(&self) -> Duration {
-        self.world.wall_clock.since_boot()
-    }
-
-    /// Calls `action` with the cache and the current time.
-    fn with_cache<T>(&self, action: impl FnOnce(&mut LeaseCache, Duration) -> T) -> T {
-        let mut cache = self.cache.lock();
-        action(&mut cache, self.now())
-    }
-
-    /// Like [`HolderState::with_cache`], for a read that makes the leases worth keeping.
-    fn read_cache<T>(&self, read: impl FnOnce(&mut LeaseCache, Duration) -> T) -> T {
-        *self.used_at.lock() = Instant::now();
-        self.with_cache(read)
-    }
-
-    /// Carries out the recalls in a reply to holder `id`, and notifies the subscribers.
-    fn handle_recalls(&self, id: HolderId, recalls: &Recalls) {
-        let Some(recalls) = self.cache.lock().unseen_recalls(id, recalls) else { return };
-
-        // Tell the cache last, because any request may then acknowledge the recalls.
-        self.queue.handle_recalls(&recalls);
-        if let Some(RecallHook(hook)) = self.recall_hook.get() {
-            hook(&recalls);
-        }
-        self.cache.lock().handle_recalls(id, &recalls);
-        let kernel_wait = self.with_cache(|cache, now| cache.kernel_wait(now));
-
-        let mut recent_recalls = self.recent_recalls.lock();
-        if let Recalls::Listed { recalls, .. } = &recalls {
-            let lease_of = |recall: &Recall| match recall {
-                Recall::Lease(lease) => Some(*lease),
-                Recall::Delegation(_) | Recall::Claim(_) => None,
-            };
-            let leases: Vec<InodeId> = recalls.iter().filter_map(lease_of).collect();
-            if leases.is_empty() {
-                return;
-            }
-            if recent_recalls.leases.len() < LISTED_RECALLS_MAX {
-                recent_recalls.leases.extend(leases);
-            }
-        }
-        recent_recalls.last_at = Some(Instant::now());
-        if !kernel_wait.is_zero() {
-            recent_recalls.delayed_at = recent_recalls.last_at;
-        }
-        self.recalls.send_replace(());
-    }
-
-    /// Ends the epoch and returns true if a refusal shows that the cluster has no leases.
-    ///
-    /// That happens after a recovery from a backup of an earlier format level.
-    fn end_if_unsupported(&self, header: Option<HolderHeader>, refusal: &Refusal) -> bool {
-        let is_unsupported =
-            matches!(refusal, Refusal::UnknownMethod | Refusal::LevelTooLow { .. });
-        if is_unsupported {
-            self.uses_envelopes.store(false, Ordering::SeqCst);
-            if let Some(header) = header {
-                self.handle_recalls(header.id, &Recalls::Ended);
-            }
-        }
-        is_unsupported
-    }
-
-    /// If `query` lists a directory, lets other misses there wait until the result is dropped.
-    fn announce_listing(&self, query: &LeaseQuery) -> Option<watch::Sender<()>> {
-        let (LeaseQuery::Page { directory, .. }
-        | LeaseQuery::Name { directory, listing: Some(_), .. }) = query
-        else {
-            return None;
-        };
-
-        let (sender, receiver) = watch::channel(());
-        let mut listings = self.listings.lock();
-        listings.retain(|_, listing| listing.has_changed().is_ok());
-        listings.insert(*directory, receiver);
-        Some(sender)
-    }
-
-    /// Waits for a running listing of a leased directory. Returns false if there is none.
-    async fn wait_for_listing(&self, directory: InodeId) -> bool {
-        let listing = self.listings.lock().get(&directory).cloned();
-        let Some(mut listing) = listing.filter(|listing| listing.has_changed().is_ok()) else {
-            return false;
-        };
-
-        // The listing of a directory that gets no lease helps no other read.
-        let is_leased = self.with_cache(|cache, now| cache.find(directory, now).is_ok());
-        is_leased && timeout(SHARED_LISTING_WAIT_MAX, listing.changed()).await.is_ok()
-    }
 }
 
 impl LeaseHolder {
@@ -411,18 +244,9 @@ impl LeaseHolder {
 
             let _listing = self.state.announce_listing(&query);
             let request = ReadLeased { holder: ticket.header, query };
-            match self.tree.client.leader.ask(&request, subject).await {
-                Ok(reply) => {
-                    self.state.cache.lock().finish_read(ticket, &request.query, reply.facts);
-                    Ok(Some(reply.answer))
-                }
-                Err(ClientError::Refused(refusal))
-                    if self.state.end_if_unsupported(Some(ticket.header), &refusal) =>
-                {
-                    Ok(None)
-                }
-                Err(error) => Err(error),
-            }
+            let reply = self.tree.client.leader.ask(&request, subject).await?;
+            self.state.cache.lock().finish_read(ticket, &request.query, reply.facts);
+            Ok(Some(reply.answer))
         })
     }
 }

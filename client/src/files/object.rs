@@ -3,16 +3,18 @@
 //!
 //! Deliberately absent: HTTP, and the computation of ETags and checksums. The caller supplies them.
 
+pub(crate) mod bucket;
 mod copy;
 mod listing;
 mod put;
 
-use crate::files::context::ClientContext;
-use crate::files::download::{DownloadRequest, FileReader, FileRevision, list_page};
+use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
+use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision, list_page};
 use dfs_core::encoding;
 use dfs_core::limit::SNAPSHOT_KEEP_ALIVE_MS;
 use dfs_core::limit::{DELETED_FILES_MAX, DELETED_NAMES_BYTES};
+use dfs_core::model::Governance;
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{
     AbortMultipart, ChangeObject, CompleteMultipart, CreateMultipart, DeleteObject, DeleteObjects,
@@ -106,7 +108,7 @@ impl Objects<'_> {
     pub async fn delete(
         self,
         objects: &[DeleteObject],
-        bypasses_governance: bool,
+        governance: Governance,
     ) -> Result<Vec<DeletionResult>, ClientError> {
         let operation = self.0.new_operation();
         let mut results = Vec::with_capacity(objects.len());
@@ -115,7 +117,10 @@ impl Objects<'_> {
             // Each batch has its own idempotency key, but all share one operation id.
             let batch = first_batch(&objects[results.len()..]);
             let key = RequestKey { operation, ..self.0.new_key().await? };
-            let request = key.of(DeleteObjects { objects: batch.to_vec(), bypasses_governance });
+            let request = key.of(DeleteObjects {
+                objects: batch.to_vec(),
+                bypasses_governance: governance == Governance::Bypass,
+            });
 
             let batch_results = self.0.leader.ask_change(&request, Subject::Cluster).await?;
             if batch_results.len() != batch.len() {

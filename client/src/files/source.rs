@@ -1,6 +1,8 @@
 //! The sources from which uploads read their bytes: files, pipes, readers and memory.
 
-use crate::files::sparse::{SparseLayout, has_zeros};
+pub(crate) mod sparse;
+
+use crate::files::error::SourceChanged;
 use bytes::Bytes;
 use dfs_core::checksum::crc32c_append;
 use dfs_core::limit::KEPT_HOLE_BYTES_MIN;
@@ -10,6 +12,7 @@ use dfs_core::wire::metadata::{ACCESS_ACL, Acl, FileAttributes};
 use dfs_transport::world::Scope;
 use rustix::fs::{fgetxattr, fgetxattr_query};
 use rustix::io::Errno;
+use sparse::{SparseLayout, has_zeros};
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::fs::{File, Metadata, OpenOptions};
@@ -69,22 +72,6 @@ impl Source for Bytes {
 
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
         Ok(self.split_to(max.min(self.len())))
-    }
-}
-
-/// Reports that the source of an upload changed while it was read.
-///
-/// A [`Source`] returns this wrapped in an [`io::Error`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{what} changed while it was being read")]
-pub struct SourceChanged {
-    /// The source's name in the error message, usually its path.
-    pub what: String,
-}
-
-impl From<SourceChanged> for io::Error {
-    fn from(changed: SourceChanged) -> io::Error {
-        io::Error::other(changed)
     }
 }
 

@@ -17,33 +17,24 @@ use dfs_core::wire::metadata::{ClusterSummary, Leadership, NodeDescription};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::cmp::Reverse;
-use std::fmt;
+use strum::Display;
 
 pub use dfs_core::health::EXPIRY_WARNING;
 
 /// The state of a cluster in one word. Later variants are worse.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Display)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "lowercase")]
 pub enum Verdict {
     /// The leader has checked everything, and nothing needs attention.
     Healthy,
     /// The cluster works, but redundancy or a safeguard is reduced, or has not been checked yet.
     Degraded,
     /// Some data cannot be read, or one more failure could destroy it.
+    #[strum(to_string = "data at risk")]
     DataAtRisk,
     /// The cluster cannot serve requests, or cannot accept uploads.
     Unavailable,
-}
-
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Verdict::Healthy => "healthy",
-            Verdict::Degraded => "degraded",
-            Verdict::DataAtRisk => "data at risk",
-            Verdict::Unavailable => "unavailable",
-        })
-    }
 }
 
 impl From<Impact> for Verdict {

@@ -119,7 +119,7 @@ fn under_replicated_lines(references: &[ReferenceHealth]) -> Vec<String> {
 /// Says how many live replicas a chunk has, or how many shards its stripe has.
 fn redundancy_text(explanation: &ChunkExplanation) -> String {
     let chunk = &explanation.chunk;
-    let Some(stripe) = &*explanation.stripe else {
+    let Some(stripe) = &explanation.stripe else {
         return format!(
             "{chunk} has {} of {} live copies",
             explanation.live, explanation.replication
@@ -149,7 +149,7 @@ fn is_holder(explanation: &ChunkExplanation, id: NodeId) -> bool {
 /// Says which failures a readable chunk survives.
 fn survival_line(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Option<String> {
     // The leader has already left out the dead nodes.
-    let recorded = Survival::Tolerates((*explanation.tolerance)?);
+    let recorded = Survival::Tolerates(explanation.tolerance?);
     let holders = nodes
         .iter()
         .filter(|node| node.health != Health::Dead && is_holder(explanation, node.address.node));
@@ -165,7 +165,7 @@ async fn stripe_lines(
     explanation: &ChunkExplanation,
     nodes: &[StorageNodeInfo],
 ) -> Result<Vec<String>, Failure> {
-    let Some(stripe) = &*explanation.stripe else {
+    let Some(stripe) = &explanation.stripe else {
         let shortage = if client.is_coding().await? { coding_shortage(nodes) } else { None };
         return Ok(Vec::from_iter(
             shortage.map(|shortage| format!("it is not erasure coded: {shortage}")),
@@ -202,7 +202,8 @@ pub async fn chunk(
 
     // A receipt is the cluster's record of one change to a chunk's replicas.
     let filter = ReceiptFilter::Chunk(blob, explanation.chunk.index);
-    let mut receipts = receipts(client, filter, explanation.stripe.is_some()).await?;
+    let form = if explanation.stripe.is_some() { ChunkForm::Shard } else { ChunkForm::Unspecified };
+    let mut receipts = receipts(client, filter, form).await?;
     if receipts.is_empty() {
         receipts.push(
             "none recorded; during an upload, nodes are chosen by failure domain, free space and \
@@ -348,7 +349,6 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
 
     // Receipts are records of replica changes. A node's receipts cover many chunks, so none is
     // known to be a shard.
-    let is_shard = false;
     Ok(WhyReport::Node {
         node: vec![format!("{name} in {} is {state}", words::place(&info))],
         disk: disk_line(&info).into_iter().collect(),
@@ -358,7 +358,7 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
         )],
         next: vec![next_for_node(&info, name, totals, responds)],
         events: events[events.len().saturating_sub(HISTORY_MAX)..].to_vec(),
-        receipts: receipts(client, ReceiptFilter::Node(name.id), is_shard).await?,
+        receipts: receipts(client, ReceiptFilter::Node(name.id), ChunkForm::Unspecified).await?,
     })
 }
 
@@ -439,31 +439,36 @@ fn next_for_node(
     }
 }
 
+/// What is known about the chunk that receipts describe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ChunkForm {
+    /// The chunk is a shard of a stripe.
+    Shard,
+    /// The chunk is not known to be a shard.
+    Unspecified,
+}
+
 /// Describes the latest replica changes that match `filter`.
-///
-/// `is_shard` is true if the chunk is known to be a shard of a stripe.
 async fn receipts(
     client: &Client,
     filter: ReceiptFilter,
-    is_shard: bool,
+    form: ChunkForm,
 ) -> Result<Vec<String>, Failure> {
     let receipts = client.admin().receipts(filter, HISTORY_MAX).await?;
     let now = client.admin().status().await?.cluster_time;
 
     let lines = receipts.iter().rev().map(|receipt| {
-        format!("{} ago: {}", span(now.since(receipt.at)), receipt_text(receipt, is_shard))
+        format!("{} ago: {}", span(now.since(receipt.at)), receipt_text(receipt, form))
     });
     Ok(lines.collect())
 }
 
 /// Describes one change to a chunk's replicas, and its reason.
-///
-/// `is_shard` is true if the chunk is known to belong to an erasure-coded stripe.
-fn receipt_text(receipt: &ReceiptRecord, is_shard: bool) -> String {
+fn receipt_text(receipt: &ReceiptRecord, form: ChunkForm) -> String {
     let index = receipt.chunk.index;
     let source = NodeName::storage(receipt.source);
     let is_parity = index.group().is_parity();
-    let is_shard = is_shard || is_parity;
+    let is_shard = form == ChunkForm::Shard || is_parity;
     let chunk = if is_parity {
         format!(
             "parity {} of group {} of blob {}",

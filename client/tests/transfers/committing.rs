@@ -2,14 +2,23 @@
 
 use crate::fake::{Cluster, content};
 use crate::finding::{download, named, request, upload};
+use crate::metadata::TIME_AFTER_MERGE;
 use bytes::Bytes;
 use dfs_client::{
     Client, ClientError, DownloadRequest, ErrorKind, FileChange, FileInfo, OperationId, Replace,
     Source, StageRequest, StagedUpload, UploadRequest,
 };
+use dfs_core::id::GroupIndex;
+use dfs_core::limit::{
+    DISPLACED_KEPT_MS, FREED_VERSIONS_PER_ENTRY_MAX, KEPT_HOLE_BYTES_MIN, PURGE_DELAY_MS,
+    RANGE_BYTES, RANGE_EXTENTS_CROWDED,
+};
+use dfs_core::model::NameMatch;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{FileTime, WallTime};
-use dfs_core::wire::metadata::{Commit, CommitMode, CommitTarget, Expect, UploadTarget};
+use dfs_core::wire::metadata::{
+    Commit, CommitMode, CommitTarget, EditedRange, Expect, UploadTarget,
+};
 use std::io;
 use std::time::Duration;
 
@@ -67,6 +76,43 @@ impl FileChange for StubbornAppend<'_> {
     }
 }
 
+/// Extends a file with enough one-byte extents to call for a merge.
+///
+/// The holes between them are so large that the merge leaves them alone.
+struct Fragmentation<'a> {
+    client: &'a Client,
+    file: &'a FileInfo,
+}
+
+impl FileChange for Fragmentation<'_> {
+    type Error = ClientError;
+
+    fn error(error: ClientError) -> ClientError {
+        error
+    }
+
+    async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
+        let offsets = (1..=RANGE_EXTENTS_CROWDED / 2)
+            .map(|number| self.file.size + number * 2 * KEPT_HOLE_BYTES_MIN);
+        let ranges: Vec<_> =
+            offsets.map(|offset| EditedRange::uploaded((offset..offset + 1).into())).collect();
+
+        let size = ranges.last().unwrap().span.end();
+        let expect = Expect::Revision(self.file.revision());
+        let whole = Commit::whole(CommitTarget::Inode(self.file.inode), expect, size);
+        Ok(Commit { mode: CommitMode::InPlace, ranges, ..whole })
+    }
+
+    async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
+        let request = StageRequest::new(UploadTarget::Inode(self.file.inode));
+        self.client.stage(content(commit.ranges.len()), request).await
+    }
+
+    fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
+        Err(cause)
+    }
+}
+
 /// A source that runs `event` before it delivers its first bytes.
 struct After<F> {
     event: Option<F>,
@@ -111,8 +157,7 @@ async fn all_commits_of_a_write_are_one_request_with_its_operation_and_time() {
         Refusal::TooManyExtents { span: (0..1).into() },
         Refusal::CopiesPending { chunks: 1 },
     ];
-    let executes_duplicate = false;
-    cluster.metadata.refuse_commits(refusals, executes_duplicate);
+    cluster.metadata.refuse_commits(refusals);
 
     let mut append = StubbornAppend::new(&client, &file);
     let time = FileTime::from(WallTime(9));
@@ -134,8 +179,8 @@ async fn a_late_duplicate_of_a_refused_commit_is_not_followed_by_a_second_append
     let client = cluster.client();
     client.put("log", &b"some "[..]).await.unwrap();
 
-    // The leader refuses the commit, but then executes a duplicate of it (`true`).
-    cluster.metadata.refuse_commits([Refusal::TooManyExtents { span: (0..1).into() }], true);
+    let refusal = Refusal::TooManyExtents { span: (0..1).into() };
+    cluster.metadata.refuse_and_duplicate_commit(refusal);
     assert_eq!(client.append("log", &b"more"[..]).await.unwrap().size, 9);
     assert_eq!(download(&client, "log").await.unwrap(), b"some more");
 }
@@ -145,14 +190,14 @@ async fn a_write_ends_at_its_time_limit() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let file = client.put("log", &b"some "[..]).await.unwrap();
-    let executes_duplicate = false;
-    cluster.metadata.refuse_commits(vec![Refusal::CopiesLost; 1000], executes_duplicate);
+    cluster.metadata.refuse_commits(vec![Refusal::CopiesLost; 1000]);
 
     let writer = client.writer().with_time_limit(Duration::from_millis(200));
     let error = writer.write(&mut StubbornAppend::new(&client, &file)).await.unwrap_err();
 
     assert!(error.needs_new_upload(), "{error}");
-    assert!((3..20).contains(&cluster.metadata.take_commits().len()));
+    // The time limit starts after the first attempt, and the pauses between attempts grow.
+    assert!((2..20).contains(&cluster.metadata.take_commits().len()));
 }
 
 #[tokio::test]
@@ -161,12 +206,11 @@ async fn a_lost_upload_is_sent_again_only_if_its_source_is_still_in_memory() {
     let client = cluster.client();
 
     // Both refusals call for a new upload. The client still has the bytes of only the small file.
-    let executes_duplicate = false;
-    cluster.metadata.refuse_commits([Refusal::TokenExpired], executes_duplicate);
+    cluster.metadata.refuse_commits([Refusal::TokenExpired]);
     upload(&client, "small", 10).await.unwrap();
     assert_eq!(download(&client, "small").await.unwrap(), content(10));
 
-    cluster.metadata.refuse_commits([Refusal::CopiesLost], executes_duplicate);
+    cluster.metadata.refuse_commits([Refusal::CopiesLost]);
     assert!(upload(&client, "large", 2 * CHUNK).await.unwrap_err().needs_new_upload());
 }
 
@@ -240,24 +284,31 @@ async fn a_full_file_is_merged_and_its_reader_continues_with_the_new_blobs() {
     let mut expected = content(40 * CHUNK).to_vec();
     expected[..39 * CHUNK].fill(7);
 
-    let mut reader = client
-        .download(&file, &DownloadRequest { parallel: Some(1), ..DownloadRequest::default() })
-        .unwrap();
+    let mut fragmentation = Fragmentation { client: &client, file: &file };
+    let file = client.writer().write(&mut fragmentation).await.unwrap().file;
+
+    let range = Some(format!("0-{}", expected.len() - 1).parse().unwrap());
+    let request = DownloadRequest { range, parallel: Some(1), ..DownloadRequest::default() };
+    let mut reader = client.download(&file, &request).unwrap();
     let first_piece = reader.next().await.unwrap().unwrap();
 
-    // Force the next append to merge, and expire the revisions that still use the first blob.
-    cluster.metadata.with(|files| files.fill_with_extents(&file));
-    cluster.metadata.with(|files| [&first, &earlier].map(|old| files.expire(old.revision())));
+    // Force the next append to merge.
     cluster.metadata.take_commits();
-
+    cluster.metadata.refuse_commits([Refusal::TooManyExtents { span: (0..RANGE_BYTES).into() }]);
     client.append("file", &b"end"[..]).await.unwrap();
     let modes: Vec<_> =
         cluster.metadata.take_commits().iter().map(|commit| commit.request.mode).collect();
     assert_eq!(modes, [CommitMode::Append, CommitMode::Merge, CommitMode::Append]);
-    assert!(!cluster.metadata.with(|files| files.uses(file.inode, first.blob.unwrap())));
+
+    // Let the extents expire that the merge replaced. The reader's revision lasts a little longer.
+    cluster.metadata.pass_time(Duration::from_millis(DISPLACED_KEPT_MS) - TIME_AFTER_MERGE);
+    let locations = client.tree().locate_page(file.inode, first.blob.unwrap(), GroupIndex(0)).await;
+    assert_eq!(locations.unwrap_err().kind(), ErrorKind::NotFound);
 
     assert!([first_piece.to_vec(), reader.read_all().await.unwrap()].concat() == expected);
-    assert!(download(&client, "file").await.unwrap() == [&expected[..], b"end"].concat());
+    let read = async |range| client.read("file", range).await.unwrap().read_all().await.unwrap();
+    assert!(read(0..expected.len() as u64).await == expected);
+    assert_eq!(read(file.size..file.size + 3).await, b"end");
 }
 
 #[tokio::test]
@@ -266,15 +317,22 @@ async fn a_reader_of_a_purged_file_fails_with_a_clear_error() {
     let client = cluster.client();
     let file = upload(&client, "old/1", 3).await.unwrap();
     upload(&client, "old/2", 4).await.unwrap();
+    // One request cannot purge this many files, so the client must ask again.
+    for number in 0..FREED_VERSIONS_PER_ENTRY_MAX {
+        upload(&client, &format!("old/empty-{number}"), 0).await.unwrap();
+    }
 
     // A deleted file stays readable until it is purged from the trash.
     client.tree().delete_all("old/", |_, error| panic!("{error}")).await;
     let read = || client.download(&file, &DownloadRequest::default()).unwrap().read_all();
     assert_eq!(read().await.unwrap(), content(3));
 
-    let is_whole_name = false;
-    let purged = client.tree().purge("old/", is_whole_name).await.unwrap();
-    assert_eq!((purged.files, purged.bytes, purged.more), (2, 7, false));
+    let purged = client.tree().purge("old/", NameMatch::Prefix).await.unwrap();
+    assert_eq!(
+        (purged.files, purged.bytes, purged.more),
+        (2 + FREED_VERSIONS_PER_ENTRY_MAX as u64, 7, false)
+    );
+    cluster.metadata.pass_time(Duration::from_millis(PURGE_DELAY_MS));
 
     let error = read().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NotFound);

@@ -2,6 +2,10 @@
 //!
 //! Its nodes have real network endpoints on loopback, but store everything in maps. Tests can
 //! switch faults on and off.
+//!
+//! The tests run in real time, on machines that may be busy. So they do not measure how quickly the
+//! client reacts to a fault: the simulator does. They show that it reacts without waiting for a
+//! timeout, by setting the timeout to [`NEVER`].
 
 use crate::metadata::Metadata;
 use crate::storage::{Fault, Storage};
@@ -23,6 +27,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+/// The longest time that a test waits for anything.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+/// A timeout or delay that no test outlasts.
+pub const NEVER: Duration = Duration::from_secs(3600);
 
 /// Three metadata nodes that share one state, and some storage nodes.
 pub struct Cluster {
@@ -93,16 +101,15 @@ impl Cluster {
         Cluster { world, metadata, storage, authority, endpoints }
     }
 
-    /// Creates a client whose timeouts are just long enough for a busy machine.
+    /// Creates a client that waits for slow storage nodes, so that a busy machine changes nothing.
     pub fn client(&self) -> Client {
-        self.client_with(
-            self.metadata.addresses(),
-            ClientSettings {
-                stall_timeout: Duration::from_secs(2),
-                write_patience: Duration::from_secs(2),
-                ..ClientSettings::default()
-            },
-        )
+        let settings = ClientSettings {
+            connect_timeout: PATIENCE,
+            stall_timeout: NEVER,
+            write_patience: NEVER,
+            ..ClientSettings::default()
+        };
+        self.client_with(self.metadata.addresses(), settings)
     }
 
     /// Creates a client that first contacts the metadata nodes at `seeds`.
@@ -200,6 +207,21 @@ fn issue_identity(authority: &Authority, world: &World, role: Role, name: &str) 
         &credentials.key_pem,
     )
     .unwrap()
+}
+
+/// Awaits `work`, and panics if it takes longer than [`PATIENCE`].
+pub async fn within_patience<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(PATIENCE, work).await.expect("the work ends in time")
+}
+
+/// Polls `is_met` until it returns true, and panics after [`PATIENCE`].
+pub async fn wait_until(mut is_met: impl FnMut() -> bool) {
+    within_patience(async {
+        while !is_met() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    })
+    .await;
 }
 
 /// Returns `length` pseudo-random bytes, which are the same in each call.

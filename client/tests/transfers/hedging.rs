@@ -2,43 +2,36 @@
 //!
 //! A reader soon switches to another replica, and avoids the slow one afterwards.
 
-use crate::fake::{Cluster, content};
+use crate::fake::{Cluster, NEVER, content, wait_until, within_patience};
 use crate::finding::{download, named, request, upload};
 use crate::storage::Fault;
 use dfs_client::{ClientSettings, DownloadRequest, UploadRequest};
 use dfs_core::id::NodeId;
 use std::time::Duration;
-use tokio::time::Instant;
 
 const CHUNKS: usize = 41;
 const LENGTH: usize = CHUNKS * 65536;
 const SECOND: Duration = Duration::from_secs(1);
 
+/// The simulator checks that no read waits for as long as a second.
 #[tokio::test]
-async fn no_read_waits_for_a_second_because_of_one_bad_node() {
-    for fault in [Fault::Hangs, Fault::Late(5 * SECOND), Fault::Trickles(SECOND / 3)] {
+async fn no_read_waits_for_one_bad_node() {
+    for fault in [Fault::Hangs, Fault::Late(NEVER), Fault::Trickles(NEVER)] {
         let cluster = Cluster::start();
         let client = cluster.client();
         upload(&client, "file", LENGTH).await.unwrap();
 
-        // Turn the fault on halfway through the file, and time the wait for each piece.
+        // Turn the fault on halfway through the file.
         let mut bytes = Vec::new();
-        let mut last_piece_at = Instant::now();
-        let mut longest_wait = Duration::ZERO;
         let mut reader = client.read("file", ..).await.unwrap();
-        while let Some(piece) = reader.next().await.unwrap() {
-            longest_wait = longest_wait.max(last_piece_at.elapsed());
+        while let Some(piece) = within_patience(reader.next()).await.unwrap() {
             bytes.extend_from_slice(&piece);
             if bytes.len() >= LENGTH / 2 {
                 cluster.set_fault(NodeId(1), fault);
             }
-            last_piece_at = Instant::now();
         }
 
         assert!(bytes == content(LENGTH), "{fault:?}");
-        // Allow two seconds, because the machine may be busy. The simulator tests the one-second
-        // limit.
-        assert!(longest_wait < 2 * SECOND, "{fault:?}: {longest_wait:?}");
     }
 }
 
@@ -49,7 +42,7 @@ async fn where_all_nodes_are_busy_and_say_so_a_read_waits_for_its_turn() {
     let settings =
         ClientSettings { stall_timeout: SECOND, read_timeout: SECOND, ..ClientSettings::default() };
     let client = cluster.client_with(cluster.metadata.addresses(), settings);
-    upload(&client, "file", 100_000).await.unwrap();
+    upload(&cluster.client(), "file", 100_000).await.unwrap();
 
     for node in &cluster.storage {
         node.set_fault(Fault::Busy(2 * SECOND));
@@ -59,7 +52,7 @@ async fn where_all_nodes_are_busy_and_say_so_a_read_waits_for_its_turn() {
 
 #[tokio::test]
 async fn a_node_that_was_slow_gets_less_work() {
-    for fault in [Fault::Hangs, Fault::Late(2 * SECOND), Fault::Trickles(SECOND / 3)] {
+    for fault in [Fault::Hangs, Fault::Late(NEVER), Fault::Trickles(SECOND)] {
         let cluster = Cluster::start();
         let client = cluster.client();
         upload(&client, "file", LENGTH).await.unwrap();
@@ -87,9 +80,8 @@ async fn a_read_that_comes_in_drops_is_overtaken() {
 
     // The node never pauses for long, but the whole read would take thirteen seconds.
     cluster.set_fault(NodeId(1), Fault::Trickles(SECOND / 10));
-    let start = Instant::now();
     assert!(download(&client, "file").await.unwrap() == content(3 << 20));
-    assert!(start.elapsed() < 4 * SECOND, "{:?}", start.elapsed());
+    assert_eq!(cluster.storage[0].finished_reads(), 0);
 }
 
 /// If no memory is left for a hedged read, the client cancels the hanging read to make space.
@@ -108,11 +100,7 @@ async fn without_memory_for_one_more_the_one_that_stands_still_makes_space() {
     // There is memory for three chunks, and the test still holds the first. The node that hangs
     // does not count its read, so the third counted read is the one that replaces the hanging read.
     let reads = || cluster.storage.iter().map(|node| node.reads()).sum::<u32>();
-    let deadline = Instant::now() + 4 * SECOND;
-    while reads() < 3 {
-        assert!(Instant::now() < deadline, "the read that hangs was not replaced");
-        tokio::time::sleep(SECOND / 100).await;
-    }
+    wait_until(|| reads() >= 3).await;
 
     bytes.extend(reader.read_all().await.unwrap());
     assert!(bytes == content(LENGTH));
@@ -128,11 +116,9 @@ async fn a_cluster_that_is_slow_as_a_whole_is_not_asked_much_more_often() {
         cluster.set_fault(node.node(), Fault::Late(SECOND / 3));
     }
 
-    let start = Instant::now();
     assert!(download(&client, "file").await.unwrap() == content(LENGTH));
 
     let reads: u32 = cluster.storage.iter().map(|node| node.reads()).sum();
     let chunks = u32::try_from(CHUNKS).unwrap();
     assert!(reads <= chunks + chunks / 10 + 8, "{reads} reads of {CHUNKS} chunks");
-    assert!(start.elapsed() < 10 * SECOND, "{:?}", start.elapsed());
 }

@@ -3,11 +3,13 @@
 use crate::fake::{Cluster, content};
 use crate::finding::{named, request};
 use dfs_client::{Client, ClientError, DownloadRequest, LocalCopy, TransferMemory, UploadRequest};
-use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::limit::{BLOCK_BYTES, PURGE_DELAY_MS};
+use dfs_core::model::NameMatch;
 use dfs_core::range::ByteRange;
 use dfs_core::wire::metadata::FileInfo;
 use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read};
+use std::time::Duration;
 
 const CHUNK: usize = 2 * BLOCK_BYTES as usize;
 /// Length of the test file: three full groups, one full chunk and 9 bytes.
@@ -84,8 +86,8 @@ async fn a_copy_that_cannot_be_read_counts_as_not_there_and_a_revision_that_is_g
     assert_eq!(client.verified_prefix(&info, copy).await.unwrap(), 2 * CHUNK as u64);
 
     client.tree().delete(named("file"), None).await.unwrap();
-    let is_whole_name = true;
-    client.tree().purge("file", is_whole_name).await.unwrap();
+    client.tree().purge("file", NameMatch::Whole).await.unwrap();
+    cluster.metadata.pass_time(Duration::from_millis(PURGE_DELAY_MS));
     let error =
         client.verified_prefix(&info, Cursor::new(content(LENGTH).to_vec())).await.unwrap_err();
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");

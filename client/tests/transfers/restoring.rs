@@ -2,11 +2,10 @@
 
 use crate::fake::Cluster;
 use crate::finding::{download, named, upload};
-use dfs_client::{
-    Client, EarlierOperation, FileTarget, Replace, Restoration, RestoreScope, WallTime,
-};
+use dfs_client::{Client, EarlierOperation, Replace, Restoration, RestoreScope, WallTime};
 use dfs_core::limit::DELETED_DIRECTORIES_MAX;
-use dfs_core::wire::metadata::{FileAttributes, ListEntry};
+use dfs_core::model::IfExists;
+use dfs_core::wire::metadata::{FileAttributes, ListDeleted, ListEntry};
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -19,8 +18,7 @@ async fn create_tree(client: &Client) {
     }
 
     let file = upload(client, "p/app.db", 10).await.unwrap();
-    let replaces = false;
-    client.tree().link(file.inode, named("p/sub/link"), replaces).await.unwrap();
+    client.tree().link(file.inode, named("p/sub/link"), IfExists::Fail).await.unwrap();
 }
 
 async fn entries(client: &Client, prefix: &str) -> Vec<ListEntry> {
@@ -64,15 +62,14 @@ async fn the_last_operation_is_undone_with_its_directories_and_links() {
     // Delete a file in an earlier operation, which must not be undone.
     upload(&client, "p/app.db-journal", 1).await.unwrap();
     client.tree().delete(named("p/app.db-journal"), None).await.unwrap();
-    cluster.metadata.with(|files| files.age_trash(60_000));
+    cluster.metadata.pass_time(MINUTE);
 
     let before = entries(&client, "p/").await;
     delete(&client, "p/").await;
     assert_eq!(entries(&client, "").await, []);
-    let in_trash = async |entry: &ListEntry| {
-        client.tree().find(FileTarget::Inode(entry.inode())).await.unwrap().unwrap()
-    };
-    let attributes_in_trash = attributes(&in_trash(&before[0]).await);
+    let request = ListDeleted { prefix: "p/".into(), whole_name: true, after: None, limit: 1 };
+    let trash = client.tree().list_deleted_page(&request).await.unwrap().files;
+    let attributes_in_trash = attributes(&trash[0].entry);
 
     let restoration = restore(&client, RestoreScope::LastOperation).await;
     assert_eq!((restoration.files, restoration.directories, restoration.blocked), (2, 2, 0));
@@ -131,7 +128,7 @@ async fn a_time_selects_several_operations_and_the_last_deletion_of_each_name() 
     for (name, length) in [("p/old", 1), ("p/twice", 2), ("p/twice", 3), ("p/taken", 4)] {
         upload(&client, name, length).await.unwrap();
         client.tree().delete(named(name), None).await.unwrap();
-        cluster.metadata.with(|files| files.age_trash(60_000));
+        cluster.metadata.pass_time(MINUTE);
     }
     upload(&client, "p/taken", 5).await.unwrap();
 
@@ -182,11 +179,11 @@ async fn restores_in_flight_finish_after_the_listing_fails() {
     for name in ["p/a", "p/b", "p/c"] {
         upload(&client, name, 1).await.unwrap();
     }
+    cluster.metadata.pass_time(5 * MINUTE);
     delete(&client, "p/").await;
 
-    // Refuse the second page of the second listing, which may have older items of `p/b`. The
-    // search for the parent of `p/a` takes one page too.
-    cluster.metadata.with(|files| files.trash_pages_until_refusal = Some(4));
+    // Refuse the second page of the second listing, which may have older items of `p/b`.
+    cluster.metadata.refuse_trash_page_after(1);
     let restoration = client.tree().restore_all("p/", RestoreScope::AsOf(MINUTE), |_, _| {}).await;
 
     assert!(restoration.stopped.is_some());

@@ -1,8 +1,9 @@
 //! Tests of uploads that resume an interrupted one.
 
-use crate::fake::{Cluster, content};
+use crate::fake::{Cluster, content, wait_until};
 use crate::finding::{download, request};
 use crate::storage::Fault;
+use crate::writing::impatient_client;
 use bytes::Bytes;
 use dfs_client::{AlreadyStored, ClientError, ErrorKind, Progress, Resume, Source, UploadRequest};
 use dfs_core::id::{ChunkIndex, Epoch, NodeId};
@@ -10,7 +11,7 @@ use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::UploadDifference;
 use parking_lot::Mutex;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 const CHUNK: usize = 65536;
 const CHUNKS: usize = 40;
@@ -88,6 +89,25 @@ impl Source for FailingSource<'_> {
     }
 }
 
+/// A source that waits before its last chunks until `may_continue` returns true.
+struct PausingSource<F> {
+    bytes: Bytes,
+    may_continue: F,
+}
+
+impl<F: Fn() -> bool + Send + Sync> Source for PausingSource<F> {
+    fn size(&self) -> Option<u64> {
+        Some(SIZE as u64)
+    }
+
+    async fn read(&mut self, max: usize) -> io::Result<Bytes> {
+        if self.bytes.len() < 10 * CHUNK {
+            wait_until(&self.may_continue).await;
+        }
+        self.bytes.read(max).await
+    }
+}
+
 /// Uploads about half of the test file and then fails. Returns the acknowledged byte count.
 async fn upload_half(cluster: &Cluster) -> u64 {
     let client = cluster.client();
@@ -155,11 +175,7 @@ async fn what_became_durable_with_nobody_to_tell_is_found_with_the_nodes() {
     let upload = client.upload(content(SIZE), resuming(Resume::SameTime, &()));
     tokio::select! {
         outcome = upload => panic!("{outcome:?}"),
-        () = async {
-            while cluster.stored_bytes() < 3 * 6 * CHUNK as u64 {
-                tokio::task::yield_now().await;
-            }
-        } => {}
+        () = wait_until(|| cluster.stored_bytes() >= 3 * 6 * CHUNK as u64) => {}
     }
 
     for node in 1..=3 {
@@ -190,7 +206,7 @@ async fn a_node_that_does_not_answer_does_not_stop_a_resumed_upload() {
             fault => cluster.set_fault(NodeId(2), fault),
         }
 
-        let client = cluster.client();
+        let client = impatient_client(&cluster);
         let progress = RecordedProgress::default();
         client.upload(content(SIZE), resuming(Resume::SameTime, &progress)).await.unwrap();
 
@@ -205,20 +221,25 @@ async fn a_node_that_does_not_answer_does_not_stop_a_resumed_upload() {
 #[tokio::test]
 async fn another_run_takes_over_and_the_first_fails() {
     let cluster = Cluster::start();
-    for node in &cluster.storage {
-        node.set_delay(std::time::Duration::from_millis(20));
-    }
     let first = cluster.client();
     let second = cluster.client();
 
+    // The first run continues after the takeover, and the second after the first has ended.
     let progress = RecordedProgress::default();
-    let first_run = first.upload(content(SIZE), resuming(Resume::SameTime, &progress));
+    let has_first_ended = AtomicBool::new(false);
+    let first_run = async {
+        let may_continue = || cluster.metadata.uploads_resumed() > 0;
+        let source = PausingSource { bytes: content(SIZE), may_continue };
+        let outcome = first.upload(source, resuming(Resume::SameTime, &progress)).await;
+        has_first_ended.store(true, Ordering::Relaxed);
+        outcome
+    };
     // Resume the same upload from another client, once 18 of its 40 chunks are stored.
     let second_run = async {
-        while progress.advanced.load(Ordering::Relaxed) < 18 * CHUNK as u64 {
-            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
-        }
-        second.upload(content(SIZE), resuming(Resume::SameTime, &())).await
+        wait_until(|| progress.advanced.load(Ordering::Relaxed) >= 18 * CHUNK as u64).await;
+        let may_continue = || has_first_ended.load(Ordering::Relaxed);
+        let source = PausingSource { bytes: content(SIZE), may_continue };
+        second.upload(source, resuming(Resume::SameTime, &())).await
     };
     let (first_outcome, second_outcome) = tokio::join!(first_run, second_run);
 

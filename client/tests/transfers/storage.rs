@@ -1,11 +1,12 @@
 //! Fake storage nodes in memory. A primary writes directly into the other nodes' maps.
 
+use crate::fake::PATIENCE;
+use crate::leader::store_key;
 use bytes::{Bytes, BytesMut};
 use dfs_core::checksum::ChunkSums;
 use dfs_core::id::{ChunkId, ChunkIndex, Epoch, NodeId};
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::refusal::Refusal;
-use dfs_core::token::CopyProof;
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
     ChunkWritten, FoundBytes, HeldChunk, HeldChunkList, HeldChunks, ReadAnswer, ReadChunk,
@@ -73,6 +74,8 @@ struct State {
     fault: Fault,
     chunks: BTreeMap<(ChunkId, Epoch), (Bytes, ChunkSums)>,
     reads: Vec<ReadChunk>,
+    /// Number of reads whose bytes the node has sent completely.
+    finished_reads: u32,
     /// Number of bytes that clients have sent to this node.
     received: u64,
     /// How long the node waits before it acknowledges a write.
@@ -85,6 +88,7 @@ impl Storage {
             fault: Fault::None,
             chunks: BTreeMap::new(),
             reads: Vec::new(),
+            finished_reads: 0,
             received: 0,
             delay: Duration::ZERO,
         };
@@ -107,10 +111,7 @@ impl Storage {
     /// Waits until the node has no write in progress.
     pub async fn writes_have_ended(&self) {
         let mut writing = self.writing.subscribe();
-        timeout(Duration::from_secs(10), writing.wait_for(|writing| *writing == 0))
-            .await
-            .unwrap()
-            .unwrap();
+        timeout(PATIENCE, writing.wait_for(|writing| *writing == 0)).await.unwrap().unwrap();
     }
 
     pub fn received(&self) -> u64 {
@@ -124,6 +125,11 @@ impl Storage {
     /// Returns the number of read requests since the last call of [`Storage::take_reads`].
     pub fn reads(&self) -> u32 {
         u32::try_from(self.state.lock().reads.len()).unwrap()
+    }
+
+    /// Returns the number of reads whose bytes the node has sent completely.
+    pub fn finished_reads(&self) -> u32 {
+        self.state.lock().finished_reads
     }
 
     /// Returns the read requests that arrived since the last call.
@@ -271,7 +277,10 @@ async fn write(
         }
     }
 
-    let proofs = vec![CopyProof::default(); holders.len()];
+    let prove = |node: &NodeId| {
+        store_key(*node).prove(request.chunk(), request.placement.epoch, checksum, sums.length)
+    };
+    let proofs = holders.iter().map(prove).collect();
     exchange.reply(&WriteReply::Written(ChunkWritten { checksum, proofs, holders })).await
 }
 
@@ -296,9 +305,16 @@ async fn list_chunks(storage: &Storage, inbound: InboundRequest) -> Result<(), C
     let HeldChunks { placement } = inbound.decode()?;
 
     let mut chunks = Vec::new();
+    let mut proofs = Vec::new();
     for ((chunk, epoch), (_, sums)) in &storage.state.lock().chunks {
         let is_in_group = chunk.blob == placement.blob && chunk.index.group() == placement.group;
         if is_in_group && *epoch == placement.epoch {
+            proofs.push(store_key(storage.node).prove(
+                *chunk,
+                *epoch,
+                sums.checksum(),
+                sums.length,
+            ));
             chunks.push(HeldChunk {
                 index: chunk.index,
                 length: sums.length,
@@ -307,10 +323,7 @@ async fn list_chunks(storage: &Storage, inbound: InboundRequest) -> Result<(), C
         }
     }
 
-    inbound
-        .into_exchange()
-        .reply(&HeldChunkList { proofs: vec![CopyProof::default(); chunks.len()], chunks })
-        .await
+    inbound.into_exchange().reply(&HeldChunkList { proofs, chunks }).await
 }
 
 /// Serves a read. The node's fault can corrupt, delay or interrupt the reply.
@@ -366,5 +379,6 @@ async fn read(storage: &Storage, inbound: InboundRequest) -> Result<(), CallErro
         }
     }
     exchange.send_payload(bytes).await?;
+    storage.state.lock().finished_reads += 1;
     exchange.reply(&ReadTrailer { length }).await
 }

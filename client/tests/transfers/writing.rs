@@ -1,6 +1,6 @@
 //! Tests of uploads, also to slow and broken storage nodes.
 
-use crate::fake::{Cluster, content};
+use crate::fake::{Cluster, NEVER, PATIENCE, content};
 use crate::finding::{download, request, upload};
 use crate::storage::Fault;
 use bytes::Bytes;
@@ -12,15 +12,20 @@ use dfs_core::id::{Epoch, NodeId};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::time::Instant;
 
 const CHUNK: usize = 65536;
 
-/// Creates a client with short timeouts.
-fn impatient_client(cluster: &Cluster) -> Client {
+/// Creates a client that soon replaces a silent storage node.
+pub fn impatient_client(cluster: &Cluster) -> Client {
+    client_that_retries_for(cluster, PATIENCE)
+}
+
+/// Like [`impatient_client`], but the client abandons failing writes after `operation_timeout`.
+fn client_that_retries_for(cluster: &Cluster, operation_timeout: Duration) -> Client {
     let settings = ClientSettings {
+        connect_timeout: PATIENCE,
         stall_timeout: Duration::from_millis(500),
-        operation_timeout: Duration::from_secs(2),
+        operation_timeout,
         ..ClientSettings::default()
     };
     cluster.client_with(cluster.metadata.addresses(), settings)
@@ -41,7 +46,7 @@ async fn files_of_every_interesting_size_come_back_identical() {
 
         // A file of one chunk takes one log entry. A larger file takes one to open the upload, one
         // for each group after the first, and one to commit.
-        let multi_chunk_entries = 1 + u32::try_from(length.div_ceil(group)).unwrap();
+        let multi_chunk_entries = 1 + length.div_ceil(group) as u64;
         let entries = if length <= CHUNK { 1 } else { multi_chunk_entries };
         assert_eq!(cluster.metadata.entries() - entries_before, entries, "{length}");
 
@@ -88,12 +93,10 @@ async fn a_primary_that_is_gone_or_wrong_is_replaced() {
             fault => cluster.set_fault(NodeId(2), fault),
         }
 
-        let start = Instant::now();
         upload(&client, "file", 40 * CHUNK)
             .await
             .unwrap_or_else(|error| panic!("{fault:?}: {error}"));
 
-        assert!(start.elapsed() < Duration::from_secs(10), "{fault:?}: {:?}", start.elapsed());
         // Epoch 2 shows that no group needed more than one new placement.
         assert_eq!(cluster.metadata.highest_epoch(), Epoch(2), "{fault:?}");
         assert_eq!(download(&client, "file").await.unwrap(), content(40 * CHUNK), "{fault:?}");
@@ -136,12 +139,11 @@ async fn a_primary_that_dies_on_the_way_is_replaced_and_durable_chunks_are_not_s
 #[tokio::test]
 async fn success_is_never_reported_below_the_write_quorum() {
     let cluster = Cluster::start();
-    let client = impatient_client(&cluster);
+    let client = client_that_retries_for(&cluster, Duration::from_secs(2));
     for node in 1..=3 {
         cluster.set_fault(NodeId(node), Fault::AcknowledgesOneCopy);
     }
 
-    let start = Instant::now();
     let error = upload(&client, "file", 3 * CHUNK).await.unwrap_err();
 
     let is_below_quorum = matches!(
@@ -152,22 +154,19 @@ async fn success_is_never_reported_below_the_write_quorum() {
         }
     );
     assert!(is_below_quorum, "{error}");
-    assert!(start.elapsed() < Duration::from_secs(8));
     assert_eq!(download(&client, "file").await.unwrap_err().kind(), ErrorKind::NotFound);
 }
 
 #[tokio::test]
 async fn too_few_living_nodes_are_an_error_and_nothing_is_visible() {
     let cluster = Cluster::start();
-    let client = impatient_client(&cluster);
+    let client = client_that_retries_for(&cluster, Duration::from_secs(2));
     cluster.set_fault(NodeId(1), Fault::Hangs);
     cluster.set_fault(NodeId(2), Fault::Full);
 
-    let start = Instant::now();
     let error = upload(&client, "file", CHUNK).await.unwrap_err();
 
     assert!(matches!(error, ClientError::ChunkUnwritable { .. }), "{error}");
-    assert!(start.elapsed() < Duration::from_secs(8), "{:?}", start.elapsed());
     assert_eq!(download(&client, "file").await.unwrap_err().kind(), ErrorKind::NotFound);
 }
 
@@ -259,9 +258,11 @@ async fn a_source_that_fails_leaves_nothing_visible() {
     assert_eq!(download(&client, "file").await.unwrap_err().kind(), ErrorKind::NotFound);
 }
 
-/// Tests guarantee A22: the client replaces a hung or dead primary within a second.
+/// Tests guarantee A22: the client replaces a hung or dead primary long before the stall timeout.
+///
+/// The simulator checks the limit of one second.
 #[tokio::test]
-async fn a_primary_that_hangs_at_any_step_costs_less_than_a_second() {
+async fn a_primary_that_hangs_at_any_step_is_replaced_early() {
     for fault in [
         Fault::Dead,
         Fault::Hangs,
@@ -270,21 +271,19 @@ async fn a_primary_that_hangs_at_any_step_costs_less_than_a_second() {
         Fault::WaitsForEver,
     ] {
         let cluster = Cluster::with_storage_nodes(4);
-        let client = cluster.client_with(cluster.metadata.addresses(), ClientSettings::default());
+        let settings = ClientSettings { stall_timeout: NEVER, ..ClientSettings::default() };
+        let client = cluster.client_with(cluster.metadata.addresses(), settings);
         upload(&client, "warm", 16 * CHUNK).await.unwrap();
         match fault {
             Fault::Dead => cluster.kill(NodeId(2)).await,
             fault => cluster.set_fault(NodeId(2), fault),
         }
 
-        let start = Instant::now();
         // The file has one group of chunks, so the upload meets the broken node only once.
         upload(&client, "file", 16 * CHUNK)
             .await
             .unwrap_or_else(|error| panic!("{fault:?}: {error}"));
 
-        // Allow extra time for the rest of the upload, because the machine may be busy.
-        assert!(start.elapsed() < Duration::from_millis(2_500), "{fault:?}: {:?}", start.elapsed());
         assert_eq!(cluster.metadata.highest_epoch(), Epoch(2), "{fault:?}");
         assert_eq!(download(&client, "file").await.unwrap(), content(16 * CHUNK), "{fault:?}");
     }

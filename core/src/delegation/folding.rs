@@ -23,9 +23,10 @@ pub fn fold(
     // If `later` keeps the owner, the predicted one is also the result of `earlier`.
     let attribute_change = |change: &Change<()>| match change {
         Change::Commit(commit) => Some(commit.attributes),
-        Change::SetAttributes(request) => request.extended.is_none().then_some(request.change),
-        Change::ChangeOwner(request) => {
-            Some(AttributeChange { owner: attributes.owner, ..request.change })
+        Change::SetAttributes(request) if request.extended.is_none() => {
+            let owner =
+                if request.owner.is_some() { attributes.owner } else { request.change.owner };
+            Some(AttributeChange { owner, ..request.change })
         }
         _ => None,
     };
@@ -38,7 +39,8 @@ pub fn fold(
     }
 
     let Change::Commit(earlier_commit) = earlier else {
-        let request = SetAttributes { target: FileTarget::Inode(id), change, extended: None };
+        let request =
+            SetAttributes { target: FileTarget::Inode(id), change, owner: None, extended: None };
         return (!matches!(later, Change::Commit(_))).then_some(Change::SetAttributes(request));
     };
 
@@ -74,7 +76,6 @@ fn subject(change: &Change<()>) -> Option<InodeId> {
             };
         }
         Change::SetAttributes(request) => &request.target,
-        Change::ChangeOwner(request) => &request.target,
         _ => return None,
     };
 

@@ -5,14 +5,16 @@
 
 use super::Overlay;
 use crate::id::{CommitNumber, InodeId, Revision};
-use crate::limit::{DEPTH_MAX, LARGE_ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX, SMALL_FILE_BYTES_MAX};
+use crate::limit::{
+    DEPTH_MAX, EXTENDED_ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX, SMALL_FILE_BYTES_MAX,
+};
 use crate::meta::{InodeOrigin, NewAttributes};
 use crate::model::{
     AttributeChange, CAPABILITY_ATTRIBUTE, Change, ChangeResult, Commit, CommitMode, CommitTarget,
     Committed, DEFAULT_ACL, DelegatedDirectory, DeleteFile, DirectoryInfo, EditedRange, Expect,
-    ExtendedAttributes, ExtendedChange, FileAttributes, FileInfo, FileOwner, FilePath, FileTarget,
-    FileType, ListEntry, MakeDirectory, MoveName, MovedName, NewInode, Parents, RemoveDirectory,
-    Right, SNAPSHOTS_DIRECTORY, depends_on_bytes,
+    ExtendedAttributes, FileAttributes, FileInfo, FileOwner, FilePath, FileTarget, FileType,
+    ListEntry, MakeDirectory, MoveName, MovedName, NewInode, Parents, RemoveDirectory, Right,
+    SNAPSHOTS_DIRECTORY, SetAttributes, depends_on_bytes,
 };
 use crate::name::{FileName, NameBytes};
 use crate::time::FileTime;
@@ -108,18 +110,7 @@ pub(super) fn predict(
         Change::DeleteFile(request) => predictor.delete_file(request),
         Change::RemoveDirectory(request) => predictor.remove_directory(request),
         Change::MoveName(request) => predictor.move_file(request),
-        Change::SetAttributes(request) => predictor.set_attributes(
-            &request.target,
-            |_| request.change,
-            request.extended.as_ref(),
-            ChangeResult::SetAttributes,
-        ),
-        Change::ChangeOwner(request) => predictor.set_attributes(
-            &request.target,
-            |owner| request.completed(owner),
-            None,
-            ChangeResult::ChangeOwner,
-        ),
+        Change::SetAttributes(request) => predictor.set_attributes(request),
     }
 }
 
@@ -224,8 +215,8 @@ impl Predictor<'_> {
             attributes,
             changed: self.time,
             extended,
-            snapshot: None.into(),
-            past_settings: Vec::new().into(),
+            snapshot: None,
+            past_settings: Vec::new(),
         };
 
         require(self.look_up(path)?.entry.is_none())?;
@@ -281,15 +272,10 @@ impl Predictor<'_> {
         Some(self.finish(ChangeResult::MoveName(MovedName::File(file))))
     }
 
-    /// Predicts a change of attributes. `change` gets the current owner.
-    fn set_attributes(
-        mut self,
-        target: &FileTarget,
-        change: impl FnOnce(Option<FileOwner>) -> AttributeChange,
-        extended_change: Option<&ExtendedChange>,
-        result: fn(ListEntry) -> ChangeResult,
-    ) -> Option<Prediction> {
-        let FileTarget::Inode(id) = *target else { return None };
+    /// Predicts a change of attributes.
+    fn set_attributes(mut self, request: &SetAttributes) -> Option<Prediction> {
+        let extended_change = request.extended.as_ref();
+        let FileTarget::Inode(id) = request.target else { return None };
         let mut inode = self.delegated_inode(id)?;
         let entry = inode.found.entry.as_mut()?;
 
@@ -302,15 +288,15 @@ impl Predictor<'_> {
 
         let (ListEntry::File(FileInfo { attributes, extended, changed, .. })
         | ListEntry::Directory(DirectoryInfo { attributes, extended, changed, .. })) = entry;
-        change_attributes(change(attributes.owner), attributes, extended);
+        change_attributes(request.completed(attributes.owner), attributes, extended);
         if let Some(extended_change) = extended_change {
             extended_change.apply(attributes, extended).ok()?;
-            require(extended.bytes() <= LARGE_ATTRIBUTES_BYTES_MAX)?;
+            require(extended.bytes() <= EXTENDED_ATTRIBUTES_BYTES_MAX)?;
         }
         self.time = changed.next_change(self.time);
         *changed = self.time;
 
-        let result = result(entry.clone());
+        let result = ChangeResult::SetAttributes(entry.clone());
         Some(self.finish_update(id, inode, result))
     }
 
@@ -388,7 +374,7 @@ impl Predictor<'_> {
     ) -> Option<NewAttributes> {
         let parent = self.delegated_inode(path.start)?.found.entry?;
         let new = NewAttributes::predict(stated, origin, &parent, self.tree.default_owner());
-        (new.extended.bytes() <= LARGE_ATTRIBUTES_BYTES_MAX).then_some(new)
+        (new.extended.bytes() <= EXTENDED_ATTRIBUTES_BYTES_MAX).then_some(new)
     }
 
     /// Gives an inode a free name.

@@ -5,13 +5,13 @@
 //! the version of a record. The Kafka protocol gives its fields versions in the same way.
 //!
 //! Serde passes no context to a field, so [`at_level`] keeps the level in a thread-local variable
-//! while it runs. Outside of it, values have the form of the first level. Requests and commands
+//! while it runs. Outside of it, values have the form of the base level. Requests and commands
 //! have no added fields.
 
 use super::FormatLevel;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cell::Cell;
-use std::ops::{Add, Deref, DerefMut, Sub};
+use std::ops::{Deref, DerefMut};
 
 /// A field that was added in format level `LEVEL`.
 ///
@@ -33,7 +33,7 @@ struct Levels {
 }
 
 thread_local! {
-    static LEVELS: Cell<Levels> = const { Cell::new(Levels { allowed: FormatLevel::FIRST, used: FormatLevel::FIRST }) };
+    static LEVELS: Cell<Levels> = const { Cell::new(Levels { allowed: FormatLevel::BASE, used: FormatLevel::BASE }) };
 }
 
 /// Restores the previous value of `LEVELS` when dropped, even during a panic.
@@ -50,7 +50,7 @@ impl Drop for Restore {
 /// Returns its result, and the highest level of any field that it actually encoded or decoded.
 pub fn at_level<T>(level: FormatLevel, code: impl FnOnce() -> T) -> (T, FormatLevel) {
     // The guard restores the thread's previous levels on return.
-    let _outer = Restore(LEVELS.replace(Levels { allowed: level, used: FormatLevel::FIRST }));
+    let _outer = Restore(LEVELS.replace(Levels { allowed: level, used: FormatLevel::BASE }));
     (code(), LEVELS.get().used)
 }
 
@@ -86,22 +86,6 @@ impl<'de, const LEVEL: u16, T: Deserialize<'de> + Default> Deserialize<'de> for 
     }
 }
 
-/// A value that is always encoded with its fields up to the format level `LEVEL`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AtLevel<const LEVEL: u16, T>(pub T);
-
-impl<const LEVEL: u16, T: Serialize> Serialize for AtLevel<LEVEL, T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        at_level(FormatLevel(LEVEL), || self.0.serialize(serializer)).0
-    }
-}
-
-impl<'de, const LEVEL: u16, T: Deserialize<'de>> Deserialize<'de> for AtLevel<LEVEL, T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        at_level(FormatLevel(LEVEL), || T::deserialize(deserializer)).0.map(AtLevel)
-    }
-}
-
 impl<const LEVEL: u16, T> From<T> for Added<LEVEL, T> {
     fn from(value: T) -> Self {
         Added(value)
@@ -122,44 +106,33 @@ impl<const LEVEL: u16, T> DerefMut for Added<LEVEL, T> {
     }
 }
 
-impl<const LEVEL: u16, T: Add<Output = T>> Add for Added<LEVEL, T> {
-    type Output = Self;
-
-    fn add(self, other: Self) -> Self {
-        Added(self.0 + other.0)
-    }
-}
-
-impl<const LEVEL: u16, T: Sub<Output = T>> Sub for Added<LEVEL, T> {
-    type Output = Self;
-
-    fn sub(self, other: Self) -> Self {
-        Added(self.0 - other.0)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::encoding::{decode, decode_at, encode, encode_at};
 
+    const BASE: u16 = FormatLevel::BASE.0;
+
     #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-    struct Grown(u8, Added<2, u8>, Added<4, u8>);
+    struct Grown(u8, Added<{ BASE + 1 }, u8>, Added<{ BASE + 3 }, u8>);
 
     /// Encoding at a format level includes only the fields added up to it, even in nested values.
     #[test]
     fn each_level_has_the_fields_up_to_it_also_inside_of_other_values() {
-        // The three fields of `Grown` exist from levels 1, 2 and 4, and hold those numbers.
         let page = (vec![Grown(1, Added(2), Added(4)); 2], 9_u8);
         // Each case is (requested level, lowest level with the same bytes, bytes of one `Grown`).
+        // Levels count from `BASE`.
         // The encoding of `page` is the vector's length, both items, and the 9.
         for (level, expected_lowest, item_bytes) in
-            [(1, 1, &[1][..]), (2, 2, &[1, 2]), (3, 2, &[1, 2]), (4, 4, &[1, 2, 4])]
+            [(0, 0, &[1][..]), (1, 1, &[1, 2]), (2, 1, &[1, 2]), (3, 3, &[1, 2, 4])]
         {
-            let (bytes, lowest) = encode_at(FormatLevel(level), &page);
+            let (bytes, lowest) = encode_at(FormatLevel(BASE + level), &page);
             assert_eq!(
                 (&bytes, lowest),
-                (&[&[2], item_bytes, item_bytes, &[9]].concat(), FormatLevel(expected_lowest))
+                (
+                    &[&[2], item_bytes, item_bytes, &[9]].concat(),
+                    FormatLevel(BASE + expected_lowest)
+                )
             );
             let field = |index: usize| item_bytes.get(index).copied().unwrap_or_default();
             assert_eq!(
@@ -171,7 +144,7 @@ mod tests {
         assert_eq!(
             decode(&encode(&page)),
             Ok((vec![(1_u8,); 2], 9_u8)),
-            "the type without the fields reads the first level"
+            "the type without the fields reads the base level"
         );
     }
 }

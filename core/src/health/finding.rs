@@ -270,7 +270,7 @@ impl ClusterSummary {
         };
 
         let degraded =
-            self.storage_troubled.iter().filter(|node| node.is_degraded() && !*node.is_explained);
+            self.storage_troubled.iter().filter(|node| node.is_degraded() && !node.is_explained);
         // A full node is still listed if it is also unreachable.
         degraded.filter(move |node| node.unreachable.is_some() || !is_full(node.address.node))
     }

@@ -3,9 +3,10 @@
 use crate::limit::{OVERLOAD_AFTER_MS, OVERLOAD_QUIET_MS};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use strum::VariantArray;
 
 /// A limit at which a gateway refuses requests with `SlowDown`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, VariantArray)]
 pub enum GatewayLimit {
     /// The memory for transfers, or a user's share of it.
     Memory,
@@ -21,8 +22,7 @@ pub enum GatewayLimit {
 
 impl GatewayLimit {
     /// All limits.
-    pub const ALL: [GatewayLimit; 5] =
-        [Self::Memory, Self::Requests, Self::SignedChunks, Self::Unsigned, Self::Leader];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 
     /// Returns why a request is refused at this limit.
     #[must_use]

@@ -133,7 +133,7 @@ impl ObservedHosts<'_> {
             .iter()
             .map(|node| (node.address.address.ip(), node.location.host.as_str()))
             .collect();
-        let is_on_host = |member: &&MetadataNodeInfo| match &*member.host {
+        let is_on_host = |member: &&MetadataNodeInfo| match &member.host {
             Some(member_machine) => Some(member_machine) == machine,
             // The member has no known machine, so find its host by IP address.
             None => member_host(member.address, &hosts) == *host,

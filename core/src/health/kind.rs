@@ -1,6 +1,8 @@
 //! The list of all kinds of problems: their names, what they mean for the cluster, and who finds
 //! them.
 
+use strum::IntoStaticStr;
+
 /// One row of the table of problem kinds.
 struct KindRow {
     name: &'static str,
@@ -49,7 +51,7 @@ problem_kinds! {
     ChunksNeedOneDomain    "chunks_need_one_domain"    Degraded    Leader;
     MajorityInOneDomain    "majority_in_one_domain"    Degraded    Leader;
     NoRecentBackup         "no_recent_backup"          Degraded    Leader;
-    NoSpaceForBackup       "no_room_for_backup"        Degraded    Leader;
+    NoSpaceForBackup       "no_space_for_backup"        Degraded    Leader;
     MetadataNodesDegraded  "metadata_nodes_degraded"   Degraded    Leader;
     MetadataNodesBehind    "metadata_nodes_behind"     Degraded    Leader;
     MetadataNodeStalled    "metadata_node_stalled"     Degraded    Leader;
@@ -165,7 +167,8 @@ pub enum Finder {
 }
 
 /// How soon a problem needs an operator. Later variants are worse.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Severity {
     /// The operator should know, but nothing is broken. The cluster counts as healthy.
     Notice,
@@ -181,11 +184,6 @@ impl Severity {
     /// Returns the name of the severity in `status` and in metrics.
     #[must_use]
     pub fn word(self) -> &'static str {
-        match self {
-            Severity::Notice => "notice",
-            Severity::Unknown => "unknown",
-            Severity::Warning => "warning",
-            Severity::Critical => "critical",
-        }
+        self.into()
     }
 }

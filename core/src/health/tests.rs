@@ -192,36 +192,6 @@ fn every_alarm_belongs_to_a_problem_and_every_problem_raises_an_alarm() {
 }
 
 #[test]
-fn a_client_of_the_previous_release_can_decode_all_problems_and_gets_the_same_verdict() {
-    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../support/formats/releases");
-    let catalog = ["0.1.0", "0.2.0"]
-        .map(|release| std::fs::read_to_string(releases.join(release).join("core.txt")).unwrap())
-        .concat();
-    let released_variants =
-        catalog.lines().filter(|line| line.starts_with("type Problem::")).count();
-
-    for problem in all_problems() {
-        let summary = ClusterSummary { problems: vec![problem.clone()], ..healthy_summary() };
-        assert_eq!(summary.clone().limited_to(FormatLevel::NEWEST), summary);
-
-        // The first encoded byte is the index of the variant.
-        let old_summary = summary.clone().limited_to(FormatLevel::SECOND);
-        assert!(
-            old_summary
-                .problems
-                .iter()
-                .all(|sent| usize::from(crate::encoding::encode(sent)[0]) < released_variants),
-            "{problem:?}"
-        );
-
-        // Both clients must agree on whether the cluster is healthy, and whether it is critical.
-        let is_critical =
-            |summary: &ClusterSummary| summary.severity().map(|worst| worst == Severity::Critical);
-        assert_eq!(is_critical(&old_summary), is_critical(&summary), "{problem:?}");
-    }
-}
-
-#[test]
 fn only_a_new_cluster_is_healthy_without_a_recent_backup() {
     // Returns the problems of a cluster that is `minutes` old. An age of `None` means no backup.
     let problems = |minutes: u64, backup_age_ms| {

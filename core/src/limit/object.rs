@@ -20,10 +20,6 @@ pub const PART_BYTES_MIN: u64 = 5 * 1024 * 1024;
 pub const MULTIPART_IDLE_DAYS: u32 = 7;
 /// Maximum number of parts that one log entry frees, and of multipart uploads that it aborts.
 pub const FREED_PARTS_PER_ENTRY_MAX: usize = 256;
-/// Number of old object versions and multipart parts that one log entry indexes after an upgrade.
-///
-/// An entry may exceed this to finish the parts of one upload.
-pub const INDEXED_REFERENCES_PER_ENTRY: usize = 512;
 
 /// Maximum number of non-object rows that an object listing skips for one page.
 pub const PASSED_KEYS_MAX: usize = 4096;

@@ -40,14 +40,10 @@ pub const SWEEP_PAUSE_MS: u64 = 10_000;
 /// groups, auditing 10 million chunks in full groups takes about 3.5 hours.
 pub const AUDIT_PAUSE_MS: u64 = 5_000;
 
-/// Number of groups in one page of a recount of the census. Part of format level 3.
+/// Number of groups in one page of a recount of the census. Part of the format.
 pub const CENSUS_PAGE_GROUPS: usize = 512;
 /// Maximum number of groups that one request reads to find the chunks at risk.
 pub const ASSESSED_GROUPS_MAX: usize = 2048;
-/// Maximum number of groups that a census in memory lists for each weakness, at 150 bytes each.
-pub const WEAK_GROUPS_IN_MEMORY_MAX: usize = 16_384;
-/// Maximum number of changed rows that wait for a census in memory. With more, it starts over.
-pub const CHANGED_GROUPS_MAX: usize = 262_144;
 
 /// Maximum number of replicas that repair creates at once in the whole cluster.
 pub const REPAIR_COPIES_MAX: usize = 4096;
@@ -89,8 +85,8 @@ pub const SALVAGES_TRACKED_MAX: usize = REPAIR_BACKLOG_MAX * super::CHUNKS_PER_G
 pub const PENDING_COPY_LEASE_MS: u64 = 30_000;
 /// Time that repair waits for a host before creating a temporary replica, in milliseconds.
 ///
-/// A temporary ("stand-in") replica shares a host with another. The delay is longer than a reboot.
-pub const STAND_IN_DELAY_MS: u64 = 30 * 60 * 1000;
+/// A temporary replica shares a host with another. The delay is longer than a reboot.
+pub const TEMPORARY_REPLICA_DELAY_MS: u64 = 30 * 60 * 1000;
 /// A temporary replica that can wait goes only to a disk that is at most this full, in percent.
 pub const TEMPORARY_FILL_PERCENT: u64 = 50;
 /// No temporary replica fills a disk beyond this percentage. The rest is left for uploads.
@@ -130,12 +126,5 @@ pub const ENCODING_BYTES_PER_NODE_MAX: u64 = 128 << 20;
 pub const ENCODING_LEASE_MS: u64 = 3 * 60 * 1000;
 /// Maximum age of backups of the metadata while erasure coding waits for one, in milliseconds.
 pub const CODING_BACKUP_AGE_MS: u64 = 30 * 1000;
-/// Replaces [`CODING_BACKUP_AGE_MS`] for a node of 0.2.0, whose backups each copy all metadata.
-pub const CODING_FULL_BACKUP_AGE_MS: u64 = 5 * 60 * 1000;
-/// Erasure coding is held back this long after a client too old to read it is seen, in
-/// milliseconds.
-pub const OLD_CLIENT_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// Maximum number of recorded clients that cannot read coded data.
-pub const OLD_CLIENTS_MAX: usize = 64;
 /// Number of blobs that one request of `erasure status` reads.
 pub const SURVEYED_BLOBS_MAX: usize = 1024;

@@ -22,12 +22,11 @@ fn load(available_bytes: u64) -> StorageLoad {
 /// The heartbeat's free space is set to `incarnation`, so tests can see which heartbeat was
 /// accepted.
 fn heartbeat(tracker: &mut HealthTracker, node: u64, incarnation: u64, at: u64) {
-    let is_leaving = false;
     tracker.record_heartbeat(
         NodeId(node),
         Incarnation(incarnation),
         load(incarnation),
-        is_leaving,
+        Presence::Staying,
         seconds(at),
     );
 }
@@ -162,9 +161,8 @@ fn live_nodes_are_candidates_and_unknown_ones_only_under_a_new_leader() {
     let mut tracker = tracker();
     let busy = StorageLoad { writes: 4, ..load(7) };
     let full = StorageLoad { refuses_chunks: true, ..load(7) };
-    let is_leaving = false;
-    tracker.record_heartbeat(NodeId(1), Incarnation(1), busy, is_leaving, seconds(3));
-    tracker.record_heartbeat(NodeId(2), Incarnation(1), full, is_leaving, seconds(3));
+    tracker.record_heartbeat(NodeId(1), Incarnation(1), busy, Presence::Staying, seconds(3));
+    tracker.record_heartbeat(NodeId(2), Incarnation(1), full, Presence::Staying, seconds(3));
 
     let registered = || (1..=3).map(|node| (NodeId(node), Domains::default()));
     let alive = PlacementCandidate {
@@ -216,7 +214,7 @@ fn a_candidate_that_several_nodes_report_as_slow_is_slow_unless_it_is_leaving() 
     assert!(tracker.status(NodeId(3), seconds(4)).slow);
 
     // Node 3 announces that it is leaving.
-    tracker.record_heartbeat(NodeId(3), Incarnation(1), load(1), true, seconds(4));
+    tracker.record_heartbeat(NodeId(3), Incarnation(1), load(1), Presence::Leaving, seconds(4));
     assert!(!tracker.status(NodeId(3), seconds(4)).slow);
 }
 
@@ -277,10 +275,10 @@ fn a_leaving_node_gets_no_work_and_is_dead_only_after_the_window() {
     heartbeat(&mut tracker, 1, 2, 40);
 
     // The next two heartbeats announce that the node is leaving.
-    tracker.record_heartbeat(NODE, Incarnation(1), load(1), true, seconds(40));
+    tracker.record_heartbeat(NODE, Incarnation(1), load(1), Presence::Leaving, seconds(40));
     assert_eq!(health(&tracker, [40]), [Health::Alive], "an earlier incarnation does not count");
 
-    tracker.record_heartbeat(NODE, Incarnation(2), load(1), true, seconds(40));
+    tracker.record_heartbeat(NODE, Incarnation(2), load(1), Presence::Leaving, seconds(40));
     assert_eq!(tracker.candidates([NODE].map(|node| (node, Domains::default())), seconds(40)), []);
     assert_eq!(health(&tracker, [40, 69, 70]), [Health::Suspect, Health::Suspect, Health::Dead]);
 

@@ -42,9 +42,8 @@ mod writer;
 pub use permit::Permit;
 pub use way::GrantPaths;
 
-use crate::format::Behaviour;
 use crate::id::{InodeId, MountId, Revision, Role};
-use crate::meta::cluster::{access_key, revocation, upgrade};
+use crate::meta::cluster::{access_key, revocation};
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::{NOBODY, Requester};
 use crate::meta::inode::{description, inodes, version};
@@ -103,11 +102,13 @@ impl<'v> Access<'v> {
             return Err(Refusal::Revoked.into());
         }
 
-        let requester = Requester::read(view, &user, caller.is_privileged())?;
-        let is_disabled_administrator = caller.is_privileged()
-            && *caller != Caller::Cluster
-            && user::is_disabled(view, &user)?
-            && upgrade::format_level(view)?.has(Behaviour::DisablesAdministrators);
+        let requester = if caller.is_privileged() {
+            Requester::privileged(&user)
+        } else {
+            Requester::read(view, &user)?
+        };
+        let is_disabled_administrator =
+            caller.is_privileged() && *caller != Caller::Cluster && user::is_disabled(view, &user)?;
         if requester.is_disabled || is_disabled_administrator {
             return Err(Refusal::UserDisabled { user }.into());
         }

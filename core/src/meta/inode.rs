@@ -14,7 +14,6 @@ pub mod fence;
 pub mod grants;
 pub mod hold;
 pub mod inodes;
-pub mod kept_index;
 pub mod mark;
 pub mod need;
 pub mod overdraft;

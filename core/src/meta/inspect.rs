@@ -1,6 +1,7 @@
 //! The rows of the metadata state, for tools that check it.
 
 pub use super::delegation::check::check_delegations;
+pub use super::inode::past::kept_blob;
 pub use super::record::*;
 pub use super::replica::census::find_census_error;
 pub use super::state::{StateRecord, record};

@@ -30,8 +30,8 @@ use std::ops::RangeBounds;
 /// A value that can be stored in a table. The order of its fields and variants is the storage
 /// format.
 pub trait Record: Serialize + DeserializeOwned {
-    /// The first version of the format.
-    const VERSION: u8;
+    /// The version that the base format level writes.
+    const VERSION: u8 = 1;
     /// The later versions in order, each with the level whose [added fields](crate::format::Added)
     /// it includes.
     ///
@@ -46,8 +46,7 @@ pub trait Record: Serialize + DeserializeOwned {
     /// Encodes the record in the newest version that a cluster at `level` supports.
     fn to_bytes(&self, level: FormatLevel) -> Vec<u8> {
         let later_version = Self::LATER.iter().rfind(|(_, since)| *since <= level);
-        let (version, level) =
-            later_version.copied().unwrap_or((Self::VERSION, FormatLevel::FIRST));
+        let (version, level) = later_version.copied().unwrap_or((Self::VERSION, FormatLevel::BASE));
         // Write the version byte, then only the fields that exist at that version's level.
         at_level(level, || encoding::encode_after(&[version], self)).0
     }
@@ -57,16 +56,14 @@ pub trait Record: Serialize + DeserializeOwned {
         // The first byte is the version. Its format level determines which fields follow.
         let (version, bytes) = bytes.split_first()?;
         let mut versions =
-            [(Self::VERSION, FormatLevel::FIRST)].into_iter().chain(Self::LATER.iter().copied());
+            [(Self::VERSION, FormatLevel::BASE)].into_iter().chain(Self::LATER.iter().copied());
         let (_, level) = versions.find(|(candidate, _)| candidate == version)?;
         encoding::decode_at(level, bytes).ok().filter(Self::is_sound)
     }
 }
 
 /// The value of a table that has only keys.
-impl Record for () {
-    const VERSION: u8 = 1;
-}
+impl Record for () {}
 
 /// A table of records `V`, ordered by their keys `K`.
 pub struct Table<K, V> {
@@ -88,7 +85,7 @@ impl<K: Key, V: Record> Table<K, V> {
     /// Declares a table. Its number is the first byte of its keys, and its name is for error
     /// messages.
     pub const fn new(number: u8, name: &'static str) -> Self {
-        Table { number, name, level: FormatLevel::FIRST, rows: PhantomData }
+        Table { number, name, level: FormatLevel::BASE, rows: PhantomData }
     }
 
     /// Declares that only clusters at `level` or above have the table.

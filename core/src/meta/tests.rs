@@ -4,6 +4,8 @@ mod access;
 mod boundary;
 mod budget;
 mod census;
+#[path = "../../tests/consistency/checker.rs"]
+mod checker;
 mod client;
 mod coding;
 mod consistency;
@@ -65,7 +67,6 @@ mod snapshot;
 mod start;
 mod stored_types;
 mod surplus;
-mod synthetic;
 mod times;
 mod trash;
 mod trash_bound;
@@ -89,7 +90,7 @@ use super::tree::listing::list;
 use super::tree::replication::show_replication;
 use super::*;
 use crate::checksum::Digest;
-use crate::format::{Behaviour, FormatLevel};
+use crate::format::FormatLevel;
 use crate::id::{
     BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, Incarnation,
     InodeId, NodeId, OperationId, RequestId, Revision, StoreId, UploadNonce,
@@ -217,8 +218,6 @@ pub struct Machine {
     pub operation: OperationId,
     /// The session of the next requests.
     pub session: Option<crate::id::SessionId>,
-    /// The format level at which the cluster started.
-    level: FormatLevel,
     /// True if all tables are checked after each entry.
     is_checked: bool,
     /// The target and precondition of each open upload, which a real client would remember.
@@ -234,17 +233,12 @@ fn delete_grace_ms() -> u64 {
 impl Machine {
     /// Creates a cluster with storage nodes 1 to `nodes`.
     pub fn with_nodes(nodes: u64) -> Machine {
-        Machine::at_level(FormatLevel::NEWEST, nodes)
-    }
-
-    /// Creates a cluster at the given format level, with storage nodes 1 to `nodes`.
-    pub fn at_level(level: FormatLevel, nodes: u64) -> Machine {
+        let level = FormatLevel::NEWEST;
         let mut machine = Machine { user: ADMIN, ..Machine::default() };
         let settings = ClusterSettings::default();
         machine
             .apply(Initialise { level, cluster: ClusterId(1), settings, secret: SECRET })
             .unwrap();
-        machine.level = level;
         machine.state.scan_limit_max.set(0);
 
         for node in 1..=nodes {
@@ -283,9 +277,7 @@ impl Machine {
     /// Builds the log entry for a command, with the current time and user.
     pub fn entry(&self, command: impl Into<Proposal>) -> Entry {
         let mut entry = Entry::new(ClusterTime(self.now), self.leadership, self.caller(), command);
-        // Entries carry a wall time only at format levels where the state machine records events.
-        *entry.wall_time =
-            self.level.has(Behaviour::EventsInApply).then_some(WallTime(START.0 + self.now));
+        entry.wall_time = WallTime(START.0 + self.now);
         entry
     }
 
@@ -356,9 +348,7 @@ impl Machine {
     /// Registers a storage node. `boot` identifies its process start, and `store` its data on disk.
     pub fn register(&mut self, node: u64, boot: u128, store: u128) -> Result<Incarnation, Refusal> {
         let address = SocketAddr::from(([10, 0, 0, 1], 7000));
-        // A cluster at a level that this build no longer runs has nodes of an older build.
-        let mut build = crate::build::Build::default();
-        build.levels.oldest = build.levels.oldest.min(self.level);
+        let build = crate::build::Build::default();
 
         self.apply(RegisterNode {
             build,

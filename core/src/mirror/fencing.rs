@@ -52,9 +52,9 @@ mod tests {
             is_held: false,
             files: 0,
             bytes: 0,
-            data_bytes: None.into(),
-            exceeds_limits: false.into(),
-            reads: None.into(),
+            data_bytes: 0,
+            exceeds_limits: false,
+            reads: None,
         }
     }
 

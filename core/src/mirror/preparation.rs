@@ -480,7 +480,7 @@ impl Planner<'_> {
         }
         for user in &deleted.home_of {
             let key = SetupKey::Home(user.clone());
-            let home = self.facts.users.get(user).and_then(|info| *info.home);
+            let home = self.facts.users.get(user).and_then(|info| info.home);
             if home == Some(deleted.directory) && !excluded.contains_key(&key) && is_unset(key) {
                 items.push(SetupItem::Home { user: user.clone(), directory });
             }

@@ -10,8 +10,6 @@ use std::time::Duration;
 
 /// A mount that hangs or is cut off counts as a writer for this long.
 const REPORT_VALIDITY: Duration = Duration::from_secs(600);
-/// A client of 0.2.0 may have open files for this long after its last request.
-const UNREPORTING_CLIENT_VALIDITY: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of mounts that are tracked for one source.
 const MOUNTS_MAX: usize = 1024;
 
@@ -24,19 +22,13 @@ pub struct WriterTable {
     mounts: BTreeMap<InodeId, BTreeMap<SourceWriter, Duration>>,
     /// The writers at each source's last demotion. They stay after their writes have failed.
     interrupted: BTreeMap<InodeId, BTreeSet<SourceWriter>>,
-    /// Until this time, there may be mounts that do not report their writes.
-    incomplete_until: Duration,
 }
 
 impl WriterTable {
     /// Returns the table for a Raft term. It has no writers yet, because another node may have led.
     pub fn in_term(&mut self, term: u64) -> &mut WriterTable {
         if self.term != term {
-            *self = WriterTable {
-                term,
-                incomplete_until: self.incomplete_until,
-                ..WriterTable::default()
-            };
+            *self = WriterTable { term, ..WriterTable::default() };
         }
         self
     }
@@ -69,11 +61,6 @@ impl WriterTable {
         }
     }
 
-    /// Records a request from a client that is too old to report its writes.
-    pub fn handle_unreporting_client(&mut self, now: Duration) {
-        self.incomplete_until = now + UNREPORTING_CLIENT_VALIDITY;
-    }
-
     /// Forgets a source's last demotion, because it has been writable since.
     pub fn forget_demotion(&mut self, root: InodeId) {
         self.interrupted.remove(&root);
@@ -100,7 +87,7 @@ impl WriterTable {
 
         let has_writers = !writers.is_empty();
         let has_missed_demotion = is_demoted && interrupted.is_none();
-        let is_certain = has_writers || (!has_missed_demotion && now >= self.incomplete_until);
+        let is_certain = has_writers || !has_missed_demotion;
         SourceWriters {
             named: writers.into_iter().take(NAMED_WRITERS_MAX).collect(),
             has_writers: is_certain.then_some(has_writers),
@@ -136,15 +123,5 @@ mod tests {
         table.handle_demotion(now, root, Vec::new());
         assert_eq!(has_writers(&table), Some(false));
         assert_eq!(has_writers(table.in_term(2)), None);
-    }
-
-    #[test]
-    fn a_source_with_old_clients_does_not_claim_that_nobody_was_writing() {
-        let now = Duration::ZERO;
-        let mut table = WriterTable::default();
-
-        table.handle_unreporting_client(now);
-        table.handle_demotion(now, InodeId::ROOT, Vec::new());
-        assert_eq!(table.list(now, InodeId::ROOT, true, Vec::new()).has_writers, None);
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::{BitAnd, BitOr};
 use std::str::FromStr;
+use strum::{Display, IntoStaticStr, VariantArray};
 
 /// The built-in group of all users.
 pub const EVERYONE: &str = "everyone";
@@ -21,7 +22,21 @@ pub const OBSERVERS: &str = "observers";
 pub const HOMES: &str = "home";
 
 /// A permission on a directory and everything below it. No right implies another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    IntoStaticStr,
+    Display,
+    VariantArray,
+)]
+#[strum(serialize_all = "lowercase")]
 pub enum Right {
     /// Allows listing names.
     List,
@@ -35,23 +50,12 @@ pub enum Right {
 
 impl Right {
     /// All rights, in the order in which they are shown.
-    pub const ALL: [Right; 4] = [Right::List, Right::Read, Right::Write, Right::Manage];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 
     /// Returns the name of the right, such as `read`.
     #[must_use]
     pub fn word(self) -> &'static str {
-        match self {
-            Right::List => "list",
-            Right::Read => "read",
-            Right::Write => "write",
-            Right::Manage => "manage",
-        }
-    }
-}
-
-impl fmt::Display for Right {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        self.into()
     }
 }
 
@@ -86,6 +90,12 @@ impl Rights {
     /// Returns the rights in the order of [`Right::ALL`].
     pub fn iter(self) -> impl Iterator<Item = Right> {
         Right::ALL.into_iter().filter(move |right| self.has(*right))
+    }
+
+    /// Returns the names of the rights.
+    #[must_use]
+    pub fn words(self) -> Vec<&'static str> {
+        self.iter().map(Right::word).collect()
     }
 }
 
@@ -160,7 +170,8 @@ impl FromStr for Rights {
 }
 
 /// The user or group that a grant applies to.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Principal {
     /// The client with this name in its certificate.
     User(String),
@@ -187,10 +198,7 @@ impl Principal {
     /// Returns `user` or `group`.
     #[must_use]
     pub fn kind(&self) -> &'static str {
-        match self {
-            Principal::User(_) => "user",
-            Principal::Group(_) => "group",
-        }
+        self.into()
     }
 }
 
@@ -201,12 +209,14 @@ impl fmt::Display for Principal {
 }
 
 /// Adds a user, so that it can be a member of groups.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddUser {
     /// The name in the user's certificates.
     pub name: String,
     /// A directory on which the user gets all rights.
     pub home: Option<Home>,
+    /// The user's settings. If they have an owner, a new home gets that owner and the mode 0700.
+    pub settings: super::UserSettings,
 }
 
 /// An existing grant that would give others access to a new user's home directory.

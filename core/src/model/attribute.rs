@@ -222,7 +222,7 @@ impl ExtendedAttributes {
     }
 
     /// Sets or removes one attribute. Does not update the file mode if the attribute is an ACL.
-    pub(crate) fn change(&mut self, ExtendedChange { name, value }: &ExtendedChange) {
+    pub(super) fn change(&mut self, ExtendedChange { name, value }: &ExtendedChange) {
         match value {
             Some(value) => self.0.insert(name.clone(), value.clone()),
             None => self.0.remove(name),
@@ -239,35 +239,38 @@ pub struct SetAttributes {
     pub target: FileTarget,
     /// The new time, permissions and owner.
     pub change: AttributeChange,
+    /// Sets only a part of the owner, and takes precedence over `change.owner`.
+    pub owner: Option<OwnerChange>,
     /// The extended attribute to change, if any.
     pub extended: Option<ExtendedChange>,
 }
 
-/// Changes a file's user id, group id or both, as chown(2) does, along with other attributes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChangeOwner {
-    /// The file or directory.
-    pub target: FileTarget,
+impl SetAttributes {
+    /// Returns the full attribute change for a file with the `stored` owner.
+    #[must_use]
+    pub fn completed(&self, stored: Option<FileOwner>) -> AttributeChange {
+        let owner = self.owner.map(|change| change.apply(stored)).or(self.change.owner);
+        AttributeChange { owner, ..self.change }
+    }
+}
+
+/// Changes a file's user id, group id or both, as chown(2) does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnerChange {
     /// The new user id, if any.
     pub user: Option<u32>,
     /// The new group id, if any.
     pub group: Option<u32>,
     /// The owner that is assumed if the file has none.
     pub default: FileOwner,
-    /// The changes of other attributes.
-    pub change: AttributeChange,
 }
 
-impl ChangeOwner {
-    /// Returns the full attribute change, taking missing ids from the `stored` owner.
+impl OwnerChange {
+    /// Returns the new owner, taking missing ids from the `stored` one.
     #[must_use]
-    pub fn completed(&self, stored: Option<FileOwner>) -> AttributeChange {
+    pub fn apply(self, stored: Option<FileOwner>) -> FileOwner {
         let old = stored.unwrap_or(self.default);
-        let owner = FileOwner {
-            user: self.user.unwrap_or(old.user),
-            group: self.group.unwrap_or(old.group),
-        };
-        AttributeChange { owner: Some(owner), ..self.change }
+        FileOwner { user: self.user.unwrap_or(old.user), group: self.group.unwrap_or(old.group) }
     }
 }
 

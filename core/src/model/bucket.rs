@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
+use strum::{Display, IntoStaticStr};
 
 /// The name of a bucket and of its directory.
 ///
@@ -102,7 +103,8 @@ pub struct BucketInfo {
 }
 
 /// Whether a bucket keeps the objects that are deleted or replaced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Versioning {
     /// Versioning was never enabled. A bucket cannot return to this state.
     Off,
@@ -285,21 +287,26 @@ pub struct ChangeBucket {
 pub type ChangedGrants = Vec<(Principal, ChangedGrant)>;
 
 /// A new value for one setting of a bucket.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum BucketChange {
     /// Enables or suspends versioning.
     Versioning(Versioning),
     /// Enables object lock, or changes its default. Versioning must be enabled.
+    #[strum(to_string = "object lock")]
     Locking(Locking),
     /// Replaces the lifecycle rules.
+    #[strum(to_string = "lifecycle rules")]
     Lifecycle(Vec<LifecycleRule>),
     /// Replaces the CORS rules.
+    #[strum(to_string = "CORS rules")]
     Cors(Vec<CorsRule>),
     /// Replaces the tags.
     Tags(BTreeMap<String, String>),
     /// Replaces the grants on the directory, except those of the policy.
     ///
     /// The owner keeps all rights.
+    #[strum(to_string = "ACL")]
     Acl(BucketAcl),
     /// Replaces the policy: withdraws the old policy's grants, and adds the new ones.
     Policy(Option<BucketPolicy>),
@@ -316,21 +323,6 @@ impl BucketChange {
             BucketChange::Policy(_) => Some(BucketChange::Policy(None)),
             BucketChange::Versioning(_) | BucketChange::Locking(_) | BucketChange::Acl(_) => None,
         }
-    }
-}
-
-impl fmt::Display for BucketChange {
-    /// Shows the name of the setting.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            BucketChange::Versioning(_) => "versioning",
-            BucketChange::Locking(_) => "object lock",
-            BucketChange::Lifecycle(_) => "lifecycle rules",
-            BucketChange::Cors(_) => "CORS rules",
-            BucketChange::Tags(_) => "tags",
-            BucketChange::Acl(_) => "ACL",
-            BucketChange::Policy(_) => "policy",
-        })
     }
 }
 

@@ -5,11 +5,12 @@ use crate::id::NodeName;
 use crate::settings::SettingChange;
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::net::SocketAddr;
+use strum::Display;
 
 /// The administrative state of a storage node, which is independent of its health.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum NodeMode {
     /// The node is used as usual.
     #[default]
@@ -46,17 +47,6 @@ impl NodeMode {
     }
 }
 
-impl fmt::Display for NodeMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            NodeMode::Active => "active",
-            NodeMode::Maintenance { .. } => "maintenance",
-            NodeMode::Draining => "draining",
-            NodeMode::Removed => "removed",
-        })
-    }
-}
-
 /// Changes the mode of a storage node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetNodeMode {
@@ -88,8 +78,20 @@ pub struct ChangeSettings {
 
 /// The health of a storage node, judged by its heartbeats.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    Display,
 )]
+#[strum(serialize_all = "lowercase")]
 pub enum Health {
     /// The leader was elected too recently to judge the node.
     #[default]
@@ -102,17 +104,6 @@ pub enum Health {
     Suspect,
     /// The node has sent no heartbeat for `dead_after_ms`. Its replicas no longer count.
     Dead,
-}
-
-impl fmt::Display for Health {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Health::Unknown => "unknown",
-            Health::Alive => "alive",
-            Health::Suspect => "suspect",
-            Health::Dead => "dead",
-        })
-    }
 }
 
 /// The id and the network address of a node.

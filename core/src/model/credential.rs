@@ -20,7 +20,7 @@ pub enum CredentialId {
     AccessKey(AccessKeyId),
     /// Rights of a user or group on a directory. The cluster records who granted each right.
     Grant(InodeId, Principal, Rights),
-    /// A user's membership of a group. Added in format level 3.
+    /// A user's membership of a group.
     Membership(GroupMembership),
 }
 
@@ -42,8 +42,7 @@ impl fmt::Display for GroupMembership {
 /// The creator of a credential.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Maker {
-    /// The creator was not recorded: the credential predates format level 2, or the cluster first
-    /// saw it when it was used.
+    /// The creator was not recorded: the cluster first saw the credential when it was used.
     #[default]
     Unknown,
     /// The recovery key certified the credential.

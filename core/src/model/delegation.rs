@@ -1,8 +1,8 @@
 //! Batches of a mount's changes, and the [delegations](crate::delegation) that they ask for.
 
 use super::{
-    ChangeOwner, Commit, Committed, DeleteFile, DirectoryInfo, FileInfo, FileOwner, ListEntry,
-    MakeDirectory, MoveName, MovedName, RemoveDirectory, RequestKey, SetAttributes,
+    Commit, Committed, DeleteFile, DirectoryInfo, FileInfo, FileOwner, ListEntry, MakeDirectory,
+    MoveName, MovedName, RemoveDirectory, RequestKey, SetAttributes,
 };
 use crate::id::{DelegationId, HolderId, InodeId};
 use crate::refusal::Refusal;
@@ -62,8 +62,6 @@ pub enum Change<U> {
     MoveName(MoveName),
     /// Changes attributes.
     SetAttributes(SetAttributes),
-    /// Changes the user or the group.
-    ChangeOwner(ChangeOwner),
 }
 
 impl<U> Change<U> {
@@ -76,7 +74,6 @@ impl<U> Change<U> {
             Change::RemoveDirectory(request) => Change::RemoveDirectory(request),
             Change::MoveName(request) => Change::MoveName(request),
             Change::SetAttributes(request) => Change::SetAttributes(request),
-            Change::ChangeOwner(request) => Change::ChangeOwner(request),
         }
     }
 }
@@ -91,7 +88,6 @@ pub enum ChangeResult {
     RemoveDirectory,
     MoveName(MovedName),
     SetAttributes(ListEntry),
-    ChangeOwner(ListEntry),
 }
 
 /// What a batch does with its sender's delegation. A mount has at most one.

@@ -4,7 +4,7 @@ use super::{FileAttributes, FileInfo, FilePath};
 use crate::id::InodeId;
 use crate::name::NameBytes;
 use serde::{Deserialize, Serialize};
-use std::fmt;
+use strum::Display;
 
 /// Creates an explicit directory, which stays even when it is empty.
 ///
@@ -98,7 +98,8 @@ pub struct ExchangeNames {
 }
 
 /// Why something is in the trash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum RemovalReason {
     /// The name was removed.
     Deleted,
@@ -106,16 +107,6 @@ pub enum RemovalReason {
     Replaced,
     /// The file kept its name, but its whole contents were replaced.
     Overwritten,
-}
-
-impl fmt::Display for RemovalReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            RemovalReason::Deleted => "deleted",
-            RemovalReason::Replaced => "replaced",
-            RemovalReason::Overwritten => "overwritten",
-        })
-    }
 }
 
 /// Ends the grace period of the trash items with matching names.
@@ -138,4 +129,22 @@ pub struct Purged {
     pub bytes: u64,
     /// True if items remain, so the client must repeat the request with a new request key.
     pub more: bool,
+}
+
+/// What happens to a directory that still has entries when it is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfNotEmpty {
+    /// The directory is removed together with its last entry.
+    Defer,
+    /// The request fails.
+    Fail,
+}
+
+/// What happens if the new name of a link or a move is taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfExists {
+    /// The existing file is replaced.
+    Replace,
+    /// The request fails.
+    Fail,
 }

@@ -1,7 +1,6 @@
 //! The metadata of files and directories, as commands and queries return it.
 
 use super::{ExtendedAttributes, FileAttributes};
-use crate::format::Added;
 use crate::id::{BlobNumber, CommitNumber, InodeId, Revision};
 use crate::name::{FileName, NameBytes};
 use crate::time::FileTime;
@@ -89,9 +88,9 @@ pub struct DirectoryInfo {
     /// The number of the snapshot that contains the directory, if any.
     ///
     /// The value is [`CommitNumber::NOW`] for the virtual `.snapshots` directory itself.
-    pub snapshot: Added<2, Option<CommitNumber>>,
+    pub snapshot: Option<CommitNumber>,
     /// The kinds of settings that a directory in a snapshot had. Empty for a live directory.
-    pub past_settings: Added<3, Vec<DirectorySetting>>,
+    pub past_settings: Vec<DirectorySetting>,
 }
 
 /// A kind of setting of a directory. A restore does not bring it back.
@@ -111,7 +110,7 @@ impl DirectoryInfo {
     /// Returns the parent directory's inode id and snapshot number, if it is in a snapshot.
     #[must_use]
     pub fn parent_in_snapshot(&self) -> Option<Revision> {
-        let snapshot = (*self.snapshot)?;
+        let snapshot = self.snapshot?;
         if !self.parent.is_in_snapshots() {
             return None;
         }
@@ -181,4 +180,13 @@ impl ListEntry {
             ListEntry::Directory(info) => info.name.prefix(),
         }
     }
+}
+
+/// Whether a name belongs to a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryKind {
+    /// A directory.
+    Directory,
+    /// Anything else, including symbolic links and special files.
+    File,
 }

@@ -4,7 +4,6 @@
 //! snapshot, its *goal*. The last complete round is the *checkpoint*. See ADR 0064.
 
 use super::{Digests, ExtendedAttributes, FileAttributes, FileTarget, SnapshotSchedule};
-use crate::format::Added;
 use crate::id::{ClusterId, CommitNumber, InodeId, SessionId, SnapshotId};
 use crate::limit::MIRROR_USERS_MAX;
 use crate::time::{ClusterTime, Timestamp, WallTime, whole_milliseconds};
@@ -13,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::num::NonZeroU64;
 use std::time::Duration;
+use strum::IntoStaticStr;
 
 /// The name prefix of the users that run mirrors at their targets. No user of a source has it.
 pub const TARGET_USER_PREFIX: &str = "mirror-";
@@ -60,7 +60,7 @@ pub struct SourceRole {
     /// True if the source was made read-only for a planned switchover.
     pub is_demoted: bool,
     /// What each user's target has copied.
-    pub targets: Added<3, BTreeMap<String, MirrorCopy>>,
+    pub targets: BTreeMap<String, MirrorCopy>,
 }
 
 /// What a source knows about the copy at one target.
@@ -75,7 +75,8 @@ pub struct MirrorCopy {
 }
 
 /// How far a target has come, as its source sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum MirrorCopyState {
     /// The target has not completed a round.
     Missing,
@@ -365,8 +366,6 @@ pub enum MirrorRefusal {
     Diverged,
     #[error("a directory under a mirror's target cannot have snapshots or a mirror of its own")]
     NestedRoot,
-    #[error("the target of a mirror cannot have versioning until the upgrade is finalized")]
-    Versioning,
     #[error("the mirror needs this snapshot for its next round")]
     IsCheckpoint,
 }

@@ -532,6 +532,15 @@ pub struct PartInfo {
     pub modified: FileTime,
 }
 
+/// Whether a retention in governance mode applies to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Governance {
+    /// The retention is ignored.
+    Bypass,
+    /// The retention protects the object.
+    Enforce,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -80,3 +80,12 @@ impl fmt::Display for FileTarget {
         }
     }
 }
+
+/// Which names a given name selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameMatch {
+    /// Only the name itself.
+    Whole,
+    /// All names that start with it.
+    Prefix,
+}

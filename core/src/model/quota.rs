@@ -6,6 +6,7 @@ use crate::name::NameBytes;
 use crate::unit::ByteCount;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use strum::VariantArray;
 
 /// The limits of a directory. If both are absent, the directory has no quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +18,7 @@ pub struct Quota {
 }
 
 /// What a quota limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, VariantArray)]
 pub enum QuotaKind {
     /// The total size of the files below the directory.
     Bytes,
@@ -122,7 +123,7 @@ impl Quota {
 
 impl QuotaKind {
     /// Both kinds.
-    pub const ALL: [QuotaKind; 2] = [QuotaKind::Bytes, QuotaKind::Files];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 }
 
 impl From<Quota> for QuotaChange {

@@ -11,9 +11,23 @@ use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, SessionId};
 use crate::name::FileName;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use strum::{IntoStaticStr, VariantArray};
 
 /// The kinds of items that can reference a blob, and so prevent it from being freed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    IntoStaticStr,
+    VariantArray,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum ReferenceKind {
     /// A file with a name.
     File,
@@ -34,7 +48,8 @@ pub enum ReferenceKind {
 }
 
 /// How the data of a file, version or upload counts against its directories' quotas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum QuotaEffect {
     /// The bytes count as used.
     Used,
@@ -46,16 +61,7 @@ pub enum QuotaEffect {
 
 impl ReferenceKind {
     /// All kinds.
-    pub const ALL: [ReferenceKind; 8] = [
-        ReferenceKind::File,
-        ReferenceKind::OlderVersion,
-        ReferenceKind::Part,
-        ReferenceKind::Held,
-        ReferenceKind::Trash,
-        ReferenceKind::Displaced,
-        ReferenceKind::Upload,
-        ReferenceKind::Snapshot,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 
     /// Returns the singular and plural name of this kind, for messages.
     #[must_use]
@@ -75,16 +81,7 @@ impl ReferenceKind {
     /// Returns the name of the kind in JSON.
     #[must_use]
     pub fn key(self) -> &'static str {
-        match self {
-            ReferenceKind::File => "file",
-            ReferenceKind::OlderVersion => "older_version",
-            ReferenceKind::Part => "part",
-            ReferenceKind::Held => "held",
-            ReferenceKind::Trash => "trash",
-            ReferenceKind::Displaced => "displaced",
-            ReferenceKind::Upload => "upload",
-            ReferenceKind::Snapshot => "snapshot",
-        }
+        self.into()
     }
 
     /// Returns how references of this kind count against quotas.
@@ -238,14 +235,14 @@ pub struct SetReferenceCopies {
 ///
 /// The item then no longer raises an alarm or blocks the draining of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GiveUp {
+pub struct Abandon {
     /// The reference.
     pub reference: ReferenceId,
     /// Evidence of the loss, which the cluster verifies: a chunk group with an unavailable chunk.
     pub lost: (BlobNumber, GroupIndex),
 }
 
-/// The result of [`GiveUp`].
+/// The result of [`Abandon`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReferenceFate {
     /// Nothing changed, because every chunk has a replica on a live node or one in maintenance.
@@ -262,9 +259,9 @@ pub enum ReferenceFate {
     InSnapshot,
 }
 
-/// The result of [`GiveUp`] in the log.
+/// The result of [`Abandon`] in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GivenUp {
+pub struct AbandonedReference {
     /// The reference's inode and path. For an upload, the inode is the root.
     pub place: EventPlace,
     /// The kind of reference before it was abandoned.

@@ -1,7 +1,6 @@
 //! Storage nodes' reports about their replicas, and the results of repair orders.
 
 use crate::checksum::Digest;
-use crate::format::FormatLevel;
 use crate::id::{ChunkId, Epoch, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -175,26 +174,10 @@ pub enum OrderOutcome {
     /// The replica to copy or check cannot be read now, but may be intact.
     SourceUnreadable,
     /// The node rebuilt the chunk from its stripe, and the checksum did not match.
-    ///
-    /// Added in format level 2.
     Disagrees,
     /// The node found a replica on its disk that is not recorded, and that has damaged blocks.
-    ///
-    /// Added in format level 3.
     FoundDamaged {
         /// The checksum that is stored with the replica.
         checksum: Digest,
     },
-}
-
-impl OrderOutcome {
-    /// Returns the lowest format level whose builds can decode the outcome.
-    #[must_use]
-    pub fn level(&self) -> FormatLevel {
-        match self {
-            OrderOutcome::FoundDamaged { .. } => FormatLevel::THIRD,
-            OrderOutcome::Disagrees => FormatLevel::SECOND,
-            _ => FormatLevel::FIRST,
-        }
-    }
 }

@@ -1,7 +1,6 @@
 //! The entries of the revocation list.
 
-use super::{AccessKeyId, EVERYONE, GroupMembership, Principal, Rights};
-use crate::format::FormatLevel;
+use super::{AccessKeyId, GroupMembership, Principal, Rights};
 use crate::id::{History, InodeId, KeyId, NodeId, NodeName};
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
@@ -86,36 +85,7 @@ impl fmt::Display for Privilege {
     }
 }
 
-impl Revoked {
-    /// Returns the entry in a form that a client of this format level can decode.
-    ///
-    /// A newer entry becomes one that withdraws nothing, because clients page by position.
-    #[must_use]
-    pub fn limited_to(self, level: FormatLevel) -> Revoked {
-        if self.level() <= level {
-            return self;
-        }
-
-        Revoked::Rights {
-            directory: InodeId::ROOT,
-            principal: Principal::Group(EVERYONE.to_owned()),
-            rights: Rights::NONE,
-            time: ClusterTime(0),
-        }
-    }
-
-    /// Returns the format level that introduced this kind of entry. Older builds cannot decode it.
-    #[must_use]
-    pub fn level(&self) -> FormatLevel {
-        match self {
-            Revoked::User(_) | Revoked::Key(_) | Revoked::Member(_) | Revoked::IssuersBefore(_) => {
-                FormatLevel::FIRST
-            }
-            Revoked::AccessKey(..) | Revoked::Rights { .. } => FormatLevel::SECOND,
-            Revoked::Privilege { .. } => FormatLevel::THIRD,
-        }
-    }
-}
+impl Revoked {}
 
 impl fmt::Display for Revoked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

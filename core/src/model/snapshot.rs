@@ -1,7 +1,6 @@
 //! Snapshots of directories, and their schedules. A directory that has either is called a *root*.
 
 use super::{FileTarget, MirrorChange};
-use crate::format::Added;
 use crate::id::{CommitNumber, InodeId, SnapshotId};
 use crate::limit::{
     SCHEDULED_SNAPSHOTS_MAX, SNAPSHOT_NAME_BYTES_MAX, SNAPSHOT_NESTING_MAX, SNAPSHOT_QUOTAS_MAX,
@@ -49,13 +48,12 @@ pub struct SnapshotInfo {
     pub files: u64,
     /// The size of these files in bytes.
     pub bytes: u64,
-    /// The bytes of these files that a quota counts, which excludes holes. Absent if the snapshot
-    /// was taken below format level 3.
-    pub data_bytes: Added<3, Option<u64>>,
+    /// The bytes of these files that a quota counts, which excludes holes.
+    pub data_bytes: u64,
     /// True for the directory's one undo snapshot that was taken although a limit was reached.
-    pub exceeds_limits: Added<3, bool>,
+    pub exceeds_limits: bool,
     /// Present if the snapshot was read while it was a mirror's checkpoint.
-    pub reads: Added<3, Option<CheckpointReads>>,
+    pub reads: Option<CheckpointReads>,
 }
 
 /// The times that decide how long a mirror's checkpoint stays for its readers.

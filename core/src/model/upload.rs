@@ -81,6 +81,6 @@ pub struct MapUpload {
     /// The file ranges of the upload's next bytes, in order, and at most
     /// [`COMMIT_RANGES_MAX`](crate::limit::COMMIT_RANGES_MAX).
     ///
-    /// An empty page needs no upload, and only tests whether the cluster supports maps.
+    /// An empty page changes nothing.
     pub spans: Vec<FileSpan>,
 }

@@ -1,8 +1,11 @@
-//! Per-user settings other than groups and grants. Added in format level 2.
+//! Per-user settings other than groups and grants.
 
-use super::{AddUser, FileOwner, Quota, QuotaChange};
+mod report;
+
+pub use report::UserSettingsReport;
+
+use super::{FileOwner, Quota, QuotaChange};
 use crate::id::InodeId;
-use crate::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
 /// The settings of a user. All are unset by default.
@@ -24,17 +27,6 @@ pub struct UserSettings {
     pub is_mirror: bool,
 }
 
-/// Adds a user with initial settings.
-///
-/// If the settings have an owner, a newly created home gets that owner and the mode 0700.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetUpUser {
-    /// The name and the home.
-    pub user: AddUser,
-    /// The settings.
-    pub settings: UserSettings,
-}
-
 /// Changes a user's settings. Absent fields and existing files are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeUser {
@@ -52,20 +44,9 @@ pub struct ChangeUser {
     pub home: Option<InodeId>,
 }
 
-impl ChangeUser {
-    /// Checks that the administrator `sender` does not disable its own name.
-    ///
-    /// # Errors
-    /// [`Refusal::OwnAccess`].
-    pub fn check_sender(&self, sender: &str) -> Result<(), Refusal> {
-        let disables_sender = self.is_disabled == Some(true) && self.name == sender;
-        if disables_sender { Err(Refusal::OwnAccess) } else { Ok(()) }
-    }
-}
-
 /// Turns a user's home into a plain directory, which the user's quota no longer covers.
 ///
-/// The directory keeps its files and grants. Added in format level 3.
+/// The directory keeps its files and grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClearHome {
     /// The name of an existing user.

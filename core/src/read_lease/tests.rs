@@ -75,13 +75,13 @@ fn directory_entry(inode: InodeId, text: &str, parent: InodeId, entries: u64) ->
         attributes: ATTRIBUTES,
         changed: FileTime(0),
         extended: ExtendedAttributes::default(),
-        snapshot: None.into(),
-        past_settings: Vec::new().into(),
+        snapshot: None,
+        past_settings: Vec::new(),
     })
 }
 
 fn found(entry: Option<ListEntry>) -> FoundEntry {
-    FoundEntry { entry, rights: Rights::default(), is_sealed: false, is_read_only: false.into() }
+    FoundEntry { entry, rights: Rights::default(), is_sealed: false, is_read_only: false }
 }
 
 /// Returns the whole listing of a directory below the root.

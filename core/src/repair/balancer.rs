@@ -29,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
+use strum::IntoStaticStr;
 
 /// Maximum number of replica moves planned from one measurement of disk usage (a wave).
 const WAVE_MOVES_MAX: usize = 131_072;
@@ -43,7 +44,8 @@ const SETTLE_MAX: Duration = Duration::from_secs(30 * 60);
 const BURST_MS: i128 = 3_000;
 
 /// What rebalancing is doing.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum BalanceState {
     /// It is not known yet whether replicas should move.
     #[default]
@@ -60,12 +62,7 @@ impl BalanceState {
     /// Returns the name of the state in lower case.
     #[must_use]
     pub fn word(self) -> &'static str {
-        match self {
-            BalanceState::Searching => "searching",
-            BalanceState::Moving => "moving",
-            BalanceState::Balanced => "balanced",
-            BalanceState::Off => "off",
-        }
+        self.into()
     }
 }
 

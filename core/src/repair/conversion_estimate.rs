@@ -25,9 +25,7 @@ impl ConversionEstimate {
     /// Returns `None` if the bandwidth budget is zero.
     #[must_use]
     pub fn new(survey: &CodingSurvey, disks: u64, settings: &ClusterSettings) -> Option<Self> {
-        // A leader of 0.2.0 does not report the parity. Full stripes have the least: half the data.
-        let parity_bytes = u64::max(*survey.waiting_parity_bytes, survey.waiting_bytes / 2);
-        let traffic_bytes = conversion_traffic(survey.waiting_bytes, parity_bytes);
+        let traffic_bytes = conversion_traffic(survey.waiting_bytes, survey.waiting_parity_bytes);
         let bytes_per_ms = (settings.rebalance_mib_per_s << 20) * disks / 1000;
         let transfer_ms = traffic_bytes.checked_div(bytes_per_ms)?;
         if survey.waiting_bytes == 0 {
@@ -35,7 +33,7 @@ impl ConversionEstimate {
         }
 
         let groups_per_s = LEADER_GROUPS_PER_S.min(disks * DISK_GROUPS_PER_S);
-        let planning_ms = *survey.waiting_groups * 1000 / groups_per_s;
+        let planning_ms = survey.waiting_groups * 1000 / groups_per_s;
 
         // The first parity triggers a backup, so the last may wait a whole interval for the next.
         // Three more waits take half an interval on average: for the heartbeats that fetch the
@@ -71,8 +69,8 @@ mod tests {
         let bytes: u64 = 100_000_000_000_000;
         let hours = |group_mib: u64, parity_bytes: u64| {
             let mut survey = CodingSurvey { waiting_bytes: bytes, ..CodingSurvey::default() };
-            *survey.waiting_groups = bytes / (group_mib << 20);
-            *survey.waiting_parity_bytes = parity_bytes;
+            survey.waiting_groups = bytes / (group_mib << 20);
+            survey.waiting_parity_bytes = parity_bytes;
 
             let estimate = ConversionEstimate::new(&survey, 96, &ClusterSettings::default());
             estimate.unwrap().total().as_secs() / 3600

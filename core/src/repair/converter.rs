@@ -72,8 +72,6 @@ pub struct CodingProgress {
     pub totals: CodingTotals,
     /// True if the settings enable erasure coding.
     pub is_coding: bool,
-    /// True if erasure coding is enabled and no outdated client prevents it.
-    pub may_code: bool,
 }
 
 /// All blobs below `next_blob` existed at `time`.
@@ -299,10 +297,9 @@ impl Converter {
         self.latest = state;
     }
 
-    /// Returns true if erasure coding is on, no old client prevents it (`may_code`), and enough
-    /// nodes are in service.
+    /// Returns true if erasure coding is on, and enough nodes are in service.
     fn may_begin(&self) -> bool {
-        self.settings.is_coding() && self.latest.may_code && self.has_nodes
+        self.settings.is_coding() && self.latest.is_coding && self.has_nodes
     }
 
     /// Returns true if any chunk group may have parity.
@@ -318,7 +315,7 @@ impl Converter {
     pub fn awaits_backup(&self) -> bool {
         // `newest_parity` is the epoch of the newest parity under construction. Backups cover only
         // the epochs below `backed_up_before`.
-        self.latest.may_code
+        self.latest.is_coding
             && self.latest.totals.building_bytes > 0
             && self.newest_parity >= self.backed_up_before
     }
@@ -332,7 +329,6 @@ impl Converter {
         let has_work = is_on || (!self.settings.is_coding() && self.latest.totals.coded_bytes > 0);
         let obstacles = [
             (CodingObstacle::Disks, is_on && !self.has_disks),
-            (CodingObstacle::OldClients, is_on && !self.latest.may_code),
             (CodingObstacle::NoBudget, has_work && self.settings.rebalance_mib_per_s == 0),
             (CodingObstacle::Space, is_on && (!self.has_nodes || self.lacks_space)),
         ];
@@ -509,10 +505,10 @@ impl Converter {
                 && !stripe.needs_verify_or_delete(coding.stage, group.replication, nodes)
         };
 
-        // The data may rely on parity once backups on W hosts record the parity, no old client
-        // prevents coding, and two hosts have computed the same parity (`is_agreed`).
+        // The data may rely on parity once backups on W hosts record the parity, and two
+        // hosts have computed the same parity (`is_agreed`).
         let is_backed_up = Some(coding.epoch) < self.backed_up_before;
-        let may_complete = is_backed_up && self.latest.may_code && coding.is_agreed();
+        let may_complete = is_backed_up && self.latest.is_coding && coding.is_agreed();
 
         let age_s = parity_epoch(self.latest.time).0.saturating_sub(coding.epoch.0);
         let is_stalled = || {

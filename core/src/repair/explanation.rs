@@ -6,7 +6,6 @@ use super::{
     WaitReason, plan,
 };
 use crate::erasure::{CodingStage, Margin};
-use crate::format::Added;
 use crate::id::{ChunkId, ChunkIndex, NodeId};
 use crate::survival::Tolerance;
 use crate::wire::metadata::Health;
@@ -54,10 +53,10 @@ pub struct ChunkExplanation {
     pub nodes: Vec<(NodeVerdict, NodeId)>,
     /// The chunk's stripe, if it has parity. `replication` and `live` then count
     /// [equivalent replicas](super::ChunkRedundancy).
-    pub stripe: Added<2, Option<ExplainedStripe>>,
+    pub stripe: Option<ExplainedStripe>,
     /// What the chunk survives with its replicas on nodes that are not dead; absent if these are
     /// not enough to promise that it can be read.
-    pub tolerance: Added<3, Option<Tolerance>>,
+    pub tolerance: Option<Tolerance>,
 }
 
 /// The stripe of a chunk.
@@ -82,7 +81,7 @@ impl ChunkExplanation {
             self.waits.is_none(),
             self.live.min(self.replication.into()),
             !self.is_misplaced,
-            *self.tolerance,
+            self.tolerance,
         )
     }
 }
@@ -138,8 +137,8 @@ pub fn explain(
         waits,
         is_misplaced: is_misplaced(group, chunk, view.nodes),
         nodes: node_verdicts(chunk, waits, view, leases),
-        stripe: stripe.into(),
-        tolerance: group.tolerance(chunk, &live(view.nodes)).into(),
+        stripe,
+        tolerance: group.tolerance(chunk, &live(view.nodes)),
     })
 }
 

@@ -14,7 +14,7 @@ const BULK_ITEMS_MIN: usize = 32;
 /// How long heartbeats stay frequent after the last sign of bulk work.
 const BULK_LINGER: Duration = Duration::from_secs(3);
 
-/// The time to send one order, and to log and apply its result, as `bench scale` measures it.
+/// The time to send one order, and to log and apply its result, according to `dfs-bench scale`.
 const ORDER_COST: Duration = Duration::from_micros(500);
 /// The shortest pause after a round, in which receipts accumulate for the next.
 const PAUSE_MIN: Duration = Duration::from_millis(10);

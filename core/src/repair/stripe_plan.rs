@@ -21,7 +21,8 @@ use super::{
 use crate::erasure::{Coding, CodingStage, Holder, SHARDS, SpreadLimit, margin};
 use crate::id::NodeId;
 use crate::limit::{
-    REPAIR_COPIES_MAX, STAND_IN_DELAY_MS, TEMPORARY_FILL_PERCENT, TEMPORARY_FILL_PERCENT_MAX,
+    REPAIR_COPIES_MAX, TEMPORARY_FILL_PERCENT, TEMPORARY_FILL_PERCENT_MAX,
+    TEMPORARY_REPLICA_DELAY_MS,
 };
 use crate::location::{DomainKind, Domains};
 use crate::placement;
@@ -34,6 +35,15 @@ use std::time::Duration;
 
 /// Maximum number of holders that an order lists for one shard.
 const HOLDERS_MAX: usize = 3;
+
+/// Why a shard needs a new place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ShardTask {
+    /// The shard has a live replica, and only needs a better failure domain.
+    Move,
+    /// The shard has no live replica.
+    Rebuild,
+}
 
 /// An erasure-coded stripe, or one whose parity is being built, that may need new replicas.
 pub(super) struct StripeNeed<'g> {
@@ -107,14 +117,15 @@ impl StripeNeed<'_> {
                 Some(_) => Err(WaitReason::Maintenance),
                 // Too few whole shards are left, but damaged ones may have the missing blocks.
                 None if margin(&live_holders, index).is_none() => {
-                    let is_move = false;
-                    salvage::admit(shard, Some(self.stripe), view, leases)
-                        .and_then(|()| self.place_shard(index, is_move, &mut layout, view, leases))
+                    salvage::admit(shard, Some(self.stripe), view, leases).and_then(|()| {
+                        self.place_shard(index, ShardTask::Rebuild, &mut layout, view, leases)
+                    })
                 }
                 // The shard is readable but has no disk of its own, so find one.
                 None => {
                     let is_move = is_spreading && !live_holders[index].is_empty();
-                    self.place_shard(index, is_move, &mut layout, view, leases)
+                    let task = if is_move { ShardTask::Move } else { ShardTask::Rebuild };
+                    self.place_shard(index, task, &mut layout, view, leases)
                 }
             };
 
@@ -128,12 +139,10 @@ impl StripeNeed<'_> {
     }
 
     /// Sends a shard that lacks a disk of its own to a new disk, and records that in `layout`.
-    ///
-    /// `is_move` is true if the shard has a live replica, and only needs a better failure domain.
     fn place_shard(
         &self,
         index: usize,
-        is_move: bool,
+        task: ShardTask,
         layout: &mut ShardLayout,
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
@@ -142,7 +151,7 @@ impl StripeNeed<'_> {
         let ShardTarget { holder, is_temporary } =
             self.choose_target(index, layout, view, leases)?;
 
-        let (replaces, reason) = if is_move {
+        let (replaces, reason) = if task == ShardTask::Move {
             (None, CopyReason::Misplaced)
         } else {
             replica_to_replace(shard, view, leases)
@@ -252,7 +261,7 @@ impl StripeNeed<'_> {
             // Delay the temporary replica, unless one more disk failure would lose data.
             let can_wait = margin(&self.stripe.holders(&live(view.nodes)), index)
                 .is_some_and(|margin| margin.disks > 0);
-            if can_wait && self.waited < Duration::from_millis(STAND_IN_DELAY_MS) {
+            if can_wait && self.waited < Duration::from_millis(TEMPORARY_REPLICA_DELAY_MS) {
                 return Err(WaitReason::HostAwaited);
             }
 

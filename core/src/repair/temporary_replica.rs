@@ -12,7 +12,7 @@
 use super::fill::Fill;
 use super::lease::NodeWorkload;
 use super::{ChunkFacts, KnownNodes, NodeFacts, WaitReason};
-use crate::limit::{CHUNK_BYTES_DEFAULT, STAND_IN_DELAY_MS};
+use crate::limit::{CHUNK_BYTES_DEFAULT, TEMPORARY_REPLICA_DELAY_MS};
 use crate::location::{DomainKind, Domains, is_temporary_replica};
 use crate::settings::write_quorum;
 use std::time::Duration;
@@ -73,7 +73,7 @@ impl TemporaryReplicaRule {
 
         // With two or more replicas, first give the missing host some time to return.
         let can_wait = used_domains.len().max(chunk.live(nodes) as usize) >= 2;
-        (can_wait && self.waited < Duration::from_millis(STAND_IN_DELAY_MS))
+        (can_wait && self.waited < Duration::from_millis(TEMPORARY_REPLICA_DELAY_MS))
             .then_some(WaitReason::HostAwaited)
     }
 }

@@ -6,6 +6,7 @@ use crate::limit::REPLICATION_MAX;
 use crate::unit::{ByteCount, Milliseconds};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use strum::IntoStaticStr;
 
 /// Identifies a cluster setting.
 ///
@@ -51,8 +52,6 @@ pub enum SettingKey {
     Erasure,
     /// The age at which data is erasure-coded: [`ClusterSettings::erasure_after_ms`].
     ErasureAfterMs,
-    /// Whether to erasure-code data even though old clients cannot read it.
-    ErasureDespiteOldClients,
     /// Whether mounts get read leases: [`ClusterSettings::read_leases`].
     ReadLeases,
     /// Whether other machines can read metrics: [`ClusterSettings::remote_metrics`].
@@ -62,11 +61,13 @@ pub enum SettingKey {
 }
 
 /// The unit of a cluster setting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum SettingUnit {
     /// A plain number without a unit.
     Count,
     /// A time in milliseconds. Users write the time with a unit, such as `10s`.
+    #[strum(to_string = "ms")]
     Milliseconds,
 }
 
@@ -88,8 +89,6 @@ pub struct ClusterSetting {
     pub relation: Option<&'static str>,
     /// Explains in one line what the setting does.
     pub about: &'static str,
-    /// The format level from which the setting can be changed.
-    pub level: FormatLevel,
 }
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
@@ -108,7 +107,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: REPLICATION_MAX as u64,
         relation: Some("at most the number of storage nodes"),
         about: "default number of copies of each chunk; existing files keep theirs",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::HeartbeatIntervalMs,
@@ -118,7 +116,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: 60_000,
         relation: None,
         about: "interval between a storage node's heartbeats",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::SuspectAfterMs,
@@ -129,7 +126,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         relation: Some("at least twice heartbeat_interval_ms"),
         about: "time without a heartbeat after which a storage node is suspect and gets no new \
                 work",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::DeadAfterMs,
@@ -140,7 +136,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         relation: Some("at least suspect_after_ms plus heartbeat_interval_ms"),
         about: "time without a heartbeat after which a storage node is dead and its copies do not \
                 count",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::UploadExpiryMs,
@@ -152,7 +147,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: 30 * 24 * HOUR_MS,
         relation: None,
         about: "time without progress after which an upload expires",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::BackupIntervalMs,
@@ -162,7 +156,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: 30 * 24 * HOUR_MS,
         relation: None,
         about: "interval between metadata backups to storage nodes",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::TokenLifetimeMs,
@@ -175,7 +168,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         relation: None,
         about: "how long a client can write to storage nodes without asking the metadata leader \
                 again",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::DeleteGraceMs,
@@ -186,7 +178,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: 365 * 24 * HOUR_MS,
         relation: None,
         about: "how long deleted and replaced files can be restored",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::ScrubPeriodMs,
@@ -196,7 +187,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: 365 * 24 * HOUR_MS,
         relation: None,
         about: "how often each storage node reads all its chunks to check for damage",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::RepairShare,
@@ -207,7 +197,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         relation: None,
         about: "how much repair a storage node does while clients use it, in percent; 100 for no \
                 pauses",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::RebalanceMibPerS,
@@ -218,7 +207,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         relation: None,
         about: "MiB per second that each disk sends or receives to balance nodes and failure \
                 domains; 0 turns this off",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::RebalanceMinMib,
@@ -228,7 +216,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: 1 << 30,
         relation: None,
         about: "two storage nodes count as balanced if fewer MiB than this would have to move",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::DrainAfterErrors,
@@ -239,7 +226,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         relation: None,
         about: "number of damaged chunks and read errors in a day at which a storage node is \
                 drained; 0 for never",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::WriteDomainsMax,
@@ -250,7 +236,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         relation: None,
         about: "upper limit on the hosts, racks or zones that a write must reach to be \
                 acknowledged; with 1, losing one host can lose files",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::SessionLeaseMs,
@@ -260,7 +245,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: HOUR_MS,
         relation: None,
         about: "time without contact after which a mount loses its locks",
-        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::HostRepairDelayMs,
@@ -271,7 +255,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         relation: None,
         about: "how long repair waits for a host that appears to be rebooting; outages within an \
                 hour add up",
-        level: FormatLevel::SECOND,
     },
     ClusterSetting {
         key: SettingKey::PurgeAfterMs,
@@ -282,7 +265,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         relation: None,
         about: "how long after deletion only administrators can purge a file; `init` sets it to \
                 one day",
-        level: FormatLevel::SECOND,
     },
     ClusterSetting {
         key: SettingKey::Erasure,
@@ -293,7 +275,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         relation: None,
         about: "1 if large files are erasure coded; prefer `dfs-cli erasure on` and `off`, which \
                 run checks first",
-        level: FormatLevel::SECOND,
     },
     ClusterSetting {
         key: SettingKey::ErasureAfterMs,
@@ -303,17 +284,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: 30 * 24 * HOUR_MS,
         relation: None,
         about: "age at which data is erasure coded",
-        level: FormatLevel::SECOND,
-    },
-    ClusterSetting {
-        key: SettingKey::ErasureDespiteOldClients,
-        name: "erasure_despite_old_clients",
-        unit: SettingUnit::Count,
-        min: 0,
-        max: 1,
-        relation: None,
-        about: "1 if coding at format level 2 ignores the 0.1.0 clients that 0.2.0 recorded",
-        level: FormatLevel::SECOND,
     },
     ClusterSetting {
         key: SettingKey::ReadLeases,
@@ -323,7 +293,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: 1,
         relation: None,
         about: "1 if mounts cache metadata under read leases; with 0, no change waits for a mount",
-        level: FormatLevel::THIRD,
     },
     ClusterSetting {
         key: SettingKey::RemoteMetrics,
@@ -333,7 +302,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: 1,
         relation: None,
         about: "1 if other machines can read the nodes' Prometheus metrics, without authentication",
-        level: FormatLevel::THIRD,
     },
     ClusterSetting {
         key: SettingKey::TrialNoteMax,
@@ -343,7 +311,6 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: 1_000_000,
         relation: None,
         about: "highest note of a user",
-        level: FormatLevel::TRIAL,
     },
 ];
 
@@ -352,6 +319,15 @@ impl SettingKey {
     #[must_use]
     pub fn setting(self) -> &'static ClusterSetting {
         &ALL_SETTINGS[self as usize]
+    }
+
+    /// Returns the format level from which the setting can be changed.
+    #[must_use]
+    pub fn level(self) -> FormatLevel {
+        match self {
+            SettingKey::TrialNoteMax => FormatLevel::TRIAL,
+            _ => FormatLevel::BASE,
+        }
     }
 }
 
@@ -431,7 +407,6 @@ impl ClusterSettings {
             SettingKey::PurgeAfterMs => self.purge_after_ms,
             SettingKey::Erasure => self.erasure,
             SettingKey::ErasureAfterMs => self.erasure_after_ms,
-            SettingKey::ErasureDespiteOldClients => self.erasure_despite_old_clients,
             SettingKey::ReadLeases => self.read_leases,
             SettingKey::RemoteMetrics => self.remote_metrics,
             SettingKey::TrialNoteMax => self.trial_note_max,
@@ -466,7 +441,6 @@ impl ClusterSettings {
             SettingKey::PurgeAfterMs => self.purge_after_ms = value,
             SettingKey::Erasure => self.erasure = value,
             SettingKey::ErasureAfterMs => self.erasure_after_ms = value,
-            SettingKey::ErasureDespiteOldClients => self.erasure_despite_old_clients = value,
             SettingKey::ReadLeases => self.read_leases = value,
             SettingKey::RemoteMetrics => self.remote_metrics = value,
             SettingKey::TrialNoteMax => self.trial_note_max = value,
@@ -477,14 +451,15 @@ impl ClusterSettings {
 
 /// Converts the settings to their stored form.
 ///
-/// The settings of the first format level are always listed, so that they do not depend on the
+/// The settings of the base format level are always listed, so that they do not depend on the
 /// reader's defaults. A newer setting is listed only if it differs from its default, so that old
 /// and new builds write the same bytes until then. Its default is therefore part of the format.
 impl From<ClusterSettings> for Vec<(u16, u64)> {
-    /// Lists (key, value) for all settings of the first format level, and for changed newer ones.
+    /// Lists (key, value) for all settings of the base format level, and for changed newer ones.
     fn from(settings: ClusterSettings) -> Vec<(u16, u64)> {
         let is_listed = |setting: &&ClusterSetting| {
-            setting.level == FormatLevel::FIRST || settings.get(setting.key) != setting.default()
+            setting.key.level() == FormatLevel::BASE
+                || settings.get(setting.key) != setting.default()
         };
         ALL_SETTINGS
             .iter()

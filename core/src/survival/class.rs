@@ -2,12 +2,13 @@
 //!
 //! A class follows from the recorded replicas alone, whatever the health of their nodes. So it
 //! stays valid while nodes fail, return or join. Classes are stored: the rules here are part of
-//! format level 3.
+//! the format.
 
 use super::{SharedPairs, SpreadGoal, Tolerance};
 use crate::erasure::{Coding, CodingStage, Holder, LIKE_COPIES};
 use crate::location::{DomainKind, Domains};
 use serde::{Deserialize, Serialize};
+use strum::VariantArray;
 
 /// What protects a chunk against failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -27,7 +28,9 @@ pub enum Protection {
 }
 
 /// Why the census lists a group in its index, from the worst reason to the mildest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, VariantArray,
+)]
 pub enum Weakness {
     /// A chunk cannot be read from its recorded replicas.
     Lost,
@@ -41,8 +44,7 @@ pub enum Weakness {
 
 impl Weakness {
     /// All reasons, in their order.
-    pub const ALL: [Weakness; 4] =
-        [Weakness::Lost, Weakness::Unsettled, Weakness::Unreplicated, Weakness::Misplaced];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 }
 
 /// All that the census knows about a data chunk. A cluster has only a few different classes.

@@ -96,13 +96,6 @@ pub struct Heartbeat {
     ///
     /// Only backups since the last metadata recovery count. Absent if this process has stored none.
     pub backup: Option<u64>,
-}
-
-/// A [`Heartbeat`] with the fields of format level 3. Storage nodes send it from that level on.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExtendedHeartbeat {
-    /// The fields that all levels have.
-    pub heartbeat: Heartbeat,
     /// Free bytes of the disk's reserve that conversions to erasure coding may use.
     pub working_bytes: u64,
 }
@@ -195,7 +188,7 @@ pub struct HeartbeatReply {
     ///
     /// A node that was offline then compares its disk with the metadata, because it may still hold
     /// replicas that the metadata no longer records.
-    pub lacks_chunks: crate::format::Added<2, bool>,
+    pub lacks_chunks: bool,
 }
 
 /// Requests a page of the revocation list, oldest first.
@@ -390,10 +383,8 @@ pub enum OrderTask {
     },
     /// Rebuild a shard from the rest of its stripe, and send it to another storage node.
     ///
-    /// The sources can include damaged replicas, also of the shard itself. From format level 3 on,
-    /// the stripe can be a [chunk without parity](Stripe::of_one_chunk).
-    ///
-    /// Added in format level 2.
+    /// The sources can include damaged replicas, also of the shard itself. The stripe can be a
+    /// [chunk without parity](Stripe::of_one_chunk).
     Rebuild {
         /// The id of the shard to rebuild.
         chunk: ChunkId,
@@ -410,7 +401,7 @@ pub enum OrderTask {
         /// Where to read the other shards.
         sources: StripeSources,
     },
-    /// Compute the parity of a group, and report only its checksums. Added in format level 2.
+    /// Compute the parity of a group, and report only its checksums.
     Encode {
         /// The first parity chunk.
         chunk: ChunkId,

@@ -156,8 +156,7 @@ impl Allocator {
         let usable_bytes = self.disk.space()?.available_bytes.saturating_sub(LEFT_FREE_BYTES);
         let growth = shortfall.min(usable_bytes);
         if growth > 0 {
-            let create_if_missing = true;
-            self.disk.open(SPARE_PATH, create_if_missing)?.allocate(current_bytes, growth)?;
+            self.disk.open_or_create(SPARE_PATH)?.allocate(current_bytes, growth)?;
             self.space.set_spare_shortfall(shortfall - growth);
         }
         Ok(())
@@ -180,14 +179,12 @@ fn release_until_free(disk: &dyn Disk, bytes: u64) -> io::Result<()> {
         return Ok(());
     }
 
-    let create_if_missing = false;
-    disk.open(SPARE_PATH, create_if_missing)?.set_length(spare_bytes.saturating_sub(shortfall))
+    disk.open(SPARE_PATH)?.set_length(spare_bytes.saturating_sub(shortfall))
 }
 
 /// Returns the length of the space-reserving file `SPARE`, or zero if it does not exist.
 fn spare_length(disk: &dyn Disk) -> io::Result<u64> {
-    let create_if_missing = false;
-    match disk.open(SPARE_PATH, create_if_missing) {
+    match disk.open(SPARE_PATH) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
         file => file?.length(),
     }

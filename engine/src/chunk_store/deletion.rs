@@ -13,10 +13,10 @@ use super::index::IndexedRecord;
 use super::record::{Position, RecordKey};
 use super::records::StoredRecords;
 use super::write_claims::{BlockedBlob, WriteClaim};
+use derive_more::AddAssign;
 use dfs_core::id::BlobId;
 use std::collections::BTreeSet;
 use std::io;
-use std::ops::AddAssign;
 
 /// Maximum number of records that are deleted at once. Writers wait meanwhile.
 pub const RECORDS_AT_ONCE: usize = 256;
@@ -27,19 +27,12 @@ pub const SEGMENTS_AT_ONCE: usize = 16;
 const BLOBS_AT_ONCE: usize = 1024;
 
 /// How much a deletion removed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, AddAssign)]
 pub struct DeletionCounts {
     /// Number of deleted chunks.
     pub chunks: u64,
     /// The disk space that their records used, in bytes.
     pub bytes: u64,
-}
-
-impl AddAssign for DeletionCounts {
-    fn add_assign(&mut self, other: DeletionCounts) {
-        self.chunks += other.chunks;
-        self.bytes += other.bytes;
-    }
 }
 
 /// The blobs whose chunks are still to be deleted.

@@ -95,8 +95,7 @@ impl Identity {
 
     /// Replaces the file at `path` with this identity, atomically and durably.
     fn write(&self, disk: &dyn Disk, path: &str) -> io::Result<()> {
-        let create_if_missing = true;
-        let file = disk.open(NEW_PATH, create_if_missing)?;
+        let file = disk.open_or_create(NEW_PATH)?;
         file.set_length(0)?;
         file.write_at(0, &[io::IoSlice::new(&self.encode())])?;
         file.sync_data()?;
@@ -154,8 +153,7 @@ impl Identity {
 
 /// Reads one identity file. Returns `None` if it does not exist.
 fn read(disk: &dyn Disk, path: &str) -> io::Result<Option<Identity>> {
-    let create_if_missing = false;
-    let file = match disk.open(path, create_if_missing) {
+    let file = match disk.open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     };
@@ -178,9 +176,8 @@ fn read(disk: &dyn Disk, path: &str) -> io::Result<Option<Identity>> {
 ///
 /// Callers use this to tell a bad sector from a disk that has failed completely.
 pub fn is_readable(disk: &dyn Disk) -> bool {
-    let create_if_missing = false;
     [PATH, COPY_PATH].into_iter().any(|path| {
-        disk.open(path, create_if_missing).is_ok_and(|file| {
+        disk.open(path).is_ok_and(|file| {
             // Evict the file from the page cache, so that the read reaches the disk.
             file.drop_cached(0, PAGE_BYTES);
             matches!(try_read(&*file, 0, &mut [0; BYTES]), Ok(Some(_)))

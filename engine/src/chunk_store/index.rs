@@ -29,7 +29,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// Format version of the index's keys and values. An index with another version is rebuilt.
-const FORMAT_VERSION: u32 = 5;
+const FORMAT_VERSION: u32 = 6;
 
 // The first byte of a key selects a single value or a table.
 const CHECKPOINT_KEY: [u8; 1] = [0];
@@ -37,11 +37,10 @@ const TOTALS_KEY: [u8; 1] = [1];
 const RECORD_TABLE: u8 = 2;
 const HOLE_TABLE: u8 = 3;
 const FREED_KEY: [u8; 1] = [4];
-const SCRUBBED_KEY: [u8; 1] = [5];
-const SEGMENT_TABLE: u8 = 6;
-const LOG_POSITION_KEY: [u8; 1] = [16];
-const SCAN_TABLE: u8 = 17;
-const STOP_KEY: [u8; 1] = [18];
+const SEGMENT_TABLE: u8 = 5;
+const LOG_POSITION_KEY: [u8; 1] = [6];
+const SCAN_TABLE: u8 = 7;
+const STOP_KEY: [u8; 1] = [8];
 
 // The sizes of encoded keys and values.
 const KEY_BYTES: usize = 25;
@@ -54,8 +53,7 @@ const DAMAGED_PATH: &str = "INDEX-DAMAGED";
 
 /// Durably creates the marker file that says that the index is damaged.
 pub fn note_index_damage(disk: &dyn Disk) -> io::Result<()> {
-    let create_if_missing = true;
-    disk.open(DAMAGED_PATH, create_if_missing)?;
+    disk.open_or_create(DAMAGED_PATH)?;
     disk.sync_directory("")
 }
 
@@ -63,8 +61,7 @@ pub fn note_index_damage(disk: &dyn Disk) -> io::Result<()> {
 ///
 /// The caller then replaces the index, and calls [`forget_index_damage`].
 pub fn is_index_damaged(disk: &dyn Disk) -> io::Result<bool> {
-    let create_if_missing = false;
-    match disk.open(DAMAGED_PATH, create_if_missing) {
+    match disk.open(DAMAGED_PATH) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         result => result.map(|_| true),
     }
@@ -142,6 +139,7 @@ impl Totals {
 /// The last write of a process that stopped cleanly.
 #[derive(Serialize, Deserialize)]
 pub struct StopRecord {
+    /// What the next start needs to know to skip its disk check.
     pub stop: CleanStop,
     /// Where the data of the newest segment ended. An older copy of that file can be as long.
     pub blank_tail: Option<Position>,
@@ -266,23 +264,6 @@ impl ChunkIndex {
         batch.delete(STOP_KEY);
         self.pairs.commit(batch, Durability::Buffered)?;
         Ok(encoding::decode(&value).ok())
-    }
-
-    /// Returns the key of the last record that release 0.2.0 scrubbed in an unfinished pass.
-    pub fn scrubbed(&self) -> Result<Option<RecordKey>, KeyValueError> {
-        self.pairs
-            .get(&SCRUBBED_KEY)?
-            .filter(|key| !key.is_empty())
-            .map(|key| decode_key(&key))
-            .transpose()
-    }
-
-    /// Saves the key of the last scrubbed record, as release 0.2.0 does.
-    #[cfg(test)]
-    pub fn save_scrubbed(&self, last: Option<RecordKey>) -> Result<(), KeyValueError> {
-        let mut batch = Batch::new();
-        batch.put(SCRUBBED_KEY, last.map_or(Vec::new(), |last| encode_key(&last).to_vec()));
-        self.pairs.commit(batch, Durability::Buffered)
     }
 
     /// Atomically adds records to the index and sets its totals.
@@ -531,7 +512,7 @@ fn decode_hole(value: &[u8]) -> Result<IndexedRecord, KeyValueError> {
 }
 
 /// Encodes a record's key in big-endian order, so that records sort by blob, chunk and epoch.
-pub(super) fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
+pub fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
     // The first byte keeps the table's prefix. All others are overwritten.
     let mut bytes = [RECORD_TABLE; KEY_BYTES];
     bytes[1..9].copy_from_slice(&key.chunk.blob.number.0.to_be_bytes());
@@ -554,7 +535,8 @@ fn decode_key(bytes: &[u8]) -> Result<RecordKey, KeyValueError> {
     })
 }
 
-pub(super) fn encode_location(location: &Location) -> Vec<u8> {
+/// Encodes the value of a record's index entry.
+pub fn encode_location(location: &Location) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(LOCATION_BYTES);
     bytes.extend_from_slice(&location.position.segment.to_le_bytes());
     bytes.extend_from_slice(&location.position.offset.to_le_bytes());

@@ -119,8 +119,7 @@ pub fn records(disk: &dyn Disk, verified_sums: &mut VerifiedSums) -> io::Result<
     let Some(owner) = owner(disk)? else { return Ok(records) };
 
     for segment in segments(disk)? {
-        let create_if_missing = false;
-        let file = disk.open(&segment_path(segment), create_if_missing)?;
+        let file = disk.open(&segment_path(segment))?;
         let mut reader = SegmentReader::new(&*file, owner.owner, Position { segment, offset: 0 })?;
         while let Some(record) = reader.next_record(verified_sums)? {
             records.push(record);

@@ -35,8 +35,7 @@ impl ShortSegments {
         // Find the files that are shorter than the index expects. A missing file has length zero.
         let mut short_segments = ShortSegments::default();
         for (number, usage) in index.segment_uses()? {
-            let create_if_missing = false;
-            let length = match disk.open(&segment::path(number), create_if_missing) {
+            let length = match disk.open(&segment::path(number)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
                 file => file.and_then(|file| file.length()),
             };
@@ -118,8 +117,7 @@ impl ShortSegments {
 /// Returns where the zeros at the end of the newest segment with records begin.
 pub fn blank_tail(disk: &dyn Disk, index: &ChunkIndex) -> Result<Option<Position>, StoreError> {
     for (number, usage) in index.segment_uses()?.into_iter().rev() {
-        let create_if_missing = false;
-        let file = disk.open(&segment::path(number), create_if_missing);
+        let file = disk.open(&segment::path(number));
 
         if let Ok(length @ 1..) = file.and_then(|file| file.length()) {
             // Ignore a read error. The reads of the affected chunks report it.
@@ -132,8 +130,7 @@ pub fn blank_tail(disk: &dyn Disk, index: &ChunkIndex) -> Result<Option<Position
 
 /// Returns where the pages of zeros before `end` begin. Searches as far as a file grows at once.
 fn find_blank_tail(disk: &dyn Disk, end: Position) -> io::Result<Position> {
-    let create_if_missing = false;
-    let file = disk.open(&segment::path(end.segment), create_if_missing)?;
+    let file = disk.open(&segment::path(end.segment))?;
     let search_start = end.offset.saturating_sub(GROWTH_BYTES_MAX);
 
     let mut offset = end.offset.next_multiple_of(PAGE_BYTES);

@@ -292,14 +292,6 @@ impl ChunkStore {
         .await
     }
 
-    /// Returns the last chunk that release 0.2.0 scrubbed in an unfinished pass.
-    ///
-    /// # Errors
-    /// [`StoreError::Stopping`], [`StoreError::Failed`].
-    pub async fn scrubbed(&self) -> Result<Option<RecordKey>, StoreError> {
-        self.look_up(|stored| stored.index.scrubbed()).await
-    }
-
     /// Returns the saved progress of a scan. Rebuilding the index discards it.
     ///
     /// # Errors

@@ -246,8 +246,7 @@ fn checkpoint_fits(
         return Ok(false);
     }
 
-    let create = false;
-    let length = disk.open(&segment::path(checkpoint.segment), create)?.length()?;
+    let length = disk.open(&segment::path(checkpoint.segment))?.length()?;
     Ok(length.next_multiple_of(PAGE_BYTES) >= checkpoint.offset)
 }
 

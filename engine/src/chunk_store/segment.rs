@@ -91,8 +91,7 @@ impl Segments {
             return Ok(segment);
         }
 
-        let create = false;
-        let file = self.disk.open(&path(number), create)?;
+        let file = self.disk.open(&path(number))?;
         Ok(self.add_to_cache(Segment { number, file, name_is_durable: AtomicBool::new(true) }))
     }
 
@@ -115,8 +114,7 @@ impl Segments {
     /// Creates a segment file. Its directory entry is not durable until [`Segments::sync_names`] is
     /// called.
     pub fn create(&self, number: u32) -> io::Result<Arc<Segment>> {
-        let create = true;
-        let file = self.disk.open(&path(number), create)?;
+        let file = self.disk.open_or_create(&path(number))?;
         Ok(self.add_to_cache(Segment { number, file, name_is_durable: AtomicBool::new(false) }))
     }
 

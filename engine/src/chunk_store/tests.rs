@@ -34,7 +34,7 @@ fn place_in(directory: &std::path::Path, index: &Machine, world: &World) -> Plac
 
 /// Runs the conformance suite with real segment files and a simulated index.
 #[tokio::test]
-async fn a_store_in_a_real_directory_keeps_its_promises() {
+async fn a_store_in_a_real_directory_keeps_its_guarantees() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
     let index = Machine::new();
@@ -50,7 +50,7 @@ async fn a_store_in_a_real_directory_keeps_its_promises() {
 
 /// Runs the conformance suite with real segment files and the Fjall index.
 #[tokio::test]
-async fn a_store_with_the_production_index_keeps_its_promises() {
+async fn a_store_with_the_production_index_keeps_its_guarantees() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
     let stores = FjallStores::new(&directory.path().join("index"));
@@ -69,7 +69,7 @@ async fn a_store_with_the_production_index_keeps_its_promises() {
 
 /// Runs the conformance suite with a simulated disk and index.
 #[tokio::test]
-async fn a_store_on_a_machine_keeps_its_promises() {
+async fn a_store_on_a_machine_keeps_its_guarantees() {
     let world = World::production("test");
     let machine = Machine::new();
 
@@ -110,8 +110,7 @@ async fn a_new_small_chunk_is_read_without_another_thread_unless_it_is_damaged()
     let directory = tempfile::tempdir().unwrap();
     let store = conformance::open(place_in(directory.path(), &Machine::new(), &world)).await;
     put(&store, chunk(0), Epoch(1), &[1; 4000]).await.unwrap();
-    let file =
-        DirectoryDisk::open(directory.path()).unwrap().open(&segment::path(0), false).unwrap();
+    let file = DirectoryDisk::open(directory.path()).unwrap().open(&segment::path(0)).unwrap();
 
     // Some file systems cannot read without waiting.
     let plain_file = std::fs::File::open(directory.path().join(segment::path(0))).unwrap();

@@ -10,7 +10,7 @@
 
 use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
 use super::kind::DiskKind;
-use super::{Disk, DiskFile, DiskLock, DiskSpace, is_unreadable, read_full};
+use super::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing, is_unreadable, read_full};
 use dfs_core::checksum::Digest;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, Mode, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
@@ -103,10 +103,10 @@ pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
 }
 
 impl Disk for DirectoryDisk {
-    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+    fn open_with(&self, path: &str, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
         // This also validates the path, so it is needed even when the file is created.
         let full_path = self.path(path)?;
-        let file = if create {
+        let file = if if_missing == IfMissing::Create {
             self.create(path)?
         } else {
             OpenOptions::new().read(true).write(true).open(full_path)?
@@ -343,7 +343,7 @@ mod tests {
         std::fs::create_dir(&disk.root).unwrap();
 
         // Both calls create a file, which must end up in the original directory.
-        disk.open("file", true).unwrap();
+        disk.open_or_create("file").unwrap();
         disk.lock().unwrap();
         assert_eq!(std::fs::read_dir(&disk.root).unwrap().count(), 0);
     }
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn pieces_of_any_number_and_size_are_written_in_order() {
         let (_directory, disk) = disk();
-        let file = disk.open("file", true).unwrap();
+        let file = disk.open_or_create("file").unwrap();
         // Use more pieces than one system call accepts, with 0 to 6 bytes each.
         let pieces: Vec<Vec<u8>> = (0..3000_usize).map(|i| vec![i as u8; i % 7]).collect();
         let slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
@@ -371,7 +371,7 @@ mod tests {
     #[test]
     fn large_writes_bypass_the_page_cache_and_are_read_back() {
         let (_directory, disk) = disk();
-        let file = disk.open("file", true).unwrap();
+        let file = disk.open_or_create("file").unwrap();
         let page = DIRECT_ALIGNMENT;
         let mut content = super::super::buffer::DiskBuffer::new(DIRECT_BYTES_MIN + 5 * page);
         for (byte, i) in content.iter_mut().zip(0u32..) {
@@ -406,7 +406,7 @@ mod tests {
     #[test]
     fn allocated_space_is_part_of_the_file() {
         let (_directory, disk) = disk();
-        let file = disk.open("file", true).unwrap();
+        let file = disk.open_or_create("file").unwrap();
 
         file.allocate(0, 100_000).unwrap();
         assert_eq!(file.length().unwrap(), 100_000);
@@ -426,7 +426,7 @@ mod tests {
     fn deallocated_space_is_free_and_contains_zeros() {
         use std::os::unix::fs::MetadataExt;
         let (directory, disk) = disk();
-        let file = disk.open("file", true).unwrap();
+        let file = disk.open_or_create("file").unwrap();
         file.write_at(0, &[IoSlice::new(&[7; 3 << 20])]).unwrap();
         file.sync_data().unwrap();
 
@@ -451,7 +451,7 @@ mod tests {
     fn paths_do_not_leave_the_directory() {
         let (_directory, disk) = disk();
         for path in ["", "/etc/passwd", "..", "a/../../b", "./a", "a//b", "a/", "a\0b"] {
-            let error = disk.open(path, true).err().expect("refused");
+            let error = disk.open_or_create(path).err().expect("refused");
             assert_eq!(error.kind(), io::ErrorKind::InvalidInput, "{path:?}");
         }
         assert_eq!(disk.list("").unwrap(), Vec::<String>::new());
@@ -464,7 +464,7 @@ mod tests {
         // Creating an existing directory succeeds.
         disk.create_directory("inner/most").unwrap();
         for name in ["inner/b", "inner/a"] {
-            disk.open(name, true).unwrap();
+            disk.open_or_create(name).unwrap();
         }
 
         disk.rename("inner/b", "inner/c").unwrap();
@@ -473,14 +473,14 @@ mod tests {
         disk.sync_directory("").unwrap();
 
         assert_eq!(disk.list("inner").unwrap(), ["c", "most"]);
-        assert_eq!(disk.open("inner/a", false).err().unwrap().kind(), io::ErrorKind::NotFound);
+        assert_eq!(disk.open("inner/a").err().unwrap().kind(), io::ErrorKind::NotFound);
     }
 
     #[test]
     fn only_the_owner_can_access_files() {
         use std::os::unix::fs::PermissionsExt;
         let (_directory, disk) = disk();
-        disk.open("file", true).unwrap();
+        disk.open_or_create("file").unwrap();
         disk.create_directory("inner").unwrap();
 
         let mode = |path: &str| {

@@ -1,7 +1,7 @@
 //! A data directory that counts and times its operations.
 
 use super::kind::DiskKind;
-use super::{Disk, DiskFile, DiskLock, DiskSpace};
+use super::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
 use crate::histogram::Histogram;
 use std::io;
 use std::sync::Arc;
@@ -40,8 +40,11 @@ impl MeteredDisk {
 }
 
 impl Disk for MeteredDisk {
-    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(MeteredFile { file: self.disk.open(path, create)?, meter: self.meter.clone() }))
+    fn open_with(&self, path: &str, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(MeteredFile {
+            file: self.disk.open_with(path, if_missing)?,
+            meter: self.meter.clone(),
+        }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -150,7 +153,7 @@ mod tests {
     fn reads_writes_and_syncs_are_counted() {
         let directory = tempfile::tempdir().unwrap();
         let disk = MeteredDisk::new(Arc::new(DirectoryDisk::open(directory.path()).unwrap()));
-        let file = disk.open("file", true).unwrap();
+        let file = disk.open_or_create("file").unwrap();
 
         file.write_at(0, &[io::IoSlice::new(b"abc"), io::IoSlice::new(b"de")]).unwrap();
         file.sync_data().unwrap();

@@ -129,11 +129,11 @@ mod tests {
     #[test]
     fn the_node_that_differs_from_a_majority_is_found() {
         // Each item is `(node id, [(log index, digest)])`. The cluster has three voters.
-        assert_eq!(outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 7)]), (3, &[(64, 7)])]), []);
+        assert_eq!(outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 7)]), (3, &[(64, 7)])]), [0; 0]);
         assert_eq!(outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 8)]), (3, &[(64, 7)])]), [2]);
         assert_eq!(
             outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 8)])]),
-            [],
+            [0; 0],
             "nobody knows which one is right"
         );
         assert_eq!(
@@ -141,7 +141,7 @@ mod tests {
             [3]
         );
         // Node 1 has no digest for index 64, so no majority decides between nodes 2 and 3.
-        assert_eq!(outlier_ids(&[(1, &[(128, 9)]), (2, &[(64, 7)]), (3, &[(64, 8)])]), []);
+        assert_eq!(outlier_ids(&[(1, &[(128, 9)]), (2, &[(64, 7)]), (3, &[(64, 8)])]), [0; 0]);
     }
 
     #[test]

@@ -9,7 +9,8 @@
 //!
 //! A storage node fetches a whole backup once, as the *base* of a *chain*. Each *increment* then
 //! replaces the file's footer with a separator, newer entries and a new footer. The separator is a
-//! frame without entries, so a chain is an ordinary backup to every release.
+//! frame without entries, so a chain is an ordinary backup. A chain ends when the format level
+//! rises.
 
 mod cursor;
 mod increment;
@@ -87,7 +88,7 @@ fn is_damage(error: &io::Error) -> bool {
 ///
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] if the file is incomplete, damaged, or not a backup.
-/// [`io::ErrorKind::Unsupported`] if it is too new for a build with these `levels`.
+/// [`io::ErrorKind::Unsupported`] if a build with these `levels` does not support its level.
 pub fn verify(file: Arc<dyn DiskFile>, levels: LevelRange) -> io::Result<BackupContent> {
     let content = BackupSource::new(file).check(levels)?;
     content.map_err(|defect| io::Error::new(io::ErrorKind::InvalidData, defect))

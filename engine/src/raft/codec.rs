@@ -10,7 +10,6 @@ use super::types::{
 };
 use crate::key_value::Pairs;
 use dfs_core::encoding;
-use dfs_core::format::{AtLevel, FormatLevel};
 use dfs_core::meta::Entry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -38,8 +37,8 @@ macro_rules! versions {
 // The headers of logs and snapshots declare their versions next to their types. Adding a command
 // does not change the version of `EntryForm`.
 versions! {
-    EntryForm: 1;
-    EntryForm<&Entry>: 1;
+    EntryForm: 2;
+    EntryForm<&Entry>: 2;
     LogIdForm: 1;
     Option<LogIdForm>: 1;
     VoteForm: 1;
@@ -220,24 +219,13 @@ enum PayloadForm<E> {
     Blank,
     Normal(E),
     Membership(MembershipForm),
-    /// An entry that a build of the first format level cannot decode.
-    SecondLevel(AtLevel<2, E>),
-    /// An entry that names its mount, in a field of the third format level.
-    ThirdLevel(AtLevel<3, E>),
 }
 
 impl<'e> From<&'e LogEntry> for EntryForm<&'e Entry> {
     fn from(entry: &'e LogEntry) -> Self {
         let payload = match &entry.payload {
             Payload::Blank => PayloadForm::Blank,
-            Payload::Normal(entry) if entry.level() == FormatLevel::FIRST => {
-                PayloadForm::Normal(entry)
-            }
-            Payload::Normal(entry) if entry.mount.is_some() => {
-                PayloadForm::ThirdLevel(AtLevel(entry))
-            }
-            // Wrap commands that need a newer format level, so that they are encoded at that level.
-            Payload::Normal(entry) => PayloadForm::SecondLevel(AtLevel(entry)),
+            Payload::Normal(entry) => PayloadForm::Normal(entry),
             Payload::Membership(membership) => PayloadForm::Membership(membership.into()),
         };
         EntryForm { id: entry.log_id.into(), payload }
@@ -250,9 +238,7 @@ impl EntryForm {
     pub(super) fn into_entry(self) -> Result<LogEntry, CodecError> {
         let payload = match self.payload {
             PayloadForm::Blank => Payload::Blank,
-            PayloadForm::Normal(entry)
-            | PayloadForm::SecondLevel(AtLevel(entry))
-            | PayloadForm::ThirdLevel(AtLevel(entry)) => Payload::Normal(entry),
+            PayloadForm::Normal(entry) => Payload::Normal(entry),
             PayloadForm::Membership(membership) => Payload::Membership(membership.try_into()?),
         };
         Ok(LogEntry { log_id: self.id.into(), payload })

@@ -25,11 +25,9 @@ use super::state::{LogProgress, MemberProgress, RaftState};
 use super::waiting::{AwaitedHolders, RequestContext, WaitPolicy};
 use super::writer::LogWriter;
 use super::{MetadataSpace, RaftFailure, StateView, backup};
-use dfs_core::format::Behaviour;
 use dfs_core::id::{ClusterId, NodeId, NodeName};
 use dfs_core::meta::{
-    Caller, CensusChanges, HistoryProgress, LogCommand, MetadataError, MountOrigin, StateReader,
-    StorageNodes,
+    Caller, HistoryProgress, LogCommand, MetadataError, MountOrigin, StateReader, StorageNodes,
 };
 use dfs_core::position::{LeadershipId, LogPosition};
 use dfs_core::refusal::Refusal;
@@ -147,12 +145,11 @@ impl RaftHandle {
         self.reader.leases()
     }
 
-    /// Returns true if the cluster's format level and its settings allow read leases.
+    /// Returns true if the cluster's settings allow read leases.
     #[must_use]
     pub fn grants_leases(&self) -> bool {
         let state = self.local.states.borrow();
-        state.level.has(Behaviour::ReadLeases)
-            && state.settings.as_ref().is_some_and(ClusterSettings::has_read_leases)
+        state.settings.as_ref().is_some_and(ClusterSettings::has_read_leases)
     }
 
     /// Returns true if the cluster's settings let other machines read the nodes' metrics.
@@ -490,8 +487,6 @@ impl RaftHandle {
     }
 
     /// Returns the metadata nodes whose disks will be nearly full if the state grows by a fifth.
-    ///
-    /// Below format level 3, this node knows only its own disk.
     #[must_use]
     pub fn low_members(&self) -> Vec<NodeId> {
         self.introductions.low_members()
@@ -626,15 +621,6 @@ impl RaftHandle {
     #[must_use]
     pub fn storage_nodes(&self) -> Arc<StorageNodes> {
         self.local.network.machine.storage_nodes()
-    }
-
-    /// Returns the current state, and its changes since the last call, for a census in memory.
-    ///
-    /// The changes are `None` on the first call, if they are too many, after a snapshot has replaced
-    /// the state, and if the state stores its own census. Only one task may call this.
-    #[must_use]
-    pub fn take_census_changes(&self) -> (StateView, Option<CensusChanges>) {
-        self.local.network.machine.take_census_changes()
     }
 
     /// Returns the name and length of two queues: log writes, and jobs that apply entries.

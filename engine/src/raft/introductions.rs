@@ -14,7 +14,6 @@ use super::space::{FullDisks, MetadataSpace};
 use super::types::{Member, MemberId};
 use super::wire::{AskLowSpace, Introduce, Introduction};
 use super::writer::LogWriter;
-use dfs_core::format::FormatLevel;
 use dfs_core::id::{NodeId, Role};
 use dfs_core::meta;
 use dfs_core::refusal::Refusal;
@@ -165,12 +164,8 @@ impl Introductions {
             .collect()
     }
 
-    /// Asks the other members whether they are low on space, if all of them know the request.
+    /// Asks the other members whether they are low on space.
     pub(super) async fn refresh_low_disks(&self) {
-        if self.local.state().level < FormatLevel::THIRD {
-            return;
-        }
-
         for member in self.local.members() {
             if !member.responds || member.id == self.local.member() {
                 continue;
@@ -274,9 +269,8 @@ impl Introductions {
         // counts only if a leader reports it to a new node, because other members may be behind.
         let levels = self.local.network.machine.level().supported();
         let is_joining = own.cluster.is_none() && other.cluster.is_some() && other.leads;
-        let level_check =
-            if is_joining { levels.check(other.level) } else { levels.check_readable(other.level) };
-        if let Err(unsupported) = level_check
+        let level = if is_joining { other.level } else { other.level.max(levels.oldest) };
+        if let Err(unsupported) = levels.check(level)
             && own.cluster.is_none_or(|cluster| Some(cluster) == other.cluster)
         {
             return self

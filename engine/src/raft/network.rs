@@ -58,6 +58,13 @@ const TRANSFER_TICK: Duration = Duration::from_secs(5);
 /// Bytes of a snapshot that are read and sent in one step.
 pub(super) const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
+/// What a client for another member sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Traffic {
+    HeartbeatsOnly,
+    All,
+}
+
 /// Creates a client for each of the other metadata nodes.
 #[derive(Clone)]
 pub(super) struct RaftNetwork {
@@ -74,11 +81,17 @@ pub(super) struct RaftNetwork {
 type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
 impl RaftNetwork {
-    /// Creates a client for the member `target`. If `heartbeat` is true, it sends only heartbeats.
-    fn client(&self, target: MemberId, member: &Member, heartbeat: bool) -> MemberClient {
+    /// Creates a client for the member `target`. If `traffic` is `HeartbeatsOnly`, it sends only
+    /// heartbeats.
+    fn client(&self, target: MemberId, member: &Member, traffic: Traffic) -> MemberClient {
         let to =
             Destination { address: member.address, role: Role::Metadata, node: Some(target.node) };
-        MemberClient { network: self.clone(), to, member: target, heartbeat }
+        MemberClient {
+            network: self.clone(),
+            to,
+            member: target,
+            heartbeat: traffic == Traffic::HeartbeatsOnly,
+        }
     }
 
     /// Returns true if a member has been receiving or installing one snapshot for some time.
@@ -151,13 +164,11 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
     type Network = MemberClient;
 
     async fn new_client(&mut self, target: MemberId, member: &Member) -> MemberClient {
-        let only_heartbeats = false;
-        self.client(target, member, only_heartbeats)
+        self.client(target, member, Traffic::All)
     }
 
     async fn new_heartbeat_client(&mut self, target: MemberId, member: &Member) -> MemberClient {
-        let only_heartbeats = true;
-        self.client(target, member, only_heartbeats)
+        self.client(target, member, Traffic::HeartbeatsOnly)
     }
 }
 

@@ -17,7 +17,7 @@ use super::wire::Introduction;
 use super::{RaftOpenError, introductions, open_directory};
 use crate::disk::Disk;
 use crate::key_value::KeyValueStores;
-use dfs_core::format::{FormatLevel, LevelRange};
+use dfs_core::format::LevelRange;
 use dfs_core::id::{ClusterId, History, NodeId, NodeName, Role};
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
 use dfs_core::meta::{self, NodeRecord};
@@ -116,8 +116,6 @@ pub struct RecoveredState {
     /// Such a node refuses the recovered metadata if it saw an earlier recovery on a machine whose
     /// clock was ahead.
     pub silent_storage: usize,
-    /// The format level to which the recovery raises metadata that is too old for this build.
-    pub raised_level: Option<FormatLevel>,
     /// The cluster's latest issuer certificate in DER, or `None` if it does not sign certificates.
     pub issuer: Option<Vec<u8>>,
     /// The names of the hosts that have joined.
@@ -170,8 +168,7 @@ pub(super) fn is_interrupted(disk: &dyn Disk) -> io::Result<bool> {
 /// Returns the kind of the interrupted recovery ([`OWN`] or [`RESTORE`]), or `None` if there is
 /// none.
 fn read_marker(disk: &dyn Disk) -> io::Result<Option<u8>> {
-    let create = false;
-    let file = match disk.open(MARKER, create) {
+    let file = match disk.open(MARKER) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
@@ -249,7 +246,6 @@ impl RecoverRaft<'_> {
         };
         let counters = meta::counters(&view).map_err(io::Error::other)?;
         let storage_nodes = meta::all_nodes(&view).map_err(io::Error::other)?;
-        let level = meta::format_level(&view).map_err(io::Error::other)?;
         let issuer = meta::issuer_certificate(&view).map_err(io::Error::other)?;
         let hosts = meta::host_names(&view).map_err(io::Error::other)?;
         drop(view);
@@ -280,7 +276,6 @@ impl RecoverRaft<'_> {
             log_damaged,
             ignored_backup_bytes,
             silent_storage: 0,
-            raised_level: (level < self.levels.oldest).then_some(self.levels.oldest),
             issuer,
             hosts,
         };
@@ -298,9 +293,6 @@ impl RecoverRaft<'_> {
                 self.world.wall_clock.now(),
                 self.world.entropy.number(),
             );
-            if let Some(level) = summary.raised_level {
-                machine.raise_level(level).await?;
-            }
             self.begin_history(&machine, history, last, others).await?;
         }
 
@@ -505,8 +497,7 @@ impl RecoverRaft<'_> {
         let disk = self.disk.clone();
         self.blocking(move || {
             open_directory(&*disk)?;
-            let create = true;
-            let file = disk.open(MARKER, create)?;
+            let file = disk.open_or_create(MARKER)?;
             file.write_at(0, &[IoSlice::new(&[kind])])?;
             file.sync_data()?;
             Ok(disk.sync_directory(super::DIRECTORY)?)

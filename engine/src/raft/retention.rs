@@ -3,6 +3,8 @@
 //! Only entries that the snapshot includes are purged. Some of them stay, so that a member or a
 //! backup that is behind needs no copy of the whole state. All limits are bytes on disk, in
 //! proportion to the snapshot's size.
+//!
+//! No entry from before a rise of the format level stays, because the next release cannot apply it.
 
 use super::local_member::LocalMember;
 use super::log_store::LogStore;
@@ -59,14 +61,14 @@ struct RetainedEntries {
 #[derive(Debug, Default)]
 pub(super) struct LogRetention {
     users: Mutex<BTreeMap<LogUser, RetainedEntries>>,
-    /// The entries before this index may be damaged, and are kept for nobody.
-    first_intact: AtomicU64,
+    /// The entries before this index are damaged or of an old level, and are kept for nobody.
+    first_usable: AtomicU64,
 }
 
 impl LogRetention {
     /// Has the entries up to `last` purged as soon as a snapshot includes them.
     pub(super) fn discard_up_to(&self, last: u64) {
-        self.first_intact.fetch_max(last + 1, Ordering::Relaxed);
+        self.first_usable.fetch_max(last + 1, Ordering::Relaxed);
     }
 
     /// Keeps the entries from `first` on. This replaces the user's earlier request.
@@ -77,7 +79,7 @@ impl LogRetention {
 
     /// Returns the first entry that should stay in the log.
     ///
-    /// At least `spare_entries` of those in the snapshot stay, unless they may be damaged.
+    /// At least `spare_entries` of those in the snapshot stay, unless they are discarded.
     pub(super) fn first_to_keep(
         &self,
         log: &LogStore,
@@ -95,7 +97,7 @@ impl LogRetention {
         users.retain(|_, entries| entries.until > Instant::now() && entries.first >= first_allowed);
         let first_used = users.values().map(|entries| entries.first).fold(first_spare, u64::min);
 
-        first_used.max(self.first_intact.load(Ordering::Relaxed)).min(snapshot.end)
+        first_used.max(self.first_usable.load(Ordering::Relaxed)).min(snapshot.end)
     }
 }
 
@@ -123,6 +125,11 @@ impl LocalMember {
         loop {
             sleep(PURGE_INTERVAL).await;
             machine.free_retired().await;
+
+            if let Some(index) = machine.raised_at() {
+                machine.request_snapshot(index);
+                machine.retention().discard_up_to(index);
+            }
 
             // The triggers fail only if Raft has stopped, which is reported elsewhere.
             if machine.has_unreported_snapshot() {

@@ -1,4 +1,6 @@
-//! Creates the files of a new metadata cluster that starts with a generated state, for benchmarks.
+//! Creates the files of a new metadata cluster that starts with a generated state.
+//!
+//! Only `dfs-bench` calls this module. It is here because no other crate may use openraft.
 //!
 //! All members get the same snapshot and the same key-value store. Only their logs differ.
 
@@ -7,11 +9,12 @@ use super::snapshot::{SnapshotWriter, StatePosition};
 use super::state_machine::{self, StateMachine};
 use super::types::{LogId, Member, MemberId, Membership, StoredMembership, Vote, log_id};
 use super::{RaftOpenError, open_directory};
+use crate::directory_level;
 use crate::disk::Disk;
-use crate::key_value::{KeyValueStores, Pairs};
-use dfs_core::format::LevelRange;
+use crate::key_value::{KeyValueStores, Pair, Pairs};
+use dfs_core::format::{FormatLevel, LevelRange};
 use dfs_core::id::NodeId;
-use dfs_core::meta::{SECRET_KEY, StateReader, SyntheticState};
+use dfs_core::meta::SECRET_KEY;
 use dfs_transport::world::Scope;
 use openraft::storage::RaftLogStorage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,13 +38,16 @@ fn member_id(node: NodeId) -> MemberId {
     MemberId { node, log: node.0 }
 }
 
-/// Writes `state` as the snapshot of a cluster with these voters. Blocks the thread.
+/// Writes a state as the snapshot of a cluster with these voters. Blocks the thread.
+///
+/// `pairs` are in key order, and `secret` is the value of [`SECRET_KEY`].
 ///
 /// # Errors
 /// The disk failed, or there are no voters.
 pub fn write_snapshot(
     disk: &dyn Disk,
-    state: SyntheticState,
+    pairs: impl Iterator<Item = Pair>,
+    secret: Option<Vec<u8>>,
     voters: &BTreeMap<NodeId, SocketAddr>,
 ) -> io::Result<()> {
     let members: BTreeMap<MemberId, Member> =
@@ -54,11 +60,11 @@ pub fn write_snapshot(
         ..StatePosition::default()
     };
 
+    directory_level::write(disk, FormatLevel::NEWEST)?;
     open_directory(disk)?;
-    let secret = state.get(&SECRET_KEY).map_err(io::Error::other)?;
     let mut writer = SnapshotWriter::create(disk, SNAPSHOT_PATH, &position, secret)?;
 
-    let mut pairs = state.into_pairs().filter(|(key, _)| *key != SECRET_KEY);
+    let mut pairs = pairs.filter(|(key, _)| *key != SECRET_KEY);
     loop {
         let page: Pairs = pairs.by_ref().take(PAGE_PAIRS).collect();
         if page.is_empty() {

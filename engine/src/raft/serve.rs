@@ -517,8 +517,7 @@ impl IncomingFile {
 
         let machine = self.machine.clone();
         let path = self.temporary.path().to_owned();
-        let create = true;
-        let file = self.on_disk(move || machine.disk().open(&path, create)).await?;
+        let file = self.on_disk(move || machine.disk().open_or_create(&path)).await?;
 
         let mut offset = 0;
         while offset < length {

@@ -59,6 +59,8 @@ pub(super) struct StatePosition {
     pub log_bytes: u64,
     /// A running digest of all applied changes, which nodes compare to detect diverged states.
     pub digest: u64,
+    /// The index of the log entry that last raised the format level, if any.
+    pub raised_at: Option<u64>,
 }
 
 impl StatePosition {
@@ -74,10 +76,11 @@ struct SnapshotHeader {
     membership: StoredMembershipForm,
     log_bytes: u64,
     digest: u64,
+    raised_at: Option<u64>,
 }
 
 impl codec::Stored for SnapshotHeader {
-    const VERSION: u8 = 1;
+    const VERSION: u8 = 2;
 }
 
 /// An open snapshot file. The file stays readable when a newer snapshot replaces it.
@@ -119,8 +122,7 @@ impl SnapshotWriter {
         position: &StatePosition,
         secret: Option<Vec<u8>>,
     ) -> io::Result<SnapshotWriter> {
-        let create = true;
-        let file = disk.open(path, create)?;
+        let file = disk.open_or_create(path)?;
         file.set_length(0)?;
 
         let mut writer = SnapshotWriter {
@@ -134,13 +136,14 @@ impl SnapshotWriter {
         writer.frame(SECRET, &codec::encode(&secret))?;
         writer.header = writer.offset;
 
-        let StatePosition { last, membership, log_bytes, digest } = position;
+        let StatePosition { last, membership, log_bytes, digest, raised_at } = position;
         let last = last.map(LogIdForm::from);
         let header = SnapshotHeader {
             last,
             membership: membership.into(),
             log_bytes: *log_bytes,
             digest: *digest,
+            raised_at: *raised_at,
         };
         writer.frame(HEADER, &codec::encode(&header))?;
 
@@ -264,8 +267,7 @@ impl PageReader {
 impl SnapshotFile {
     /// Opens the snapshot file at `path` without checking its content.
     pub(super) fn open(disk: &dyn Disk, path: &str) -> io::Result<SnapshotFile> {
-        let create = false;
-        SnapshotFile::of(disk.open(path, create)?)
+        SnapshotFile::of(disk.open(path)?)
     }
 
     /// Wraps an open file and locates its header, without checking the content.
@@ -292,12 +294,14 @@ impl SnapshotFile {
             return Err(CodecError::Damaged.into());
         }
 
-        let SnapshotHeader { last, membership, log_bytes, digest } = codec::decode(&payload)?;
+        let SnapshotHeader { last, membership, log_bytes, digest, raised_at } =
+            codec::decode(&payload)?;
         Ok(StatePosition {
             last: last.map(LogId::from),
             membership: membership.try_into()?,
             log_bytes,
             digest,
+            raised_at,
         })
     }
 

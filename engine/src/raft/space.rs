@@ -92,14 +92,11 @@ impl StateMachine {
         let available_bytes = disk.space()?.available_bytes;
 
         // A file can be renamed or removed meanwhile.
-        let create = false;
         let names = disk.list(DIRECTORY)?;
         let temporary_bytes = names
             .iter()
             .filter(|name| name.ends_with(".tmp"))
-            .filter_map(|name| {
-                disk.open(&format!("{DIRECTORY}/{name}"), create).ok()?.length().ok()
-            })
+            .filter_map(|name| disk.open(&format!("{DIRECTORY}/{name}")).ok()?.length().ok())
             .sum();
 
         let log_bytes = self.log().map_or(0, |log| log.bytes_from(0));

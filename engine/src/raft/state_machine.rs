@@ -44,16 +44,13 @@ use super::snapshot::{SnapshotFile, StatePosition};
 use super::types::{Applied, LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 use super::view::{StateView, StoreView};
 use super::wire::AppliedPosition;
-use crate::directory_level::{DirectoryLevel, unsupported_level};
+use crate::directory_level::{DirectoryLevel, into_io, unsupported_level};
 use crate::disk::Disk;
 use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores};
 use builder::SnapshotBuilder;
-use dfs_core::format::{Behaviour, FormatLevel};
+use dfs_core::format::FormatLevel;
 use dfs_core::id::ClusterIdentity;
-use dfs_core::limit::CHANGED_GROUPS_MAX;
-use dfs_core::meta::{
-    self, CensusChanges, HistoryProgress, Outcome, StateError, StateOverlay, StorageNodes,
-};
+use dfs_core::meta::{self, HistoryProgress, Outcome, StateError, StateOverlay, StorageNodes};
 use dfs_core::read_lease::AppliedChange;
 use dfs_core::refusal::Refusal;
 use dfs_core::scan::ScanStatus;
@@ -81,6 +78,8 @@ const MEMBERSHIP_KEY: [u8; 1] = [0xF1];
 const LOG_BYTES_KEY: [u8; 1] = [0xF2];
 /// The key that stores the digest of all applied changes, which nodes compare to detect divergence.
 const DIGEST_KEY: [u8; 1] = [0xF3];
+/// The key that stores the index of the log entry that last raised the format level.
+const RAISED_AT_KEY: [u8; 1] = [0xF4];
 /// A batch of entries is applied as soon as its commands may change this many files or chunks in
 /// total.
 ///
@@ -106,6 +105,8 @@ pub(super) struct StateSummary {
     pub settings: Option<ClusterSettings>,
     /// The format level of the cluster.
     pub level: FormatLevel,
+    /// The index of the log entry that raised the level to this one, if any.
+    pub raised_at: Option<u64>,
     /// The length of the revocation list.
     pub revocations: u64,
     /// The registered storage nodes.
@@ -127,8 +128,6 @@ struct Shared {
     state: Mutex<Option<Arc<StateStore>>>,
     /// The view of the state that readers get. It changes together with `summary`.
     view: Mutex<StateView>,
-    /// The changes that a census in memory has not taken yet; `None` if they are not tracked.
-    census_changes: Mutex<Option<CensusChanges>>,
     /// The read leases, while this node leads.
     leases: LeaseSlot,
     /// Stores that a snapshot has replaced, but that are still being read.
@@ -184,19 +183,7 @@ impl StateMachine {
     }
 
     /// Makes the store's current content visible to readers. `summary` must describe it.
-    ///
-    /// `census_changes` is `None` if any group may have changed.
-    fn publish(&self, summary: StateSummary, census_changes: Option<CensusChanges>) {
-        // Hold the lock until the view is replaced, so that whoever takes a group reads its change.
-        // Tracking stops when nobody takes the groups, as on a former leader.
-        let mut tracked_keys = self.0.census_changes.lock();
-        match (tracked_keys.as_mut(), census_changes) {
-            (Some(keys), Some(changes)) if keys.key_count() < CHANGED_GROUPS_MAX => {
-                keys.extend(changes)
-            }
-            _ => *tracked_keys = None,
-        }
-
+    fn publish(&self, summary: StateSummary) {
         let mut view = self.0.view.lock();
         *view = StateView::new(self.0.state.lock().clone(), summary.storage_nodes.clone());
         self.0.summary.send_replace(summary);
@@ -209,12 +196,6 @@ impl StateMachine {
     /// Returns the registered storage nodes.
     pub(super) fn storage_nodes(&self) -> Arc<StorageNodes> {
         self.0.summary.borrow().storage_nodes.clone()
-    }
-
-    /// Returns the current state, and its changes since the last call if they are known.
-    pub(super) fn take_census_changes(&self) -> (StateView, Option<CensusChanges>) {
-        let mut changes = self.0.census_changes.lock();
-        (self.0.view.lock().clone(), changes.replace(CensusChanges::default()))
     }
 
     /// Returns the length of the revocation list.
@@ -354,7 +335,7 @@ impl StateMachine {
         // Publish the new state before responding, so that a read after an acknowledged write sees
         // that write.
         *self.0.checkpoints.lock() = checkpoints;
-        let publish = || self.publish(batch.summary, batch.census_changes);
+        let publish = || self.publish(batch.summary);
         let barriers = match &leases {
             Some(leases) => leases.handle_changes(batch.lease_changes, batch.delegations, publish),
             None => {
@@ -426,7 +407,7 @@ enum ApplyError {
     State(#[from] StateError),
     #[error("the metadata state cannot be written")]
     Store(#[from] KeyValueError),
-    #[error("the cluster's format level cannot be stored: {0}")]
+    #[error("the cluster's format level cannot be used: {0}")]
     Level(#[from] io::Error),
 }
 
@@ -451,7 +432,6 @@ struct AppliedBatch {
     lease_changes: Vec<AppliedChange>,
     delegations: ChangedDelegations,
     summary: StateSummary,
-    census_changes: Option<CensusChanges>,
 }
 
 /// Applies log entries in order, and commits their changes as one batch.
@@ -471,6 +451,13 @@ fn apply(
     let mut lease_changes = Vec::new();
     let mut membership_batch = Batch::new();
     let mut digest = old_summary.digest;
+    let mut raised_at = old_summary.raised_at;
+
+    // Never apply an entry at a level whose behaviour this build no longer has.
+    let check_level = |entry_level| level.supported().check(entry_level).map_err(into_io);
+    if old_summary.cluster.is_some() {
+        check_level(old_summary.level)?;
+    }
 
     // Apply the entries to an in-memory overlay, so that each sees the changes of the earlier ones.
     for entry in entries {
@@ -479,6 +466,10 @@ fn apply(
             // Entries without a command return `Tick` as an empty outcome.
             Payload::Blank => Ok(Outcome::Tick(())),
             Payload::Normal(command) => {
+                if let meta::Command::Initialise(initialise) = &command.command {
+                    check_level(initialise.level)?;
+                }
+
                 let run = || {
                     if !is_tracked {
                         return meta::apply(&overlay, command);
@@ -492,6 +483,9 @@ fn apply(
                 let change = catch_unwind(AssertUnwindSafe(run))
                     .map_err(|_| ApplyError::Panicked { index: entry.log_id.index })??;
                 digest = meta::extend_digest(digest, entry.log_id.index, &change.changes);
+                if matches!(change.outcome, Ok(Outcome::RaiseLevel(true))) {
+                    raised_at = Some(entry.log_id.index);
+                }
                 overlay.add(change)
             }
             Payload::Membership(membership) => {
@@ -510,8 +504,6 @@ fn apply(
     } else {
         old_summary.storage_nodes.clone()
     };
-    let stores_census = old_summary.level.has(Behaviour::KeepsCensus);
-    let census_changes = if stores_census { None } else { Some(CensusChanges::of(&overlay)?) };
     let delegations = meta::changed_delegations(&overlay)?;
     let mut summary = summarise(&overlay, storage_nodes)?;
     // Raise the directory's format level before the store contains records of that level.
@@ -532,19 +524,23 @@ fn apply(
     batch.put(LOG_BYTES_KEY, codec::encode(&summary.log_bytes));
     summary.digest = digest;
     batch.put(DIGEST_KEY, codec::encode(&digest));
+    summary.raised_at = raised_at;
+    if let Some(index) = raised_at.filter(|_| raised_at != old_summary.raised_at) {
+        batch.put(RAISED_AT_KEY, codec::encode(&index));
+    }
     if let Some(last) = entries.last() {
         summary.applied = Some(last.log_id.index);
         batch.put(APPLIED_KEY, codec::encode(&LogIdForm::from(last.log_id)));
     }
 
     store.commit(batch, Durability::Buffered)?;
-    Ok(AppliedBatch { answers, lease_changes, delegations, summary, census_changes })
+    Ok(AppliedBatch { answers, lease_changes, delegations, summary })
 }
 
 /// Reads the summary of a metadata state.
 ///
-/// The caller must fill in `applied`, `log_bytes` and `digest`, which are not part of the
-/// replicated state.
+/// The caller must fill in `applied`, `log_bytes`, `digest` and `raised_at`, which are not part of
+/// the replicated state.
 fn summarise(
     view: &dyn meta::StateReader,
     storage_nodes: Arc<StorageNodes>,

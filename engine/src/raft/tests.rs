@@ -3,9 +3,11 @@ mod derived_state;
 mod fuzz;
 mod members;
 mod older_copy;
+#[path = "../../../transport/tests/port/restartable.rs"]
+mod port;
 mod reads;
 mod recovery;
-mod stored_level;
+mod upgrade;
 
 use super::wire::AskVote;
 use super::*;
@@ -29,6 +31,7 @@ use dfs_transport::exchange::CallError;
 use dfs_transport::identity::Identity;
 use dfs_transport::peers::{ConnectionClass, Destination};
 use openraft::async_runtime::watch::WatchReceiver;
+use port::restartable_address;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::ops::Bound;
@@ -109,7 +112,7 @@ impl Cluster {
             Cluster { authority, directories: BTreeMap::new(), nodes: BTreeMap::new(), build };
         for id in 1..=count {
             cluster.directories.insert(NodeId(id), NodeData::empty());
-            cluster.start_node(NodeId(id), ([127, 0, 0, 1], 0).into()).await;
+            cluster.start_node(NodeId(id), restartable_address()).await;
         }
 
         let members = cluster.nodes.iter().map(|(id, node)| (*id, node.address)).collect();
@@ -201,6 +204,28 @@ impl Cluster {
         leader.unwrap()
     }
 
+    /// Waits until a node leads in the latest term, and keeps the running nodes from replacing it.
+    ///
+    /// On a busy machine, the leader can otherwise change at any time. A node that starts later can
+    /// vote and stand for election again.
+    async fn pinned_leader(&self) -> NodeId {
+        let mut leader = None;
+        wait_until("a node leads in the latest term", || {
+            let term = self.nodes.values().map(|node| node.raft.state().term).max();
+            let leads = |node: &Node| node.raft.is_leader() && Some(node.raft.state().term) == term;
+            leader = self.nodes.iter().find(|(_, node)| leads(node)).map(|(id, _)| *id);
+            leader.is_some()
+        })
+        .await;
+
+        // Require a log entry that no candidate has.
+        let unreachable_entry = codec::LogIdForm { term: u64::MAX, index: 0 };
+        for node in self.nodes.values() {
+            node.raft.local.elections.require(Some(unreachable_entry), None);
+        }
+        leader.unwrap()
+    }
+
     /// Writes to the leader, and retries if the leader changes.
     async fn write<C: LogCommand + Clone>(&self, command: C) -> C::Outcome {
         let attempts = async {
@@ -267,6 +292,16 @@ async fn within<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(PATIENCE, future).await.expect("it happens in time")
 }
 
+/// Waits until a quorum confirms the leader. On a busy machine, an attempt can time out.
+async fn confirm(leader: &RaftHandle) {
+    within(async {
+        while leader.read_index().await.is_err() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+}
+
 /// Returns all key-value pairs of the replicated state, including the id of the last applied entry.
 fn bytes(raft: &RaftHandle) -> Vec<(Vec<u8>, Vec<u8>)> {
     raft.view().scan(Bound::Unbounded, Bound::Unbounded, usize::MAX).unwrap()
@@ -296,10 +331,10 @@ async fn three_nodes_elect_a_leader_that_writes_and_the_others_name_it() {
     assert_eq!(cluster.write(register(7)).await, Incarnation(1));
     cluster.wait_for_equal_states().await;
 
-    let leader = cluster.leader().await;
+    let leader = cluster.pinned_leader().await;
     let leader_address = NodeAddress { node: leader, address: cluster.nodes[&leader].address };
     let raft = &cluster.nodes[&leader].raft;
-    raft.read_index().await.unwrap();
+    confirm(raft).await;
     assert_eq!(registered(raft), 1);
 
     // The cluster cannot be initialised twice.
@@ -310,6 +345,11 @@ async fn three_nodes_elect_a_leader_that_writes_and_the_others_name_it() {
 
     // Followers redirect writes and reads to the leader.
     for (_, follower) in cluster.nodes.iter().filter(|(id, _)| **id != leader) {
+        wait_until("the follower knows the leader", || {
+            follower.raft.leadership().leader == Some(leader_address)
+        })
+        .await;
+
         let redirect = Refusal::NotLeader { leader: Some(leader_address) };
         assert_eq!(follower.raft.write(Tick).await, Err(redirect.clone()));
         assert_eq!(follower.raft.read_index().await, Err(redirect));
@@ -348,9 +388,9 @@ async fn nothing_acknowledged_is_lost_with_the_leader_and_cluster_time_never_goe
     let address = cluster.kill(old_leader).await;
     cluster.write(register(21)).await;
 
-    let new_leader = cluster.leader().await;
+    let new_leader = cluster.pinned_leader().await;
     let raft = &cluster.nodes[&new_leader].raft;
-    raft.read_index().await.unwrap();
+    confirm(raft).await;
     assert_eq!(registered(raft), 21);
     let time_after = raft.state().cluster_time;
     // The comparison has a tolerance of one second.
@@ -428,7 +468,7 @@ async fn a_leader_without_a_quorum_serves_neither_reads_nor_writes() {
     let mut cluster = Cluster::start(3).await;
     cluster.write(register(1)).await;
 
-    let leader = cluster.leader().await;
+    let leader = cluster.pinned_leader().await;
     for id in [1, 2, 3].map(NodeId) {
         if id != leader {
             cluster.kill(id).await;
@@ -441,14 +481,12 @@ async fn a_leader_without_a_quorum_serves_neither_reads_nor_writes() {
     let write = within(raft.write(register(2))).await;
     assert!(matches!(write, Err(Refusal::Unavailable | Refusal::NotLeader { .. })), "{write:?}");
 
-    // By now the leader knows that it has no quorum.
-    let write_start = Instant::now();
+    // Once the leader knows that it has no quorum, it refuses a write without trying it.
+    wait_until("the leader misses its quorum", || raft.check_leadership().is_err()).await;
+    let last_entry = raft.log_progress().last;
     let write = within(raft.write(register(3))).await;
     assert!(matches!(write, Err(Refusal::Unavailable | Refusal::NotLeader { .. })), "{write:?}");
-    assert!(
-        write_start.elapsed() < Duration::from_secs(1),
-        "a leader that is cut off refuses at once"
-    );
+    assert_eq!(raft.log_progress().last, last_entry);
     assert_eq!(registered(&raft), 1);
 }
 

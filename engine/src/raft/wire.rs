@@ -117,7 +117,7 @@ pub(super) struct FetchSnapshot {
     pub index: u64,
 }
 
-/// Asks whether the metadata is outgrowing the receiver's disk. Sent from format level 3 on.
+/// Asks whether the metadata is outgrowing the receiver's disk.
 #[derive(Serialize, Deserialize)]
 pub(super) struct AskLowSpace {}
 
@@ -185,7 +185,7 @@ impl Introduction {
             member: MemberId { node, log: 0 },
             address,
             cluster: None,
-            level: FormatLevel::FIRST,
+            level: FormatLevel::default(),
             participation: Participation::Outdated,
             log: LogExtent::default(),
             state: None,

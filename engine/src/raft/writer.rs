@@ -5,7 +5,6 @@ use super::pending_write::{PendingWrite, PendingWrites, QueuedWrite, propose};
 use super::types::{Applied, TypeConfig};
 use crate::audit::{self, AuditedChange};
 use crate::batcher::{BatchWaits, Batcher};
-use dfs_core::format::Behaviour;
 use dfs_core::id::{MountId, NodeName};
 use dfs_core::meta::{self, Access, Caller, ConfirmPosition, Entry, LogCommand, Proposal};
 use dfs_core::model::Signer;
@@ -72,12 +71,12 @@ impl LogWriter {
 
         let time = self.local.clock.read(state.term, state.cluster_time);
         let mut entry = Entry::new(time, self.local.clock.leadership(state.term), caller, command);
-        entry.set_wall_time(self.wall_clock.now(), state.level);
-        *entry.mount = mount.filter(|_| state.level.has(Behaviour::ReadLeases));
+        entry.set_wall_time(self.wall_clock.now());
+        entry.mount = mount;
 
         // Refuse an entry above the cluster's format level, which members with an older build
         // could not decode.
-        entry.check_proposable(state.level)?;
+        entry.check_level(state.level)?;
         Ok(entry)
     }
 

@@ -112,7 +112,7 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
     let data_bytes = summary
         .file_bytes
         .saturating_add(summary.restorable_bytes)
-        .saturating_add(*summary.snapshot_bytes);
+        .saturating_add(summary.snapshot_bytes);
     growth.record(at, data_bytes);
 
     // `history` changes when the metadata is recovered. Event numbers are then reused, so clear the

@@ -1,13 +1,12 @@
-//! Adopts the volumes that a mirror copied from another cluster, and those that 0.2.0 created.
+//! Adopts the volumes that a mirror copied from another cluster, which lack their quotas.
 //!
-//! The former lack their quotas, and the latter their [labels](crate::label). The directory above
-//! the volumes records the cluster that last adopted them, so they are visited only after a switch.
+//! The directory above the volumes records the cluster that last adopted them, so they are visited
+//! only after a switch.
 
 use crate::grpc::Status;
-use crate::label::{self, LABEL_ATTRIBUTE, Label};
+use crate::label;
 use crate::secret::Secret;
 use crate::site;
-use crate::volume_id::{Origin, VolumeId};
 use dfs_client::{Client, ClientError, ErrorKind, FileName, FileTarget, InodeId, Right};
 use dfs_core::wire::metadata::{DirectoryInfo, KEPT_ROOTS_DIRECTORY, ListEntry, ListLevel, Quota};
 use futures_util::future::join_all;
@@ -29,7 +28,7 @@ const OTHER_ENTRIES_MAX: usize = 100_000;
 /// How often a size is compared again, in case another process has changed it meanwhile.
 const SIZE_ATTEMPTS_MAX: usize = 4;
 
-/// Gives each volume below `directory` its label and its quota.
+/// Gives each volume below `directory` its quota.
 ///
 /// Does nothing while a mirror keeps the directory read-only.
 ///
@@ -38,10 +37,6 @@ const SIZE_ATTEMPTS_MAX: usize = 4;
 pub async fn adopt_volumes(client: &Client, directory: &FileName) -> Result<(), ClientError> {
     let Some(entry) = find_writable(client, directory).await? else { return Ok(()) };
     site::record(client, entry.inode(), client.admin().cluster_id().await?).await?;
-
-    // Clear the mark, and let only the controller set it. One of 0.2.0 may still create volumes
-    // after `csi setup`, and its successor has to adopt them.
-    label::set_attribute(client, entry.inode(), CLUSTER_ATTRIBUTE, Vec::new()).await?;
     search(client, directory).await
 }
 
@@ -51,7 +46,7 @@ async fn find_writable(
     directory: &FileName,
 ) -> Result<Option<ListEntry>, ClientError> {
     let lookup = client.tree().find_with_rights(directory.clone()).await?;
-    Ok(if *lookup.is_read_only { None } else { lookup.entry })
+    Ok(if lookup.is_read_only { None } else { lookup.entry })
 }
 
 /// Adopts the volumes below a directory, breadth first. Does not look inside of them.
@@ -121,7 +116,7 @@ async fn adopt_or_skip(client: &Client, volume: DirectoryInfo) -> Result<(), Cli
     }
 }
 
-/// Labels a volume if necessary, and makes its quota and its recorded size equal.
+/// Makes a volume's quota and its recorded size equal.
 ///
 /// Volumes only grow, so the size becomes the largest of these two and `bytes_min`. Returns the
 /// quota.
@@ -130,12 +125,6 @@ pub(crate) async fn adopt(
     volume: &DirectoryInfo,
     bytes_min: Option<u64>,
 ) -> Result<Quota, ClientError> {
-    if !volume.extended.0.contains_key(LABEL_ATTRIBUTE) {
-        let origin = Some(Origin::of(client, volume.inode).await?);
-        let label = Label::Adopted(VolumeId { directory: volume.name.clone(), origin });
-        label::set_attribute(client, volume.inode, LABEL_ATTRIBUTE, label.encode()).await?;
-    }
-
     let target = FileTarget::Inode(volume.inode);
     let mut quota = Quota { bytes: bytes_min, files: None };
     for _ in 0..SIZE_ATTEMPTS_MAX {

@@ -11,7 +11,7 @@ use crate::grpc::{Code, Status, required};
 use crate::message::VolumeCapability;
 use crate::volume_id::digest;
 use dfs_client::failure::Failure;
-use dfs_mount::MountPoint;
+use dfs_client::mount_point::{MountPoint, Unmount};
 use rustix::mount::MountPropagationFlags;
 use std::collections::BTreeSet;
 use std::io;
@@ -317,8 +317,9 @@ pub(crate) fn detach(path: &Path) -> Result<(), Status> {
 /// Detaches the topmost mount on `path` for as long as it meets `condition`.
 fn detach_while(path: &Path, condition: impl Fn(&MountPoint) -> bool) -> Result<(), Status> {
     while let Some(mount) = MountPoint::find(path).filter(&condition) {
-        let is_lazy = true;
-        mount.unmount(is_lazy).map_err(|cause| Failure::local_file("unmount", path, &cause))?;
+        mount
+            .unmount(Unmount::Lazy)
+            .map_err(|cause| Failure::local_file("unmount", path, &cause))?;
     }
     Ok(())
 }

@@ -21,6 +21,7 @@ use crate::volume_id::{SnapshotId, VolumeId, plain_name};
 use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ErrorKind, FileName, SnapshotError};
+use dfs_core::model::IfNotEmpty;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     ListEntry, SNAPSHOTS_DIRECTORY, SnapshotAction, SnapshotInfo, SnapshotRefusal,
@@ -221,8 +222,8 @@ impl Controller {
         let source_volume_id = request.source_volume_id;
         Ok(CreatedSnapshot {
             snapshot: Snapshot {
-                // Kubernetes refuses to restore into a smaller volume. Zero means unknown.
-                size_bytes: signed(info.data_bytes.unwrap_or(0)),
+                // Kubernetes refuses to restore into a smaller volume.
+                size_bytes: signed(info.data_bytes),
                 snapshot_id,
                 source_volume_id,
                 creation_time,
@@ -271,7 +272,7 @@ async fn take_snapshot(client: &Client, id: &SnapshotId) -> Result<SnapshotInfo,
     }
 }
 
-/// Removes an empty directory `.snapshots`, which a mounter of 0.2.0 lets pods create.
+/// Removes an empty directory `.snapshots`, which a client other than a pod may have created.
 ///
 /// Fails for any other entry of that name, because a program may depend on it.
 async fn free_snapshots_name(client: &Client, volume: &FileName) -> Result<(), Status> {
@@ -281,8 +282,7 @@ async fn free_snapshots_name(client: &Client, volume: &FileName) -> Result<(), S
         None => Ok(()),
         Some(ListEntry::Directory(info)) if info.entries == 0 => {
             tracing::info!("removing the empty directory {path}, because snapshots need its name");
-            let when_empty = false;
-            Ok(client.tree().remove_directory(path, when_empty, Some(info.inode)).await?)
+            Ok(client.tree().remove_directory(path, IfNotEmpty::Fail, Some(info.inode)).await?)
         }
         Some(_) => Err(Code::FAILED_PRECONDITION
             .because(format_args!("snapshots need the name {path}; rename it with `dfs-cli mv`"))),

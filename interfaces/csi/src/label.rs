@@ -3,49 +3,27 @@
 //! A mirror copies them, unlike inode numbers and quotas. Mounts neither show nor change them.
 
 use crate::volume_id::{Origin, VolumeId};
-use dfs_client::{Client, ClientError, FileTarget, InodeId};
+use dfs_client::{Client, ClientError, FileName, FileTarget, InodeId};
 use dfs_core::wire::metadata::{AttributeChange, ExtendedAttributes, ExtendedChange, Quota};
 
 /// Marks a directory as a volume. The value is the id of the volume's source, if any.
 pub(crate) const SOURCE_ATTRIBUTE: &str = "csi.source";
-/// Contains the [`Label`].
+/// Contains the id with which the volume was created.
 pub(crate) const LABEL_ATTRIBUTE: &str = "csi.volume";
 /// Contains the limits of bytes and of files, as big-endian `u64`s. The maximum means no limit.
 ///
 /// The length is fixed, so a pod cannot prevent an expansion by filling up the attributes.
 const QUOTA_ATTRIBUTE: &str = "csi.quota";
 
-/// The identity that a volume's directory records.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Label {
-    /// The id with which the volume was created.
-    Created(VolumeId),
-    /// The id that a volume of 0.2.0 has, if it was created in the cluster that labelled it.
-    Adopted(VolumeId),
-}
-
-impl Label {
-    pub(crate) fn read(attributes: &ExtendedAttributes) -> Option<Label> {
-        let text = str::from_utf8(attributes.0.get(LABEL_ATTRIBUTE)?).ok()?;
-        match text.split_once(' ')? {
-            ("created", id) => VolumeId::parse(id).ok().map(Label::Created),
-            ("adopted", id) => VolumeId::parse(id).ok().map(Label::Adopted),
-            _ => None,
-        }
-    }
-
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        match self {
-            Label::Created(id) => format!("created {id}").into(),
-            Label::Adopted(id) => format!("adopted {id}").into(),
-        }
-    }
-
-    pub(crate) fn id(&self) -> &VolumeId {
-        match self {
-            Label::Created(id) | Label::Adopted(id) => id,
-        }
-    }
+/// Returns the id that the volume at `directory` records.
+///
+/// Ignores a label that was copied from another directory.
+pub(crate) fn recorded_id(
+    directory: &FileName,
+    attributes: &ExtendedAttributes,
+) -> Option<VolumeId> {
+    let text = str::from_utf8(attributes.0.get(LABEL_ATTRIBUTE)?).ok()?;
+    VolumeId::parse(text).ok().filter(|id| id.directory == *directory)
 }
 
 /// Returns true if the controller created the directory that has these attributes.
@@ -58,21 +36,14 @@ pub(crate) fn is_volume(attributes: &ExtendedAttributes) -> bool {
 /// `location` is that directory's cluster and inode.
 pub(crate) fn identifies(id: &VolumeId, location: Origin, attributes: &ExtendedAttributes) -> bool {
     let Some(origin) = id.origin else { return true };
-    let has_same_cluster = |other: Origin| other.cluster == origin.cluster;
 
-    // Ignore a label that was copied from another directory.
-    match Label::read(attributes).filter(|label| label.id().directory == id.directory) {
-        Some(Label::Created(own_id)) => own_id == *id,
-        Some(Label::Adopted(own_id)) if own_id.origin.is_some_and(has_same_cluster) => {
-            own_id == *id
-        }
-        _ if has_same_cluster(location) => location == origin,
-        // A volume of 0.2.0 arrived without a label. Trust its name: Kubernetes never reuses one.
-        _ => is_volume(attributes),
+    match recorded_id(&id.directory, attributes) {
+        Some(own_id) => own_id == *id,
+        None => location == origin,
     }
 }
 
-/// Returns the limits that a volume records. It has none if 0.2.0 created it.
+/// Returns the limits that a volume records.
 pub(crate) fn recorded_quota(attributes: &ExtendedAttributes) -> Quota {
     let limit = |bytes: &[u8; 8]| Some(u64::from_be_bytes(*bytes)).filter(|max| *max < u64::MAX);
 
@@ -119,10 +90,12 @@ mod tests {
     }
 
     /// Returns the locations at which the first site's id names a volume with this label.
-    fn matches(label: Option<Label>) -> Vec<Origin> {
+    fn matches(label: Option<VolumeId>) -> Vec<Origin> {
         let mut attributes = ExtendedAttributes::default();
         attributes.0.insert(SOURCE_ATTRIBUTE.to_owned(), Vec::new());
-        attributes.0.extend(label.map(|label| (LABEL_ATTRIBUTE.to_owned(), label.encode())));
+        attributes
+            .0
+            .extend(label.map(|label| (LABEL_ATTRIBUTE.to_owned(), label.to_string().into())));
 
         let mut locations = vec![AT_FIRST_SITE, AT_SECOND_SITE, RECREATED];
         locations.retain(|location| identifies(&id(AT_FIRST_SITE), *location, &attributes));
@@ -131,21 +104,16 @@ mod tests {
 
     #[test]
     fn an_id_follows_its_label_and_names_no_later_volume() {
-        for label in [Label::Created, Label::Adopted] {
-            assert_eq!(matches(Some(label(id(AT_FIRST_SITE)))).len(), 3);
-            assert_eq!(matches(Some(label(id(RECREATED)))), []);
-        }
-        assert_eq!(matches(Some(Label::Created(id(AT_SECOND_SITE)))), []);
+        assert_eq!(matches(Some(id(AT_FIRST_SITE))).len(), 3);
+        assert_eq!(matches(Some(id(RECREATED))), []);
+        assert_eq!(matches(Some(id(AT_SECOND_SITE))), []);
     }
 
     #[test]
-    fn a_volume_of_the_last_release_is_found_at_both_sites() {
+    fn a_directory_without_its_own_label_is_identified_by_its_inode() {
         let other = VolumeId { directory: "k8s/other".parse().unwrap(), ..id(RECREATED) };
-        for label in [None, Some(Label::Adopted(id(AT_SECOND_SITE))), Some(Label::Created(other))] {
-            assert_eq!(matches(label), [AT_FIRST_SITE, AT_SECOND_SITE]);
+        for label in [None, Some(other)] {
+            assert_eq!(matches(label), [AT_FIRST_SITE]);
         }
-
-        let plain_directory = ExtendedAttributes::default();
-        assert!(!identifies(&id(AT_FIRST_SITE), AT_SECOND_SITE, &plain_directory));
     }
 }

@@ -18,7 +18,7 @@ use crate::volume_id::VolumeId;
 use bytes::Bytes;
 use dfs_client::failure::{Failure, plain};
 use dfs_client::local_file::{self, blocking};
-use dfs_mount::MountPoint;
+use dfs_client::mount_point::MountPoint;
 use dfs_supervision::supervisor::{DynamicChildren, TreeStatus};
 use dfs_transport::lock::Mutex;
 use prost::Message;

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use dfs_client::World;
 use dfs_client::failure::{Failure, plain};
 use dfs_client::local_file::blocking;
-use dfs_mount::MountPoint;
+use dfs_client::mount_point::MountPoint;
 use dfs_supervision::supervisor::DynamicChildren;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};

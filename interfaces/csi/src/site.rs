@@ -24,7 +24,7 @@ pub(crate) async fn record(
     label::set_attribute(client, directory, &attribute_name(site), Vec::new()).await
 }
 
-/// Records the site that created a volume in its `parent`, unless it is known. 0.2.0 recorded none.
+/// Records the site that created a volume in its `parent`, unless it is known.
 pub(crate) async fn record_origin(
     client: &Client,
     volume: &VolumeId,
@@ -38,7 +38,7 @@ pub(crate) async fn record_origin(
 
 /// Fails if a mirror keeps a volume's path read-only, because the volume is in use at another site.
 pub(crate) async fn check_active(client: &Client, volume: &VolumeId) -> Result<(), Status> {
-    if *client.tree().find_with_rights(volume.directory.clone()).await?.is_read_only {
+    if client.tree().find_with_rights(volume.directory.clone()).await?.is_read_only {
         return Err(Code::FAILED_PRECONDITION.because(format_args!(
             "a mirror keeps {} read-only in this cluster; apply the Secrets of the site that is in \
              use",

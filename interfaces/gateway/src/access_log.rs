@@ -13,6 +13,7 @@ use s3s::StdError;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use strum::IntoStaticStr;
 use tokio::time::Instant;
 
 /// The `tracing` target of the access log. Its lines have the level `info`.
@@ -21,7 +22,7 @@ pub const ACCESS_TARGET: &str = "dfs_gateway::access";
 const PATH_CHARS_MAX: usize = 2048;
 
 /// Why a response was not sent to its end.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, IntoStaticStr)]
 pub(crate) enum CutReason {
     /// The object could not be read, or the access key was revoked.
     ReadFailed,
@@ -34,11 +35,7 @@ pub(crate) enum CutReason {
 impl CutReason {
     /// Returns the value of `error` in the log.
     fn as_str(self) -> &'static str {
-        match self {
-            CutReason::ReadFailed => "ReadFailed",
-            CutReason::ClientStalled => "ClientStalled",
-            CutReason::ConnectionClosed => "ConnectionClosed",
-        }
+        self.into()
     }
 }
 

@@ -4,6 +4,7 @@
 mod content;
 mod lock;
 
+use crate::MountSettings;
 use crate::error::{MountError, errno};
 use crate::inode::Inode;
 use crate::interface::{
@@ -16,10 +17,11 @@ use crate::operation::OperationTable;
 use crate::permissions::ROOT_USER;
 use crate::state::{AttributeUpdate, Author};
 use crate::volume::{Durability, OpenDirectory, OpenFile, Requester, Volume};
-use crate::{MountSettings, MountSource, MountStatus};
 use bytes::Bytes;
+use dfs_client::mount_point::{MountSource, MountStatus};
 use dfs_client::{Client, Right, SessionId, SubqueueId, World};
 use dfs_core::id::OperationId;
+use dfs_core::model::{EntryKind, IfExists};
 use dfs_core::wire::metadata::{
     AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedChange, FileAttributes, FileMode,
     FileOwner, FileType, SNAPSHOTS_DIRECTORY, is_acl, is_privileged_attribute,
@@ -518,14 +520,14 @@ impl FileSystem {
         self.volume.read_link(&*self.inode(inode).await?).await
     }
 
-    /// Removes a name: rmdir(2) if `is_directory`, and otherwise unlink(2).
+    /// Removes a name: rmdir(2) if `kind` is `Directory`, and otherwise unlink(2).
     ///
     /// Fails with `ESTALE` if the name no longer refers to the inode that its lookup returned.
     pub async fn remove(
         &self,
         directory: InodeNumber,
         name: OsString,
-        is_directory: bool,
+        kind: EntryKind,
     ) -> Result<(), Errno> {
         let volume = Arc::clone(&self.volume);
         let directory = self.mutable(directory).await?;
@@ -534,11 +536,9 @@ impl FileSystem {
         let requester = Requester { operation: Some(self.operation()), ..self.requester()? };
         let directory_id = directory.id;
 
-        self.change_names(async move {
-            volume.remove(&directory, &name, is_directory, requester).await
-        })
-        .await?;
-        if !is_directory {
+        self.change_names(async move { volume.remove(&directory, &name, kind, requester).await })
+            .await?;
+        if kind == EntryKind::File {
             self.volume.handle_removal(self.caller.thread, directory_id);
         }
         Ok(())
@@ -546,15 +546,15 @@ impl FileSystem {
 
     /// Moves a name: rename(2).
     ///
-    /// Fails if the new name exists and `replaces` is false. Fails with `ESTALE` if the old name no
-    /// longer refers to the inode that its lookup returned.
+    /// Fails if the new name exists and `if_exists` is `Fail`. Fails with `ESTALE` if the old name
+    /// no longer refers to the inode that its lookup returned.
     pub async fn rename(
         &self,
         old_directory: InodeNumber,
         old_name: OsString,
         new_directory: InodeNumber,
         new_name: OsString,
-        replaces: bool,
+        if_exists: IfExists,
     ) -> Result<(), Errno> {
         let volume = Arc::clone(&self.volume);
         let old_parent = self.mutable(old_directory).await?;
@@ -564,7 +564,16 @@ impl FileSystem {
         let requester = Requester { operation: Some(self.operation()), ..self.requester()? };
 
         self.change_names(async move {
-            volume.rename(&old_parent, &old_name, &new_parent, &new_name, replaces, requester).await
+            volume
+                .rename(
+                    &old_parent,
+                    &old_name,
+                    &new_parent,
+                    &new_name,
+                    if_exists == IfExists::Replace,
+                    requester,
+                )
+                .await
         })
         .await
     }

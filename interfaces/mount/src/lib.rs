@@ -65,7 +65,6 @@ pub use interface::{
 };
 pub use kernel::Mount;
 pub use limit::{BLOCK_CACHE_BYTES, CACHE_TIME, INODE_CACHE_BYTES};
-pub use mount_point::{MountPoint, MountSource, MountStatus};
 pub use rustix::io::Errno;
 pub use settings::{MountSettings, NumberWidth};
 pub use written_bytes::WrittenBytes;

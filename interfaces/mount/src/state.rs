@@ -29,8 +29,9 @@ pub use access::Access;
 pub use attributes::AttributeUpdate;
 pub use copy::CopiedRange;
 pub use deferral::WholeCommit;
+pub use draft::DraftName;
 pub use lifecycle::{Draft, DraftBase, DraftOrigin, Lifecycle, Naming, NewFile};
-pub use pending::{AcceptedWrite, Author, Reshaping};
+pub use pending::{AcceptedWrite, Author, Reshaping, WritePosition};
 pub use space::{CreationRun, SpaceEstimate, SpaceLedger, SpaceReservation, is_scarce};
 pub use write_back::{OnFailure, WriteBackProgress};
 

@@ -66,7 +66,8 @@ use crate::transfer_memory::TransferMemory;
 use crate::unverified_files::UnverifiedFiles;
 use crate::walk::WalkTable;
 use crate::write_buffer::WriteBuffer;
-use crate::{MountSettings, MountSource, MountStatus, WrittenBytes};
+use crate::{MountSettings, WrittenBytes};
+use dfs_client::mount_point::{MountSource, MountStatus};
 use dfs_client::{
     ChangeQueue, Client, ClientError, FileTarget, InodeId, LeaseHolder, ReadCache, Right, World,
 };

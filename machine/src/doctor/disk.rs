@@ -4,7 +4,7 @@ use super::Finding;
 use crate::disk::check_not_device;
 use crate::label::{DiskLabel, MOUNT_ADVICE};
 use crate::probe::DiskCondition;
-use crate::{mount_point, probe};
+use crate::{format, mount_point, probe};
 use dfs_client::report::moment::span;
 use dfs_core::id::Role;
 use dfs_core::unit::ByteCount;
@@ -69,6 +69,9 @@ pub async fn check(
         ),
         DiskCondition::OfOtherNode(other) => {
             (format!("{path_text} holds the disk of {other}"), MOUNT_ADVICE.to_owned())
+        }
+        DiskCondition::OfEarlierRelease => {
+            return Finding::failure("disk", format::earlier_release(path));
         }
         DiskCondition::Fails(cause) | DiskCondition::Refuses(cause) => {
             (format!("cannot use {path_text}: {cause}"), repair_advice)

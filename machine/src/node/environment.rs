@@ -1,5 +1,7 @@
 //! Sets up a node in this process, for `dfs-cli node`, `init` and `meta recover`.
 
+use crate::format;
+use crate::system::Linux;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::build::Build;
 use dfs_nodes::settings::{MetricsListen, NodeSettings};
@@ -9,6 +11,7 @@ use std::path::Path;
 
 /// Opens the identity, the data directory and the metrics port of a node.
 pub fn open(settings: &NodeSettings, build: Build) -> Result<Environment, Failure> {
+    format::check_data(&Linux, &settings.data, build.levels)?;
     Environment::production(settings, build).map_err(environment_failure)
 }
 

@@ -58,10 +58,12 @@ impl ServiceDisk {
         })
     }
 
-    /// Fails if the data directory's label file names a different node.
+    /// Fails if the data directory's label file names a different node, or its release is too old.
     ///
     /// A missing label is accepted, because the cluster also checks the UUID of the node's data.
     pub fn check_label(&self) -> Result<(), Failure> {
+        self.machine.check_data(&self.path)?;
+
         let Some(other) = self.read_label().filter(|label| *label != self.label) else {
             return Ok(());
         };

@@ -8,6 +8,7 @@ use super::{TICK, tree};
 use crate::directory::MachineDirectory;
 use crate::file::MachineNode;
 use crate::node::STOP_TIMEOUT;
+use crate::probe::DiskCondition;
 use crate::system::NodeProcess;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::{InodeId, NodeName, Role};
@@ -28,6 +29,10 @@ const NODE_STOP_TIMEOUT: Duration = STOP_TIMEOUT.saturating_add(Duration::from_s
 const GATEWAY_STOP_TIMEOUT: Duration = Duration::from_secs(65);
 /// How long the service waits for a killed node. A node that hangs on its disk never exits.
 pub const KILL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the test of a disk may delay the restart of its node.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause between two tests of a disk that belongs to an earlier release.
+const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 /// The lifecycle of a child process.
 enum ProcessState {
@@ -178,6 +183,11 @@ impl ChildProcess {
     /// For a node of a local test cluster, this only logs the failure, and waits for the next
     /// request to start the node.
     pub async fn run(self: Arc<Self>) -> Failure {
+        // A restart does not help until the operator mounts another disk.
+        while self.has_refused_disk().await {
+            sleep(REFUSED_PAUSE).await;
+        }
+
         loop {
             match self.start_if_due().and_then(|()| self.check_exit()) {
                 Ok(()) => {}
@@ -186,6 +196,17 @@ impl ChildProcess {
             }
             sleep(TICK).await;
         }
+    }
+
+    /// Returns true for a node that has exited, and whose disk belongs to an earlier release.
+    async fn has_refused_disk(&self) -> bool {
+        let has_exited = matches!(*self.state.lock(), ProcessState::Down);
+        let Some(node) = self.job.node().filter(|_| has_exited) else { return false };
+        let Some(data) = self.directory.data_of(node) else { return false };
+        let Ok(file) = self.directory.read() else { return false };
+
+        let condition = self.directory.system.probe(data, file.label_of(node), PROBE_TIMEOUT).await;
+        matches!(condition, DiskCondition::OfEarlierRelease)
     }
 
     /// Starts the process if it is new or has exited.

@@ -34,14 +34,6 @@ impl ClusterLink {
     }
 }
 
-/// Returns true if the service should connect to the cluster and report this host's state.
-///
-/// That needs a host id. The id is 0 only in a local test cluster created by release 0.1.0, which
-/// registered no host.
-pub(super) fn is_needed(file: &MachineFile) -> bool {
-    file.id != 0
-}
-
 /// Reports this machine's state to the leader, and tracks the metadata nodes' addresses.
 ///
 /// Returns only if it cannot create a client.

@@ -94,10 +94,9 @@ impl Reporter {
 
             // A failure is not logged here: other parts of the service log why the cluster cannot
             // be reached.
-            let is_stopping = false;
             let reply = client
                 .joining()
-                .report_host(&ReportHost { description: self.describe(is_stopping), gateways })
+                .report_host(&ReportHost { description: self.describe(), gateways })
                 .await;
             match reply {
                 // The leader replies with the storage nodes that are silent or refuse chunks.
@@ -118,8 +117,8 @@ impl Reporter {
 
     /// Reports that the machine is shutting down, so that repair waits for it to return.
     pub async fn announce_shutdown(&self, client: &Client) {
-        let is_stopping = true;
-        let report = ReportHost { description: self.describe(is_stopping), gateways: Vec::new() };
+        let description = HostDescription { is_stopping: true, ..self.describe() };
+        let report = ReportHost { description, gateways: Vec::new() };
 
         if !matches!(
             timeout(ANNOUNCE_TIMEOUT, client.joining().report_host(&report)).await,
@@ -130,7 +129,7 @@ impl Reporter {
     }
 
     /// Describes the host, with the current devices and faults of its disks.
-    fn describe(&self, is_stopping: bool) -> HostDescription {
+    fn describe(&self) -> HostDescription {
         let mut nodes = self.nodes.clone();
         for (name, disk) in
             nodes.iter_mut().filter_map(|node| Some((node.name, node.disk.as_mut()?)))
@@ -138,15 +137,14 @@ impl Reporter {
             disk.device = report_text(&device::recorded(&self.directory, name));
             disk.fault = self.tests.get(&name).and_then(|test| test.fault.clone());
         }
-        HostDescription { nodes, is_stopping }
+        HostDescription { nodes, is_stopping: false }
     }
 
     /// Runs the disk tests that are due for `troubled_nodes`, and drops the results of other nodes.
     ///
     /// Returns true if the host's description has changed.
     async fn test_disks(&mut self, troubled_nodes: &BTreeSet<NodeName>) -> bool {
-        let is_stopping = false;
-        let old_description = self.describe(is_stopping);
+        let old_description = self.describe();
         self.tests.retain(|node, _| troubled_nodes.contains(node));
 
         let is_due = |node: &&MachineNode| {
@@ -185,7 +183,7 @@ impl Reporter {
             }
         }
 
-        self.describe(is_stopping) != old_description
+        self.describe() != old_description
     }
 }
 
@@ -200,7 +198,10 @@ fn fault_of(condition: DiskCondition) -> Option<DiskFault> {
         DiskCondition::OfOtherNode(other) => {
             Some(DiskFault::Fails(report_text(&format!("the disk of {other} is mounted there"))))
         }
-        DiskCondition::Works { .. } | DiskCondition::Refuses(_) | DiskCondition::Unknown(_) => None,
+        DiskCondition::Works { .. }
+        | DiskCondition::OfEarlierRelease
+        | DiskCondition::Refuses(_)
+        | DiskCondition::Unknown(_) => None,
     }
 }
 

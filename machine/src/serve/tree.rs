@@ -31,13 +31,11 @@ const ACTOR_BACKOFF: Backoff = Backoff::new(100, 5_000);
 ///
 /// The actors that run the child processes are added later.
 pub(super) fn of(service: &Arc<ServiceState>) -> Tree {
-    let mut children = vec![
+    let children = vec![
         actor(service, TaskName::MachineFile, |service, _| service.follow_file()),
         actor(service, TaskName::ServiceStatus, |service, _| service.report_status()),
+        actor(service, TaskName::ClusterLink, link::run),
     ];
-    if link::is_needed(&service.file.borrow()) {
-        children.push(actor(service, TaskName::ClusterLink, link::run));
-    }
 
     Tree { name: "service", strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children }
 }

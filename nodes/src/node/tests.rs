@@ -49,6 +49,8 @@ mod extents;
 mod forwarded;
 mod objects;
 mod panics;
+#[path = "../../../transport/tests/port/restartable.rs"]
+mod port;
 mod read_leases;
 mod restarts;
 mod revocation;
@@ -129,7 +131,7 @@ impl TestCluster {
             location: Default::default(),
             role,
             node: NodeId(node),
-            listen: "127.0.0.1:0".parse().unwrap(),
+            listen: port::restartable_address(),
             advertise: None,
             data,
             may_be_empty: true,
@@ -192,7 +194,7 @@ impl TestCluster {
     }
 
     async fn storage_node(&self, node: u64) -> Node {
-        self.storage_node_at(node, "127.0.0.1:0".parse().unwrap()).await
+        self.storage_node_at(node, port::restartable_address()).await
     }
 
     async fn storage_node_at(&self, node: u64, listen: SocketAddr) -> Node {

@@ -10,7 +10,7 @@ use crate::cluster::inspect::{
     FIRST_PARITY_CHUNK, InspectionDepth, NewestState, read_intact_records,
 };
 use crate::cluster::test_cluster::{Disks, TestCluster};
-use crate::workload::checked_user::CheckedUser;
+use crate::workload::checked_user::{CheckedUser, OpenBy};
 use dfs_core::id::{BlobNumber, ChunkId, ChunkIndex, NodeId};
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,8 +140,7 @@ impl DataLayout {
             chunks.iter().filter_map(|chunk| files_by_blob.remove(&chunk.key.chunk.blob.number));
 
         for file in affected_files.take(FILES_READ) {
-            let by_id = false;
-            let result = judge.read(&file.name, by_id).await?;
+            let result = judge.read(&file.name, OpenBy::Name).await?;
             if result.outcome != Outcome::Found(file.content) {
                 return Ok(Some(format!("{} cannot be read: {}", file.name, result.message)));
             }

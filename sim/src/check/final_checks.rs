@@ -34,7 +34,7 @@ use crate::scenario::random_run::{
 };
 use crate::workload::checked_user::{
     BYTES_ARE_CORRECT, CheckedUser, LISTINGS_ARE_ORDERED, ONLY_WRITTEN_DATA_IS_SEEN,
-    OPERATIONS_END, SETTINGS_ARE_ATOMIC, TOKENS_ARE_CHECKED, VERSIONS_ARE_NOT_MIXED,
+    OPERATIONS_END, OpenBy, SETTINGS_ARE_ATOMIC, TOKENS_ARE_CHECKED, VERSIONS_ARE_NOT_MIXED,
 };
 use crate::workload::common_files::INTERFACES_AGREE;
 use crate::workload::held_upload::UPLOADS_OUTLIVE_NODES;
@@ -351,7 +351,7 @@ async fn find_under_replicated_chunk(
 pub async fn check_every_file(judge: CheckedUser<'_>) -> Verdict {
     let oracle = &judge.shared.oracle;
     for name in oracle.names() {
-        let outcome = judge.read(&name, true).await?.outcome;
+        let outcome = judge.read(&name, OpenBy::Id).await?.outcome;
         if let Some(file) = oracle.acknowledged_file(&name) {
             judge.shared.tally.checked(FILES_ARE_READABLE, 1);
             if outcome != Outcome::Found(file.content) {

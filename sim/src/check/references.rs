@@ -14,7 +14,7 @@ use dfs_core::meta::inspect::{InodeBody, KeptItem};
 use dfs_core::wire::metadata::ReferenceKind;
 use std::collections::BTreeSet;
 
-pub const TOOLS_COVER_REFERENCES: &str = "tools-cover-keepers";
+pub const TOOLS_COVER_REFERENCES: &str = "tools-cover-references";
 
 /// An older version or a multipart upload part, read directly from the tables.
 #[derive(Clone, Debug, PartialEq, Eq)]

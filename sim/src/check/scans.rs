@@ -3,7 +3,6 @@
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::Cluster;
 use crate::workload::checked_user::CheckedUser;
-use dfs_core::format::FormatLevel;
 use dfs_core::scan::{FinishedPass, ScanKind, ScanStatus};
 use dfs_core::wire::metadata::DescribeNode;
 use std::time::Duration;
@@ -26,11 +25,6 @@ pub struct ScanChecker {
 impl ScanChecker {
     /// Waits until an audit has finished since the last call, and no quick scan is under way.
     pub async fn until_finished(&mut self, cluster: &Cluster, judge: CheckedUser<'_>) -> Verdict {
-        // Earlier releases do not report their scans.
-        if cluster.members().any(|node| node.build.levels.newest < FormatLevel::THIRD) {
-            return Ok(());
-        }
-
         let deadline = Instant::now() + FINISHED_WITHIN;
         loop {
             let scans = list_scans(cluster, judge).await;

@@ -9,12 +9,11 @@
 //! committed, even if this node has not synced it yet.
 
 mod metadata_node;
-mod object_tables;
 mod state_tables;
 mod store_reader;
 mod stored_backup;
 
-pub use state_tables::{StateTables, StoredVersion};
+pub use crate::check::consistency::tables::{StateTables, StoredVersion};
 pub use stored_backup::StoredBackup;
 
 use crate::check::verdict::Failure;
@@ -162,7 +161,7 @@ impl NewestState {
     /// Returns the erasure coding stage of a chunk's group, or `None` if it is only replicated.
     pub fn stage(&self, chunk: ChunkId) -> Option<CodingStage> {
         let group = self.tables.groups.get(&(chunk.blob.number, chunk.index.group()))?;
-        Some(group.coding.0?.stage)
+        Some(group.coding?.stage)
     }
 
     /// Returns the number of replicas that a chunk should have, if its blob exists.

@@ -52,6 +52,13 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(15);
 const BACKUP_TRIES_MAX: u32 = 5;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Where a recovery takes the metadata from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecoverFrom {
+    Backup,
+    Survivor,
+}
+
 /// Destroys the metadata cluster, and checks a recovery of an older state on `survivor`.
 ///
 /// The older state comes from a backup, or from the disk of `survivor`, which is offline during the
@@ -60,7 +67,7 @@ pub async fn recover_older_metadata(
     cluster: &mut TestCluster,
     judge: CheckedUser<'_>,
     survivor: NodeName,
-    from_backup: bool,
+    from: RecoverFrom,
     number: u64,
 ) -> Verdict {
     let client = judge.user.client();
@@ -72,8 +79,8 @@ pub async fn recover_older_metadata(
     let file = client.put(&deleted_name, &content[..]).await?;
     cluster.until_healthy(judge.user).await?;
     let stored_chunks = cluster.stored_chunks()?;
-    let backup = if from_backup { Some(read_backup(client).await?) } else { None };
-    if !from_backup {
+    let backup = if from == RecoverFrom::Backup { Some(read_backup(client).await?) } else { None };
+    if from == RecoverFrom::Survivor {
         cluster.inject(Fault::new(FaultKind::Stop, survivor)).await?;
     }
 
@@ -250,7 +257,7 @@ pub fn backup_file(
     backup: &[u8],
 ) -> Result<RecoverySource, AnyError> {
     // Create the file on a scratch copy of the disk, which leaves the node's own disk untouched.
-    let file = cluster.machine(node)?.disk().durable_copy().mount().open("backup", true)?;
+    let file = cluster.machine(node)?.disk().durable_copy().mount().open_or_create("backup")?;
     file.write_at(0, &[IoSlice::new(backup)])?;
     Ok(RecoverySource::Backup(BackupSource::new(file)))
 }

@@ -295,7 +295,7 @@ impl TestCluster {
             return Ok(());
         };
         self.faults.remove(index);
-        self.trace.record("mend", format_args!("{fault}"));
+        self.trace.record("heal", format_args!("{fault}"));
 
         // Handle the faults that can target a user first: slowdowns, and then cut links.
         if fault.kind.affects_users() {

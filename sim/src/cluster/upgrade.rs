@@ -14,7 +14,7 @@ use dfs_core::format::{FormatLevel, LevelRange};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::wire::metadata::{AddUser, Decision, SetNote};
-use dfs_engine::directory_level::DirectoryLevel;
+use dfs_engine::directory_level;
 use dfs_transport::exchange::CallError;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -55,7 +55,7 @@ impl<'u> Upgrade<'u> {
         mixed_rounds: u64,
     ) -> Result<Upgrade<'u>, AnyError> {
         let request_key = operator.user.new_key().await?;
-        let request = request_key.of(AddUser { name: NOTE_USER.to_owned(), home: None });
+        let request = request_key.of(AddUser { name: NOTE_USER.to_owned(), ..AddUser::default() });
         operator.user.ask(&request).await.map_err(|rejection| rejection.error)?;
         Ok(Upgrade { operator, random, mixed_rounds, has_old_builds: true, note: 0 })
     }
@@ -118,6 +118,7 @@ impl<'u> Upgrade<'u> {
         let admin = self.operator.user.client().admin();
         if !self.has_old_builds {
             admin.raise_level(FormatLevel::TRIAL).await?;
+            admin.take_raft_snapshot().await?;
         }
 
         // Probe the format level with `SetNote`, a request that only the new level allows. It
@@ -160,7 +161,7 @@ impl<'u> Upgrade<'u> {
         // Wait until every data directory records the expected level.
         let start = Instant::now();
         for member in cluster.cluster.members() {
-            while stored_level(member)? != level {
+            while stored_level(member)? != Some(level) {
                 if start.elapsed() > STORED_WITHIN {
                     return fail(
                         guarantee,
@@ -176,11 +177,7 @@ impl<'u> Upgrade<'u> {
 }
 
 /// Restarts a node with a build that supports `levels`, unless it already runs that build.
-pub async fn replace_build(
-    cluster: &mut TestCluster,
-    node: NodeName,
-    levels: LevelRange,
-) -> Verdict {
+async fn replace_build(cluster: &mut TestCluster, node: NodeName, levels: LevelRange) -> Verdict {
     if cluster.cluster.member(node)?.build.levels != levels {
         cluster.inject(Fault::new(FaultKind::Stop, node)).await?;
         cluster.cluster.member_mut(node)?.build.levels = levels;
@@ -190,12 +187,9 @@ pub async fn replace_build(
 }
 
 /// Returns the level that a data directory would have after a power cut.
-fn stored_level(member: &Member) -> Result<FormatLevel, AnyError> {
-    Ok(DirectoryLevel::open(
-        member.machine().disk().durable_copy().mount(),
-        LevelRange::WITH_TRIAL,
-    )?
-    .get())
+fn stored_level(member: &Member) -> Result<Option<FormatLevel>, AnyError> {
+    let disk = member.machine().disk().durable_copy().mount();
+    Ok(directory_level::check(&*disk, LevelRange::WITH_TRIAL)?)
 }
 
 fn fail(guarantee: &'static str, detail: impl ToString) -> Verdict {

@@ -81,7 +81,6 @@ pub struct RecoveryTimes {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureSummary {
     pub kind: String,
-    #[serde(rename = "promise")]
     pub guarantee: String,
     pub detail: String,
     /// The command that repeats the failed run.

@@ -63,7 +63,6 @@ use crate::workload::checked_user::{CheckedUser, SharedRecords};
 use crate::workload::objects::GATEWAYS;
 use crate::workload::tenants::TENANTS;
 use crate::world::SimWorld;
-use dfs_core::format::FormatLevel;
 use dfs_core::id::Role;
 use dfs_core::settings::ClusterSettings;
 use futures_util::future::{FutureExt, LocalBoxFuture};
@@ -81,8 +80,6 @@ pub struct ScriptedScenario {
     shape: ClusterShape,
     beginning: Beginning,
     large_chunks: bool,
-    /// The format level that the cluster is created with.
-    level: FormatLevel,
     nodes_per_host: u64,
     /// For each additional user, the metadata nodes whose addresses it knows.
     known_metadata: &'static [&'static [u64]],
@@ -113,7 +110,6 @@ fn scripted(
         shape: ClusterShape::of(metadata, storage, 2),
         beginning: Beginning::Whole,
         large_chunks: false,
-        level: FormatLevel::NEWEST,
         nodes_per_host: 1,
         known_metadata: &[],
         script: Box::new(move |stage| async move { script(stage).await }.boxed_local()),
@@ -218,11 +214,6 @@ impl ScriptedScenario {
         ScriptedScenario { large_chunks: true, ..self }
     }
 
-    /// Keeps the cluster at the format level of the last release, as before `upgrade finalize`.
-    fn at_previous_level(self) -> ScriptedScenario {
-        ScriptedScenario { level: FormatLevel::OLDEST, ..self }
-    }
-
     /// Puts this many consecutive storage nodes on each host.
     fn nodes_per_host(self, nodes_per_host: u64) -> ScriptedScenario {
         ScriptedScenario { nodes_per_host, ..self }
@@ -281,7 +272,6 @@ impl ScriptedScenario {
             Cluster::prepare_with_seed_lists(world, self.shape, self.known_metadata)?;
         cluster.share_hosts(self.nodes_per_host);
         for member in cluster.members_mut() {
-            member.build.levels.newest = self.level;
             if member.name().role == Role::Metadata || self.beginning != Beginning::WithoutStorage {
                 member.start().await?;
             }

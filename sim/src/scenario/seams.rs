@@ -111,7 +111,7 @@ fn start(
 ///
 /// Fails if there are fewer than `durable_count`, which must have survived any crash.
 fn check(machine: &str, resources: &MachineResources, durable_count: u64) -> Result<u64, AnyError> {
-    let file = resources.disk.open("numbers", true)?;
+    let file = resources.disk.open_or_create("numbers")?;
     let store = resources.stores.open("numbers")?;
 
     // The file holds the numbers 1, 2, 3 and so on, in eight bytes each.
@@ -148,7 +148,7 @@ async fn write(resources: MachineResources, first: u64, durable_count: Arc<Atomi
         let disk = resources.disk.clone();
         let store = store.clone();
         let step = worker.run(move || -> Result<(), AnyError> {
-            let file = disk.open("numbers", true)?;
+            let file = disk.open_or_create("numbers")?;
             file.write_at(number * 8, &[IoSlice::new(&(number + 1).to_le_bytes())])?;
 
             let mut batch = Batch::new();

@@ -35,8 +35,12 @@ mod tenants;
 mod upgrade;
 
 pub use cost::CostSheet;
+pub use delegation::Losses;
 pub use delegation::{HOLDER_USER, Witness, return_time};
+pub use metadata::Requests;
 pub use nodes::Nodes;
+pub use packets::Packets;
+pub use references::BucketKind;
 
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::SETTLE_TIMEOUT;

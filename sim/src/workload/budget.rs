@@ -23,6 +23,7 @@ use bytes::Bytes;
 use dfs_client::{Client, ClientError, ClientSettings, FileName, StageRequest};
 use dfs_core::id::InodeId;
 use dfs_core::limit::{BURST_REST, BUSY_LEASE_TIME};
+use dfs_core::model::Governance;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::wire::metadata::{
     CommitTarget, CreateBucket, DelegationMode, DeleteObject, Home, NewObject, ObjectKey,
@@ -437,8 +438,7 @@ async fn use_objects(gateway: &Client, bucket: InodeId) -> Verdict {
         gateway.objects().open(&open).await?;
 
         let deletion = DeleteObject { key, version: None, condition: Default::default() };
-        let bypasses_governance = false;
-        gateway.objects().delete(&[deletion], bypasses_governance).await?.remove(0)?;
+        gateway.objects().delete(&[deletion], Governance::Enforce).await?.remove(0)?;
     }
     Ok(())
 }

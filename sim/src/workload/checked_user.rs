@@ -119,6 +119,13 @@ pub struct OperationResult {
     pub message: String,
 }
 
+/// How a user opens a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OpenBy {
+    Id,
+    Name,
+}
+
 /// A simulated user whose operations are recorded and checked.
 #[derive(Clone, Copy)]
 pub struct CheckedUser<'w> {
@@ -367,11 +374,15 @@ impl CheckedUser<'_> {
 
     /// Reads a whole file and checks every byte.
     ///
-    /// With `by_id`, looks up the file's id first and opens the file by that id.
-    pub async fn read(&self, name: &FileName, by_id: bool) -> Result<OperationResult, AnyError> {
+    /// With `OpenBy::Id`, looks up the file's id first and opens the file by that id.
+    pub async fn read(
+        &self,
+        name: &FileName,
+        open_by: OpenBy,
+    ) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
             self.lookup_outcome(
-                self.run_with_timeout("read", name, self.read_whole(name, by_id)).await??,
+                self.run_with_timeout("read", name, self.read_whole(name, open_by)).await??,
             )
         })
         .await
@@ -384,13 +395,16 @@ impl CheckedUser<'_> {
     async fn read_whole(
         &self,
         name: &FileName,
-        by_id: bool,
+        open_by: OpenBy,
     ) -> Result<Result<FileInfo, ClientError>, AnyError> {
         let client = self.user.client();
         let open = async {
             let path = FileTarget::from(name.clone());
-            let target =
-                if by_id { FileTarget::Inode(client.tree().stat(path).await?.inode) } else { path };
+            let target = if open_by == OpenBy::Id {
+                FileTarget::Inode(client.tree().stat(path).await?.inode)
+            } else {
+                path
+            };
             client.open(target, &DownloadRequest::default()).await
         };
         let reader = match open.await {

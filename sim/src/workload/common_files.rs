@@ -20,6 +20,7 @@ pub use snapshot::SnapshotUser;
 use crate::check::parity::{PARITY_EQUALS_FORMULA, parity_by_formula};
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::inspect::NewestState;
+use crate::workload::Faults;
 use crate::workload::checked_user::CheckedUser;
 use crate::workload::content::Content;
 use crate::workload::work_gate::WorkGate;
@@ -175,16 +176,14 @@ impl<'w> CommonFiles<'w> {
                     return Verdict::Ok(());
                 }
 
-                let expects_faults = true;
-                self.take_turn(&mut user, &mut random, expects_faults).await?;
+                self.take_turn(&mut user, &mut random, Faults::Expected).await?;
             }
         };
         gate.work(work).await?;
 
         user.reset().await?;
         for _ in 0..FINAL_STEPS {
-            let expects_faults = false;
-            self.take_turn(&mut user, &mut random, expects_faults).await?;
+            self.take_turn(&mut user, &mut random, Faults::None).await?;
         }
         Ok(())
     }
@@ -194,10 +193,15 @@ impl<'w> CommonFiles<'w> {
         &self,
         user: &mut impl CommonUser,
         random: &mut Random,
-        expects_faults: bool,
+        faults: Faults,
     ) -> Verdict {
         let Ok(mut file) = self.files[random.index(FILE_COUNT)].try_lock() else { return Ok(()) };
-        let mut turn = Turn { files: self, file: &mut file, random, expects_faults };
+        let mut turn = Turn {
+            files: self,
+            file: &mut file,
+            random,
+            expects_faults: faults == Faults::Expected,
+        };
 
         if turn.file.exists() {
             Box::pin(user.step(&mut turn)).await

@@ -3,7 +3,7 @@
 use crate::check::history::Outcome;
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::workload::checked_user::{
-    CheckedUser, OPERATION_TIMEOUT, OperationResult, PIPE_IDLE, UploadMode,
+    CheckedUser, OPERATION_TIMEOUT, OpenBy, OperationResult, PIPE_IDLE, UploadMode,
 };
 use dfs_core::name::FileName;
 use futures_util::future::{FutureExt, LocalBoxFuture};
@@ -55,8 +55,7 @@ impl<'w> HeldUpload<'w> {
         let mut result =
             timeout(OPERATION_TIMEOUT, upload).await.map_err(|_| fail("the upload hangs"))??;
         if result.outcome == Outcome::Done {
-            let by_id = false;
-            result = user.read(&name, by_id).await?;
+            result = user.read(&name, OpenBy::Name).await?;
         }
 
         user.shared.tally.checked(UPLOADS_OUTLIVE_NODES, 1);

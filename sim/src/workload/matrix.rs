@@ -20,6 +20,7 @@ use dfs_client::{
     StageRequest, UploadRequest,
 };
 use dfs_core::id::InodeId;
+use dfs_core::model::Governance;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, BucketChange, CommitTarget, CreateBucket, DeleteObject, ExtendedAttributes,
@@ -233,7 +234,11 @@ impl<'w> SimulatedInterfaces<'w> {
 
         if operation.kind == Kind::Delete {
             let deletion = DeleteObject { key, version: None, condition: Default::default() };
-            return Ok(objects.delete(&[deletion], false).await?.remove(0).map(drop)?);
+            return Ok(objects
+                .delete(&[deletion], Governance::Enforce)
+                .await?
+                .remove(0)
+                .map(drop)?);
         }
 
         // Each PUT sets all user metadata keys of the test, which are stored as extended

@@ -30,6 +30,7 @@ pub use ordering::change_one_file;
 pub use relocking::{ONLY_HELD_LOCKS_CONFLICT, lock_in_streaks};
 
 use crate::check::verdict::{AnyError, Failure, Verdict};
+use crate::workload::Faults;
 use crate::workload::checked_user::{CheckedUser, OPERATION_TIMEOUT, OPERATIONS_END};
 use crate::workload::content::Content;
 use bytes::Bytes;
@@ -78,7 +79,7 @@ impl<'w> SharedTree<'w> {
     /// The cluster does not respond.
     pub async fn start(
         users: &[CheckedUser<'w>],
-        expects_faults: bool,
+        faults: Faults,
     ) -> Result<SharedTree<'w>, AnyError> {
         let users = [users[0], users[1], users[users.len() - 1]];
         let interfaces = Interfaces::start(users.map(|user| user.user), root(0)?).await?;
@@ -87,7 +88,7 @@ impl<'w> SharedTree<'w> {
             users,
             interfaces,
             model: Model::new(),
-            expects_faults,
+            expects_faults: faults == Faults::Expected,
             current_tree: 0,
             kept: Vec::new(),
             contents: 0,

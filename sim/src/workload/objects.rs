@@ -15,8 +15,10 @@ mod multipart;
 mod vault;
 mod version;
 
+use crate::workload::Faults;
 pub use contents::digests;
 use dfs_core::limit::RETENTION_DAYS_MAX;
+use dfs_core::model::Governance;
 use dfs_core::wire::metadata::ChangeUser;
 pub use multipart::{Ending, abort_all_uploads};
 pub use vault::Attack;
@@ -157,9 +159,9 @@ impl<'w> ObjectUsers<'w> {
         mut random: Random,
         gate: &WorkGate,
         pause: Duration,
-        expects_faults: bool,
+        faults: Faults,
     ) -> Verdict {
-        self.expects_faults.set(expects_faults);
+        self.expects_faults.set(faults == Faults::Expected);
 
         // Start one user per gateway, and the administrator (`None`).
         let users = self.gateways.iter().map(Some).chain([None]).map(|gateway| {
@@ -310,9 +312,8 @@ impl<'w> ObjectUsers<'w> {
         self.shared.tally.checked(REVOKED_KEYS_STAY_OUT, 1);
 
         let can_list = client.objects().list(key::all_keys(&self.plain)).await.is_ok();
-        let bypasses_governance = false;
         if can_list
-            || client.objects().delete(&[key.deletion(None)], bypasses_governance).await.is_ok()
+            || client.objects().delete(&[key.deletion(None)], Governance::Enforce).await.is_ok()
         {
             return Err(Failure::correctness(
                 REVOKED_KEYS_STAY_OUT,

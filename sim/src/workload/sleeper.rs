@@ -15,6 +15,7 @@ use dfs_client::{
     ChunkSize, Client, ClientError, ErrorKind, FileName, Replace, Revision, StageRequest,
     UploadRequest, WallTime,
 };
+use dfs_core::model::IfExists;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::wire::metadata::{Commit, CommitMode, CommitTarget, Expect, ListDeleted, MoveName};
@@ -294,8 +295,7 @@ async fn send(
             };
             let deleted_file = client.tree().list_deleted_page(&request).await?.files.pop();
             let inode = deleted_file.ok_or(ClientError::Refused(Refusal::NotFound))?.entry.inode();
-            let replaces = true;
-            timer.then(|()| client.tree().link(inode, name, replaces)).await.map(drop)
+            timer.then(|()| client.tree().link(inode, name, IfExists::Replace)).await.map(drop)
         }
         RequestKind::Settings => {
             // Pick a different value between 1 and 100.

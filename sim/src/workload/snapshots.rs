@@ -292,7 +292,7 @@ pub async fn delete_all(cluster: &mut TestCluster, admin: CheckedUser<'_>) -> Ve
             (
                 state.tables.past_rows.len(),
                 state.tables.past_uses.len(),
-                *state.tables.counters.snapshot_bytes,
+                state.tables.counters.snapshot_bytes,
             )
         });
 

@@ -24,7 +24,7 @@ pub use durable::{DurableDisk, DurableFile, JournalPosition};
 
 use crate::world::random::{Random, Seed};
 use dfs_engine::disk::kind::DiskKind;
-use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
+use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
 use fault::FaultInjector;
 use file::SimFile;
 use head::Head;
@@ -199,10 +199,12 @@ impl Mount {
 }
 
 impl Disk for Mount {
-    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+    fn open_with(&self, path: &str, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.alive()?;
         let content = match state.names.file(path) {
-            Err(error) if create && error.kind() == io::ErrorKind::NotFound => {
+            Err(error)
+                if if_missing == IfMissing::Create && error.kind() == io::ErrorKind::NotFound =>
+            {
                 state.names.create_file(path)?
             }
             other => other?,

@@ -115,8 +115,7 @@ impl ModelStores {
 
     /// Returns a store's current content, even if it is open, has failed, or its machine is off.
     pub fn peek(&self, name: &str) -> Option<Arc<dyn KeyValueView>> {
-        let ignores_failure = true;
-        Some(Snapshot::take(&self.state().stores.get(name)?.table, ignores_failure))
+        Some(Snapshot::take(&self.state().stores.get(name)?.table, StoreFailure::Ignored))
     }
 
     fn state(&self) -> MutexGuard<'_, StoresState> {
@@ -245,9 +244,15 @@ impl KeyValue for OpenStore {
     }
 
     fn snapshot(&self) -> Arc<dyn KeyValueView> {
-        let ignores_failure = false;
-        Snapshot::take(&self.table, ignores_failure)
+        Snapshot::take(&self.table, StoreFailure::Applies)
     }
+}
+
+/// Whether reads from a snapshot fail when the store has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum StoreFailure {
+    Ignored,
+    Applies,
 }
 
 /// A read-only view of a store at one version.
@@ -259,9 +264,13 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    fn take(table: &Arc<Mutex<VersionedTable>>, ignores_failure: bool) -> Arc<Snapshot> {
+    fn take(table: &Arc<Mutex<VersionedTable>>, failure: StoreFailure) -> Arc<Snapshot> {
         let version = table.lock().take_snapshot();
-        Arc::new(Snapshot { table: table.clone(), version, ignores_failure })
+        Arc::new(Snapshot {
+            table: table.clone(),
+            version,
+            ignores_failure: failure == StoreFailure::Ignored,
+        })
     }
 
     /// Counts the reads of nodes, but not those of the simulator's own checks.

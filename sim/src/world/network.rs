@@ -181,7 +181,7 @@ impl SimNetwork {
 
     /// Undoes the cut from one machine to another.
     pub fn fix(&self, from: IpAddr, to: IpAddr) {
-        self.0.trace.record("mend", format_args!("{from} > {to}"));
+        self.0.trace.record("heal", format_args!("{from} > {to}"));
         self.state().cuts.remove(&(from, to));
     }
 

@@ -284,7 +284,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_job_takes_as_long_as_its_fsyncs() {
         let disk = SimDisk::new(Seed::new(1));
-        let file = disk.mount().open("file", true).unwrap();
+        let file = disk.mount().open_or_create("file").unwrap();
         let delays = WorkDelays { stall_ppm: 0, ..WorkDelays::default() };
         let scope = Scope::new(
             "test",

@@ -1,4 +1,4 @@
-//! Checks that this build encodes messages and records exactly as every release did.
+//! Checks that this build encodes messages and records exactly as recorded.
 //!
 //! Only tests depend on this crate. `support/formats/README.md` explains the stored files.
 //!
@@ -6,12 +6,12 @@
 //! makes a sample of each type, and lists the fields and variants of all types in it. The tests are
 //! next to their encoders, most of which are private.
 
-mod release;
+mod recorded;
 mod sampler;
 #[cfg(test)]
 mod tests;
 
-pub use release::{directory_to_write, read_compressed, releases, write_compressed};
+pub use recorded::{directory, is_released, read_compressed, write_compressed};
 
 use sampler::{ListSample, Rules, Sampler, Trace};
 use serde::Serialize;
@@ -202,17 +202,11 @@ impl Catalog {
         );
     }
 
-    /// Asserts that the catalog matches the files `{part}.txt` of all releases.
+    /// Asserts that the catalog matches the recorded file `{part}.txt`.
     ///
-    /// If there is a [`directory_to_write`], the new lines are recorded there first.
+    /// When `scripts/record-formats` runs the test, this records the catalog first.
     pub fn check(&self, part: &str) {
-        release::check(&format!("{part}.txt"), &self.lines, release::NewLines::Stored);
-    }
-
-    /// Asserts that the lines recorded in each release's `{part}.txt` are unchanged. Ignores new
-    /// lines.
-    pub fn check_released(&self, part: &str) {
-        release::check(&format!("{part}.txt"), &self.lines, release::NewLines::Ignored);
+        recorded::check(&format!("{part}.txt"), &self.lines);
     }
 }
 

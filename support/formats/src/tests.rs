@@ -14,7 +14,7 @@ macro_rules! lines {
 
 /// Returns the first line of each difference from the released type, without the advice.
 fn differences(current_lines: &Lines) -> Vec<String> {
-    let mut messages = release::differences(&lines!(A, B { x: u32, y: u32 }), current_lines);
+    let mut messages = recorded::differences(&lines!(A, B { x: u32, y: u32 }), current_lines);
     // The last message is the advice.
     messages.pop();
     messages.iter().map(|difference| difference.lines().next().unwrap().to_owned()).collect()

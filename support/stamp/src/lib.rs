@@ -8,7 +8,7 @@ mod commit;
 use proc_macro::TokenStream;
 use std::path::Path;
 
-/// Expands to the version and the git commit, such as `"0.1.0+8d6aba2c31"`.
+/// Expands to the version and the git commit, such as `"0.4.0+8d6aba2c31"`.
 ///
 /// Outside a git work tree, it expands to the version alone.
 #[proc_macro]
@@ -16,7 +16,9 @@ pub fn version(_input: TokenStream) -> TokenStream {
     let package = std::env::var("CARGO_MANIFEST_DIR").expect("Cargo sets the directory");
     let mut version = std::env::var("CARGO_PKG_VERSION").expect("Cargo sets the version");
 
-    let head = commit::commit(&Path::new(&package).join(".."));
+    // Only the root of the workspace has a lock file.
+    let root = Path::new(&package).ancestors().find(|path| path.join("Cargo.lock").exists());
+    let head = root.map(commit::commit).unwrap_or_default();
     if let Some(commit) = head.commit {
         version = format!("{version}+{commit}");
     }

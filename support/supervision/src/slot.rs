@@ -114,6 +114,6 @@ impl<M> Clone for ActorSlot<M> {
 
 impl<M> fmt::Debug for ActorSlot<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Seat")
+        f.write_str("Slot")
     }
 }

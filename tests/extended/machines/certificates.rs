@@ -110,7 +110,7 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
     credentials.retain(
         |info| matches!(&info.credential, Credential::UserKey(_, holder) if holder.name == "alice"),
     );
-    assert_eq!(credentials[0].expiry.0.unwrap().time, alice.certificate_expires());
+    assert_eq!(credentials[0].expiry.unwrap().time, alice.certificate_expires());
 }
 
 #[tokio::test]

@@ -233,7 +233,7 @@ fn a_key_of_an_earlier_host_or_a_revoked_key_is_not_sent_again() {
     fs::copy(site.path("m1/storage-2.pem"), site.path("earlier.pem")).unwrap();
     site.run(1, "leave --force --yes").succeeds();
 
-    // Recreate the copy of the key that `leave` left behind in release 0.1.0.
+    // Leave a copy of the former host's key behind.
     fs::write(&pending_key, &key).unwrap();
     site.run(1, &format!("join {invitation} --data c --address {} --name new", site.address(1)))
         .succeeds();

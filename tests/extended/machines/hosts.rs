@@ -72,8 +72,18 @@ fn a_host_that_reboots_is_one_problem_and_nothing_is_copied() {
     wait_until("the leader knows about repair", || copies_made().is_some());
 
     // Stop the service cleanly. For a host with a single disk, the leader delays repair only if the
-    // service announced its stop.
-    site.stop(3);
+    // service announced its stop. On a busy machine, the service may time out doing so.
+    let failed_announcements = || site.log(3).matches("to announce the shutdown").count();
+    wait_until("the service announces its stop", || {
+        let earlier_failures = failed_announcements();
+        site.stop(3);
+        let is_announced = failed_announcements() == earlier_failures;
+        if !is_announced {
+            site.start(3);
+            site.until_healthy();
+        }
+        is_announced
+    });
     wait_until("repair waits", || {
         site.admin("status").stdout.contains("waiting: a host with a copy is expected back")
     });

@@ -1,6 +1,8 @@
 //! A failback to a site that has older versions and nested snapshots.
 
 use super::*;
+use dfs_client::Promotion;
+use dfs_core::model::{IfExists, IfNotEmpty};
 
 impl Site {
     async fn rename(&self, from: &str, to: &str) {
@@ -98,7 +100,7 @@ async fn an_old_source_keeps_its_snapshots_and_versions() {
 
     // One root is renamed and the other deleted, while names cross their boundaries.
     second.rename("bob/g", "alice/g").await;
-    second.admin.tree().remove_directory(name("bob"), false, None).await.unwrap();
+    second.admin.tree().remove_directory(name("bob"), IfNotEmpty::Fail, None).await.unwrap();
     second.rename("alice/in", "out").await;
     second.rename("alice", "carol").await;
     assert_eq!(first.mirror_and_verify(&second).await, 0);
@@ -124,8 +126,7 @@ async fn an_old_source_keeps_its_snapshots_and_versions() {
     second.put("carol/g", bytes(3_000_000, 5)).await.unwrap();
     assert!(first.interrupt(&second, LIMITS, |_, bytes| bytes > 200_000).await);
     assert_eq!(first.read("carol/g").await.len(), 2005);
-    let is_forced = true;
-    first.mirror().promote(is_forced).await.unwrap();
+    first.mirror().promote(Promotion::Forced).await.unwrap();
     assert_eq!(first.versions(bucket).await, versions);
     assert!(first.read(&kept_file).await == bytes(2000, 2));
 
@@ -176,9 +177,8 @@ async fn check_download_keeps_checkpoint(target: &Site, bucket: InodeId) {
 
 /// Mirrors a hard link that `first` cannot have, in both directions.
 async fn check_split_links(first: &mut Site, second: &mut Site) {
-    let may_replace = false;
     let file = second.inode("dora/g").await;
-    second.admin.tree().link(file, name("moved/link"), may_replace).await.unwrap();
+    second.admin.tree().link(file, name("moved/link"), IfExists::Fail).await.unwrap();
     assert_eq!(first.mirror_and_verify(second).await, 0);
 
     // The diff lists only one of the names.
@@ -211,8 +211,7 @@ async fn an_abandoned_first_round_frees_its_quota_before_the_next_one_copies() {
     for [first, second] in &links {
         let file = source.put(first, Vec::new()).await.unwrap();
         let path = FilePath::in_directory(InodeId::ROOT, name(second));
-        let may_replace = false;
-        source.admin.tree().link(file.inode, path, may_replace).await.unwrap();
+        source.admin.tree().link(file.inode, path, IfExists::Fail).await.unwrap();
     }
     let error = target.run(&source, LIMITS, &RoundProgress::default()).await.unwrap_err();
     assert!(error.to_string().contains("quota"), "{error}");
@@ -261,7 +260,12 @@ async fn a_file_named_like_a_versioned_bucket_stops_the_round_until_it_is_rename
     target.put("own", bytes(10, 1)).await.unwrap();
 
     let bucket_name = FileName::new(ROOT).unwrap();
-    source.admin.tree().remove_directory(bucket_name.clone(), false, None).await.unwrap();
+    source
+        .admin
+        .tree()
+        .remove_directory(bucket_name.clone(), IfNotEmpty::Fail, None)
+        .await
+        .unwrap();
     source.cluster.put(ROOT, b"file");
 
     // Only a mirror of the whole tree can contain a bucket.

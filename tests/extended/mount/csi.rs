@@ -254,7 +254,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     );
 
     kubelet.call(&ControllerExpandVolume { volume_id, capacity_range: size(2 << 20) });
-    wait_until("the pod has more room", || write_more().is_ok());
+    wait_until("the pod has more space", || write_more().is_ok());
 
     // The driver refuses a directory that it has no rights on, and a misspelt parameter.
     kubelet.fails(

@@ -118,8 +118,8 @@ fn df_never_shows_a_full_cluster_during_an_election() {
 
     // Kill the leader, and then check the free space 150 times while a new one is elected.
     mount.run(&format!(
-        r#"has_room() {{ local free; free=$(stat -f -c %a .); ((free > 0)); }}
-        soon has_room; $DFS cluster kill {leader}; for _ in {{1..150}}; do has_room; sleep 0.02; done"#
+        r#"has_space() {{ local free; free=$(stat -f -c %a .); ((free > 0)); }}
+        soon has_space; $DFS cluster kill {leader}; for _ in {{1..150}}; do has_space; sleep 0.02; done"#
     ));
 }
 

@@ -21,11 +21,14 @@ fn bucket(name: &str) -> (S3, Mounted) {
 #[test]
 fn s3_guesses_types_and_names_the_link_that_keeps_a_bucket() {
     needs!();
-    let (s3, mounted) = bucket("doors-types");
+    let (s3, mounted) = bucket("interfaces-types");
     mounted.run("echo '<p>' > index.html; echo x > plain; mkdir d; ln -s nowhere d/link");
 
     let type_of = |key: &str| {
-        s3.head(&format!("/doors-types/{key}")).send().header("content-type").map(str::to_owned)
+        s3.head(&format!("/interfaces-types/{key}"))
+            .send()
+            .header("content-type")
+            .map(str::to_owned)
     };
     assert_eq!(
         [type_of("index.html").unwrap(), type_of("plain").unwrap()],
@@ -34,14 +37,18 @@ fn s3_guesses_types_and_names_the_link_that_keeps_a_bucket() {
 
     mounted.run(r#"rm index.html plain; mv d/link .; rmdir d; fails 'still contains link' $DFS s3 bucket remove $PREFIX"#);
     assert!(
-        s3.delete("/doors-types")
+        s3.delete("/interfaces-types")
             .send()
             .fails(409, "BucketNotEmpty")
             .text()
             .contains("still contains link")
     );
     assert!(
-        s3.get("/doors-none").send().fails(404, "NoSuchBucket").text().contains("s3 bucket adopt")
+        s3.get("/interfaces-none")
+            .send()
+            .fails(404, "NoSuchBucket")
+            .text()
+            .contains("s3 bucket adopt")
     );
 }
 
@@ -51,12 +58,13 @@ fn s3_guesses_types_and_names_the_link_that_keeps_a_bucket() {
 #[test]
 fn a_key_is_as_old_as_its_name() {
     needs!();
-    let (s3, mounted) = bucket("doors-times");
+    let (s3, mounted) = bucket("interfaces-times");
     mounted.run(
         "mkdir old; echo x > a; echo x > old/b; sleep 1.1; echo x > mark; mv a moved; mv old new",
     );
 
-    let time = |key: &str| s3.get("/doors-times").query("prefix", key).send().value("LastModified");
+    let time =
+        |key: &str| s3.get("/interfaces-times").query("prefix", key).send().value("LastModified");
     assert!(time("moved") >= time("mark") && time("new/b") >= time("mark"));
 }
 
@@ -67,8 +75,8 @@ fn a_key_is_as_old_as_its_name() {
 #[test]
 fn a_program_in_a_directory_that_s3_has_emptied_sees_the_next_object() {
     needs!();
-    let (s3, mounted) = bucket("doors-inbox");
-    s3.put("/doors-inbox/in/box/first").body("1").send().succeeds();
+    let (s3, mounted) = bucket("interfaces-inbox");
+    s3.put("/interfaces-inbox/in/box/first").body("1").send().succeeds();
 
     // The test and the program take turns, through marker files in `$LOCAL`.
     let script = r#"cd in/box; is first ls; touch $LOCAL/inside; soon test -e $LOCAL/emptied
@@ -77,11 +85,11 @@ fn a_program_in_a_directory_that_s3_has_emptied_sees_the_next_object() {
     let local = mounted.local.path();
 
     wait_until("the program is inside", || local.join("inside").exists());
-    s3.delete("/doors-inbox/in/box/first").send().succeeds();
+    s3.delete("/interfaces-inbox/in/box/first").send().succeeds();
     std::fs::write(local.join("emptied"), "").unwrap();
 
     wait_until("the program has looked", || local.join("looked").exists());
-    s3.put("/doors-inbox/in/box/second").body("2").send().succeeds();
+    s3.put("/interfaces-inbox/in/box/second").body("2").send().succeeds();
     dfs_tests::mount::wait_for_exit(program).succeeds();
 }
 
@@ -108,9 +116,9 @@ fn one_command_restores_a_tree_whose_files_were_overwritten() {
 #[test]
 fn undelete_restores_a_tree_in_a_bucket_with_versioning() {
     needs!();
-    let (s3, mounted) = bucket("doors-undelete");
+    let (s3, mounted) = bucket("interfaces-undelete");
     let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    s3.put("/doors-undelete?versioning").body(enabled).send().succeeds();
+    s3.put("/interfaces-undelete?versioning").body(enabled).send().succeeds();
 
     mounted.run(
         r#"mkdir d; echo 1 > d/a; echo 2 > d/b; $DFS rm -r --yes $PREFIX/d; $DFS undelete -r $PREFIX/d; soon test -e d/a; is '1 2' echo $(cat d/*)
@@ -118,7 +126,7 @@ fn undelete_restores_a_tree_in_a_bucket_with_versioning() {
     );
 
     // Undeleting has removed the delete markers, and has added no versions.
-    let versions = s3.get("/doors-undelete?versions").send();
+    let versions = s3.get("/interfaces-undelete?versions").send();
     assert!(
         versions.values("Key") == ["d/", "d/a", "d/b"]
             && !versions.text().contains("<DeleteMarker>"),
@@ -127,8 +135,9 @@ fn undelete_restores_a_tree_in_a_bucket_with_versioning() {
     );
 
     // Even a version that was deleted by its id can be restored from the trash.
-    let id = s3.head("/doors-undelete/d/b").send().header("x-amz-version-id").unwrap().to_owned();
-    s3.delete("/doors-undelete/d/b").query("versionId", &id).send().succeeds();
+    let id =
+        s3.head("/interfaces-undelete/d/b").send().header("x-amz-version-id").unwrap().to_owned();
+    s3.delete("/interfaces-undelete/d/b").query("versionId", &id).send().succeeds();
     mounted.run("$DFS undelete $PREFIX/d/b; is 2 cat d/b");
 }
 
@@ -267,15 +276,17 @@ fn mount_all_repairs_a_killed_mount_of_a_named_cluster() {
 #[test]
 fn a_gateway_stops_hashing_a_copy_when_its_client_has_gone() {
     needs!();
-    let (s3, mounted) = bucket("doors-endless");
+    let (s3, mounted) = bucket("interfaces-endless");
     mounted.run("truncate -s 15T holes");
     let gateway = GatewayProcess::start(&s3, &[]);
     let mut connection = gateway.s3.connect();
 
     // Request a copy with a checksum of 15 TiB, and detect the hashing by its CPU ticks (10 ms).
     let idle_ticks = gateway.cpu_ticks();
-    let copy =
-        gateway.s3.put("/doors-endless/copy").header("x-amz-copy-source", "doors-endless/holes");
+    let copy = gateway
+        .s3
+        .put("/interfaces-endless/copy")
+        .header("x-amz-copy-source", "interfaces-endless/holes");
     connection.write(&copy.header("x-amz-checksum-algorithm", "SHA256").bytes());
     wait_until("the gateway hashes", || gateway.cpu_ticks() > idle_ticks + 50);
 
@@ -291,7 +302,7 @@ fn a_gateway_stops_hashing_a_copy_when_its_client_has_gone() {
         idle_since.elapsed().as_secs() >= 2
     });
 
-    s3.get("/doors-endless/copy").send().fails(404, "NoSuchKey");
+    s3.get("/interfaces-endless/copy").send().fails(404, "NoSuchKey");
 }
 
 /// The files are found even if the trash is empty, or their modification time was set back.

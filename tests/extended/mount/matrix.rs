@@ -29,7 +29,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-const MIRROR_USER: &str = "doors-site";
+const MIRROR_USER: &str = "interfaces-site";
 const ACL_ATTRIBUTE: &str = "system.posix_acl_access";
 
 /// One test directory, as the command line, a mount and S3 reach it.
@@ -335,7 +335,7 @@ fn all_interfaces_agree_with_one_model_in_each_kind_of_place() {
         // The real interfaces block instead of awaiting, so one poll completes the run.
         model::run(&mut interfaces, place, rounds, below)
             .now_or_never()
-            .expect("real doors block")
+            .expect("real interfaces block")
             .unwrap();
 
         // Remove the mirror. No service runs it, which would make the shared cluster unhealthy for
@@ -370,7 +370,7 @@ fn the_manual_has_the_table_of_the_matrix() {
     }
 
     // Replace the page's table, which ends at the first empty line, and compare the result.
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/concepts/interfaces.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/concepts/interfaces.md");
     let page = fs::read_to_string(path).unwrap();
     let start = page.find("| Interface | Operation |").expect("the table");
     let after_table = page[start..].find("\n\n").map_or("", |length| &page[start + length + 1..]);

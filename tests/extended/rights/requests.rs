@@ -74,7 +74,7 @@ fn case<R: Request<Reply: Debug> + Clone>(by: By, request: R) -> Case {
             let reply: R::Reply = match signer {
                 Some(signer) => {
                     let signed_request =
-                        ServeSigned { signer, request: ForwardRequest::new(&request) };
+                        ServeSigned { signer, seen: None, request: ForwardRequest::new(&request) };
                     peer.peers
                         .open(node, ConnectionClass::Control, &signed_request, deadline())
                         .await?
@@ -194,7 +194,10 @@ impl Fixture {
         // Turn the directory into a bucket.
         for user in ["owner", "reader", "stranger", "writer", "root"] {
             admin
-                .call(&metadata, &fixture.once(AddUser { name: user.to_owned(), home: None }))
+                .call(
+                    &metadata,
+                    &fixture.once(AddUser { name: user.to_owned(), ..AddUser::default() }),
+                )
                 .await
                 .unwrap();
             admin
@@ -352,18 +355,12 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
             case(by, create_blob(nonce(), upload.clone())),
             case(
                 by,
-                PrepareBlob { target: upload.clone(), chunk_size, replication: None, size: 1 },
-            ),
-            case(
-                by,
-                PrepareBlobs {
-                    first: PrepareBlob {
-                        target: upload.clone(),
-                        chunk_size,
-                        replication: None,
-                        size: 1,
-                    },
-                    more: 2,
+                PrepareBlob {
+                    target: upload.clone(),
+                    chunk_size,
+                    replication: None,
+                    size: 1,
+                    spares: 2,
                 },
             ),
             case(
@@ -418,17 +415,8 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
                 fixture.once(SetAttributes {
                     target: target.clone(),
                     change: AttributeChange::default(),
+                    owner: None,
                     extended: None,
-                }),
-            ),
-            case(
-                by,
-                fixture.once(ChangeOwner {
-                    target: target.clone(),
-                    user: Some(1),
-                    group: None,
-                    default: FileOwner { user: 0, group: 0 },
-                    change: AttributeChange::default(),
                 }),
             ),
             case(by, fixture.once(SetReplication { target, copies: Some(1) })),

@@ -119,7 +119,7 @@ fn aws_syncs_a_tree_in_both_directions() {
         again=$(aws s3 sync source s3://tree/copy) && [[ -z $again ]] || { echo "sent again: $again" >&2; false; }
         rm source/deep/chunk && echo longer >source/one
         aws s3 sync --delete source s3://tree/copy
-        echo 'by another door' >source/new && dfs-cli put source/new tree/copy/
+        echo 'by another interface' >source/new && dfs-cli put source/new tree/copy/
         aws s3 sync s3://tree/copy back
         diff -r source back
         aws s3 rb --force s3://tree

@@ -37,9 +37,9 @@ fn json(s3: &S3, arguments: &[&str]) -> Value {
 /// Tests guarantees A87 and A171 (`docs/reference/guarantees.md`).
 ///
 /// `verify`, `fsck` and `why` report lost data in older versions, multipart parts and the trash.
-/// `give-up` accepts the loss, which clears the alarm.
+/// `abandon` accepts the loss, which clears the alarm.
 #[test]
-fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
+fn lost_versions_parts_and_trash_are_named_and_can_be_abandoned() {
     let s3 = S3::start(1, 2, 1);
     let run = |line: &str| s3.cluster.run(&line.split(' ').collect::<Vec<_>>());
     let contents = [1, 2, 3].map(|seed| bytes(50_000, seed));
@@ -57,16 +57,18 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
         verification.contains("in 1 file, 1 older version, 1 part, 1 file in the trash"),
         "{verification}"
     );
-    run("give-up vault --yes").fails(3, "nothing to give up");
+    run("abandon vault --yes").fails(3, "nothing to abandon");
 
-    // `--keepers` splits the usage by the kind of reference. Entry 4 of `df` is the trash.
-    let usage = run("du vault --keepers --json").succeeds().stdout;
+    // `--references` splits the usage by the kind of reference. Entry 4 of `df` is the trash.
+    let usage = run("du vault --references --json").succeeds().stdout;
     assert!(
-        usage.contains(r#""keeper":"older_version","count":1,"stored_bytes":50000,"quota":"used""#),
+        usage.contains(
+            r#""reference":"older_version","count":1,"stored_bytes":50000,"quota":"used""#
+        ),
         "{usage}"
     );
     assert_eq!(json(&s3, &["du", "vault"])["kept_bytes"], 100_000);
-    assert_eq!(json(&s3, &["df", "--keepers"])["keepers"][4]["stored_bytes"], 50_000);
+    assert_eq!(json(&s3, &["df", "--references"])["references"][4]["stored_bytes"], 50_000);
 
     // Damage both replicas of the older version, the part and the deleted file.
     for content in &contents {
@@ -94,18 +96,18 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
     assert!(run("why vault/db").succeeds().stdout.contains(&names[0]));
     assert!(run("why vault/big").succeeds().stdout.contains(&names[1]));
 
-    assert!(has_all(&run("give-up --all --dry-run").succeeds().stdout));
+    assert!(has_all(&run("abandon --all --dry-run").succeeds().stdout));
     // The dry run has changed nothing. `fsck` does not count the chunk in the trash.
     run("fsck").fails(7, "2 chunks have no live copy");
 
-    let give_up_output =
-        run(&format!("give-up vault/db --version-id {version} --yes")).succeeds().stdout;
-    assert!(give_up_output.contains("it is locked, so its remaining chunks"), "{give_up_output}");
-    run("give-up --all --yes").succeeds();
+    let abandon_output =
+        run(&format!("abandon vault/db --version-id {version} --yes")).succeeds().stdout;
+    assert!(abandon_output.contains("it is locked, so its remaining chunks"), "{abandon_output}");
+    run("abandon --all --yes").succeeds();
 
-    assert!(run("fsck").succeeds().stdout.contains(&format!("{}, given up", names[0])));
-    assert!(run("verify --all").succeeds().stdout.contains("2 lost chunks are given up"));
-    assert!(run("events").succeeds().stdout.contains(&format!("gave up {}", names[0])));
+    assert!(run("fsck").succeeds().stdout.contains(&format!("{}, abandoned", names[0])));
+    assert!(run("verify --all").succeeds().stdout.contains("2 lost chunks are abandoned"));
+    assert!(run("events").succeeds().stdout.contains(&format!("abandoned {}", names[0])));
     wait_until("the alarm ends", || run("status --check").code == 0);
 
     s3.delete(&format!("/vault/db?versionId={version}")).send().fails(403, "AccessDenied");

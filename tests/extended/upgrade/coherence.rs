@@ -1,7 +1,4 @@
-//! Checks that a mount of the previous release stays coherent with a mount of this build.
-//!
-//! The old mount knows nothing of read leases, delegations or cached locks, so the leader must
-//! recall them on its behalf.
+//! Checks that a mount of the previous build stays coherent with a mount of the new one.
 
 use dfs_tests::cluster::{TIMEOUT, wait_within};
 use dfs_tests::site::Site;
@@ -20,8 +17,6 @@ pub struct MountPair<'s> {
     pub site: &'s Site,
     pub old: PathBuf,
     pub new: PathBuf,
-    /// True if the upgrade is finalized. The new mount must then get delegations and cache locks.
-    pub is_finalized: bool,
 }
 
 impl MountPair<'_> {
@@ -38,9 +33,7 @@ impl MountPair<'_> {
     /// The old mount immediately sees the changes that the new mount defers.
     fn check_burst(&self) {
         let has_delegation = || self.prints("locks --delegations --json", r#""revoked":false"#);
-        if self.is_finalized {
-            wait_within(TIMEOUT, "earlier delegations are returned", || !has_delegation());
-        }
+        wait_within(TIMEOUT, "earlier delegations are returned", || !has_delegation());
 
         let mut files = 0;
         let mut create_file = || {
@@ -52,9 +45,7 @@ impl MountPair<'_> {
         }
 
         repeat_during(create_file, || {
-            if self.is_finalized {
-                wait_within(3 * TIMEOUT, "the new mount has a delegation", has_delegation);
-            }
+            wait_within(3 * TIMEOUT, "the new mount has a delegation", has_delegation);
 
             fs::write(self.new.join("temporary"), "deferred").unwrap();
             fs::rename(self.new.join("temporary"), self.new.join("renamed")).unwrap();
@@ -108,11 +99,9 @@ impl MountPair<'_> {
             new_increments += 1;
         };
         repeat_during(increment_new, || {
-            if self.is_finalized {
-                wait_within(3 * TIMEOUT, "the new mount caches the lock", || {
-                    self.prints("locks --json", r#""cached":true"#)
-                });
-            }
+            wait_within(3 * TIMEOUT, "the new mount caches the lock", || {
+                self.prints("locks --json", r#""cached":true"#)
+            });
             for _ in 0..OLD_INCREMENTS {
                 increment(&old_file);
             }

@@ -1,21 +1,22 @@
-//! Tests guarantee A101 (`docs/reference/guarantees.md`) with a real earlier build.
+//! Tests guarantee A101 (`docs/reference/guarantees.md`) with two builds.
 //! `scripts/upgrade` runs these tests.
 
 use super::coherence::{MountPair, repeat_during};
 use dfs_core::format::FormatLevel;
-use dfs_core::limit::{COMMIT_HOLES_MAX, KEPT_HOLE_BYTES_MIN};
 use dfs_tests::cluster::{
     Cluster, CommandResult, TIMEOUT, build, bytes, this_build, wait_until, wait_within,
 };
-use dfs_tests::recovery::{recover, text};
+use dfs_tests::recovery::text;
 use dfs_tests::s3::{Request, key_in};
 use dfs_tests::site::Site;
 use serde_json::Value;
 use std::fs;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The format level of the cluster after the upgrade.
+const NEW_LEVEL: u16 = FormatLevel::OLDEST.0 + 1;
 /// The machines with a metadata node and two disks.
 const SERVERS: [u8; 3] = [1, 2, 3];
 /// Only the second bucket keeps versions.
@@ -26,9 +27,9 @@ const LARGE_BYTES: usize = 16 << 20;
 const LINK: &str = "plain/link";
 /// The mount point of the previous build.
 const OLD_MOUNT: &str = "old-mount";
-/// The mount point of this build, with the default options.
+/// The mount point of the new build, with the default options.
 const NEW_MOUNT: &str = "new-mount";
-/// The mount point of this build, with `--write-back`.
+/// The mount point of the new build, with `--write-back`.
 const WRITE_BACK_MOUNT: &str = "write-back-mount";
 
 /// A way to read and write files. Each belongs to one of the two builds.
@@ -42,15 +43,41 @@ enum Interface {
     Gateway(String),
 }
 
+/// Returns the path of the last release's program, or of this tree's before the first release.
 fn previous_build() -> String {
-    std::env::var("PREVIOUS_BUILD").expect("the path of another build")
+    std::env::var("PREVIOUS_BUILD").unwrap_or_else(|_| this_build().to_owned())
+}
+
+/// Returns the path of a program that supports [`NEW_LEVEL`].
+fn new_build() -> &'static str {
+    if FormatLevel::NEWEST.0 == NEW_LEVEL {
+        this_build()
+    } else {
+        env!("CARGO_BIN_EXE_dfs-next-release")
+    }
+}
+
+/// Starts a local cluster with the previous build.
+fn start_local(options: &str) -> Cluster {
+    let cluster = Cluster::empty();
+    let mut start = build(&previous_build());
+    start.args(format!("cluster up -d {options} --dir").split(' ')).arg(cluster.path());
+    CommandResult::run(start).succeeds();
+    cluster
+}
+
+/// Restarts a node of a local cluster with the new build.
+fn upgrade_local(cluster: &Cluster, node: &str) {
+    let mut restart = build(new_build());
+    restart.args(["cluster", "restart", node, "--dir"]).arg(cluster.path());
+    CommandResult::run(restart).succeeds();
 }
 
 /// A cluster created by the previous build, with the interfaces of both builds.
 struct MixedCluster {
     /// The path of the previous build's executable.
     previous: String,
-    /// The first half belongs to the previous build, and the second half to this build.
+    /// The first half belongs to the previous build, and the second half to the new build.
     interfaces: Vec<Interface>,
     /// The access key of the user `dev`.
     key: Value,
@@ -99,7 +126,7 @@ impl MixedCluster {
         // Give each build a gateway on its own machine, a mount, and a command line.
         let mut interfaces = Vec::new();
         for (program, machine, mount) in
-            [(previous.as_str(), 4, OLD_MOUNT), (this_build(), 5, NEW_MOUNT)]
+            [(previous.as_str(), 4, OLD_MOUNT), (new_build(), 5, NEW_MOUNT)]
         {
             let address = format!("{}:7900", site.address(machine));
             add_machine(
@@ -121,7 +148,7 @@ impl MixedCluster {
 
         let write_back = site.path(WRITE_BACK_MOUNT);
         fs::create_dir(&write_back).unwrap();
-        mixed.run(this_build(), &format!("mount {} -d --write-back", write_back.display()));
+        mixed.run(new_build(), &format!("mount {} -d --write-back", write_back.display()));
 
         let gateway = format!("{}:7900", site.address(4));
         mixed.key = key;
@@ -181,7 +208,7 @@ impl MixedCluster {
         partner.start_as(1, command(partner, "serve"));
         partner.until_reachable(1);
         partner.until_nodes_healthy(1, 1);
-        partner.store("put", "incoming/file", b"from afar");
+        partner.put("incoming/file", b"from afar");
 
         for (source, target, directory) in
             [(&self.site, partner, "plain"), (partner, &self.site, "incoming")]
@@ -194,8 +221,8 @@ impl MixedCluster {
 
     /// Checks that both mirrors copy a new file, which is named after the `stage` of the test.
     fn check_mirrors(&self, stage: &str) {
-        self.site.store("put", &format!("plain/{stage}"), stage.as_bytes());
-        self.partner.store("put", &format!("incoming/{stage}"), stage.as_bytes());
+        self.site.put(&format!("plain/{stage}"), stage.as_bytes());
+        self.partner.put(&format!("incoming/{stage}"), stage.as_bytes());
 
         for (target, directory) in [(&self.partner, "plain"), (&self.site, "incoming")] {
             let read = format!("cat {directory}/.snapshots/latest/{stage}");
@@ -215,14 +242,12 @@ impl MixedCluster {
         self.read_large_files(&[Interface::CommandLine(self.previous.clone())]);
         self.check_mirrors(stage);
 
-        let is_finalized = self.site.json("upgrade status")["level"] == FormatLevel::NEWEST.0;
         for mount in [NEW_MOUNT, WRITE_BACK_MOUNT] {
             let directory = format!("shared/{stage}-{mount}");
             let pair = MountPair {
                 site: &self.site,
                 old: self.site.path(OLD_MOUNT).join(&directory),
                 new: self.site.path(mount).join(&directory),
-                is_finalized,
             };
             pair.check();
         }
@@ -233,7 +258,7 @@ impl MixedCluster {
         &self.interfaces[..self.interfaces.len() / 2]
     }
 
-    /// Returns this build's mount, command line and gateway.
+    /// Returns the new build's mount, command line and gateway.
     fn new_interfaces(&self) -> &[Interface] {
         &self.interfaces[self.interfaces.len() / 2..]
     }
@@ -261,14 +286,14 @@ impl MixedCluster {
         assert_eq!(self.site.stop(machine), Some(0));
         self.site.start_as(machine, self.site.command_of(build(program), machine, "serve"));
 
-        // Wait until both storage nodes of the machine report the program's version.
-        let version = self.run(program, "--version");
-        let version = version.split([' ', '+', '\n']).nth(1).unwrap();
+        // Wait until both storage nodes of the machine report the program's newest level.
+        let level = if program == new_build() { NEW_LEVEL } else { NEW_LEVEL - 1 };
+        let names = [2 * machine - 1, 2 * machine].map(|id| format!("storage-{id}"));
         wait_until("the nodes of the machine run the program", || {
-            let nodes = self.site.json("nodes");
-            let storage_nodes = nodes["storage"].as_array().into_iter().flatten();
-            let machine_nodes = storage_nodes.filter(|node| node["host"] == format!("m{machine}"));
-            machine_nodes.filter(|node| node["version"] == version).count() == 2
+            let status = self.site.json("upgrade status");
+            let nodes = status["nodes"].as_array().into_iter().flatten();
+            let machine_nodes = nodes.filter(|node| names.iter().any(|name| node["name"] == *name));
+            machine_nodes.filter(|node| node["newest_level"] == level).count() == names.len()
         });
 
         self.run(program, &format!("maintenance --host m{machine} --cancel"));
@@ -346,7 +371,7 @@ impl MixedCluster {
 
     /// Makes an administrator's typical changes. Switches between the builds every two rounds.
     fn run_admin_commands(&self, round: usize) {
-        let program = [&self.previous, this_build()][round / 2 % 2];
+        let program = [&self.previous, new_build()][round / 2 % 2];
 
         for line in [
             format!("users add user{round} --no-file"),
@@ -378,7 +403,7 @@ impl MixedCluster {
             || self.write(old_interface, "plain/busy", b"written"),
             || {
                 for bucket in BUCKETS {
-                    self.run(this_build(), &format!("snapshot create {bucket} upgraded"));
+                    self.run(new_build(), &format!("snapshot create {bucket} upgraded"));
                 }
             },
         );
@@ -399,7 +424,7 @@ impl MixedCluster {
         }
 
         for bucket in BUCKETS {
-            self.run(this_build(), &format!("snapshot restore {bucket} upgraded --yes"));
+            self.run(new_build(), &format!("snapshot restore {bucket} upgraded --yes"));
         }
 
         // Check that the restore kept the hard link.
@@ -408,7 +433,7 @@ impl MixedCluster {
             ["plain/0-0", LINK].map(|name| fs::metadata(root.join(name)).unwrap().ino());
         assert_eq!(first, link);
 
-        self.run(this_build(), "snapshot restore large old --yes");
+        self.run(new_build(), "snapshot restore large old --yes");
         assert_eq!(self.read(old_interface, "large/note"), b"before");
     }
 
@@ -416,10 +441,10 @@ impl MixedCluster {
     fn upgrade_partner(&self) {
         let partner = &self.partner;
         assert_eq!(partner.stop(1), Some(0));
-        partner.start(1);
+        partner.start_as(1, partner.command_of(build(new_build()), 1, "serve"));
         wait_within(3 * TIMEOUT, "the partner is finalized", || {
             partner.admin("upgrade finalize");
-            partner.json("upgrade status")["level"] == FormatLevel::NEWEST.0
+            partner.json("upgrade status")["level"] == NEW_LEVEL
         });
 
         self.check_mirrors("both-finalized");
@@ -437,10 +462,10 @@ impl MixedCluster {
         }
     }
 
-    /// Has this build code another large file, and checks that the old interfaces can read it.
+    /// Has the new build code another large file, and checks that the old interfaces can read it.
     fn code_new_file(&self) {
         let content = bytes(LARGE_BYTES, 100);
-        self.write(&Interface::CommandLine(this_build().to_owned()), "large/new", &content);
+        self.write(&Interface::CommandLine(new_build().to_owned()), "large/new", &content);
         self.until_coded(self.old_interfaces().len() + 1, "large/new");
 
         for interface in self.old_interfaces() {
@@ -485,12 +510,12 @@ impl Drop for MixedCluster {
 
 /// Runs a rolling upgrade, a rollback and a second upgrade under load, and then uses new features.
 #[test]
-#[ignore = "needs another build; run scripts/upgrade"]
+#[ignore = "slow; run scripts/upgrade"]
 fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_each_new_feature() {
     let mixed = MixedCluster::start();
 
     // Upgrade the servers one by one, downgrade them, and upgrade them again.
-    let forward = SERVERS.map(|machine| (this_build(), machine));
+    let forward = SERVERS.map(|machine| (new_build(), machine));
     let back = SERVERS.into_iter().rev().map(|machine| (mixed.previous.as_str(), machine));
     let steps: Vec<_> = forward.into_iter().chain(back).chain(forward).collect();
     for (step, (program, machine)) in steps.iter().enumerate() {
@@ -525,10 +550,10 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
     assert_eq!(mixed.site.json("upgrade status")["level"], FormatLevel::OLDEST.0);
     repeat_during(
         || mixed.write_and_read_files(2 * steps.len()),
-        || drop(mixed.run(this_build(), "upgrade finalize --backup backup")),
+        || drop(mixed.run(new_build(), "upgrade finalize --backup backup")),
     );
-    assert_eq!(mixed.site.json("upgrade status")["level"], FormatLevel::NEWEST.0);
-    mixed.run(this_build(), "replication versioned --copies 2");
+    assert_eq!(mixed.site.json("upgrade status")["level"], NEW_LEVEL);
+    mixed.run(new_build(), "replication versioned --copies 2");
 
     // The interfaces of the previous build keep working.
     let rounds = 2 * steps.len() + 4;
@@ -540,17 +565,17 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
     mixed.use_snapshots(rounds);
     mixed.upgrade_partner();
     mixed.code_new_file();
-    assert!(mixed.run(this_build(), "csi setup k8s").contains("dfs-csi-mounter"));
+    assert!(mixed.run(new_build(), "csi setup k8s").contains("dfs-csi-mounter"));
     mixed.work(rounds + 1);
     mixed.assert_states_agree();
 
-    let reader = Interface::CommandLine(this_build().to_owned());
+    let reader = Interface::CommandLine(new_build().to_owned());
     assert!(
         (0..rounds)
             .flat_map(|round| mixed.files(round))
             .all(|(name, content)| mixed.read(&reader, &name) == content)
     );
-    for program in [&mixed.previous, this_build()] {
+    for program in [&mixed.previous, new_build()] {
         mixed.run(program, "verify --all");
         wait_until("the cluster is healthy", || {
             mixed.attempt(program, 0, "status --check").code == 0
@@ -563,32 +588,18 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
 }
 
 #[test]
-#[ignore = "needs another build; run scripts/upgrade"]
+#[ignore = "slow; run scripts/upgrade"]
 fn a_local_cluster_is_upgraded_node_by_node() {
-    let cluster = Cluster::empty();
-    let mut start = build(&previous_build());
-    start
-        .args(["cluster", "up", "-d", "-m", "1", "-s", "1", "-g", "1", "--dir"])
-        .arg(cluster.path());
-    CommandResult::run(start).succeeds();
+    let cluster = start_local("-m 1 -s 1 -g 1");
     cluster.put("a", b"content");
 
     for node in ["metadata-1", "storage-1", "gateway-1"] {
-        cluster.launcher(&["restart", node]).succeeds();
+        upgrade_local(&cluster, node);
         let executable =
             fs::read_link(format!("/proc/{}/exe", cluster.process(node).as_raw_nonzero()));
-        assert_eq!(executable.unwrap(), fs::canonicalize(this_build()).unwrap());
+        assert_eq!(executable.unwrap(), fs::canonicalize(new_build()).unwrap());
         assert_eq!(cluster.get("a"), b"content");
     }
-
-    // Until the upgrade is finalized, a file with too many holes loses some, with a warning.
-    let path = cluster.path().join("image");
-    let image = fs::File::create(&path).unwrap();
-    for index in 0..COMMIT_HOLES_MAX as u64 + 2 {
-        image.write_all_at(b"data", 2 * index * KEPT_HOLE_BYTES_MIN).unwrap();
-    }
-    let upload = cluster.run(&["upload", "-f", path.to_str().unwrap(), "-n", "image"]).succeeds();
-    assert!(upload.stderr.contains("sent as zeros"), "{}", upload.stderr);
 
     cluster
         .run(&["upgrade", "finalize", "--backup", cluster.path().join("backup").to_str().unwrap()])
@@ -596,52 +607,32 @@ fn a_local_cluster_is_upgraded_node_by_node() {
     assert_eq!(cluster.get("a"), b"content");
 }
 
-/// The recovery takes the metadata back to level 2, while the storage directories stay at level 3.
+/// The recovery takes the metadata back to the old level, while the disks stay at the new one.
 #[test]
-#[ignore = "needs another build; run scripts/upgrade"]
-fn finalizing_again_after_a_recovery_adopts_the_parity() {
-    let cluster = Cluster::empty();
-    let mut start = build(&previous_build());
-    start.args("cluster up -d -m 1 -s 6 -g 0 --hosts 3 --dir".split(' ')).arg(cluster.path());
-    CommandResult::run(start).succeeds();
-    cluster.launcher(&["restart", "metadata-1"]).succeeds();
-    for number in 1..=6 {
-        cluster.launcher(&["restart", &format!("storage-{number}")]).succeeds();
+#[ignore = "slow; run scripts/upgrade"]
+fn the_backups_of_both_levels_are_recovered() {
+    let cluster = start_local("-m 1 -s 1 -g 0");
+    cluster.put("a", b"content");
+    for node in ["metadata-1", "storage-1"] {
+        upgrade_local(&cluster, node);
     }
 
-    cluster
-        .run(&["settings", "set", "heartbeat_interval_ms=1s", "backup_interval_ms=2s"])
-        .succeeds();
-    cluster.run(&["settings", "set", "suspect_after_ms=5s", "dead_after_ms=8s"]).succeeds();
-    cluster.run(&["erasure", "on", "--yes"]).succeeds();
+    let old_backup = cluster.path().join("old.backup");
+    let new_backup = cluster.path().join(format!("after-level-{NEW_LEVEL}.backup"));
+    cluster.run(&["upgrade", "finalize", "--backup", text(&old_backup)]).succeeds();
 
-    let content = bytes(2 << 20, 221);
-    cluster.put_replicated("file", &content);
-    let backup = cluster.path().join("first.backup");
-    cluster.run(&["upgrade", "finalize", "--backup", text(&backup)]).succeeds();
+    for (backup, level) in [(new_backup, NEW_LEVEL), (old_backup, NEW_LEVEL - 1)] {
+        cluster.launcher(&["kill", "metadata-1"]).succeeds();
+        fs::remove_dir_all(cluster.data("metadata-1")).unwrap();
 
-    // Code the file, and find the only disk that still has its first chunk.
-    cluster.run(&["settings", "set", "erasure_after_ms=0s"]).succeeds();
-    let first_group = || cluster.json(&["stat", "file"])["groups"][0].clone();
-    let holders = || first_group()["chunks"][0]["holders"].clone();
-    wait_within(3 * TIMEOUT, "the chunk has one replica", || holders()[1].is_null());
-    let dead_node = format!("storage-{}", holders()[0]);
+        let mut recover = build(new_build());
+        recover.args(["meta", "recover", "--from", text(&backup), "--config"]);
+        recover.arg(cluster.settings_file("metadata-1"));
+        recover.env("DFS_CLUSTER", cluster.path());
+        CommandResult::run(recover).succeeds();
 
-    for node in [dead_node.as_str(), "metadata-1"] {
-        cluster.launcher(&["kill", node]).succeeds();
-        fs::remove_dir_all(cluster.data(node)).expect("its data");
+        upgrade_local(&cluster, "metadata-1");
+        wait_until("the file is readable", || cluster.run(&["cat", "a"]).stdout == "content");
+        assert_eq!(cluster.json(&["upgrade", "status"])["level"], level);
     }
-    recover(&cluster, &["--from", text(&backup)]).succeeds();
-    cluster.launcher(&["restart", "metadata-1"]).succeeds();
-    cluster.run(&["certs", "admit", "--without", &dead_node]).succeeds();
-    wait_within(3 * TIMEOUT, "the chunk counts as lost", || {
-        cluster.run(&["status"]).stdout.contains("cannot be read")
-    });
-
-    let second_backup = cluster.path().join("second.backup");
-    cluster.run(&["upgrade", "finalize", "--backup", text(&second_backup)]).succeeds();
-    wait_within(3 * TIMEOUT, "repair has decoded the chunk", || {
-        !first_group()["chunks"][0]["verified"][0].is_null()
-    });
-    assert_eq!(cluster.get("file"), content);
 }

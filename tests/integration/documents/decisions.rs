@@ -15,7 +15,7 @@ fn the_index_lists_every_decision_record_with_its_status() {
         }
 
         let record = fs::read_to_string(directory.join(&name)).unwrap();
-        let status = ["Accepted", "Amended", "Superseded"]
+        let status = ["Accepted", "Amended"]
             .into_iter()
             .find(|status| record.contains(&format!("**Status.** {status}")))
             .unwrap_or_else(|| panic!("{name} has no status"));

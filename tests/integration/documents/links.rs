@@ -17,6 +17,9 @@ const GUIDES: [&str; 7] = [
     "docs/development/testing.md",
 ];
 
+/// The directories in `docs/` that are not part of the users' book.
+const FOR_CONTRIBUTORS: [&str; 2] = ["adr", "development"];
+
 /// Returns the Markdown files below `directory`. Skips hidden and build directories.
 fn documents(directory: &Path) -> Vec<PathBuf> {
     let mut paths = Vec::new();
@@ -101,13 +104,18 @@ fn the_links_between_documents_resolve() {
 
 /// mdBook silently leaves out any page that `SUMMARY.md` does not list.
 #[test]
-fn the_table_of_contents_lists_every_page() {
+fn the_table_of_contents_lists_exactly_the_pages_for_users() {
     let directory = root().join("docs");
     let summary_path = directory.join("SUMMARY.md");
     let summary = fs::read_to_string(&summary_path).unwrap();
     let listed_pages: Vec<_> = targets(&summary).map(|target| directory.join(target)).collect();
+    let is_for_users = |page: &PathBuf| {
+        !FOR_CONTRIBUTORS.iter().any(|name| page.starts_with(directory.join(name)))
+    };
+    assert!(listed_pages.iter().all(is_for_users), "docs/SUMMARY.md lists a page for contributors");
 
     let mut unlisted_pages = documents(&directory);
+    unlisted_pages.retain(is_for_users);
     unlisted_pages.retain(|page| *page != summary_path && !listed_pages.contains(page));
 
     assert!(unlisted_pages.is_empty(), "add these to docs/SUMMARY.md: {unlisted_pages:#?}");

@@ -40,8 +40,11 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     }
     site.until_nodes_healthy(4, 4);
     site.until_repaired();
-    assert_eq!(site.json("stat --name file-1")["replication"], 3);
-    assert!(!site.problems().contains(&"incomplete".to_owned()));
+    let has_problem = |kind: &str| site.problems().iter().any(|problem| problem == kind);
+    wait_until("the first file has three replicas", || {
+        site.json("stat --name file-1")["replication"] == 3
+    });
+    wait_until("the cluster is complete", || !has_problem("incomplete"));
 
     site.run(1, "leave --yes").succeeds();
     wait_until("the service has ended", || site.log(1).contains("this machine has left"));
@@ -65,9 +68,9 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     );
 
     // The machine that left knew the certificate signing key, so `status` warns until a rotation.
-    assert!(site.problems().contains(&"issuer_exposed".to_owned()));
+    wait_until("the warning appears", || has_problem("issuer_exposed"));
     site.admin("certs rotate").succeeds();
-    assert!(!site.problems().contains(&"issuer_exposed".to_owned()));
+    wait_until("the warning is gone", || !has_problem("issuer_exposed"));
     site.put_test_file(5);
 
     // No log contains the invitation or a private key.

@@ -1,40 +1,10 @@
 //! Tests `dfs-cli mirror`, and the service that keeps mirrors up to date.
 
-use dfs_tests::cluster::{Cluster, CommandResult, bytes, two_clusters, wait_until, wait_within};
-use serde_json::Value;
+use dfs_tests::cluster::{Cluster, bytes, two_clusters, wait_until};
+use dfs_tests::mirror::{allow, run, status, wait_for_file};
 use std::fs;
 use std::io::Write;
 use std::process::Stdio;
-use std::time::Duration;
-
-/// Runs a command line whose arguments have no spaces.
-fn run(cluster: &Cluster, line: &str) -> CommandResult {
-    cluster.run(&line.split(' ').collect::<Vec<_>>())
-}
-
-/// Allows another site to mirror `projects`, and returns the invitation.
-fn allow(cluster: &Cluster, site: &str) -> String {
-    run(cluster, &format!("mirror allow projects {site}")).succeeds().stdout.trim().to_owned()
-}
-
-fn status(cluster: &Cluster) -> Value {
-    cluster.json(&["mirror", "status"])
-}
-
-/// Waits until the mirror's latest snapshot contains a file.
-fn wait_for_file(cluster: &Cluster, name: &str) {
-    wait_until(name, || run(cluster, &format!("stat projects/.snapshots/latest/{name}")).code == 0);
-}
-
-/// Waits until `status` reports a failing mirror, with advice that contains this text.
-fn wait_for_failure(cluster: &Cluster, advice: &str) {
-    wait_until(advice, || {
-        let problems = cluster.json(&["status"])["problems"].as_array().unwrap().clone();
-        problems.iter().any(|problem| {
-            problem["kind"] == "mirror_fails" && problem.to_string().contains(advice)
-        })
-    });
-}
 
 /// Checks that `mirror prepare` adds and withdraws the source's users and grants, once confirmed.
 fn prepare_follows_the_source(source: &Cluster, target: &Cluster) {
@@ -206,58 +176,6 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
                 .any(|entry| is_key(entry.unwrap().file_name().into_string().unwrap()))
         });
     }
-}
-
-/// For each way in which a mirror can fail, `status` suggests a fix.
-#[test]
-fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
-    let [source, target] = two_clusters();
-    source.put("projects/a", &bytes(1000, 1));
-
-    // Two commands on one machine do not disturb each other.
-    let line = format!("mirror add projects --from {} --every 1s", allow(&source, "site-b"));
-    std::thread::scope(|scope| {
-        scope.spawn(|| run(&target, &line).succeeds());
-        run(&target, &line).succeeds();
-    });
-    wait_for_file(&target, "a");
-
-    // The target exceeds its quota.
-    run(&target, "quota projects --bytes 1KiB").succeeds();
-    source.put("projects/b", &bytes(1000, 2));
-    wait_for_failure(&target, "dfs-cli quota");
-    run(&target, "stat projects/.snapshots/latest/b").fails(3, "no such");
-    // Delete the large file at the source. The mirror must abandon the snapshot that it could not
-    // copy, and move on to a newer one.
-    run(&source, "rm projects/b").succeeds();
-    source.put("projects/fits", b"1");
-    wait_within(Duration::from_secs(60), "the goal is given up", || {
-        run(&target, "stat projects/.snapshots/latest/fits").code == 0
-    });
-    run(&target, "quota projects --bytes none").succeeds();
-
-    // The source removes the mirror's user.
-    run(&source, "users remove site-b --yes").succeeds();
-    wait_for_failure(&target, "dfs-cli mirror allow");
-    source.put("projects/c", &bytes(1000, 3));
-    run(&target, &format!("mirror add projects --from {} --every 1s", allow(&source, "site-c")))
-        .succeeds();
-    wait_for_file(&target, "c");
-
-    // The source removes the mirror, and allows it again.
-    run(&source, "mirror remove projects --yes").succeeds();
-    allow(&source, "site-c");
-    wait_for_failure(&target, "dfs-cli mirror resync");
-    source.put("projects/d", &bytes(1000, 4));
-    run(&target, "mirror resync projects").succeeds();
-    assert_eq!(target.get("projects/.snapshots/latest/d"), bytes(1000, 4));
-    wait_until("the mirror works", || {
-        status(&target)["error"].is_null() && status(&target)["host"].is_string()
-    });
-
-    // The source goes offline.
-    source.launcher(&["down"]).succeeds();
-    wait_for_failure(&target, "mirror promote");
 }
 
 #[test]

@@ -86,13 +86,15 @@ fn versioning_keeps_what_is_replaced_or_deleted() {
 #[test]
 fn the_command_line_keeps_versions_too() {
     let s3 = S3::shared();
-    let bucket = &s3.bucket("two-doors-versions");
+    let bucket = &s3.bucket("two-interfaces-versions");
     let name = &format!("{bucket}/a/key");
     set_versioning(&s3, bucket, "Enabled").succeeds();
 
     s3.cluster.put(name, b"first");
-    s3.cluster.put("two-doors-source", b"second");
-    s3.cluster.run(&["copy", "--from", "two-doors-source", "--to", name, "--overwrite"]).succeeds();
+    s3.cluster.put("two-interfaces-source", b"second");
+    s3.cluster
+        .run(&["copy", "--from", "two-interfaces-source", "--to", name, "--overwrite"])
+        .succeeds();
     s3.cluster.run(&["delete", name]).succeeds();
     s3.cluster.put(name, b"third");
     s3.cluster.run(&["delete", "--prefix", name, "--yes"]).succeeds();

@@ -10,11 +10,11 @@ pub mod json;
 pub mod mount;
 mod report;
 pub mod s3;
-pub mod scale;
 mod usage;
 mod work;
 
 pub use report::Report;
+pub use work::{Measurement, repeat};
 
 use dfs_client::failure::Failure;
 use dfs_client::{Client, World};
@@ -26,11 +26,15 @@ use report::TaskResult;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
+use strum::{EnumString, IntoStaticStr, VariantArray};
 use usage::Usage;
 use work::{Bench, Plan};
 
 /// A group of related operations that the user can choose to measure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, VariantArray, EnumString, IntoStaticStr,
+)]
+#[strum(serialize_all = "lowercase")]
 pub enum Kind {
     /// Uploads of large files.
     Upload,
@@ -40,22 +44,17 @@ pub enum Kind {
     Small,
     /// Creating, looking up, listing and deleting empty files.
     Metadata,
-    /// Snapshot operations, and their effect on small files. Needs an administrator.
-    Snapshots,
 }
 
 impl Kind {
-    /// All kinds.
-    pub const ALL: [Kind; 5] =
-        [Kind::Upload, Kind::Download, Kind::Small, Kind::Metadata, Kind::Snapshots];
-    /// The kinds that are measured by default, in this order.
-    const USUAL: [Kind; 4] = [Kind::Upload, Kind::Download, Kind::Small, Kind::Metadata];
+    /// All kinds, in the order in which they are measured by default.
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 }
 
 /// What to measure.
 #[derive(Clone, Debug)]
 pub struct Benchmark {
-    /// The kinds of work to measure. An empty list means all kinds except snapshots.
+    /// The kinds of work to measure. An empty list means all kinds.
     pub kinds: Vec<Kind>,
     /// Number of measured rounds, not counting the warm-up round.
     pub rounds: u16,
@@ -127,10 +126,10 @@ impl Benchmark {
     }
 }
 
-/// Returns the requested kinds of work without duplicates, or the usual ones if none is requested.
+/// Returns the requested kinds of work without duplicates, or all kinds if none is requested.
 fn unique(requested: &[Kind]) -> Vec<Kind> {
     let mut seen = BTreeSet::new();
-    let requested = if requested.is_empty() { &Kind::USUAL } else { requested };
+    let requested = if requested.is_empty() { &Kind::ALL } else { requested };
     requested.iter().copied().filter(|kind| seen.insert(*kind)).collect()
 }
 
@@ -163,12 +162,7 @@ async fn measure(
             }
         }
 
-        // Some kinds of work share tasks. Run each task only once per round.
-        let mut task_names = BTreeSet::new();
-        let tasks = kinds
-            .iter()
-            .flat_map(|kind| work::tasks(*kind))
-            .filter(|task| task_names.insert(task.name()));
+        let tasks = kinds.iter().flat_map(|kind| work::tasks(*kind));
         for (index, task) in tasks.enumerate() {
             bench.prepare(*task).await?;
             let before = Usage::now(bench.client(), &nodes).await;

@@ -12,8 +12,8 @@ use dfs_machine::interrupt::Interrupt;
 use experiment::Experiments;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
-use std::fmt;
 use std::time::Duration;
+use strum::{Display, EnumString, IntoStaticStr, VariantArray};
 use tokio::time::Instant;
 use verdict::Verdict;
 use workload::Workload;
@@ -22,7 +22,8 @@ use workload::Workload;
 const TOUR_DURATION: Duration = Duration::from_secs(600);
 
 /// A fault that can be injected into a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display, EnumString, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Fault {
     /// Kill the process.
     Kill,
@@ -45,18 +46,8 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// All faults, each with its name.
-    pub const ALL: [(Fault, &str); 9] = [
-        (Fault::Kill, "kill"),
-        (Fault::Pause, "pause"),
-        (Fault::Restart, "restart"),
-        (Fault::Corrupt, "corrupt"),
-        (Fault::Fill, "fill"),
-        (Fault::Wipe, "wipe"),
-        (Fault::SlowDisk, "slow-disk"),
-        (Fault::Partition, "partition"),
-        (Fault::Tour, "tour"),
-    ];
+    /// All faults.
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 
     /// Returns true if this fault can be injected into a node with this role.
     fn applies_to(self, role: Role) -> bool {
@@ -66,12 +57,6 @@ impl Fault {
             Fault::Corrupt | Fault::Fill => role == Role::Storage,
             Fault::Tour => false,
         }
-    }
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(Fault::ALL[*self as usize].1)
     }
 }
 
@@ -179,12 +164,7 @@ async fn tour(experiments: &Experiments<'_>, seed: u64, time: Duration) -> Resul
     let mut storage_deck = Vec::new();
     let draw = |deck: &mut Vec<Fault>, role, random: &mut ChaCha8Rng| {
         if deck.is_empty() {
-            deck.extend(
-                Fault::ALL
-                    .map(|(fault, _)| fault)
-                    .into_iter()
-                    .filter(|fault| fault.applies_to(role)),
-            );
+            deck.extend(Fault::ALL.into_iter().filter(|fault| fault.applies_to(role)));
         }
         deck.swap_remove(random_below(random, deck.len()))
     };

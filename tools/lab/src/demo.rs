@@ -8,11 +8,12 @@
 
 mod journal;
 
-use crate::launcher::{DEV_USER, Launcher, ReadyCluster, RequestedShape};
-use crate::s3::{Connection, Request};
+use crate::launcher::{DEV_USER, Launcher, Lifetime, ReadyCluster, RequestedShape};
+use crate::s3_connection::Connection;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{Links, to_read};
 use dfs_client::report::words::speed_summary;
+use dfs_client::s3::Request;
 use dfs_client::{
     Client, ClientSettings, DownloadRequest, FileSource, Progress, RollbackRequest, UploadRequest,
 };
@@ -52,7 +53,9 @@ pub async fn run(
     keep: bool,
     journal: &mut Journal,
 ) -> Result<Option<PathBuf>, Failure> {
-    let directory = DemoDirectory::create(world, keep, Program { build, notes: journal.notes })?;
+    let lifetime = if keep { Lifetime::Independent } else { Lifetime::EndsWithParent };
+    let directory =
+        DemoDirectory::create(world, lifetime, Program { build, notes: journal.notes })?;
     play(world, &directory, file, name, journal).await?;
     if keep {
         return Ok(Some(directory.launcher.layout().root().to_owned()));
@@ -74,15 +77,19 @@ struct DemoDirectory {
 }
 
 impl DemoDirectory {
-    /// Creates the directory. With `keep`, the directory and its cluster outlive this process.
-    fn create(world: &World, keep: bool, program: Program) -> Result<DemoDirectory, Failure> {
+    /// Creates the directory. With `Lifetime::Independent`, the directory and its cluster outlive
+    /// this process.
+    fn create(
+        world: &World,
+        lifetime: Lifetime,
+        program: Program,
+    ) -> Result<DemoDirectory, Failure> {
         let path = std::env::temp_dir().join(format!("dfs-demo-{:016x}", world.entropy.number()));
         let result = DirBuilder::new().mode(0o700).create(&path);
         result.map_err(|cause| Failure::local_file("create directory", &path, &cause))?;
 
-        let end_with_parent = !keep;
-        let launcher = Launcher::new(world, &path.join("cluster"), end_with_parent, program)?;
-        Ok(DemoDirectory { path, launcher, keep })
+        let launcher = Launcher::new(world, &path.join("cluster"), lifetime, program)?;
+        Ok(DemoDirectory { path, launcher, keep: lifetime == Lifetime::Independent })
     }
 }
 
@@ -322,10 +329,9 @@ mod tests {
     #[tokio::test]
     async fn a_demo_leaves_nothing_behind() {
         let world = World::production("test");
-        let keep = false;
         let directory = DemoDirectory::create(
             &world,
-            keep,
+            Lifetime::EndsWithParent,
             Program { build: Default::default(), notes: dfs_machine::Notes(|_| ()) },
         )
         .unwrap();

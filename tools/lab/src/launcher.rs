@@ -22,6 +22,7 @@ pub mod report;
 mod shape;
 mod stop;
 
+use crate::launcher::missing::Start;
 use dfs_machine::Program;
 use dfs_machine::local::{Process, log_file};
 pub use gateway::{DEV_USER, LocalS3};
@@ -74,6 +75,15 @@ pub struct ReadyCluster {
     pub missing: BTreeMap<NodeName, Failure>,
 }
 
+/// How long the nodes of a local cluster run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lifetime {
+    /// The nodes exit with this process.
+    EndsWithParent,
+    /// The nodes keep running after this process exits.
+    Independent,
+}
+
 /// Starts and stops the nodes of one local cluster.
 #[derive(Debug)]
 pub struct Launcher {
@@ -94,11 +104,11 @@ pub struct Launcher {
 impl Launcher {
     /// Creates a launcher for a cluster directory, which need not exist yet.
     ///
-    /// If `end_with_parent` is false, the nodes keep running after this process exits.
+    /// If `lifetime` is `Independent`, the nodes keep running after this process exits.
     pub fn new(
         world: &World,
         directory: &Path,
-        end_with_parent: bool,
+        lifetime: Lifetime,
         program: Program,
     ) -> Result<Launcher, Failure> {
         let own_path = Path::new("/proc/self/exe");
@@ -110,7 +120,7 @@ impl Launcher {
             world: world.clone(),
             layout,
             executable,
-            end_with_parent,
+            end_with_parent: lifetime == Lifetime::EndsWithParent,
             program,
             services: Mutex::default(),
             started: Mutex::default(),
@@ -133,9 +143,9 @@ impl Launcher {
     /// user [`DEV_USER`]. After an error or a cancellation, some nodes may be running: see
     /// [`Launcher::stop_started`].
     pub async fn up(&self, requested: RequestedShape) -> Result<ReadyCluster, Failure> {
-        // Refuse invalid node counts before creating the directory.
+        // Refuse invalid node counts and other releases' clusters before changing anything.
         let new_shape = requested.or(Shape::default());
-        if !self.layout.record().exists() {
+        if ClusterRecord::read(&self.layout.record())?.is_none() {
             new_shape.clone()?;
         }
 
@@ -159,7 +169,8 @@ impl Launcher {
         let client = self.client(ready::client_settings())?;
         let is_new = record.cluster.is_none();
         let mut starts = Starts::new();
-        let mut missing = MissingNodes::new(shape, is_new);
+        let start = if is_new { Start::First } else { Start::Again };
+        let mut missing = MissingNodes::new(shape, start);
 
         // Join new nodes, and start all stopped ones. `starts` collects their start times, and
         // `missing` fails the wait once too many nodes have failed.
@@ -328,9 +339,8 @@ impl Launcher {
 impl Launcher {
     /// Returns a launcher for `path`: a local cluster's directory or its client file.
     pub fn find(world: &World, path: &Path, program: Program) -> Result<Launcher, Failure> {
-        let end_with_parent = false;
         if !path.is_file() {
-            return Launcher::new(world, path, end_with_parent, program);
+            return Launcher::new(world, path, Lifetime::Independent, program);
         }
 
         let path =
@@ -339,7 +349,7 @@ impl Launcher {
         // Accept only the cluster's own client file. Another file in its directory may describe a
         // different cluster.
         if layout.client() == path && layout.record().exists() {
-            return Launcher::new(world, layout.root(), end_with_parent, program);
+            return Launcher::new(world, layout.root(), Lifetime::Independent, program);
         }
 
         Err(Failure::new(

@@ -5,12 +5,10 @@
 //! [`Notes`](dfs_machine::Notes).
 
 pub mod bench;
-pub mod certificate;
 pub mod chaos;
-pub mod client_file;
 pub mod demo;
 pub mod launcher;
-pub mod s3;
+mod s3_connection;
 mod table;
 
 pub use table::LayOut;

@@ -34,7 +34,7 @@ pub use local::special_file::is_at as is_special_file;
 pub use observer::{
     Event, FileProgress, Observer, Outcome, PathResult, SaveObserver, Transferred, TreeSize,
 };
-pub use preservation::{Direction, Preservation};
+pub use preservation::{Direction, Fidelity, Preservation};
 pub use relay::Relay;
 pub use save::{SaveOptions, Saver, download_file, write_all};
 pub use side::Side;

@@ -5,7 +5,7 @@
 //! the contents of files.
 
 use crate::entry::{Entry, EntryAttributes, FileNode, Node, parent};
-use crate::preservation::{DirectoryGoal, Preservation};
+use crate::preservation::{DirectoryGoal, Preservation, TargetDirectory};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::Omissions;
 use dfs_core::name::NameBytes;
@@ -355,9 +355,12 @@ impl Planner {
                 DirectoryStep { path, attributes: EntryAttributes::default(), differs: false }
             }
             Some(current) => {
-                let is_new = false;
-                let DirectoryGoal { attributes, omissions } =
-                    self.preservation.of_directory(&path, &source, current, is_new);
+                let DirectoryGoal { attributes, omissions } = self.preservation.of_directory(
+                    &path,
+                    &source,
+                    current,
+                    TargetDirectory::Existing,
+                );
                 self.plan.omissions += omissions;
                 if let Some(interim) = attributes.interim(current) {
                     self.plan.restricted_directories.push((path.clone(), interim));

@@ -27,6 +27,22 @@ const OTHER_BITS: u32 = 0o007;
 /// The label that SELinux gives every file. It can be changed, but not removed.
 const SELINUX_LABEL: &str = "security.selinux";
 
+/// Which attributes a transfer keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fidelity {
+    /// All that `rsync -aHAXS` keeps.
+    Archive,
+    /// Those that a copy keeps by default.
+    Plain,
+}
+
+/// Whether the transfer created a target directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TargetDirectory {
+    New,
+    Existing,
+}
+
 /// The rules by which one command copies attributes.
 #[derive(Clone, Debug)]
 pub struct Preservation {
@@ -86,12 +102,19 @@ impl LocalUser {
 }
 
 impl Preservation {
-    /// Returns the rules of a copy. With `is_archive`, it keeps all that `rsync -aHAXS` keeps.
+    /// Returns the rules of a copy. With `Fidelity::Archive`, it keeps all that `rsync -aHAXS`
+    /// keeps.
     #[must_use]
-    pub fn new(direction: Direction, is_archive: bool) -> Preservation {
-        let sets_all = is_archive || matches!(direction, Direction::BetweenClusters);
+    pub fn new(direction: Direction, fidelity: Fidelity) -> Preservation {
+        let sets_all =
+            fidelity == Fidelity::Archive || matches!(direction, Direction::BetweenClusters);
         let existing = if sets_all { Preserve::All } else { Preserve::Nothing };
-        Preservation { direction, is_archive, existing, user: LocalUser::of_process() }
+        Preservation {
+            direction,
+            is_archive: fidelity == Fidelity::Archive,
+            existing,
+            user: LocalUser::of_process(),
+        }
     }
 
     /// Returns the rules of a mirror, which also sets the modes of existing entries.
@@ -173,9 +196,9 @@ impl Preservation {
         path: &NameBytes,
         source: &EntryAttributes,
         current: &EntryAttributes,
-        is_new: bool,
+        target: TargetDirectory,
     ) -> DirectoryGoal {
-        if path.is_empty() && !is_new && !self.is_archive {
+        if path.is_empty() && target == TargetDirectory::Existing && !self.is_archive {
             // Do not count the owner: the advice to use `--archive` could give a home away.
             return DirectoryGoal {
                 attributes: EntryAttributes { modified: None, ..current.clone() },
@@ -183,8 +206,11 @@ impl Preservation {
             };
         }
 
-        let attributes =
-            if is_new { self.of_new(source, current) } else { self.of_existing(source, current) };
+        let attributes = if target == TargetDirectory::New {
+            self.of_new(source, current)
+        } else {
+            self.of_existing(source, current)
+        };
         DirectoryGoal { omissions: self.omissions(source, Some(&attributes)), attributes }
     }
 

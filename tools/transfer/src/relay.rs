@@ -5,7 +5,7 @@
 //! too.
 
 use crate::contents::{StoredFile, StoredSource, read_error};
-use crate::preservation::{Direction, Preservation};
+use crate::preservation::{Direction, Fidelity, Preservation};
 use crate::stored;
 use dfs_client::failure::{Failure, of_upload};
 use dfs_client::{
@@ -57,8 +57,7 @@ impl<'a> Relay<'a> {
         request: UploadRequest<'_>,
     ) -> Result<FileInfo, Failure> {
         let name = request.name.clone();
-        let is_archive = false;
-        let preservation = Preservation::new(Direction::BetweenClusters, is_archive);
+        let preservation = Preservation::new(Direction::BetweenClusters, Fidelity::Plain);
         let request = UploadRequest {
             attributes: preservation.initial(&file.into()).over(file.attributes),
             preserve: preservation.existing(),

@@ -10,7 +10,7 @@ use crate::entry::{Entry, EntryAttributes, FileIdentity, Node, parent};
 use crate::exclusion::Exclusions;
 use crate::observer::{Event, Outcome, PathResult, Transferred, TreeSize};
 use crate::plan::{DirectoryStep, FileStep, Plan, Planner, Rules};
-use crate::preservation::{Direction, Preservation};
+use crate::preservation::{Direction, Fidelity, Preservation};
 use crate::root::RootGuard;
 use crate::scan::{Role, Scan, describe_implicit_directories};
 use crate::side::{ReadyDirectory, Side};
@@ -21,6 +21,7 @@ use dfs_client::InodeId;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::Omissions;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, DELETED_FILES_MAX, DELETED_NAMES_BYTES};
+use dfs_core::model::EntryKind;
 use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::FileType;
 use dfs_transport::world::World;
@@ -140,7 +141,8 @@ impl<'a> Transfer<'a> {
             _ => Direction::BetweenClusters,
         };
 
-        let preservation = Preservation::new(direction, self.options.archive);
+        let fidelity = if self.options.archive { Fidelity::Archive } else { Fidelity::Plain };
+        let preservation = Preservation::new(direction, fidelity);
         if self.options.is_mirror() { preservation.for_mirror() } else { preservation }
     }
 
@@ -480,7 +482,6 @@ impl Run<'_> {
             return Ok(());
         }
 
-        let is_directory = true;
         let make = async || {
             self.check_ancestors(&path)?;
             // Make sure that the parent is writable. The root, whose path is empty, has no parent.
@@ -495,7 +496,7 @@ impl Run<'_> {
         // If a file is in the way and may be replaced, delete it and retry.
         if let Side::Cluster(to) = target
             && result.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
-            && self.transfer.remove_obstacles(to, &to.name(&path)?, is_directory).await
+            && self.transfer.remove_obstacles(to, &to.name(&path)?, EntryKind::Directory).await
         {
             result = make().await;
         }

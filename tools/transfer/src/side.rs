@@ -6,12 +6,13 @@
 use crate::entry::{Entry, EntryAttributes, FileIdentity, Node, parent};
 use crate::local::attribute;
 use crate::local::directory::{NEW_DIRECTORY_MODE, create_directories, open_below};
-use crate::preservation::{DirectoryGoal, Preservation};
+use crate::preservation::{DirectoryGoal, Preservation, TargetDirectory};
 use crate::stored;
 use dfs_client::failure::{Failure, FailureKind, of_directory};
 use dfs_client::local_file::{Links, blocking, sync};
 use dfs_client::report::Omissions;
 use dfs_client::{Client, ClientError, OperationId, Tree};
+use dfs_core::model::IfNotEmpty;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{AttributeChange, DeleteFile, FileType, ListEntry};
 use dfs_transport::world::World;
@@ -34,6 +35,13 @@ pub enum Side {
     Local(LocalSide),
     /// A directory in a cluster.
     Cluster(Box<ClusterSide>),
+}
+
+/// Whether an attribute that cannot be set is an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Strictness {
+    Strict,
+    Lenient,
 }
 
 /// A local directory. Its methods block the thread.
@@ -226,9 +234,13 @@ impl Side {
             Side::Local(local) => {
                 let local = local.clone();
                 let path = path.clone();
-                let is_strict = preservation.copies_everything();
+                let strictness = if preservation.copies_everything() {
+                    Strictness::Strict
+                } else {
+                    Strictness::Lenient
+                };
                 blocking(world, move || {
-                    local.set_attributes(&path, file_type, &attributes, is_strict)
+                    local.set_attributes(&path, file_type, &attributes, strictness)
                 })
                 .await?
             }
@@ -320,8 +332,9 @@ impl ClusterSide {
         };
 
         let mut current = EntryAttributes::from(directory.clone());
+        let target = if is_new { TargetDirectory::New } else { TargetDirectory::Existing };
         let DirectoryGoal { attributes, omissions } =
-            preservation.of_directory(path, source, &current, is_new);
+            preservation.of_directory(path, source, &current, target);
 
         // Complete a new directory at once: after an interruption, it counts as an existing one.
         let first_change = if is_new && preservation.copies_everything() {
@@ -346,11 +359,7 @@ impl ClusterSide {
             let name = self.name(path)?;
             let Node::File(file) = node else {
                 // A directory is always the only entry, so its result is the whole answer.
-                let defers_until_empty = false;
-                return match self
-                    .tree
-                    .remove_directory(name.clone(), defers_until_empty, None)
-                    .await
+                return match self.tree.remove_directory(name.clone(), IfNotEmpty::Fail, None).await
                 {
                     // An implicit directory has already disappeared with its last file.
                     Ok(()) | Err(ClientError::NotFound { .. }) => Ok(vec![true]),
@@ -414,8 +423,9 @@ impl LocalSide {
 
         let directory = self.open(path, FileType::Regular)?;
         let mut current = attribute::read(&directory).map_err(to_failure)?;
+        let target = if is_new { TargetDirectory::New } else { TargetDirectory::Existing };
         let DirectoryGoal { attributes, omissions } =
-            preservation.of_directory(path, source, &current, is_new);
+            preservation.of_directory(path, source, &current, target);
 
         if !is_new && let Some(interim) = attributes.interim(&current) {
             attribute::write(&directory, &interim, preservation.copies_everything())
@@ -437,9 +447,9 @@ impl LocalSide {
         path: &NameBytes,
         file_type: FileType,
         attributes: &EntryAttributes,
-        is_strict: bool,
+        strictness: Strictness,
     ) -> Result<(), Failure> {
-        attribute::write(&self.open(path, file_type)?, attributes, is_strict)
+        attribute::write(&self.open(path, file_type)?, attributes, strictness == Strictness::Strict)
             .map_err(|cause| Failure::local_file("change", &self.path(path), &cause))
     }
 
@@ -490,6 +500,7 @@ fn make_writable(directory: &File) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::preservation::Fidelity;
     use crate::{Direction, SaveOptions};
     use dfs_client::sample::names;
     use dfs_core::time::FileTime;
@@ -516,14 +527,20 @@ mod tests {
         };
 
         // Every change through the link fails.
-        let preservation = Preservation::new(Direction::Download(SaveOptions::default()), false);
-        let is_strict = false;
+        let preservation =
+            Preservation::new(Direction::Download(SaveOptions::default()), Fidelity::Plain);
         side.prepare(&"link/new".into()).unwrap_err();
         side.make_directory(&"link/new/".into(), attributes, &preservation).unwrap_err();
         side.remove(&["link/file".into()]).unwrap_err();
-        side.set_attributes(&"link/file".into(), FileType::Regular, attributes, is_strict)
+        side.set_attributes(
+            &"link/file".into(),
+            FileType::Regular,
+            attributes,
+            Strictness::Lenient,
+        )
+        .unwrap_err();
+        side.set_attributes(&"link/".into(), FileType::Regular, attributes, Strictness::Lenient)
             .unwrap_err();
-        side.set_attributes(&"link/".into(), FileType::Regular, attributes, is_strict).unwrap_err();
 
         assert_eq!((state(), names(outside.path())), (before, vec!["file".to_owned()]));
     }

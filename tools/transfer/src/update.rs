@@ -22,6 +22,7 @@ use dfs_client::{
 };
 use dfs_core::id::InodeId;
 use dfs_core::limit::{DOWNLOADS_AT_ONCE, UPLOADS_AT_ONCE};
+use dfs_core::model::{EntryKind, IfExists};
 use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{FileInfo, FileTarget, FileType, ListEntry};
@@ -139,10 +140,9 @@ impl<'a> FileUpdates<'a> {
         let mut result = self.link_or_copy(step, first_name.get(), progress).await;
 
         // If an entry of another type is in the way and may be replaced, delete it and retry.
-        let is_directory = false;
         if let Route::Upload { to, .. } = self.route
             && result.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
-            && self.transfer.remove_obstacles(to, &to.name(path)?, is_directory).await
+            && self.transfer.remove_obstacles(to, &to.name(path)?, EntryKind::File).await
         {
             result = self.link_or_copy(step, first_name.get(), progress).await;
         }
@@ -399,7 +399,8 @@ impl<'a> FileUpdates<'a> {
                     _ => {}
                 }
 
-                match to.tree.link(inode, name.clone(), replaces).await {
+                let if_exists = if replaces { IfExists::Replace } else { IfExists::Fail };
+                match to.tree.link(inode, name.clone(), if_exists).await {
                     Ok(_) => Ok(Some(Outcome::Linked)),
                     // Copy instead if the first file is gone or has too many links, or if the link
                     // would cross a boundary such as a bucket or a quota.

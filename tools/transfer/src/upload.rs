@@ -16,6 +16,7 @@ use dfs_client::{
     UploadRequest,
 };
 use dfs_core::limit::{BLOCK_BYTES, CLIENT_IN_FLIGHT_BYTES};
+use dfs_core::model::EntryKind;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{FileType, ListEntry};
 use dfs_transport::world::World;
@@ -313,7 +314,7 @@ impl Transfer<'_> {
         &self,
         to: &ClusterSide,
         name: &FileName,
-        is_directory: bool,
+        kind: EntryKind,
     ) -> bool {
         let is_upload = matches!(self.source, Side::Local(_));
         if !is_upload
@@ -329,7 +330,7 @@ impl Transfer<'_> {
         let component_ends = (to.prefix.without_slash().len()..=bytes.len())
             .filter(|end| matches!(bytes.get(*end), None | Some(b'/')));
         for path in component_ends.filter_map(|end| FileName::new(&bytes[..end]).ok()) {
-            let is_new_file = path == *name && !is_directory;
+            let is_new_file = path == *name && kind == EntryKind::File;
             match tree.find(path.clone()).await {
                 // A file is where a directory is needed. Ignore a failed deletion: a concurrent
                 // upload may have deleted it, and otherwise the retry reports it.

@@ -21,22 +21,29 @@ async fn raw_connection(from: &Endpoint, to: &Destination) -> quinn::Connection 
     let hello =
         encode_frame(FrameKind::Message, &from.shared.hello(ConnectionClass::Control), 4096)
             .unwrap();
-    let finish_stream = true;
-    assert!(!ask(&connection, &hello, finish_stream).await.unwrap().is_empty());
+    assert!(!ask(&connection, &hello, SendSide::Finished).await.unwrap().is_empty());
     connection
 }
 
-/// Sends `bytes` on a new stream and returns the response. `finish` closes the sending side first.
+/// The state of the sending side while a client waits for the reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SendSide {
+    Finished,
+    Open,
+}
+
+/// Sends `bytes` on a new stream and returns the response. `SendSide::Finished` closes the sending
+/// side first.
 async fn ask(
     connection: &quinn::Connection,
     bytes: &[u8],
-    finish: bool,
+    send_side: SendSide,
 ) -> Result<Vec<u8>, quinn::ReadToEndError> {
     let (mut send, mut receive) = connection.open_bi().await.unwrap();
 
     // The write fails if the server has already refused the request.
     let _ = send.write_all(bytes).await;
-    if finish {
+    if send_side == SendSide::Finished {
         let _ = send.finish();
     }
 
@@ -176,16 +183,25 @@ async fn malformed_requests_are_refused_and_counted() {
     let connection = raw_connection(&client, &storage(1, &server)).await;
 
     // `ask` sends raw bytes on a new stream. Its last argument says whether to end the stream.
-    assert_eq!(ask(&connection, &[0; 16], true).await.unwrap(), refusal(&Refusal::Malformed));
+    assert_eq!(
+        ask(&connection, &[0; 16], SendSide::Finished).await.unwrap(),
+        refusal(&Refusal::Malformed)
+    );
     let unknown = RequestHeader { service: 99, ..header() }.encode();
-    assert_eq!(ask(&connection, &unknown, true).await.unwrap(), refusal(&Refusal::UnknownMethod));
+    assert_eq!(
+        ask(&connection, &unknown, SendSide::Finished).await.unwrap(),
+        refusal(&Refusal::UnknownMethod)
+    );
     let huge = RequestHeader { length: u32::MAX, ..header() }.encode();
-    assert_eq!(ask(&connection, &huge, false).await.unwrap(), refusal(&Refusal::TooLarge));
+    assert_eq!(ask(&connection, &huge, SendSide::Open).await.unwrap(), refusal(&Refusal::TooLarge));
     let truncated = RequestHeader { length: 1000, ..header() }.encode();
-    assert!(ask(&connection, &truncated, true).await.is_err());
-    assert!(ask(&connection, &header().encode()[..7], true).await.is_err());
+    assert!(ask(&connection, &truncated, SendSide::Finished).await.is_err());
+    assert!(ask(&connection, &header().encode()[..7], SendSide::Finished).await.is_err());
     let wrong_message = encode_request(header(), &(1u8, 2u8, 3u8), 100).unwrap();
-    assert_eq!(ask(&connection, &wrong_message, true).await.unwrap(), refusal(&Refusal::Malformed));
+    assert_eq!(
+        ask(&connection, &wrong_message, SendSide::Finished).await.unwrap(),
+        refusal(&Refusal::Malformed)
+    );
 
     // The zeros and the two truncated requests count as malformed.
     let rejections = [Rejection::Malformed, Rejection::UnknownService, Rejection::TooLarge];
@@ -193,7 +209,7 @@ async fn malformed_requests_are_refused_and_counted() {
 
     // The connection still serves valid requests.
     let good = encode_request(header(), &Echo(vec![1]), 100).unwrap();
-    assert!(!ask(&connection, &good, true).await.unwrap().is_empty());
+    assert!(!ask(&connection, &good, SendSide::Finished).await.unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -216,8 +232,11 @@ async fn the_server_survives_any_bytes() {
                 bytes[index] ^= noise[1];
             }
         }
-        let _ =
-            tokio::time::timeout(Duration::from_millis(100), ask(&connection, &bytes, true)).await;
+        let _ = tokio::time::timeout(
+            Duration::from_millis(100),
+            ask(&connection, &bytes, SendSide::Finished),
+        )
+        .await;
     }
 
     let request = Echo(vec![1]);
@@ -246,8 +265,7 @@ async fn an_invalid_hello_ends_the_connection() {
         let config = client.shared.configs.client(ConnectionClass::Control, to.address, None);
         let connection =
             client.shared.quinn.connect_with(config, to.address, "dfs").unwrap().await.unwrap();
-        let finish_stream = true;
-        assert!(ask(&connection, &hello, finish_stream).await.is_err());
+        assert!(ask(&connection, &hello, SendSide::Finished).await.is_err());
         eventually("the connection ends", || connection.close_reason().is_some()).await;
         assert_eq!(server.rejected(Rejection::Hello), index as u64 + 1);
     }

@@ -4,9 +4,11 @@
 use dfs_core::refusal::Refusal;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use strum::{IntoStaticStr, VariantArray};
 
 /// How the local side ended an exchange, which is one request with all its messages and payload.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, VariantArray, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum ExchangeOutcome {
     /// The exchange was dropped before it was finished, or is still open.
     Failed,
@@ -20,17 +22,12 @@ pub enum ExchangeOutcome {
 
 impl ExchangeOutcome {
     /// All outcomes, ordered by their numeric value.
-    pub const ALL: [ExchangeOutcome; 4] = [
-        ExchangeOutcome::Failed,
-        ExchangeOutcome::Done,
-        ExchangeOutcome::Retryable,
-        ExchangeOutcome::Refused,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 
     /// Returns the name of this outcome in metrics, such as `failed`.
     #[must_use]
     pub fn name(self) -> &'static str {
-        ["failed", "done", "retryable", "refused"][self as usize]
+        self.into()
     }
 }
 

@@ -61,7 +61,7 @@ impl SendHalf {
             reported_progress: timer.connection.progress(),
             timer,
             message_max,
-            level: FormatLevel::FIRST,
+            level: FormatLevel::BASE,
             torn: false,
             unsent: Bytes::new(),
             stopped: false,

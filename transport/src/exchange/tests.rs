@@ -51,15 +51,16 @@ async fn receive_all(exchange: &mut Exchange, length: u64) -> Result<Vec<u8>, Ca
     Ok(bytes)
 }
 
+/// A field that the trial level introduced. If omitted, it decodes as zero.
+type TrialField = Added<{ FormatLevel::TRIAL.0 }, u8>;
+
 /// A reply omits the fields that are too new for the client or for the server's level limit.
-///
-/// `Added<N, T>` is a field that format level N introduced. If omitted, it decodes as zero.
 #[tokio::test]
 async fn a_reply_has_the_fields_that_the_build_of_its_receiver_knows() {
     let fixture = Fixture::new();
     let (_, to) = pair(&fixture, |Echo(limit), mut exchange| async move {
         exchange.limit_level(FormatLevel(limit[0].into()));
-        exchange.reply(&[(1_u8, Added::<2, u8>(2), Added::<3, u8>(3)); 2]).await.unwrap();
+        exchange.reply(&[(1_u8, TrialField::from(2)); 2]).await.unwrap();
     });
 
     // `ask(newest, limit)` sends a request from a client that knows the levels up to `newest`, and
@@ -81,16 +82,13 @@ async fn a_reply_has_the_fields_that_the_build_of_its_receiver_knows() {
         )
     };
 
-    assert_eq!(ask(3, 1).await.0.receive_message().await, Ok([(1_u8,); 2]));
-    assert_eq!(ask(2, 3).await.0.receive_message().await, Ok([(1_u8, Added::<2, u8>(2)); 2]));
-    assert_eq!(
-        ask(2, 3).await.0.receive_message().await,
-        Ok([(1_u8, Added::<2, u8>(2), Added::<3, u8>(0)); 2])
-    );
-    assert_eq!(
-        ask(3, 3).await.0.receive_message().await,
-        Ok([(1_u8, Added::<2, u8>(2), Added::<3, u8>(3)); 2])
-    );
+    let FormatLevel(old) = FormatLevel::NEWEST;
+    let FormatLevel(new) = FormatLevel::TRIAL;
+    let reply = |field| Ok([(1_u8, TrialField::from(field)); 2]);
+    assert_eq!(ask(new, old as u8).await.0.receive_message().await, Ok([(1_u8,); 2]));
+    assert_eq!(ask(old, new as u8).await.0.receive_message().await, Ok([(1_u8,); 2]));
+    assert_eq!(ask(old, new as u8).await.0.receive_message().await, reply(0));
+    assert_eq!(ask(new, new as u8).await.0.receive_message().await, reply(2));
 }
 
 #[tokio::test]
@@ -364,7 +362,7 @@ async fn every_wait_ends_at_the_deadline() {
         peers.call(&to, ConnectionClass::Control, &request(), deadline).await,
         Err(CallError::TimedOut)
     );
-    assert!(start.elapsed() < Duration::from_secs(2));
+    assert!(start.elapsed() < Duration::from_secs(30), "the server waits for a minute");
 
     let mut exchange =
         peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap();

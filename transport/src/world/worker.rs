@@ -141,6 +141,6 @@ impl Worker {
 
 impl fmt::Debug for Worker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Lane({})", self.link.task)
+        write!(f, "Worker({})", self.link.task)
     }
 }

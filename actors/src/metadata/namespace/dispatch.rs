@@ -2,7 +2,6 @@
 
 use super::NamespaceServer;
 use super::joining::Sender;
-use dfs_core::format::FormatLevel;
 use dfs_core::meta::{self, Caller};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
@@ -50,7 +49,6 @@ impl NamespaceServer {
         client: &'a Caller,
     ) -> Result<PendingReply<'a>, Refusal> {
         self.repair.count_client_request();
-        self.note_unreporting_client(inbound);
         let reply = self.start_handler(inbound, client)?;
         let Some(envelope) = inbound.envelope.take() else { return Ok(reply) };
 
@@ -75,8 +73,7 @@ impl NamespaceServer {
             CreateBlob => self.create(request, client, deadline),
             AllocateGroup => self.allocate(request, client, deadline),
             Once<Commit> => self.commit(request, client),
-            PrepareBlob => self.prepare(request, 0, client, deadline).map_ok(|mut blobs| blobs.remove(0)),
-            PrepareBlobs => self.prepare(request.first, request.more, client, deadline),
+            PrepareBlob => self.prepare(request, client, deadline),
             ResumeUpload => self.resume(request, client),
             LocateUpload => self.locate_upload(request, client),
             Once<MapUpload> => async move {
@@ -103,7 +100,6 @@ impl NamespaceServer {
             Once<MakeLink> => raft.write_for(client, request),
             Once<ReserveInodes> => raft.write_for(client, request),
             Once<SetAttributes> => raft.write_for(client, request),
-            Once<ChangeOwner> => raft.write_for(client, request),
             Once<Purge> => raft.write_for(client, request),
 
             // Snapshots.
@@ -179,7 +175,7 @@ impl NamespaceServer {
             ListKeptBlobs => self.read(client, move |access| access.list_kept_blobs(&request)),
             FindReferences => self.read(client, move |access| access.find_references(&request)),
             LocateOpenBlob => self.locate_open(request, client),
-            Once<GiveUp> => self.give_up(request, client, deadline),
+            Once<Abandon> => self.abandon(request, client, deadline),
             Once<SetQuota> => raft.write_for(client, request).map_ok(|changed| {
                 // The cluster's first quota needs a limit for overdrafts.
                 self.freed.wake();
@@ -189,12 +185,12 @@ impl NamespaceServer {
             ListUsage => self.read(client, move |access| access.list_usage(&request)),
             ListQuotas => self.read(client, move |access| access.list_quotas(&request)),
             CheckUsage => self.read(client, move |access| access.check_usage(&request)),
-            ShowSpace => self.space(request, client, level, deadline),
+            ShowSpace => self.space(request, client, deadline),
 
             // The cluster.
             WhoLeads => ready(Ok(raft.leadership())),
             ListNodes => self.nodes(request, deadline),
-            ClusterStatus => self.overview(deadline).map_ok(move |summary| summary.shown_to(client.is_privileged()).limited_to(level)),
+            ClusterStatus => self.overview(deadline).map_ok(move |summary| summary.shown_to(client.is_privileged())),
             ListGateways => self.gateway_addresses(),
             NodeHistory => self.history(request, deadline),
             ShowTime => raft.look_up(|view| meta::time(view)),
@@ -218,12 +214,8 @@ impl NamespaceServer {
 
             // Users and grants.
             Once<AddUser> => raft.write_for(client, request).map_ok(drop),
-            Once<SetUpUser> => raft.write_for(client, request).map_ok(drop),
             Once<ClearHome> => raft.write_for(client, request),
-            Once<ChangeUser> => async move {
-                request.request.check_sender(client.name())?;
-                raft.write_for(client, request).await
-            },
+            Once<ChangeUser> => raft.write_for(client, request),
             Once<RemoveUser> => raft.write_for(client, request),
             Once<SetMembership> => raft.write_for(client, request),
             Once<SetBucketLimit> => raft.write_for(client, request),
@@ -279,8 +271,8 @@ impl NamespaceServer {
             ListHolders => raft.read(move |view| meta::holders(view, request.after)),
             Once<RemoveHost> => self.remove_host(request, sender, client),
             Once<RevokeKey> => self.revoke_key(request, client, sender.key),
-            ListRevocations => self.list_revocations(request, level),
-            ListCredentials => self.list_credentials(request, client, level),
+            ListRevocations => raft.read(move |view| meta::revocations(view, request.first)),
+            ListCredentials => self.list_credentials(request, client),
             ShowAdmission => raft.read(|view| meta::admission_waits(view)),
             Once<AdmitKey> => raft.write_for(client, request),
             SkipRevocationLists => raft.write_for(client, request),
@@ -290,7 +282,6 @@ impl NamespaceServer {
             ForwardRequest => ready(Err(Refusal::Malformed)),
             ServeForwarded => ready(Err(Refusal::Malformed)),
             ServeSigned => ready(Err(Refusal::Malformed)),
-            ServeAwaited => ready(Err(Refusal::Malformed)),
             ServeHolder => ready(Err(Refusal::Malformed)),
         }
     }
@@ -309,9 +300,8 @@ impl NamespaceServer {
         &self,
         request: ListCredentials,
         client: &Caller,
-        client_level: FormatLevel,
     ) -> Result<Vec<CredentialInfo>, Refusal> {
         let now = self.now();
-        self.read(client, move |access| access.list_credentials(&request, now, client_level)).await
+        self.read(client, move |access| access.list_credentials(&request, now)).await
     }
 }

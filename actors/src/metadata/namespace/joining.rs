@@ -36,6 +36,15 @@ pub(super) struct Sender {
     pub key: KeyId,
 }
 
+/// Who may make a change to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AllowedFor {
+    /// Administrators and the node's host.
+    HostsToo,
+    /// Only administrators.
+    AdminsOnly,
+}
+
 impl NamespaceServer {
     /// Changes a storage node's mode, for example to drain it, for an admin or for the node's host.
     pub(super) async fn set_node_mode(
@@ -48,8 +57,9 @@ impl NamespaceServer {
 
         // A host may only retire its nodes, so that it cannot undo an operator's decision.
         let is_retirement = matches!(mode, NodeMode::Draining | NodeMode::Removed);
+        let allowed_for = if is_retirement { AllowedFor::HostsToo } else { AllowedFor::AdminsOnly };
         let caller =
-            self.caller_for_node(sender, client, NodeName::storage(node), is_retirement).await?;
+            self.caller_for_node(sender, client, NodeName::storage(node), allowed_for).await?;
         self.raft.write_for(&caller, request).await
     }
 
@@ -65,8 +75,9 @@ impl NamespaceServer {
             self.raft.read(move |view| meta::is_revoked(view, &Revoked::Member(node))).await?;
 
         // A host may not add a node back after its removal.
+        let allowed_for = if was_removed { AllowedFor::AdminsOnly } else { AllowedFor::HostsToo };
         let caller =
-            self.caller_for_node(sender, client, NodeName::metadata(node), !was_removed).await?;
+            self.caller_for_node(sender, client, NodeName::metadata(node), allowed_for).await?;
         self.add_member(request, &caller).await
     }
 
@@ -77,9 +88,8 @@ impl NamespaceServer {
         sender: Sender,
         client: &Caller,
     ) -> Result<(), Refusal> {
-        let is_allowed_for_hosts = true;
         let node = NodeName::metadata(request.request.node);
-        let caller = self.caller_for_node(sender, client, node, is_allowed_for_hosts).await?;
+        let caller = self.caller_for_node(sender, client, node, AllowedFor::HostsToo).await?;
         self.remove_member(request, &caller).await
     }
 
@@ -91,14 +101,14 @@ impl NamespaceServer {
         sender: Sender,
         client: &Caller,
         node: NodeName,
-        is_allowed_for_hosts: bool,
+        allowed_for: AllowedFor,
     ) -> Result<Caller, Refusal> {
         if sender.role != Role::Host {
             return Ok(client.clone());
         }
 
         let (name, host) = self.raft.read(move |view| meta::host_of(view, sender.key)).await?;
-        if is_allowed_for_hosts && host.nodes.contains_key(&node) {
+        if allowed_for == AllowedFor::HostsToo && host.nodes.contains_key(&node) {
             Ok(host_caller(&name))
         } else {
             Err(Refusal::NotPermitted)

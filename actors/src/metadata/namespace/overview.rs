@@ -50,8 +50,7 @@ impl NamespaceServer {
                 host: described
                     .0
                     .get(&NodeName::metadata(address.node))
-                    .map(|node| node.host.clone())
-                    .into(),
+                    .map(|node| node.host.clone()),
             }
         };
 
@@ -74,7 +73,7 @@ impl NamespaceServer {
             store: record.store,
             build: record.build,
             location: record.location.clone(),
-            disk: described.disk(record.node).into(),
+            disk: described.disk(record.node),
             mode: record.mode.at(self.raft.cluster_time()),
             health: status.health,
             silent_ms: status.silent.map(whole_milliseconds),
@@ -266,7 +265,7 @@ impl NamespaceServer {
         let RepairStatus { summary: repair, confined_chunks, coding_problems } =
             self.repair.summary(deadline).await?;
         let DataSafety { survival, spread_problems, has_single_copies } =
-            self.data_safety(observed_hosts.storage, confined_chunks, deadline).await?;
+            self.data_safety(observed_hosts.storage, confined_chunks).await?;
         let nodes = ClusterNodes { metadata: &metadata, registered: &records, status: &storage };
         let mut problems = [
             host_problems.problems,
@@ -285,7 +284,7 @@ impl NamespaceServer {
         let space = self.cluster_space(&records, &storage).await?;
         let ClusterSpace { capacity_bytes, available_bytes, .. } = space;
         let quorum = WriteQuorum::new(settings.replication, totals.topology, &settings);
-        let usable = space.usable(settings.replication, quorum, *totals.coding);
+        let usable = space.usable(settings.replication, quorum, totals.coding);
         // Look ahead to a failure only while all nodes are there.
         if space.targets.len() == domains.len() {
             let has_stripes = totals.coding.coded_bytes > 0;
@@ -342,20 +341,18 @@ impl NamespaceServer {
             capacity_bytes,
             available_bytes,
             usable,
-            reclaimable_bytes: space.reclaimable_bytes(settings.replication, quorum).into(),
+            reclaimable_bytes: space.reclaimable_bytes(settings.replication, quorum),
             replication: settings.replication,
             pending_copies: live_loads().map(|load| load.pending_copies).sum(),
             chunks: totals.chunks,
             traffic: self.watcher.traffic(deadline).await?,
             repair,
             disks: Default::default(),
-            gateways: gateways.into(),
+            gateways,
             excused_members,
-            survival: survival.into(),
-            mirrors: mirrors.into(),
-            coding: (settings.is_coding() || totals.coding.has_parity())
-                .then_some(*totals.coding)
-                .into(),
+            survival,
+            mirrors,
+            coding: (settings.is_coding() || totals.coding.has_parity()).then_some(totals.coding),
         };
 
         let mut summary = summary.diagnosed();
@@ -369,7 +366,7 @@ impl NamespaceServer {
             .copied();
         let mentioned_nodes =
             mentioned_nodes.chain(summary.storage_troubled.iter().map(|node| node.address.node));
-        summary.disks.0 =
+        summary.disks =
             mentioned_nodes.filter_map(|node| Some((node, described.disk(node)?))).collect();
         Ok(summary)
     }
@@ -394,7 +391,7 @@ fn unhealthy_nodes(
         refuses_chunks: status.load.is_some_and(|load| load.refuses_chunks),
         slow: status.slow,
         unreachable: status.unreachable.clone(),
-        is_explained: explained.contains(&record.node).into(),
+        is_explained: explained.contains(&record.node),
     };
 
     let is_healthy = |node: &UnhealthyNode| {
@@ -412,7 +409,7 @@ fn unhealthy_nodes(
         Health::Alive => 2,
         Health::Unknown => 3,
     };
-    unhealthy.sort_by_key(|node| (*node.is_explained, rank(node), node.address.node));
+    unhealthy.sort_by_key(|node| (node.is_explained, rank(node), node.address.node));
     unhealthy
 }
 

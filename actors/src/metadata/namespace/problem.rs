@@ -255,7 +255,7 @@ impl NamespaceServer {
                 wasteful_count += 1;
                 if most_wasteful
                     .as_ref()
-                    .is_none_or(|worst| *quota.unused_bytes > *worst.unused_bytes)
+                    .is_none_or(|worst| quota.unused_bytes > worst.unused_bytes)
                 {
                     most_wasteful = Some(quota);
                 }

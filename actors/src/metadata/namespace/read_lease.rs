@@ -7,7 +7,9 @@ use super::NamespaceServer;
 use super::dispatch::PendingReply;
 use dfs_core::id::{HolderId, RequestId};
 use dfs_core::limit::{LEASE_FACTS_BYTES_MAX, MESSAGE_BYTES_MAX, READ_LEASE_TERM};
-use dfs_core::meta::{Access, AddLeaseHolder, Caller, LeaseOffer, LeasedResult, StateReader};
+use dfs_core::meta::{
+    Access, AddLeaseHolder, Caller, LeaseOffer, LeasedResult, Offering, StateReader,
+};
 use dfs_core::read_lease::{JournalMark, renewal_wait};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
@@ -140,7 +142,7 @@ impl NamespaceServer {
         }
 
         let is_scan = lists_entries(&plain_query);
-        let read = move |access: &Access<'_>| access.read_leased(&plain_query, false);
+        let read = move |access: &Access<'_>| access.read_leased(&plain_query, Offering::Skip);
         if is_scan { self.read(client, read).await } else { self.look_up(client, read).await }
     }
 
@@ -153,7 +155,7 @@ impl NamespaceServer {
         let is_scan = lists_entries(&query);
         let mount = self.raft.mount().map(|origin| origin.mount);
         let read = move |view: &dyn StateReader| {
-            Access::of(view, &caller)?.through_mount(mount).read_leased(&query, true)
+            Access::of(view, &caller)?.through_mount(mount).read_leased(&query, Offering::Collect)
         };
 
         if is_scan {

@@ -4,7 +4,7 @@ use super::NamespaceServer;
 use dfs_core::meta::{AbandonReference, Caller, NodeRecord};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    GiveUp, GroupPage, Health, LocateOpenBlob, NodeMode, Once, ReferenceFate,
+    Abandon, GroupPage, Health, LocateOpenBlob, NodeMode, Once, ReferenceFate,
 };
 use tokio::time::Instant;
 
@@ -23,9 +23,9 @@ impl NamespaceServer {
     ///
     /// The command's `present` field lists the nodes whose replicas may still be readable. It
     /// leaves out only the nodes that are known to be dead and are not in maintenance.
-    pub(super) async fn give_up(
+    pub(super) async fn abandon(
         &self,
-        once: Once<GiveUp>,
+        once: Once<Abandon>,
         client: &Caller,
         deadline: Instant,
     ) -> Result<ReferenceFate, Refusal> {

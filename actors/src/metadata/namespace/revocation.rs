@@ -1,23 +1,12 @@
 //! Serves the requests that read or add to the revocation list.
 
 use super::NamespaceServer;
-use dfs_core::format::FormatLevel;
 use dfs_core::id::{KeyId, NodeId};
-use dfs_core::meta::{self, Caller, CheckedRevokeKey, RecordRevocations};
+use dfs_core::meta::{Caller, CheckedRevokeKey, RecordRevocations};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{ListRevocations, Once, RevokeKey, Revoked};
+use dfs_core::wire::metadata::{Once, RevokeKey, Revoked};
 
 impl NamespaceServer {
-    /// Returns a page of the list, in a form that a client of `client_level` can decode.
-    pub(super) async fn list_revocations(
-        &self,
-        request: ListRevocations,
-        client_level: FormatLevel,
-    ) -> Result<Vec<Revoked>, Refusal> {
-        let entries = self.raft.read(move |view| meta::revocations(view, request.first)).await?;
-        Ok(entries.into_iter().map(|entry| entry.limited_to(client_level)).collect())
-    }
-
     /// Revokes a key. Returns false if it was already revoked.
     ///
     /// `sender` is the client's own key, which it may not revoke.

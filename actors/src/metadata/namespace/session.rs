@@ -40,9 +40,6 @@ impl NamespaceServer {
         request: ResumeSession,
         client: &Caller,
     ) -> Result<(), Refusal> {
-        // Below format level 3, `apply` checks only the locked files.
-        self.read(client, move |access| access.check_held_files(request.session)).await?;
-
         self.raft.write_for(client, request).await?;
         self.sessions.renew(request.session)
     }

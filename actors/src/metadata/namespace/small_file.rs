@@ -78,15 +78,14 @@ fn accounting_name(client: &Caller) -> Cow<'_, str> {
 }
 
 impl NamespaceServer {
-    /// Assigns a blob id and storage nodes to one small file, and to up to `more` future ones.
+    /// Assigns a blob id and storage nodes to one small file, and to the requested spares.
     pub(super) async fn prepare(
         &self,
         request: PrepareBlob,
-        more: u16,
         client: &Caller,
         deadline: Instant,
     ) -> Result<Vec<PreparedBlob>, Refusal> {
-        let PrepareBlob { chunk_size, size, .. } = request;
+        let PrepareBlob { chunk_size, size, spares, .. } = request;
         let caller = client.clone();
         let (replication, write_quorum) = self
             .read_on_leader(move |view| Access::of(view, &caller)?.preparation_state(&request))
@@ -95,7 +94,7 @@ impl NamespaceServer {
 
         let spares_max = self.ids.prepared.lock().space_ahead(&accounting_name(client));
         let mut blobs = Vec::new();
-        for _ in 0..=spares_max.min(more.into()) {
+        for _ in 0..=spares_max.min(spares.into()) {
             let nodes =
                 self.choose(replication, write_quorum, &[], Some(size.into()), deadline).await?;
             let number = self.ids.draw(&self.raft, self.entropy.number()).await?;

@@ -1,12 +1,10 @@
 //! Answers from the census: what the data survives, what is at risk, and what erasure coding saves.
 
 use super::NamespaceServer;
-use crate::metadata::repair_scheduler::CensusSource;
-use dfs_core::format::Behaviour;
 use dfs_core::health::Problem;
 use dfs_core::id::NodeId;
 use dfs_core::limit::TROUBLED_NODES_MAX;
-use dfs_core::meta::{self, Access, Caller};
+use dfs_core::meta::{self, Access, Caller, CensusView};
 use dfs_core::refusal::Refusal;
 use dfs_core::survival::{DataSurvival, NodeDoubts};
 use dfs_core::wire::metadata::{
@@ -25,27 +23,17 @@ pub(super) struct DataSafety {
 }
 
 impl NamespaceServer {
-    /// Returns a census that includes all log entries applied so far.
-    ///
-    /// Get the nodes' status first. The census then has all losses of the nodes that were checked.
-    async fn census(&self, deadline: Instant) -> Result<CensusSource, Refusal> {
-        if self.raft.look_up_local(meta::format_level).await?.has(Behaviour::KeepsCensus) {
-            return Ok(CensusSource::Stored);
-        }
-        Ok(self.repair.census(deadline).await?)
-    }
-
     /// Returns how safe the data on `nodes` is.
     ///
     /// `confined_chunks` is the number of chunks that repair has found on a single host.
+    ///
+    /// Get the nodes' status first. The census then has all losses of the nodes that were checked.
     pub(super) async fn data_safety(
         &self,
         nodes: &[StorageNodeInfo],
         confined_chunks: u64,
-        deadline: Instant,
     ) -> Result<DataSafety, Refusal> {
-        let source = self.census(deadline).await?;
-        let census = source.read(&self.raft, |census, _| Ok(census.report()?)).await?;
+        let census = self.raft.read_local(|view| CensusView::open(view)?.report()).await?;
         let doubts = NodeDoubts::of_census(nodes, &census);
         let survival = DataSurvival {
             all: doubts.reduce(census.recorded.all),
@@ -73,11 +61,11 @@ impl NamespaceServer {
         deadline: Instant,
     ) -> Result<AssessedCopies, Refusal> {
         let live_nodes = self.live_nodes(request.without, deadline).await?;
-        let source = self.census(deadline).await?;
 
         let caller = client.clone();
-        let page = source.read(&self.raft, move |census, state| {
-            Access::of(state, &caller)?.assess_copies(&request, census, &live_nodes)
+        let page = self.raft.read_local(move |state| {
+            let census = CensusView::open(state)?;
+            Access::of(state, &caller)?.assess_copies(&request, &census, &live_nodes)
         });
         page.await
     }
@@ -85,7 +73,7 @@ impl NamespaceServer {
     /// Sums up what erasure coding saves.
     ///
     /// If the blobs need several pages, the census answers for all at once. The client has to read
-    /// the other pages during a recount, and below format level 3, where no row marks the trash.
+    /// the other pages during a recount.
     pub(super) async fn survey_coding(
         &self,
         request: SurveyCoding,
@@ -95,11 +83,10 @@ impl NamespaceServer {
             return Ok(page);
         }
 
-        let sums = CensusSource::Stored.read(&self.raft, |census, _| Ok(census.survey())).await?;
-        Ok(match sums {
-            Some(sums) => {
-                CodingSurvey { totals: page.totals, old_clients: page.old_clients, ..sums }
-            }
+        let census =
+            self.raft.read_local(|view| CensusView::open(view).map(|census| census.survey()));
+        Ok(match census.await? {
+            Some(sums) => CodingSurvey { totals: page.totals, ..sums },
             None => page,
         })
     }

@@ -1,7 +1,6 @@
 //! Serves requests about quotas and space that need more than one read of the metadata.
 
 use super::NamespaceServer;
-use dfs_core::format::FormatLevel;
 use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{self, Access, Caller, MetadataError, NodeRecord, StateReader, WriteLimits};
 use dfs_core::quorum::WriteQuorum;
@@ -23,7 +22,6 @@ impl NamespaceServer {
         &self,
         request: ShowSpace,
         client: &Caller,
-        client_level: FormatLevel,
         deadline: Instant,
     ) -> Result<Space, Refusal> {
         let caller = client.clone();
@@ -46,14 +44,10 @@ impl NamespaceServer {
         let status = self.node_status(&records, deadline).await?;
 
         // Report only the quotas until a new leader knows every node's health, because the nodes'
-        // space would seem too small. A client of 0.2.0 cannot complete such a reply.
+        // space would seem too small.
         let quota_space = Space::partial(counters.files).within(&quotas);
         if status.iter().any(|node| node.health == Health::Unknown) {
-            return if client_level >= FormatLevel::THIRD {
-                Ok(quota_space)
-            } else {
-                Err(Refusal::Unavailable)
-            };
+            return Ok(quota_space);
         }
 
         let quorum = WriteQuorum::new(copies, counters.topology, &settings);
@@ -63,18 +57,18 @@ impl NamespaceServer {
         let has_offline_nodes = status.iter().any(|node| node.health != Health::Alive);
 
         let usable = if takes_writes || are_nodes_full || !has_offline_nodes {
-            space.usable(copies, quorum, *counters.coding)
+            space.usable(copies, quorum, counters.coding)
         } else {
             // Writes wait for the offline nodes. Count those too, or programs would take the outage
             // for a full disk, and delete files.
             let last_space = self.last_reported_space(&records, &status).await?;
             if last_space.targets.is_empty() && quotas.iter().any(|info| info.quota.bytes.is_some())
             {
-                return Ok(Space { is_partial: false.into(), ..quota_space });
+                return Ok(Space { is_partial: false, ..quota_space });
             }
 
             // A new leader has no reports of offline nodes, so require no quorum.
-            last_space.usable(copies, WriteQuorum::anywhere(1), *counters.coding)
+            last_space.usable(copies, WriteQuorum::anywhere(1), counters.coding)
         };
 
         let nodes = NodesSpace { total_bytes: usable.total_bytes, free_bytes: usable.free_bytes };
@@ -124,7 +118,7 @@ impl NamespaceServer {
             .raft
             .read_local(|view| meta::counters(view))
             .await
-            .map(|counters| *counters.snapshot_bytes)
+            .map(|counters| counters.snapshot_bytes)
         {
             Ok(bytes @ 1..) => Refusal::DisksFullWithSnapshots { full, nodes, bytes },
             _ => Refusal::DisksFull { full, nodes },

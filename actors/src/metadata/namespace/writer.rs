@@ -1,8 +1,7 @@
 //! Serves the requests about who writes to a mirror's source, and notes whom a demotion interrupts.
 
 use super::NamespaceServer;
-use dfs_core::format::FormatLevel;
-use dfs_core::id::{InodeId, Role};
+use dfs_core::id::InodeId;
 use dfs_core::limit::SESSION_LABEL_BYTES_MAX;
 use dfs_core::meta::Caller;
 use dfs_core::mirror::writers::WriterTable;
@@ -11,7 +10,6 @@ use dfs_core::wire::metadata::{
     ChangeMirror, FileTarget, ListWriters, MirrorChange, MirrorRefusal, MirrorStatus, Once,
     ReportWrites, ShowMirror, SourceWriter, SourceWriters,
 };
-use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::lock::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,15 +23,6 @@ const NEW_LEADER_GRACE: Duration = Duration::from_secs(5);
 pub struct SharedWriters(Arc<Mutex<WriterTable>>);
 
 impl NamespaceServer {
-    /// Notes a request from a client of 0.2.0, which may be a mount that reports no writes.
-    pub(super) fn note_unreporting_client(&self, inbound: &InboundRequest) {
-        if inbound.build.levels.newest < FormatLevel::THIRD
-            && matches!(inbound.peer.role, Role::Client | Role::Admin)
-        {
-            self.with_writers(WriterTable::handle_unreporting_client);
-        }
-    }
-
     /// Records where a mount is writing. Returns true if the cluster has mirrors.
     pub(super) async fn report_writes(
         &self,

@@ -17,7 +17,7 @@
 use dfs_core::capacity::{self, NodeSpace};
 use dfs_core::id::NodeId;
 use dfs_core::limit::{CHUNK_BYTES_DEFAULT, FREED_BLOBS_PER_HEARTBEAT_MAX, ORDER_LEASE_MS};
-use dfs_core::meta::{self, ReclaimSpace, StateError};
+use dfs_core::meta::{self, ReclaimSpace, SpaceReports, StateError};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
@@ -419,7 +419,9 @@ impl FreedSpace {
             let topology = meta::counters(view)?.topology;
             let quorum = WriteQuorum::new(settings.replication, topology, &settings);
             let space = capacity::for_uploads(&nodes, settings.replication, quorum);
-            meta::plan_overdraft_limit(view, space.free_bytes, has_space_reports)
+            let reports =
+                if has_space_reports { SpaceReports::Complete } else { SpaceReports::Partial };
+            meta::plan_overdraft_limit(view, space.free_bytes, reports)
         };
         match raft.read_local(plan).await? {
             Some(command) => raft.write(command).await,

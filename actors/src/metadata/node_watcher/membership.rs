@@ -4,21 +4,17 @@
 //! `NodeWatcher`.
 
 use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
-use crate::metadata::key_gate::Sender;
+use crate::metadata::key_gate::{Sender, UnlistedKey};
 use crate::metadata::repair_scheduler::{NodeOrders, OtherNodes, RepairMessage};
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::backup::age_limit_for_lag_ms;
-use dfs_core::format::{Behaviour, FormatLevel};
 use dfs_core::id::{Incarnation, KeyId, NodeId};
 use dfs_core::limit::{
-    CODING_BACKUP_AGE_MS, CODING_FULL_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX,
-    INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX,
+    CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX,
+    REPORTS_PER_HEARTBEAT_MAX,
 };
 use dfs_core::liveness::NodeStatus;
-use dfs_core::meta::{
-    self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies,
-    UncountSpreadCopies,
-};
+use dfs_core::meta::{self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies};
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::DeletionPermit;
 use dfs_core::time::whole_milliseconds;
@@ -26,13 +22,12 @@ use dfs_core::token::{CopyProof, Permission};
 use dfs_core::wire::Request;
 use dfs_core::wire::membership::{
     CheckInventory, CheckWrites, CheckedInventory, CheckedWrites, DropCopies, DroppedCopies,
-    ExtendedHeartbeat, FetchRevocations, FreedBlobs, Heartbeat, HeartbeatReply, LateReport, Order,
-    OrderTask, Receipt, Register, Registered, Report, ReportRevocations, ReturnRevocations,
+    FetchRevocations, FreedBlobs, Heartbeat, HeartbeatReply, LateReport, Order, OrderTask, Receipt,
+    Register, Registered, Report, ReportRevocations, ReturnRevocations,
 };
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
 use dfs_engine::raft::StateView;
 use dfs_transport::endpoint::InboundRequest;
-use dfs_transport::identity::PeerIdentity;
 use ractor::ActorRef;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -61,8 +56,7 @@ impl WatcherArguments {
 
         // Accept a new key even if it cannot be recorded now. The handlers check the leadership and
         // the metadata's history themselves.
-        let may_stay_unlisted = true;
-        if let Err(refusal) = self.keys.check(&Sender::of(&inbound), may_stay_unlisted).await {
+        if let Err(refusal) = self.keys.check(&Sender::of(&inbound), UnlistedKey::Accept).await {
             return drop(inbound.exchange.refuse(refusal).await);
         }
 
@@ -71,12 +65,10 @@ impl WatcherArguments {
                 Ok(reply) => drop(inbound.exchange.reply(&reply).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
-            Heartbeat::METHOD | ExtendedHeartbeat::METHOD => {
-                match self.heartbeat(node, &inbound, watcher).await {
-                    Ok(reply) => drop(inbound.exchange.reply(&reply).await),
-                    Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-                }
-            }
+            Heartbeat::METHOD => match self.heartbeat(node, &inbound, watcher).await {
+                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
+                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
+            },
             CheckInventory::METHOD => {
                 let request = inbound.decode::<CheckInventory>();
                 let deadline = inbound.deadline;
@@ -213,13 +205,14 @@ impl WatcherArguments {
             return Ok(DroppedCopies { dropped: Vec::new(), drops });
         }
 
-        let command = UncountCopies { node, incarnation, records: records.clone(), alive };
-        // With enough hosts, also require the six shards of a stripe to stay on different hosts.
-        let reply = if has_six_hosts {
-            self.raft.write(UncountSpreadCopies(command)).await?
-        } else {
-            self.raft.write(command).await?
+        let command = UncountCopies {
+            node,
+            incarnation,
+            records: records.clone(),
+            alive,
+            is_one_per_host: has_six_hosts,
         };
+        let reply = self.raft.write(command).await?;
 
         // If this message is lost, the copies that the node is receiving are ordered again.
         let chunks = reply.dropped.iter().map(|index| records[*index as usize].chunk).collect();
@@ -389,10 +382,7 @@ impl WatcherArguments {
         inbound: &InboundRequest,
         watcher: &ActorRef<WatcherMessage>,
     ) -> Result<HeartbeatReply, Refusal> {
-        let ExtendedHeartbeat { heartbeat, working_bytes } = match inbound.method {
-            ExtendedHeartbeat::METHOD => inbound.decode()?,
-            _ => ExtendedHeartbeat { heartbeat: inbound.decode()?, working_bytes: 0 },
-        };
+        let heartbeat: Heartbeat = inbound.decode()?;
         let received_at = Instant::now();
         if heartbeat.reports.is_empty() {
             self.wait_for_slot().await;
@@ -417,6 +407,7 @@ impl WatcherArguments {
             deleted_before,
             is_deleting,
             backup,
+            working_bytes,
             mut copying,
             ..
         } = heartbeat;
@@ -444,7 +435,7 @@ impl WatcherArguments {
         copying.truncate(COPIES_AT_ONCE_MAX);
         let NodeOrders { orders, surplus } =
             self.repair.orders(node, copying, inbound.deadline).await?;
-        let orders = self.add_tokens(node, &inbound.peer, orders)?;
+        let orders = self.add_tokens(node, orders)?;
         let backed_up = self.backups.coverage().for_freeing;
         let released_before =
             self.freed.record(node, deleted_before, backed_up, self.repair.no_copies_at());
@@ -460,17 +451,10 @@ impl WatcherArguments {
         let members = state.members;
 
         // Ask for a backup sooner while erasure coding is waiting for one, or if the log is far
-        // ahead. A node of 0.2.0 copies all metadata each time.
-        let is_incremental = inbound.build.levels.newest >= FormatLevel::THIRD;
-        let coding_limit_ms = if !self.repair.awaits_backup() {
-            u64::MAX
-        } else if is_incremental {
-            CODING_BACKUP_AGE_MS
-        } else {
-            CODING_FULL_BACKUP_AGE_MS
-        };
-        let lag_limit_ms =
-            if is_incremental { age_limit_for_lag_ms(backup, state.applied) } else { u64::MAX };
+        // ahead.
+        let coding_limit_ms =
+            if self.repair.awaits_backup() { CODING_BACKUP_AGE_MS } else { u64::MAX };
+        let lag_limit_ms = age_limit_for_lag_ms(backup, state.applied);
         let backup_age_max_ms = keeps_backups.then(|| {
             self.freed.backup_age_max_ms(&settings, backup).min(coding_limit_ms).min(lag_limit_ms)
         });
@@ -478,9 +462,6 @@ impl WatcherArguments {
         let probed =
             self.handle.0.ask(|port| WatcherMessage::Probed(node, port), inbound.deadline).await?;
         let probed = TokenIssuer::new(&self.raft)?.addresses(probed);
-
-        // A node of 0.2.0 checks its disk ten minutes after its start, unless chunks are lacking.
-        let delays_check = load.is_unchecked && inbound.build.levels.newest < FormatLevel::THIRD;
 
         // Orders travel only in replies, so ask for the next heartbeat sooner while there are many.
         if let Some(pace) = pace {
@@ -502,7 +483,7 @@ impl WatcherArguments {
             settings,
             revocations: self.raft.revocations(),
             level: state.level,
-            lacks_chunks: (self.repair.lacks_chunks() || delays_check).into(),
+            lacks_chunks: self.repair.lacks_chunks(),
         })
     }
 
@@ -519,16 +500,9 @@ impl WatcherArguments {
     /// Adds the tokens that `source` needs to carry out its orders.
     ///
     /// They let it write a replica to the target node, and read the shards of a stripe.
-    fn add_tokens(
-        &self,
-        source: NodeId,
-        peer: &PeerIdentity,
-        mut orders: Vec<Order>,
-    ) -> Result<Vec<Order>, Refusal> {
+    fn add_tokens(&self, source: NodeId, mut orders: Vec<Order>) -> Result<Vec<Order>, Refusal> {
         let issuer = TokenIssuer::new(&self.raft)?;
         let read_issuer = issuer.for_reads();
-        let reader = peer.client_name();
-        let has_group_tokens = self.raft.state().level.has(Behaviour::GroupReadTokens);
 
         for order in &mut orders {
             if let OrderTask::Copy { chunk, epoch, checksum, copy, .. }
@@ -546,11 +520,7 @@ impl WatcherArguments {
                 OrderTask::Encode { chunk, stripes } => (*chunk, &mut stripes[..]),
                 OrderTask::Copy { .. } | OrderTask::Verify { .. } => continue,
             };
-            let permission = if has_group_tokens {
-                Permission::read_group_of(source, chunk)
-            } else {
-                Permission::Read { client: &reader, blob: chunk.blob }
-            };
+            let permission = Permission::read_group_of(source, chunk);
             for stripe in stripes {
                 let holders =
                     stripe.shards.iter().flat_map(|shard| &shard.holders).map(|holder| holder.node);

@@ -59,12 +59,9 @@ impl WatcherArguments {
         let signer = self.check_signature(&message, &signature).await?;
 
         let read = self.raft.read(move |view| {
-            // Skip entries above the format level: the restored state may be from before an
-            // upgrade. The node keeps returning them until the upgrade is finalised again.
             let mut missing_entries = Vec::new();
-            let level = meta::format_level(view)?;
             for entry in entries {
-                if entry.level() <= level && !meta::is_revoked(view, &entry)? {
+                if !meta::is_revoked(view, &entry)? {
                     missing_entries.push(entry);
                 }
             }

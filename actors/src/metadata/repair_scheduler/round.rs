@@ -148,9 +148,8 @@ fn read_coding_progress(view: &StateView) -> Result<CodingProgress, StateError> 
     Ok(CodingProgress {
         time: counters.time,
         next_blob: counters.next_blob,
-        totals: *counters.coding,
+        totals: counters.coding,
         applied: view.applied()?,
-        may_code: meta::may_code(view, counters.time)?,
         is_coding: meta::cluster(view)?.is_some_and(|(_, settings)| settings.is_coding()),
     })
 }

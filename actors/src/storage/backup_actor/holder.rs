@@ -49,7 +49,7 @@ enum ChainCondition {
     Growing,
     /// A newer snapshot would make it smaller.
     Outgrown,
-    /// The leader has purged the next entries, or its release sends no increments.
+    /// The leader has purged the next entries, or the format level has risen.
     Stalled,
 }
 

@@ -151,6 +151,13 @@ impl QueuedCopy {
     }
 }
 
+/// How a copy ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CopyResult {
+    Succeeded,
+    Failed,
+}
+
 /// The copies and verifications of a storage node that are waiting or running.
 #[derive(Debug, Default)]
 pub struct CopyQueue {
@@ -349,12 +356,12 @@ impl CopyQueue {
     }
 
     /// Removes a copy that ended. A success also ends the target's backoff.
-    pub fn finish(&mut self, copy: &QueuedCopy, succeeded: bool) {
+    pub fn finish(&mut self, copy: &QueuedCopy, result: CopyResult) {
         let Some(target) = self.targets.get_mut(&copy.target_node()) else { return };
         target.running -= 1;
         self.running -= 1;
 
-        if succeeded {
+        if result == CopyResult::Succeeded {
             target.failures = 0;
             target.due = None;
         }

@@ -31,12 +31,6 @@ impl ScrubArguments {
         let log = ScanLog::new(&self);
         let mut scan = log.resume(ScanKind::Scrub).await;
 
-        // Continue a pass that release 0.2.0 began.
-        let is_new = scan.record().running.is_none() && !scan.is_complete();
-        if is_new && let Ok(Some(key)) = self.node.store.scrubbed().await {
-            scan.handle_page(0, Some(&to_inventory_record(&key)), log.now());
-        }
-
         loop {
             if let Err(error) = self.finish_scrub_pass(&log, &mut scan).await {
                 tracing::warn!(%error, "cannot list the chunks for scrubbing; trying again");

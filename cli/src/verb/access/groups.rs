@@ -9,7 +9,7 @@ use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::GroupMembersReport;
-use dfs_client::{Client, World};
+use dfs_client::{Client, MembershipChange, World};
 use dfs_core::wire::metadata::Principal;
 
 const EXAMPLES: &str = "\
@@ -91,9 +91,8 @@ impl GroupsArgs {
             |world| cluster.client(world),
             async |world, client| match &self.verb {
                 GroupsVerb::Add { group, users, .. } => {
-                    let is_member = true;
                     let new_members =
-                        client.users().set_membership(group, users, is_member).await?;
+                        client.users().set_membership(group, users, MembershipChange::Add).await?;
                     note(format_args!(
                         "added {} to {group}",
                         count(new_members.len() as u64, "user", "users")
@@ -131,8 +130,8 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
 
 /// Removes `users` from `group`. Fails afterwards if one of them was not a member.
 async fn remove_members(client: &Client, group: &str, users: &[String]) -> Result<(), Failure> {
-    let is_member = false;
-    let removed_users = client.users().set_membership(group, users, is_member).await?;
+    let removed_users =
+        client.users().set_membership(group, users, MembershipChange::Remove).await?;
     note(format_args!(
         "removed {} from {group}",
         count(removed_users.len() as u64, "user", "users")
@@ -183,8 +182,7 @@ async fn remove_group(
     }
 
     client.grants().revoke_all(&principal).await?;
-    let is_member = false;
-    client.users().set_membership(group, &members, is_member).await?;
+    client.users().set_membership(group, &members, MembershipChange::Remove).await?;
     note(format_args!("removed the group {group}, with {users} and {grants}"));
     Ok(())
 }

@@ -26,7 +26,7 @@ use dfs_core::wire::metadata::ChangeUser;
 use dfs_core::wire::metadata::{
     Credential, CredentialState, HOMES, InvitedRole, Maker, MirrorRefusal, Quota,
 };
-use dfs_lab::client_file::IssuedClientFile;
+use dfs_machine::client_file::IssuedClientFile;
 use setting::{SettingArgs, allow_buckets};
 
 const EXAMPLES: &str = "\
@@ -281,7 +281,7 @@ impl AddArgs {
             Some(file.prepare(world, cluster, client, Role::Client, name).await?)
         };
 
-        match client.users().set_up(name, home.clone(), settings).await {
+        match client.users().add_with_settings(name, home.clone(), settings).await {
             Err(error @ ClientError::Refused(Refusal::Mirror(MirrorRefusal::ReadOnly))) => {
                 return Err(Failure::from(error).hint(
                     "create the home directory at the mirror's source first, or use --home or \

@@ -21,14 +21,14 @@ use std::collections::BTreeMap;
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli df
-  dfs-cli df --keepers
+  dfs-cli df --references
   dfs-cli df --json | jq .usable.free_bytes
 
 The first row shows the space for files at the default number of copies. Its free space is how \
 much more data fits, including space still being reclaimed from deleted files, which a write may \
 have to wait for; erasure coding frees more later. The second row shows the raw disks, including \
 anything else stored on them. Only live storage nodes are counted; `dfs-cli nodes` shows each of \
-them. The total file size includes older versions and parts; --keepers breaks it down.
+them. The total file size includes older versions and parts; --references breaks it down.
 
 Users who are not observers see only the space in their own directories, limited by their quotas. \
 Their JSON output contains only `usable`, for the home directory.";
@@ -37,7 +37,7 @@ Their JSON output contains only `usable`, for the home directory.";
 #[command(after_help = EXAMPLES, disable_help_flag = true)]
 pub struct DfArgs {
     /// Also show the space used by files, older versions, the trash and all other references
-    #[arg(long = "keepers")]
+    #[arg(long)]
     references: bool,
     /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
@@ -65,7 +65,7 @@ impl DfArgs {
                     summary => SpaceReport::from(summary?),
                 };
 
-                // `references` is the option `--keepers`: break the usage down into files, old
+                // `references` is the option `--references`: break the usage down into files, old
                 // versions, trash and so on.
                 if self.references {
                     let root_usage =

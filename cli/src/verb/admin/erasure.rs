@@ -54,9 +54,6 @@ struct OnArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// At format level 2, do not wait for the 0.1.0 clients that release 0.2.0 recorded
-    #[arg(long, hide = true)]
-    force: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -241,8 +238,7 @@ impl OnArgs {
             return Err(Failure::new(FailureKind::Other, "nothing was changed"));
         }
 
-        let is_on = true;
-        set_erasure(client, is_on, self.force).await?;
+        set_erasure(client, Switch::On).await?;
         note("erasure coding is on; `dfs-cli erasure status` shows its progress");
         Ok(())
     }
@@ -267,9 +263,7 @@ async fn turn_off(
         return Err(Failure::new(FailureKind::Refused, message).hint("add disks, or delete files"));
     }
 
-    let is_on = false;
-    let is_forced = false;
-    set_erasure(client, is_on, is_forced).await?;
+    set_erasure(client, Switch::Off).await?;
     note(format_args!(
         "erasure coding is off; {} will be converted back to copies in the background",
         ByteCount(report.coded_bytes)
@@ -277,10 +271,16 @@ async fn turn_off(
     Ok(())
 }
 
-/// Changes the cluster's erasure settings. `is_forced` allows coding despite old clients.
-async fn set_erasure(client: &Client, is_on: bool, is_forced: bool) -> Result<(), Failure> {
-    let changes = [(SettingKey::Erasure, is_on), (SettingKey::ErasureDespiteOldClients, is_forced)];
-    let changes = changes.map(|(key, value)| SettingChange { key, value: value.into() });
-    client.admin().change_settings(changes.into()).await?;
+/// The new state of erasure coding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Switch {
+    On,
+    Off,
+}
+
+/// Changes the cluster's erasure setting.
+async fn set_erasure(client: &Client, switch: Switch) -> Result<(), Failure> {
+    let change = SettingChange { key: SettingKey::Erasure, value: u64::from(switch == Switch::On) };
+    client.admin().change_settings(vec![change]).await?;
     Ok(())
 }

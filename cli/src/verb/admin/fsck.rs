@@ -24,7 +24,7 @@ chunk has no live copy, or with code 10 if one has too few. Misplaced chunks sha
 domain unnecessarily, and are moved automatically. To check the data itself, use `verify`.
 
 Older versions, parts and held files are treated like files. The trash, displaced bytes, open \
-uploads and data abandoned with `give-up` are listed separately and do not affect the exit code.
+uploads and data abandoned with `abandon` are listed separately and do not affect the exit code.
 
 On a large cluster, fsck reads only the records of chunks that may be at risk. --full reads all \
 of them. When run by an administrator, a full check also recomputes the usage of all directories, \

@@ -133,12 +133,9 @@ impl LocksArgs {
     }
 }
 
-/// Returns the delegations that this user may see. An older cluster has none.
+/// Returns the delegations that this user may see.
 async fn fetch_delegations(client: &Client) -> Result<Vec<DelegationReport>, Failure> {
-    match client.sessions().delegations().await {
-        Err(error) if error.needs_upgrade() => Ok(Vec::new()),
-        outcome => Ok(outcome?.into_iter().map(DelegationReport::from).collect()),
-    }
+    Ok(client.sessions().delegations().await?.into_iter().map(DelegationReport::from).collect())
 }
 
 fn delegation_table(reports: &[DelegationReport]) -> Table<6> {
@@ -215,7 +212,7 @@ mod tests {
             inode: InodeId(2),
             name: FileName::new("db").unwrap(),
             is_linked: true,
-            is_cached: false.into(),
+            is_cached: false,
             locks,
         };
         let held_file = ClaimInfo { is_linked: false, locks: Vec::new(), ..locked_file.clone() };

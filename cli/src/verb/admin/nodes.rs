@@ -253,7 +253,10 @@ pub mod tests {
             ..storage_node(3)
         };
         // Node 1 is the leader, and last heard from node 2 1,200 ms ago.
-        let metadata = vec![metadata_node(1, true, None), metadata_node(2, false, Some(1200))];
+        let metadata = vec![
+            metadata_node(1, RaftRole::Leader, None),
+            metadata_node(2, RaftRole::Follower, Some(1200)),
+        ];
         let nodes = ClusterNodes {
             gateways: Default::default(),
             metadata,

@@ -4,6 +4,7 @@ mod screen;
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
+use crate::verb::admin::top::screen::KeyHelp;
 use crate::view::keyboard::Keyboard;
 use crate::view::output::print;
 use crate::view::table::labelled;
@@ -91,7 +92,8 @@ impl TopArgs {
 
             let head = format!("{} UTC\n{head}", utc(world.wall_clock.now()));
             screen.borrow_mut().update(Reading { head, nodes });
-            draw(&screen.borrow(), shows_key_help)?;
+            let key_help = if shows_key_help { KeyHelp::Shown } else { KeyHelp::Hidden };
+            draw(&screen.borrow(), key_help)?;
         }
         Ok(())
     }
@@ -111,8 +113,7 @@ async fn follow_keys(
         }
 
         screen.borrow_mut().handle_key(key);
-        let shows_key_help = true;
-        draw(&screen.borrow(), shows_key_help)?;
+        draw(&screen.borrow(), KeyHelp::Shown)?;
     }
 
     // Without keyboard input, never return: that would end the command.
@@ -125,9 +126,9 @@ fn terminal_size() -> Option<TerminalSize> {
 }
 
 /// Redraws the terminal with as much of `screen` as fits. Without a terminal, prints it all.
-fn draw(screen: &Screen, shows_key_help: bool) -> Result<(), Failure> {
+fn draw(screen: &Screen, key_help: KeyHelp) -> Result<(), Failure> {
     match terminal_size() {
-        Some(size) => print(screen.frame(size, shows_key_help)),
+        Some(size) => print(screen.frame(size, key_help)),
         None => print(screen.text() + "\n"),
     }
 }

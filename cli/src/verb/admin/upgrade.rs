@@ -33,8 +33,9 @@ Examples:
   dfs-cli upgrade finalize
   dfs-cli upgrade finalize --backup /srv/backups/before-upgrade.backup
 
-The command first takes a Raft snapshot and a metadata backup. Afterwards, nodes running the \
-previous release can no longer start, but older clients keep working.";
+The command saves a metadata backup, raises the format level, and then saves a full backup of the \
+new level as after-level-N.backup in the same directory. Afterwards, nodes running the previous \
+release can no longer start, but older clients keep working.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -57,7 +58,7 @@ enum UpgradeVerb {
     /// Switch to the new release's formats; this cannot be undone
     #[command(after_help = FINALIZE_EXAMPLES)]
     Finalize {
-        /// File for the metadata backup [default: before-level-N.backup]
+        /// File for the metadata backup of the old level [default: before-level-N.backup]
         #[arg(long, value_name = "FILE")]
         backup: Option<PathBuf>,
         #[command(flatten)]
@@ -83,7 +84,7 @@ impl UpgradeArgs {
     }
 }
 
-/// Backs up the metadata and raises the format level, if all nodes support the next one.
+/// Raises the format level if all nodes support the next one, with a backup before and after.
 async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Result<(), Failure> {
     let status = client.admin().upgrade_status().await?;
     let Some(next_level) = status.next_level() else {
@@ -104,18 +105,22 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
             .hint("start them with the new release, or remove them from the cluster"));
     }
 
-    note("taking a Raft snapshot of the metadata");
-    client.admin().take_raft_snapshot().await?;
-    back_up(
-        world,
-        client,
-        &backup.unwrap_or_else(|| format!("before-level-{next_level}.backup").into()),
-    )
-    .await?;
+    let old_backup = backup.unwrap_or_else(|| format!("before-level-{next_level}.backup").into());
+    back_up(world, client, &old_backup).await?;
 
     client.admin().raise_level(next_level).await?;
     note(format_args!("the cluster is at format level {next_level}"));
-    Ok(())
+
+    // The release after this one restores only backups that begin at the new level.
+    let new_backup = old_backup.with_file_name(format!("after-level-{next_level}.backup"));
+    let save_new_backup = async {
+        note("taking a Raft snapshot of the metadata");
+        client.admin().take_raft_snapshot().await?;
+        back_up(world, client, &new_backup).await
+    };
+    save_new_backup.await.map_err(|failure| {
+        failure.hint("the upgrade is finalized; save a new backup with `dfs-cli meta backup FILE`")
+    })
 }
 
 /// Formats the nodes grouped by build, and the next step of the upgrade.

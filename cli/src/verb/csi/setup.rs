@@ -9,11 +9,11 @@ use crate::view::output::{NOTES, note, print};
 use clap::Args;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientError, FileName, Principal, Right, World};
+use dfs_client::{Client, ClientError, FileName, MembershipChange, Principal, Right, World};
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{InvitedRole, SNAPSHOTTERS};
-use dfs_lab::client_file::ClientFileRequest;
+use dfs_machine::client_file::ClientFileRequest;
 use dfs_transport::address::HostAddress;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -138,8 +138,10 @@ impl SetupArgs {
         }
 
         // Add the controller to the group that may take snapshots.
-        let is_member = true;
-        client.users().set_membership(SNAPSHOTTERS, &[controller.to_owned()], is_member).await?;
+        client
+            .users()
+            .set_membership(SNAPSHOTTERS, &[controller.to_owned()], MembershipChange::Add)
+            .await?;
         Ok(())
     }
 

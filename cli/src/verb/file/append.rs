@@ -7,7 +7,7 @@ use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_interruptible;
 use crate::view::json;
 use crate::view::output::print;
-use crate::view::progress::ProgressDisplay;
+use crate::view::progress::{ProgressDisplay, Verbosity};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
@@ -73,8 +73,11 @@ impl AppendArgs {
         };
 
         run_interruptible(async |world| {
-            let progress =
-                ProgressDisplay::new("appending to", &name.to_string(), self.quiet || self.json);
+            let progress = ProgressDisplay::new(
+                "appending to",
+                &name.to_string(),
+                Verbosity::quiet_if(self.quiet || self.json),
+            );
             let request = UploadRequest {
                 replace: Replace::Append,
                 progress: &progress,

@@ -11,9 +11,9 @@ use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::preservation::PreservationArgs;
-use crate::command::runtime::{run_reader, warn_of_filled_holes};
+use crate::command::runtime::run_reader;
 use crate::view::output::note;
-use crate::view::progress::{ProgressDisplay, SharedProgress};
+use crate::view::progress::{ProgressDisplay, SharedProgress, Verbosity};
 use crate::view::transfer::{TransferTotals, TreeView};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
@@ -26,7 +26,7 @@ use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::ListEntry;
 use dfs_transfer::operand::{check_distinct, check_target};
 use dfs_transfer::{
-    Direction, Goal, Kept, Options, Preservation, Relay, Side, Transfer, UploadOptions,
+    Direction, Fidelity, Goal, Kept, Options, Preservation, Relay, Side, Transfer, UploadOptions,
     copy_within_cluster,
 };
 use dfs_transport::world::World;
@@ -179,7 +179,6 @@ impl CopyArgs {
                 let target_client = target_cluster.client(world)?;
                 let clients = CopyClients { source: client, target: &target_client };
                 let outcome = self.copy_all(world, clients, sources, target).await;
-                warn_of_filled_holes(&target_client);
                 target_client.close().await;
                 outcome
             },
@@ -261,7 +260,8 @@ impl CopyArgs {
         file: &FileInfo,
         to: &FileName,
     ) -> Result<(), Failure> {
-        let preservation = Preservation::new(Direction::WithinCluster, self.preservation.archive);
+        let fidelity = if self.preservation.archive { Fidelity::Archive } else { Fidelity::Plain };
+        let preservation = Preservation::new(Direction::WithinCluster, fidelity);
         let copy =
             copy_within_cluster(client.tree(), file, to.clone(), self.replace(), &preservation)
                 .await
@@ -291,7 +291,11 @@ impl CopyArgs {
         let uploading = UploadOptions { replace: self.replace(), ..UploadOptions::default() };
 
         let view = TreeView {
-            progress: SharedProgress::new("copying", &from.to_string(), self.quiet),
+            progress: SharedProgress::new(
+                "copying",
+                &from.to_string(),
+                Verbosity::quiet_if(self.quiet),
+            ),
             totals: TransferTotals::of_copy(format!("{from}/ to {to}/"))
                 .with_archive(archive)
                 .into(),
@@ -319,7 +323,11 @@ impl CopyArgs {
         file: &FileInfo,
         name: &FileName,
     ) -> Result<(), Failure> {
-        let progress = ProgressDisplay::new("copying", &file.name.to_string(), self.quiet);
+        let progress = ProgressDisplay::new(
+            "copying",
+            &file.name.to_string(),
+            Verbosity::quiet_if(self.quiet),
+        );
         let request = UploadRequest::new(name.clone(), file.attributes);
         Relay::new(clients.source, clients.target)
             .copy(file, UploadRequest { replace: self.replace(), progress: &progress, ..request })

@@ -1,6 +1,6 @@
 //! `delete`: deletes files, directories, or everything whose name begins with a prefix.
 
-use crate::command::confirmation::{check_can_confirm, confirmed};
+use crate::command::confirmation::{check_can_ask, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::many_files::failure_notes;
 use crate::command::name_argument::{file_name, name_prefix};
@@ -144,8 +144,7 @@ impl DeleteArgs {
             return Ok(());
         }
 
-        let is_confirmed = false;
-        check_can_confirm(is_confirmed)?;
+        check_can_ask()?;
         let totals = tree.count_all(prefixes).await?;
         if totals.files + totals.directories > 0
             && !confirmed(world, totals.question(prefixes)).await?

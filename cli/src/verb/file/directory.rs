@@ -8,6 +8,7 @@ use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, of_directory};
 use dfs_client::{Client, ClientError, World};
+use dfs_core::model::IfNotEmpty;
 use dfs_core::name::FileName;
 
 const MAKE_EXAMPLES: &str = "\
@@ -68,9 +69,8 @@ impl RemoveDirectoryArgs {
     /// Removes each directory. Fails for a directory that is not empty.
     pub fn run(self) -> Result<(), Failure> {
         self.common.change_each("removed", async |_, client, name| {
-            let defers_until_empty = false;
             let expected_inode = None;
-            client.tree().remove_directory(name, defers_until_empty, expected_inode).await
+            client.tree().remove_directory(name, IfNotEmpty::Fail, expected_inode).await
         })
     }
 }

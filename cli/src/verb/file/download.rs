@@ -7,21 +7,22 @@ use crate::command::preservation::PreservationArgs;
 use crate::command::runtime::run_reader;
 use crate::local::standard_stream::StandardOutput;
 use crate::view::omission::note_omissions;
-use crate::view::output::{JsonLines, note};
-use crate::view::progress::{ProgressDisplay, SharedProgress};
+use crate::view::output::{Format, JsonLines, note};
+use crate::view::progress::{ProgressDisplay, SharedProgress, Verbosity};
 use crate::view::transfer::{FileResult, TransferTotals, TreeView, note_resuming};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{blocking, directory_of, is_stream, open_stream, sync};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, DownloadRequest, PARALLEL_MAX, Progress};
+use dfs_core::model::EntryKind;
 use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
 use dfs_core::wire::metadata::FileInfo;
 use dfs_transfer::operand::download::{LocalTarget, Operands};
 use dfs_transfer::{
-    Direction, Goal, Kept, Options, Outcome, Preservation, SaveObserver, SaveOptions, Saver, Side,
-    Transfer, Transferred, create_directories, is_special_file, write_all,
+    Direction, Fidelity, Goal, Kept, Options, Outcome, Preservation, SaveObserver, SaveOptions,
+    Saver, Side, Transfer, Transferred, create_directories, is_special_file, write_all,
 };
 use dfs_transport::world::World;
 use std::ffi::{OsStr, OsString};
@@ -112,7 +113,11 @@ impl SaveObserver for DownloadArgs {
 
     /// Returns a progress bar for checking the local bytes of `file`.
     fn checking(&self, file: &FileInfo) -> Box<dyn Progress> {
-        Box::new(ProgressDisplay::new("checking", &file.name.to_string(), self.is_quiet()))
+        Box::new(ProgressDisplay::new(
+            "checking",
+            &file.name.to_string(),
+            Verbosity::quiet_if(self.is_quiet()),
+        ))
     }
 }
 
@@ -176,7 +181,8 @@ impl DownloadArgs {
             |world| self.cluster.of(&operands.sources)?.client(world),
             async |world, client| {
                 let direction = Direction::Download(self.saving.into());
-                let preservation = Preservation::new(direction, self.is_archive());
+                let fidelity = if self.is_archive() { Fidelity::Archive } else { Fidelity::Plain };
+                let preservation = Preservation::new(direction, fidelity);
                 let saver = Saver::new(world, client, preservation, &kept, &self);
                 let download = Download { world, client, arguments: &self, saver, kept: &kept };
                 for_each(&operands.sources, async |source| download.run(&operands, source).await)
@@ -224,7 +230,8 @@ impl Download<'_> {
         let is_tree = (self.arguments.recursive || self.arguments.is_archive())
             && (implies_directory || !source.select(self.client).await?.is_file());
 
-        let target = operands.target_of(source, is_tree);
+        let kind = if is_tree { EntryKind::Directory } else { EntryKind::File };
+        let target = operands.target_of(source, kind);
         if is_tree {
             self.download_tree(source, &target).await
         } else {
@@ -237,9 +244,14 @@ impl Download<'_> {
         let &Download { world, client, arguments, kept, .. } = self;
         let prefix = path.prefix();
         let display_name = if prefix.is_empty() { "/".to_owned() } else { prefix.to_string() };
-        let progress = SharedProgress::new(arguments.verb(), &display_name, arguments.is_quiet());
-        let totals = TransferTotals::new(arguments.past_verb(), arguments.json)
-            .with_archive(arguments.is_archive());
+        let progress = SharedProgress::new(
+            arguments.verb(),
+            &display_name,
+            Verbosity::quiet_if(arguments.is_quiet()),
+        );
+        let format = if arguments.json { Format::Json } else { Format::Text };
+        let totals =
+            TransferTotals::new(arguments.past_verb(), format).with_archive(arguments.is_archive());
 
         // Fail early if there is nothing below the directory.
         match client.tree().list(&prefix).next_entry().await {
@@ -288,8 +300,11 @@ impl Download<'_> {
     ) -> Result<(), Failure> {
         let arguments = self.arguments;
         let name = source.below_root()?;
-        let progress =
-            ProgressDisplay::new(arguments.verb(), &name.to_string(), arguments.is_quiet());
+        let progress = ProgressDisplay::new(
+            arguments.verb(),
+            &name.to_string(),
+            Verbosity::quiet_if(arguments.is_quiet()),
+        );
         let out = if arguments.verify_only || target.is_standard_output() {
             None
         } else {

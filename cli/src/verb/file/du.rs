@@ -28,14 +28,14 @@ const EXAMPLES: &str = "\
 Examples:
   dfs-cli du                                  the whole cluster
   dfs-cli du projects --depth 1               also each directory in projects
-  dfs-cli du vault --keepers                  also older versions, parts, the trash and uploads
+  dfs-cli du vault --references                  also older versions, parts, the trash and uploads
   dfs-cli du home/.snapshots/monday -d 1      in a snapshot; this reads every name
   dfs-cli du home -d 1 --json | jq -s 'max_by(.stored_bytes)'
 
 STORED is the space that the files use on storage nodes before replication, and is what quotas \
 limit. It is smaller than SIZE for sparse files, and larger after in-place edits. A copy counts \
 in full, a hard link once, and deleted files not at all. Quotas also count older versions, parts \
-and held files; --keepers lists them, which can be slow if there are many.";
+and held files; --references lists them, which can be slow if there are many.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_flag = true)]
@@ -50,7 +50,7 @@ pub struct DuArgs {
     #[arg(short, long, alias = "max-depth", value_name = "N", default_value_t = 0)]
     depth: u16,
     /// Show the space used by files, older versions, the trash and all other references
-    #[arg(long = "keepers", conflicts_with = "depth")]
+    #[arg(long, conflicts_with = "depth")]
     references: bool,
     /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
@@ -79,7 +79,7 @@ struct UsageLines {
 impl DuArgs {
     /// Prints the space that each path uses.
     ///
-    /// With `--keepers` (`self.references`), the space is broken down by what refers to the data:
+    /// With `--references` (`self.references`), the space is broken down by what refers to the data:
     /// files, older versions, the trash and so on.
     pub fn run(self) -> Result<(), Failure> {
         let mut paths = RemotePath::all(&self.paths, self.name.as_ref());
@@ -135,7 +135,7 @@ impl DuArgs {
                 FailureKind::Usage,
                 "a snapshot has no trash, uploads or older versions",
             )
-            .hint("omit --keepers, or specify the directory that the snapshot belongs to"));
+            .hint("omit --references, or specify the directory that the snapshot belongs to"));
         }
 
         let mut totals = tree.snapshot_usage(name, self.depth.into()).await?;

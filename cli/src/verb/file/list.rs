@@ -100,6 +100,13 @@ struct CommonArgs {
     cluster: ClusterArgs,
 }
 
+/// Whether `--limit` left out rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rows {
+    Truncated,
+    All,
+}
+
 /// How to print a list of rows, as text or as JSON.
 struct Format<'a, R> {
     /// Returns the JSON object without any rows. The flag is true if the limit left out rows.
@@ -115,10 +122,9 @@ struct Format<'a, R> {
 impl<R> Format<'_, R> {
     /// Returns the JSON before and after the array of rows, without the braces of the object.
     ///
-    /// `more` is true if `--limit` left out rows. An example result is `"entries":` and
-    /// `,"more":true`.
-    fn around_rows(&self, more: bool) -> (String, String) {
-        let object = (self.empty_json)(more);
+    /// An example result is `"entries":` and `,"more":true`.
+    fn around_rows(&self, rows: Rows) -> (String, String) {
+        let object = (self.empty_json)(rows == Rows::Truncated);
         let (before, after) =
             object.trim_matches(['{', '}']).split_once("[]").expect("a listing has an array");
         (before.to_owned(), after.to_owned())
@@ -352,7 +358,8 @@ impl CommonArgs {
         };
 
         if self.json {
-            let (_, after_rows) = format.around_rows(is_truncated);
+            let rows = if is_truncated { Rows::Truncated } else { Rows::All };
+            let (_, after_rows) = format.around_rows(rows);
             print(format_args!("\n]{after_rows}"))?;
         }
         Ok(())
@@ -373,7 +380,7 @@ impl CommonArgs {
             }
 
             // The argument only affects the text after the rows, which is unused here.
-            let (before_rows, _) = format.around_rows(false);
+            let (before_rows, _) = format.around_rows(Rows::All);
             return format!("{opening}{before_rows}[\n{rows}");
         }
 
@@ -572,9 +579,8 @@ mod tests {
             text: &|_, _| String::new(),
             if_none: "",
         };
-        let has_more = true;
         assert_eq!(
-            format.around_rows(has_more),
+            format.around_rows(Rows::Truncated),
             (r#""entries":"#.to_owned(), r#","more":true"#.to_owned())
         );
     }

@@ -10,6 +10,7 @@ use crate::view::output;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::mount_point::MountPoint;
 use dfs_client::naming::base_directory::BaseDirectory;
 use dfs_client::naming::location::Location;
 use dfs_client::report::moment;
@@ -17,9 +18,7 @@ use dfs_client::{Client, ClientSettings, FileName, World};
 use dfs_core::task::TaskName;
 use dfs_core::unit::{ByteCount, InvalidByteCount};
 use dfs_machine::interrupt::Interrupt;
-use dfs_mount::{
-    DelegationMode, INODE_CACHE_BYTES, Mount, MountError, MountPoint, MountSettings, NumberWidth,
-};
+use dfs_mount::{DelegationMode, INODE_CACHE_BYTES, Mount, MountError, MountSettings, NumberWidth};
 use dfs_nodes::logging::Repeats;
 use rustix::process::{Resource, Rlimit};
 use std::convert::Infallible;
@@ -274,9 +273,6 @@ impl MountArgs {
     async fn write_back_obstacle(&self, client: &Client) -> Option<&'static str> {
         if self.read_only {
             return Some("while the mount is read-only");
-        }
-        if client.sessions().delegations().await.is_err_and(|error| error.needs_upgrade()) {
-            return Some("until the cluster is upgraded; see `dfs-cli upgrade --help`");
         }
 
         let settings = client.admin().settings().await.ok()?;

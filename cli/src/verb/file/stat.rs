@@ -178,7 +178,7 @@ mod tests {
             verified: ChunkMask(verified),
         };
         let group = GroupLocations {
-            parity: None.into(),
+            parity: None,
             blob: BlobId { number: BlobNumber(12), random: 1 },
             group: GroupIndex(1),
             epoch: Epoch(2),

@@ -4,7 +4,7 @@ pub mod report;
 
 use crate::command::bandwidth::TransferArgs;
 use crate::command::preservation::PreservationArgs;
-use crate::command::runtime::{keeping_snapshots, run_interruptible, warn_of_filled_holes};
+use crate::command::runtime::{keeping_snapshots, run_interruptible};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::location::Location;
@@ -158,9 +158,6 @@ pub async fn synchronise(
         Side::Local(_) => work.await,
     };
 
-    if let Side::Cluster(side) = &target {
-        warn_of_filled_holes(&side.client);
-    }
     tokio::join!(source.close(), target.close());
     view.conclude(outcome.err())
 }

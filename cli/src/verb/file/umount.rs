@@ -4,8 +4,8 @@ use crate::command::runtime;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::mount_point::{MountPoint, MountStatus, Unmount};
 use dfs_machine::local::Process;
-use dfs_mount::{MountPoint, MountStatus};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -101,8 +101,9 @@ impl UmountArgs {
                 }
                 last_message = Some(message);
             } else {
-                let is_lazy = false;
-                let Err(cause) = mount.unmount(is_lazy) else { return Ok(status.ok().flatten()) };
+                let Err(cause) = mount.unmount(Unmount::IfUnused) else {
+                    return Ok(status.ok().flatten());
+                };
                 if busy_since.get_or_insert_with(Instant::now).elapsed() >= BUSY_TIMEOUT {
                     return Err(self.explain(&cause));
                 }
@@ -115,8 +116,7 @@ impl UmountArgs {
     ///
     /// Fails afterwards if the process `was_alive` when this command began.
     fn remove_dead_mount(&self, mount: &MountPoint, was_alive: bool) -> Result<(), Failure> {
-        let is_lazy = true;
-        mount.unmount(is_lazy).map_err(|cause| self.explain(&cause))?;
+        mount.unmount(Unmount::Lazy).map_err(|cause| self.explain(&cause))?;
 
         if was_alive {
             let message = "the mount's process died, and changes may be lost";

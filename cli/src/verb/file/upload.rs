@@ -8,8 +8,8 @@ use crate::command::remote_path::check_outside_mounts;
 use crate::command::runtime;
 use crate::local::standard_stream::standard_input;
 use crate::view::omission::note_omissions;
-use crate::view::output::{JsonLines, note};
-use crate::view::progress::{ProgressDisplay, SharedProgress};
+use crate::view::output::{Format, JsonLines, note};
+use crate::view::progress::{ProgressDisplay, SharedProgress, Verbosity};
 use crate::view::transfer::{FileResult, TransferTotals, TreeView};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind, of_upload, plain};
@@ -25,7 +25,7 @@ use dfs_core::wire::metadata::{FileInfo, FileType};
 pub use dfs_transfer::operand::upload::base_name;
 use dfs_transfer::operand::upload::{Operands, PlannedUpload, Recursion, is_piped};
 use dfs_transfer::{
-    Direction, Goal, Kept, Options, Outcome, Preservation, Side, Transfer, Transferred,
+    Direction, Fidelity, Goal, Kept, Options, Outcome, Preservation, Side, Transfer, Transferred,
     UploadOptions, UploadedFile, Uploader,
 };
 use dfs_transport::world::World;
@@ -238,8 +238,11 @@ impl UploadArgs {
             return self.upload_tree(world, client, upload, &request).await;
         }
 
-        let progress =
-            ProgressDisplay::new("uploading", upload.shown.as_str(), self.quiet || self.json);
+        let progress = ProgressDisplay::new(
+            "uploading",
+            upload.shown.as_str(),
+            Verbosity::quiet_if(self.quiet || self.json),
+        );
         let outcome = if is_piped(path) {
             let result = self.upload_input(world, client, request, &progress).await;
             result.map(|file| UploadedFile {
@@ -296,8 +299,13 @@ impl UploadArgs {
         let archive = self.preservation.archive;
         let options = &Options { archive, links, parallel, uploading, ..Options::new(Goal::Add) };
 
-        let progress = SharedProgress::new("uploading", &upload.shown, self.quiet || self.json);
-        let totals = TransferTotals::new("uploaded", self.json).with_archive(archive).into();
+        let progress = SharedProgress::new(
+            "uploading",
+            &upload.shown,
+            Verbosity::quiet_if(self.quiet || self.json),
+        );
+        let format = if self.json { Format::Json } else { Format::Text };
+        let totals = TransferTotals::new("uploaded", format).with_archive(archive).into();
         let view = TreeView {
             progress,
             totals,
@@ -370,10 +378,11 @@ impl UploadArgs {
             check_regular(path)?;
         }
 
+        let fidelity = if is_archive { Fidelity::Archive } else { Fidelity::Plain };
         let uploader = Uploader {
             world,
             client,
-            preservation: &Preservation::new(Direction::Upload, is_archive),
+            preservation: &Preservation::new(Direction::Upload, fidelity),
             links: if is_archive && !self.follow { Links::Refused } else { Links::Followed },
             // Let a repeated command complete the attributes of an interrupted one.
             skips_equal_files: is_archive && !self.overwrite,

@@ -6,7 +6,7 @@ use crate::command::name_argument::{file_name, name_prefix};
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_reader;
 use crate::view::output::show;
-use crate::view::progress::ProgressDisplay;
+use crate::view::progress::{ProgressDisplay, Verbosity};
 use crate::view::table::{Table, count};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
@@ -128,7 +128,8 @@ impl VerifyArgs {
         let prefix = &selection.text();
         let title = &prefix.to_string();
         let title = if title.is_empty() { "all files" } else { title };
-        let progress = ProgressDisplay::new("verifying", title, self.quiet || self.json);
+        let progress =
+            ProgressDisplay::new("verifying", title, Verbosity::quiet_if(self.quiet || self.json));
 
         let mut work = pin!(async {
             let Selection::File(name) = &selection else {

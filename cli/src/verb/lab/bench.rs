@@ -1,9 +1,6 @@
 //! `bench`: measures the speed and the resource usage of a running cluster.
 
-mod disk;
-mod mirror;
 mod mount;
-mod scale;
 
 use super::cluster::DirectoryArgs;
 use crate::command::connect::ClusterArgs;
@@ -27,11 +24,9 @@ Examples:
   dfs-cli bench
   dfs-cli bench upload --size 256MiB --parallel 4 --duration 30s
   dfs-cli bench small metadata --files 1000000
-  dfs-cli bench snapshots --files 1000000
   dfs-cli bench --floor                     # also measure each part of an operation separately
   dfs-cli bench s3                          # through the gateway of a local cluster
   dfs-cli bench mount /mnt/dfs              # tar, git, grep and more, in any directory
-  dfs-cli bench scale --files 300000        # routine work in a large synthetic cluster
   dfs-cli bench --json > before.json
   dfs-cli bench --compare before.json after.json
 
@@ -43,8 +38,8 @@ for --total and --duration.";
 pub struct BenchArgs {
     #[command(subcommand)]
     verb: Option<BenchVerb>,
-    /// What to measure: large uploads or downloads, small files (4 KiB), metadata operations, or
-    /// snapshots [default: all but snapshots]
+    /// What to measure: large uploads or downloads, small files (4 KiB), or metadata operations
+    /// [default: all]
     #[arg(value_parser = kinds())]
     kinds: Vec<Kind>,
     /// Number of rounds, after one warm-up round
@@ -87,12 +82,6 @@ enum BenchVerb {
     S3(S3BenchArgs),
     /// Time everyday programs in a directory on any file system
     Mount(mount::MountBenchArgs),
-    /// Measure routine work in a synthetic cluster with many files
-    Scale(scale::ScaleBenchArgs),
-    /// Measure one storage node with many small chunks
-    Disk(disk::DiskBenchArgs),
-    /// Measure mirror rounds between two synthetic clusters
-    Mirror(mirror::MirrorBenchArgs),
 }
 
 const S3_EXAMPLES: &str = "\
@@ -136,11 +125,7 @@ struct S3BenchArgs {
 
 /// Returns the parser for the names of benchmarks.
 fn kinds() -> impl TypedValueParser<Value = Kind> {
-    const NAMES: [&str; Kind::ALL.len()] = ["upload", "download", "small", "metadata", "snapshots"];
-    PossibleValuesParser::new(NAMES).try_map(|argument| {
-        let index = NAMES.iter().position(|name| *name == argument);
-        index.map(|index| Kind::ALL[index]).ok_or("no such kind")
-    })
+    PossibleValuesParser::new(Kind::ALL.map(<&str>::from)).try_map(|name| name.parse::<Kind>())
 }
 
 impl BenchArgs {
@@ -163,9 +148,6 @@ impl BenchArgs {
         match verb {
             Some(BenchVerb::S3(arguments)) => return arguments.run(),
             Some(BenchVerb::Mount(arguments)) => return arguments.run(),
-            Some(BenchVerb::Disk(arguments)) => return arguments.run(),
-            Some(BenchVerb::Mirror(arguments)) => return arguments.run(),
-            Some(BenchVerb::Scale(arguments)) => return arguments.run(),
             None => {}
         }
 

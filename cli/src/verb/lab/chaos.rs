@@ -63,11 +63,8 @@ fn faults() -> impl TypedValueParser<Value = Fault> {
         }
     };
 
-    let values = Fault::ALL.map(|(fault, name)| PossibleValue::new(name).help(help(fault)));
-    PossibleValuesParser::new(values).try_map(|argument| {
-        let entry = Fault::ALL.iter().find(|(_, name)| *name == argument);
-        entry.map(|(fault, _)| *fault).ok_or("no such fault")
-    })
+    let values = Fault::ALL.map(|fault| PossibleValue::new(<&str>::from(fault)).help(help(fault)));
+    PossibleValuesParser::new(values).try_map(|name| name.parse::<Fault>())
 }
 
 impl ChaosArgs {

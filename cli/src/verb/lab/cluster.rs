@@ -8,7 +8,7 @@ use crate::command::build;
 use crate::command::confirmation::confirmed;
 use crate::command::connect::{ClusterArgs, ClusterChoice};
 use crate::command::runtime::{run, run_interruptible};
-use crate::view::output::{note, print, show};
+use crate::view::output::{Format, note, print, show};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
@@ -243,7 +243,8 @@ impl ClusterVerb {
                 );
             }
             ClusterVerb::Env { json, directory } => {
-                return env::print(&directory.launcher(world)?.s3()?, json);
+                let format = if json { Format::Json } else { Format::Text };
+                return env::print(&directory.launcher(world)?.s3()?, format);
             }
             ClusterVerb::Logs { node, lines, directory } => {
                 return logs(&directory.launcher(world)?, node, lines);

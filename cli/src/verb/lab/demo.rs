@@ -4,7 +4,7 @@
 use crate::command::runtime::run_interruptible;
 use crate::verb::file::upload::{base_name, open};
 use crate::view::output::{NOTES, note, print};
-use crate::view::progress::ProgressDisplay;
+use crate::view::progress::{ProgressDisplay, Verbosity};
 use crate::view::table::lay_out;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
@@ -55,8 +55,7 @@ impl DemoArgs {
         };
 
         let mut journal = Journal::start(NOTES, |verb, name| {
-            let is_quiet = false;
-            Box::new(ProgressDisplay::new(verb, name, is_quiet))
+            Box::new(ProgressDisplay::new(verb, name, Verbosity::Normal))
         });
         let outcome = demo::run(
             world,

@@ -7,7 +7,7 @@ use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_machine::disks::Removal;
-use dfs_machine::leave::{LeftData, last_gateways, leave};
+use dfs_machine::leave::{Departure, LeftData, last_gateways, leave};
 
 const EXAMPLES: &str = "\
 Example:
@@ -59,7 +59,8 @@ impl LeaveArgs {
                 return Err(Failure::new(FailureKind::Other, "this machine stays in the cluster"));
             }
 
-            let remaining_data = leave(&world, &directory, file.clone(), self.force).await?;
+            let departure = if self.force { Departure::Forced } else { Departure::Orderly };
+            let remaining_data = leave(&world, &directory, file.clone(), departure).await?;
             let outcome = if self.force {
                 "forgot the cluster without moving any data"
             } else {

@@ -13,9 +13,9 @@ use dfs_client::failure::Failure;
 use dfs_client::report::moment::{span, utc};
 use dfs_core::id::Role;
 use dfs_core::time::WallTime;
-use dfs_lab::certificate;
-use dfs_lab::certificate::CertificateDirectory;
 use dfs_lab::launcher::Shape;
+use dfs_machine::certificate;
+use dfs_machine::certificate::CertificateDirectory;
 use dfs_transport::authority::CertificateSummary;
 use std::path::{Path, PathBuf};
 

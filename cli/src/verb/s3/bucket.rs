@@ -8,10 +8,10 @@ use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
-use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::BucketReport;
 use dfs_client::report::moment::utc;
+use dfs_client::{BucketDirectory, Client};
 use dfs_core::wire::metadata::{BucketAcl, BucketName, CreateBucket, Versioning};
 
 const EXAMPLES: &str = "\
@@ -211,7 +211,8 @@ async fn remove(client: &Client, name: &BucketName, keeps_files: bool) -> Result
         .hint("copy them with `dfs-cli cp -r`, and delete all versions with an S3 client"));
     }
 
-    if let Err(error) = client.buckets().remove(bucket.directory, keeps_files).await {
+    let directory = if keeps_files { BucketDirectory::Keep } else { BucketDirectory::Remove };
+    if let Err(error) = client.buckets().remove(bucket.directory, directory).await {
         // If the bucket is not empty, tell the user what it still contains.
         let explanation = client.buckets().explain_not_empty(bucket.directory, &error).await;
         return Err(

@@ -6,7 +6,7 @@ use crate::view::output::print;
 use clap::Args;
 use dfs_client::World;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_lab::s3::{Credentials, Endpoint, REGION, Request, object_path, presign, validity};
+use dfs_client::s3::{Credentials, Endpoint, REGION, Request, object_path, presign, validity};
 use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;

@@ -3,7 +3,6 @@
 use super::Admin;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::id::NodeId;
-use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AssessCopies, AssessmentProgress, ChunkTotals, CountCopies, CountMethod, FileAtRisk,
     StoredChunks,
@@ -49,14 +48,7 @@ impl Admin<'_> {
         let mut read_groups = 0;
 
         loop {
-            let page = match self.0.leader.ask(&request, Subject::Cluster).await {
-                // The leader runs an earlier release.
-                Err(ClientError::Refused(Refusal::UnknownMethod)) => {
-                    let totals = self.count_all_copies(request.without, at_risk).await?;
-                    return Ok(CopyAssessment { totals, stored: None });
-                }
-                page => page?,
-            };
+            let page = self.0.leader.ask(&request, Subject::Cluster).await?;
 
             if page.has_restarted {
                 totals = ChunkTotals::default();
@@ -112,7 +104,7 @@ impl Admin<'_> {
         loop {
             let page = self.0.leader.ask(&request, Subject::Cluster).await?;
             totals += page.totals;
-            report_files(page.files, page.others.0, &mut at_risk);
+            report_files(page.files, page.others, &mut at_risk);
             if page.next.is_none() {
                 return Ok(totals);
             }
@@ -152,7 +144,7 @@ impl Admin<'_> {
 }
 
 /// Passes a page's items to `at_risk`, and says for each whether the totals include it.
-pub(super) fn report_files(
+fn report_files(
     files: Vec<FileAtRisk>,
     others: Vec<FileAtRisk>,
     at_risk: &mut impl FnMut(FileAtRisk, bool),

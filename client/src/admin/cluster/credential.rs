@@ -3,11 +3,11 @@
 //! A credential *descends* from the key that created it.
 
 use super::Admin;
-use crate::admin::access::{Grants, Users};
+use crate::admin::access::{Grants, MembershipChange, Users};
 use crate::admin::access_key::AccessKeys;
 use crate::admin::joining::Joining;
 use crate::files::error::{ClientError, Subject};
-use crate::files::listing::all_pages;
+use crate::files::tree::listing::all_pages;
 use dfs_core::descent::{Ancestor, Descendant, Descent, Fate};
 use dfs_core::id::{KeyId, NodeId, NodeName};
 use dfs_core::refusal::Refusal;
@@ -143,8 +143,10 @@ impl Admin<'_> {
             Credential::AccessKey(info) => AccessKeys(self.0).revoke(&info.id).await.map(drop),
             Credential::Membership(membership) => {
                 let users = std::slice::from_ref(&membership.user);
-                let is_member = false;
-                Users(self.0).set_membership(&membership.group, users, is_member).await.map(drop)
+                Users(self.0)
+                    .set_membership(&membership.group, users, MembershipChange::Remove)
+                    .await
+                    .map(drop)
             }
             Credential::Grant(grant) => {
                 let directory = FileTarget::Inode(grant.directory);

@@ -56,7 +56,7 @@ impl Admin<'_> {
             let list = if is_counted { &mut files } else { &mut others };
             let is_selected = !only_unavailable || file.totals.unavailable > 0;
             if is_selected && list.len() < FILES_MAX {
-                let text = format!("{file}{}", if file.is_given_up() { ", given up" } else { "" });
+                let text = format!("{file}{}", if file.is_abandoned { ", abandoned" } else { "" });
                 list.entry(text).and_modify(|entry| entry.totals += file.totals).or_insert(file);
             }
         };

@@ -8,7 +8,7 @@ use dfs_core::id::BlobNumber;
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::GroupId;
 use dfs_core::wire::metadata::{
-    BlobReference, CountMethod, FileAtRisk, FindReferences, GiveUp, ReferenceAtRisk, ReferenceFate,
+    Abandon, BlobReference, CountMethod, FileAtRisk, FindReferences, ReferenceFate,
 };
 use std::collections::BTreeMap;
 
@@ -41,9 +41,8 @@ impl Admin<'_> {
         let mut references = BTreeMap::<BlobReference, LostReference>::new();
 
         // Sum the lost chunks of each reference.
-        let add = |FileAtRisk { found, totals, .. }, _| {
-            let Some(ReferenceAtRisk { reference, lost: Some(group), is_given_up: false }) =
-                found.0
+        let add = |file, _| {
+            let FileAtRisk { reference, totals, lost: Some(group), is_abandoned: false, .. } = file
             else {
                 // The reference has no lost chunk, or is already abandoned.
                 return;
@@ -67,10 +66,10 @@ impl Admin<'_> {
     /// Accepts the loss of a file or other reference, unless its chunk has a live replica again.
     ///
     /// Returns `None` if the reference no longer exists.
-    pub async fn give_up(self, lost: &LostReference) -> Result<Option<ReferenceFate>, ClientError> {
+    pub async fn abandon(self, lost: &LostReference) -> Result<Option<ReferenceFate>, ClientError> {
         match self
             .0
-            .ask_once(&GiveUp { reference: lost.reference.id, lost: lost.group }, Subject::Cluster)
+            .ask_once(&Abandon { reference: lost.reference.id, lost: lost.group }, Subject::Cluster)
             .await
         {
             Err(ClientError::Refused(Refusal::NotFound)) => Ok(None),

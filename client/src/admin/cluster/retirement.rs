@@ -5,7 +5,6 @@ use crate::admin::joining::Joining;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::capacity::{self, NodeSpace};
 use dfs_core::erasure::SpreadShortage;
-use dfs_core::format::Behaviour;
 use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
@@ -54,7 +53,7 @@ pub struct DrainProgress {
     ///
     /// The node may have chunks of open uploads that it has not reported yet, or replicas whose
     /// records a recovery lost. Or it is silent but not yet dead, and has the only replicas of data
-    /// that an operator has given up as lost.
+    /// that an operator has abandoned as lost.
     pub awaits_heartbeat: bool,
     /// Another node, whose replicas do not count until it has checked its disk.
     pub unchecked_node: Option<NodeId>,
@@ -210,7 +209,7 @@ impl Admin<'_> {
         };
         let totals = self.count_chunks_to_move(node, collect_examples).await?;
 
-        // The totals skip data that an operator has given up as lost. The drain may leave that data
+        // The totals skip data that an operator has abandoned as lost. The drain may leave that data
         // behind only once the node is dead.
         let must_wait_for_death = has_uncounted_chunks
             && find(&self.nodes().await?.storage, node)?.health != Health::Dead;
@@ -526,16 +525,12 @@ pub(super) fn may_hold_unrecorded(node: &StorageNodeInfo, status: &ClusterSummar
     }
     let Some(load) = node.load else { return true };
 
-    let may_need_unknown_parity = !status.level.has(Behaviour::AdoptsParity)
-        && load.unknown_chunks > 0
-        && (!status.repair.listened || status.repair.chunks_below > 0);
-    load.is_unchecked || load.pending_copies > 0 || may_need_unknown_parity
+    load.is_unchecked || load.pending_copies > 0
 }
 
 /// Adds a reference to a list of examples, unless the list already has it or is full.
 fn add_example(examples: &mut Vec<FileAtRisk>, file: &FileAtRisk) {
-    let is_listed =
-        examples.iter().any(|example| example.kind == file.kind && example.name == file.name);
+    let is_listed = examples.iter().any(|example| example.reference == file.reference);
     if !is_listed && examples.len() < DRAIN_FILES_NAMED_MAX {
         examples.push(file.clone());
     }

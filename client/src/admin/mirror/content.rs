@@ -11,15 +11,18 @@ use super::equality::FilePair;
 use super::region::Region;
 use super::sides::Sides;
 use super::walk::{KnownFile, TRANSFERS_BYTES_MAX, Walk};
-use crate::files::download::{DownloadRequest, FileReader, FileRevision};
+use crate::files::change::writer::{FileChange, FileCopy, FileMerge, FileWriter, MergePriority};
+use crate::files::commit::{Replace, StagedUpload};
 use crate::files::error::ClientError;
 use crate::files::source::ReaderSource;
-use crate::files::upload::{self, StageRequest, StagedUpload};
-use crate::files::writer::{FileChange, FileCopy, FileMerge, FileWriter, Replace};
+use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision};
+use crate::files::transfer::upload;
+use crate::files::transfer::upload::StageRequest;
 use dfs_core::id::InodeId;
 use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::mirror::{changed_ranges, cut_ranges};
+use dfs_core::model::IfExists;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
@@ -77,8 +80,7 @@ impl Walk<'_> {
             FileStart::Previous { file, has_name } => {
                 let inode = self.update_file(goal, &file).await?;
                 if !has_name {
-                    let may_replace = true;
-                    self.target.link(inode, path.clone(), may_replace).await?;
+                    self.target.link(inode, path.clone(), IfExists::Replace).await?;
                 }
             }
             FileStart::Placed(file) if has_equal_attributes(&file, goal.info) => {}
@@ -244,8 +246,7 @@ impl Walk<'_> {
             return Ok(());
         }
 
-        let may_replace = true;
-        let entry = self.target.link(work_file, path.clone(), may_replace).await?;
+        let entry = self.target.link(work_file, path.clone(), IfExists::Replace).await?;
 
         // The file has inherited the work directory's replication, and its own may ask for more.
         let copies = self.target.replication(FileTarget::Inode(path.start)).await?.copies;
@@ -403,9 +404,8 @@ impl Walk<'_> {
         self.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
 
         // Defragment the file if the commit left it in too many pieces.
-        let is_background = false;
         if let Some(mut merge) = FileMerge::after(&outcome)
-            && let Err(error) = Box::pin(merge.run(client, is_background)).await
+            && let Err(error) = Box::pin(merge.run(client, MergePriority::Foreground)).await
         {
             tracing::warn!(
                 name = %outcome.file.name,

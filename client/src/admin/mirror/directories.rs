@@ -7,10 +7,11 @@
 use super::kept_roots::candidates_above;
 use super::{MirrorError, Mirrors};
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use crate::files::snapshot::Snapshots;
 use crate::files::tree::Tree;
+use crate::files::tree::snapshot::Snapshots;
 use dfs_core::id::{InodeId, Revision};
 use dfs_core::limit::DIRECTORY_PAIRS_MAX;
+use dfs_core::model::IfExists;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
@@ -42,9 +43,9 @@ pub(super) struct Originals {
 /// Which originals a target has recorded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Coverage {
-    /// None, because its format level is too low.
-    Unsupported,
-    /// Not those of older directories. This is so after an upgrade and after a failback.
+    /// Not known before [`Originals::load`].
+    Unknown,
+    /// Not those of older directories. This is so after a failback.
     Partial,
     /// Also those of the older directories that were marked.
     Complete,
@@ -56,7 +57,7 @@ impl Originals {
         Originals {
             target,
             root,
-            coverage: Coverage::Unsupported,
+            coverage: Coverage::Unknown,
             marked_copies: BTreeMap::new(),
             reserved_copies: BTreeSet::new(),
             pending: Mutex::default(),
@@ -66,10 +67,7 @@ impl Originals {
     /// Reads what the target has recorded. Only a round without a base needs the directories.
     pub async fn load(&mut self, has_base: bool) -> Result<(), ClientError> {
         let limit = if has_base { 0 } else { MARKED_PAGE };
-        let mut page = match self.list(None, limit).await {
-            Err(error) if error.needs_upgrade() => return Ok(()),
-            result => result?,
-        };
+        let mut page = self.list(None, limit).await?;
         self.coverage =
             if page.root_original.is_some() { Coverage::Complete } else { Coverage::Partial };
 
@@ -183,7 +181,7 @@ impl Originals {
     }
 
     async fn send(&self, pairs: Vec<DirectoryPair>) -> Result<(), ClientError> {
-        if pairs.is_empty() || self.coverage == Coverage::Unsupported {
+        if pairs.is_empty() {
             return Ok(());
         }
         let request = RecordOriginals { root: self.root, pairs, reuses_buckets: false };
@@ -247,8 +245,7 @@ async fn put_back_one(tree: &Tree, inode: InodeId, name: FileName) -> Result<(),
         return tree.move_without_versions(request).await;
     }
 
-    let may_replace = false;
-    match tree.link(inode, path.clone(), may_replace).await {
+    match tree.link(inode, path.clone(), IfExists::Fail).await {
         // The directory has expired from the trash. Its subdirectories still need a parent.
         Err(error) if error.kind() == ErrorKind::NotFound => {
             tree.make_new_directory(path, FileTime::default()).await.map(drop)
@@ -282,10 +279,7 @@ impl Mirrors {
         loop {
             let after = records.last().map(|record| record.path.clone());
             let request = ListDeletedSettings { root, after };
-            let page = match self.0.tree.client.leader.ask(&request, Subject::Cluster).await {
-                Err(error) if error.needs_upgrade() => Vec::new(),
-                result => result?,
-            };
+            let page = self.0.tree.client.leader.ask(&request, Subject::Cluster).await?;
 
             if page.is_empty() {
                 return Ok(records);

@@ -2,8 +2,8 @@
 
 use super::MirrorError;
 use super::sides::{Sides, at_both};
-use crate::files::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::error::ClientError;
+use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::tree::Tree;
 use bytes::{Buf, Bytes};
 use dfs_core::checksum::Digest;

@@ -8,6 +8,7 @@ use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
 use dfs_core::id::InodeId;
 use dfs_core::limit::LIST_PAGE_MAX;
+use dfs_core::model::IfNotEmpty;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
     Difference, DifferenceKind, FilePath, FileTarget, ListEntry, ListLevel, MirrorGoal,
@@ -28,8 +29,7 @@ impl Walk<'_> {
             let path = FilePath::in_directory(self.plan.target_root, name);
 
             if change.name.ends_with(b"/") {
-                let when_empty = false;
-                ignore_refusal(self.target.remove_directory(path, when_empty, None).await)?;
+                ignore_refusal(self.target.remove_directory(path, IfNotEmpty::Fail, None).await)?;
             } else {
                 ignore_refusal(self.target.delete(path, None).await)?;
             }

@@ -6,9 +6,10 @@
 
 use super::round::{RoundLimits, RoundProgress};
 use super::{MirrorError, Mirrors};
+use crate::admin::mirror::MirrorJob;
 use crate::files::client::Client;
-use crate::files::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::error::{ClientError, ErrorKind, TransferFailure};
+use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision};
 use dfs_core::backoff::Backoff;
 use dfs_core::id::{InodeId, Revision, SnapshotId};
 use dfs_core::name::FileName;
@@ -299,9 +300,8 @@ impl ObstacleWatch {
         loop {
             sleep(POLL_INTERVAL).await;
 
-            let is_verification = false;
             let is_stuck =
-                start.elapsed() >= RETRY_PATIENCE && progress.work(is_verification).bytes == 0;
+                start.elapsed() >= RETRY_PATIENCE && progress.work(MirrorJob::Update).bytes == 0;
             if (is_stuck || self.has_lost_data()) && self.is_removed(mirrors, source).await {
                 return;
             }

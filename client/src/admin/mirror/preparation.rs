@@ -3,6 +3,7 @@
 //! It never contacts the source. Each change is an ordinary request of the administrator, with the
 //! usual checks and events.
 
+use crate::admin::access::MembershipChange;
 use crate::admin::deletion::Deletion;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
@@ -70,7 +71,7 @@ impl Client {
     /// Returns `None` if the mirror has recorded nothing.
     ///
     /// # Errors
-    /// This client is not an administrator, or the cluster has not finalized its upgrade.
+    /// This client is not an administrator.
     pub async fn plan_preparation(
         &self,
         directory: Option<FileName>,
@@ -268,13 +269,15 @@ impl Client {
         match step.item.clone() {
             SetupItem::User { user, owner } => {
                 let settings = UserSettings { owner, ..UserSettings::default() };
-                self.users().set_up(&user, None, settings).await
+                self.users().add_with_settings(&user, None, settings).await
             }
             SetupItem::Home { user, directory } if is_withdrawal => {
                 context.ask_once(&ClearHome { user, directory }, Subject::Cluster).await
             }
             SetupItem::Membership { user, group } => {
-                self.users().set_membership(&group, &[user], !is_withdrawal).await.map(drop)
+                let membership =
+                    if is_withdrawal { MembershipChange::Remove } else { MembershipChange::Add };
+                self.users().set_membership(&group, &[user], membership).await.map(drop)
             }
             SetupItem::Grant { directory, principal, rights } if is_withdrawal => self
                 .grants()

@@ -13,10 +13,10 @@ use super::{MirrorError, Mirrors};
 use crate::admin::rollback::RollbackRequest;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use crate::files::progress::Progress;
 use crate::files::session::Sessions;
-use crate::files::snapshot::Snapshots;
+use crate::files::transfer::progress::Progress;
 use crate::files::tree::Tree;
+use crate::files::tree::snapshot::Snapshots;
 use dfs_core::id::{CommitNumber, Revision, SessionId, SnapshotId};
 use dfs_core::limit::{LIST_PAGE_MAX, MIRROR_SNAPSHOTS_MAX};
 use dfs_core::mirror::{ChangedNames, fencing};
@@ -458,20 +458,15 @@ impl Mirrors {
     pub(super) async fn report_copy(&self, source: &Client) -> bool {
         let Ok(role) = self.role().await else { return false };
         let directory = FileTarget::Inode(role.source.root);
-        let Ok(status) = source.tree().show_mirror(directory.clone()).await else { return false };
-        // A source of 0.2.0 tracks no copies.
-        if status.copies.is_empty() {
-            return true;
-        }
 
         let checkpoint = role.checkpoint.map(|checkpoint| checkpoint.goal.id);
         let request = RecordMirrorCopy { directory, checkpoint, interval: role.pace.interval };
         match source.tree().ask_once(request, Subject::Cluster).await {
-            Err(error) if !error.needs_upgrade() => {
+            Err(error) => {
                 tracing::debug!(%error, "the source did not record the mirror's copy");
                 false
             }
-            _ => true,
+            Ok(()) => true,
         }
     }
 

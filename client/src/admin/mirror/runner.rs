@@ -85,6 +85,15 @@ struct Retry {
     verification_failure: Option<MirrorFailure>,
 }
 
+/// The kind of work that a runner does on a mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MirrorJob {
+    /// Compares the mirror with its source.
+    Verification,
+    /// Copies changes from the source.
+    Update,
+}
+
 impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, C> {
     /// Creates a runner for the directory `root` in the cluster of `target`.
     ///
@@ -267,9 +276,9 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             obstacles.run_round(mirrors, source, limits, progress).await
         };
 
-        let is_verification = false;
         let error =
-            match self.perform(status, RunnerClaim::IfFree, is_verification, |_| (), round).await {
+            match self.perform(status, RunnerClaim::IfFree, MirrorJob::Update, |_| (), round).await
+            {
                 Ok(RoundEnd::Completed) => {
                     retry.failures = 0;
                     return true;
@@ -315,9 +324,9 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
                 mirrors.verify(source, ComparedBytes::Sample, progress).await
             };
-            let is_verification = true;
-            let outcome =
-                self.perform(status, RunnerClaim::IfFree, is_verification, |_| (), verify).await;
+            let outcome = self
+                .perform(status, RunnerClaim::IfFree, MirrorJob::Verification, |_| (), verify)
+                .await;
 
             if let Ok(verification) = &outcome {
                 for (name, difference) in &verification.named {
@@ -344,14 +353,14 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
     /// `work` fails, or the directory is not a target.
     pub async fn take_over<T>(
         mut self,
-        is_verification: bool,
+        job: MirrorJob,
         show: &dyn Fn(MirrorWork),
         work: impl AsyncFn(&Mirrors, &Client, &RoundProgress) -> Result<T, MirrorError>,
     ) -> Result<T, MirrorError> {
         let mut tries = 1;
         let outcome = loop {
             let status = self.report(RunnerClaim::TakeOver, None).await?;
-            match self.perform(&status, RunnerClaim::TakeOver, is_verification, show, &work).await {
+            match self.perform(&status, RunnerClaim::TakeOver, job, show, &work).await {
                 // The previous runner may not have stopped yet. It notices the takeover at its next
                 // report.
                 Err(error) if tries < TAKE_OVER_TRIES && is_conflict(&error) => {
@@ -378,7 +387,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         &mut self,
         status: &MirrorStatus,
         claim: RunnerClaim,
-        is_verification: bool,
+        job: MirrorJob,
         show: impl Fn(MirrorWork),
         work: impl AsyncFnOnce(&Mirrors, &Client, &RoundProgress) -> Result<T, MirrorError>,
     ) -> Result<T, MirrorError> {
@@ -393,7 +402,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             loop {
                 sleep(REPORT_INTERVAL).await;
 
-                let counts = progress.work(is_verification);
+                let counts = progress.work(job);
                 let has_recovered =
                     start.elapsed() > RECOVERED_AFTER && counts.files + counts.bytes > 0;
                 if has_recovered {
@@ -467,14 +476,14 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
 impl RoundProgress {
     /// Returns the current values of the counters, for a report.
     #[must_use]
-    pub fn work(&self, is_verification: bool) -> MirrorWork {
+    pub fn work(&self, job: MirrorJob) -> MirrorWork {
         let files = self.files.load(Ordering::Relaxed);
         let committed_bytes = self.bytes.load(Ordering::Relaxed);
         let total_files = self.total_files.load(Ordering::Relaxed);
         let staged_bytes = self.staged_bytes.load(Ordering::Relaxed);
 
         MirrorWork {
-            is_verification,
+            is_verification: job == MirrorJob::Verification,
             files,
             bytes: committed_bytes.max(staged_bytes),
             total_files: if total_files > 0 { Some(total_files) } else { None },

@@ -97,8 +97,8 @@ impl Mirrors {
 
     /// Reads the source's current setup for the directories of one of its snapshots.
     ///
-    /// Returns `None` if it is unchanged, the source runs 0.2.0, or the target has not finalized
-    /// its upgrade. The source's errors are part of the update, so that they stop no copying.
+    /// Returns `None` if it is unchanged. The source's errors are part of the update, so that they
+    /// stop no copying.
     pub(super) async fn fetch_setup(
         &self,
         client: &Client,
@@ -106,10 +106,8 @@ impl Mirrors {
         source: MirrorSource,
         snapshot: SnapshotId,
     ) -> Result<Option<SetupUpdate>, ClientError> {
-        let old_version = match self.0.tree.recorded_setup(root, RecordedPart::Version).await {
-            Err(error) if error.needs_upgrade() => return Ok(None),
-            record => record?.version.filter(|version| version.source == source),
-        };
+        let record = self.0.tree.recorded_setup(root, RecordedPart::Version).await?;
+        let old_version = record.version.filter(|version| version.source == source);
         let known_stamp = old_version.and_then(|version| version.stamp);
 
         let request = DescribeSetup {
@@ -120,10 +118,8 @@ impl Mirrors {
         };
         let setup = client.tree().source_setup(request).await;
 
-        let is_needless = match &setup {
-            Ok(setup) => known_stamp.is_some() && setup.stamp == known_stamp,
-            Err(error) => error.needs_upgrade() && old_version.is_none(),
-        };
+        let is_needless =
+            known_stamp.is_some() && setup.as_ref().is_ok_and(|setup| setup.stamp == known_stamp);
         Ok((!is_needless).then_some(SetupUpdate { root, source, snapshot, old_version, setup }))
     }
 

@@ -27,6 +27,7 @@ use crate::files::tree::Tree;
 use dfs_core::id::{CommitNumber, InodeId, Revision};
 use dfs_core::limit::{LINKS_MAX, LIST_PAGE_MAX};
 use dfs_core::mirror::ChangedNames;
+use dfs_core::model::{IfExists, IfNotEmpty};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
@@ -709,8 +710,7 @@ impl<'p> Walk<'p> {
         // case the source has renamed it.
         if !region.has_versioning && self.plan.common.is_some() {
             let work_path = self.make_work_path(region, format!("old-{}", old_file.inode)).await?;
-            let may_replace = true;
-            self.target.link(old_file.inode, work_path, may_replace).await?;
+            self.target.link(old_file.inode, work_path, IfExists::Replace).await?;
         }
         Ok(())
     }
@@ -791,10 +791,9 @@ impl<'p> Walk<'p> {
         loop {
             let entries = self.target.list_level_page(&request).await?.entries;
             if entries.is_empty() {
-                let when_empty = false;
                 return Ok(self
                     .target
-                    .remove_directory(path.clone(), when_empty, Some(inode))
+                    .remove_directory(path.clone(), IfNotEmpty::Fail, Some(inode))
                     .await?);
             }
 
@@ -932,8 +931,7 @@ impl<'p> Walk<'p> {
     async fn remove_recursively(&self, path: FilePath, inode: InodeId) -> Result<(), ClientError> {
         self.remove_entries(inode).await?;
 
-        let when_empty = false;
-        self.target.remove_directory(path, when_empty, Some(inode)).await
+        self.target.remove_directory(path, IfNotEmpty::Fail, Some(inode)).await
     }
 
     /// Deletes everything below a directory, except what is kept for its snapshots.

@@ -14,16 +14,12 @@ const REPORT_DELAY: Duration = Duration::from_millis(3 * WRITE_REPORT_INTERVAL_M
 impl Mirrors {
     /// Waits for the mounts' reports, and returns a limited number of this source's writers.
     ///
-    /// For a demoted source, they include those that the demotion interrupted. A leader of 0.2.0
-    /// cannot tell.
+    /// For a demoted source, they include those that the demotion interrupted.
     pub async fn writers(&self) -> Result<SourceWriters, ClientError> {
         let request = ListWriters { directory: self.0.target() };
         sleep(REPORT_DELAY).await;
 
-        match self.0.tree.client.leader.ask(&request, Subject::Cluster).await {
-            Err(error) if error.needs_upgrade() => Ok(SourceWriters::default()),
-            reply => reply,
-        }
+        self.0.tree.client.leader.ask(&request, Subject::Cluster).await
     }
 
     /// Asks this target's source whether its demotion interrupted writes.

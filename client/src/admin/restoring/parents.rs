@@ -5,6 +5,7 @@ use crate::admin::former_access::{PinnedDirectories, PinnedName, admits_more};
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
 use dfs_core::id::InodeId;
+use dfs_core::model::{IfExists, NameMatch};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{DeletedFile, DirectoryInfo, FileTarget, ListEntry, TrashParent};
@@ -118,8 +119,7 @@ impl<'a> ParentRestorer<'a> {
         name: &FileName,
         item_number: u64,
     ) -> Result<FormerParent, ClientError> {
-        let whole_name = true;
-        let mut removals = TrashListing::new(self.tree, name.prefix(), whole_name);
+        let mut removals = TrashListing::new(self.tree, name.prefix(), NameMatch::Whole);
         let mut former = FormerParent { inode: None, items: 0..u64::MAX };
 
         while let Some(removal) = removals.next().await? {
@@ -232,8 +232,7 @@ impl<'a> ParentRestorer<'a> {
 
     /// Gives `name` to a trashed directory, and pins it.
     async fn link(&mut self, inode: InodeId, name: &FileName) -> Result<InodeId, ClientError> {
-        let may_replace = false;
-        let entry = self.resolve(name).link(self.tree, inode, may_replace).await?;
+        let entry = self.resolve(name).link(self.tree, inode, IfExists::Fail).await?;
         if let ListEntry::Directory(directory) = &entry {
             self.pins.pin(name, directory);
         }

@@ -2,9 +2,10 @@
 
 use super::TrashListing;
 use crate::admin::selection::Selection;
+use crate::files::change::removal::Removal;
 use crate::files::error::ClientError;
-use crate::files::removal::Removal;
 use crate::files::tree::Tree;
+use dfs_core::model::NameMatch;
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{DeletedFile, Purged, RemovalReason};
 use std::time::Duration;
@@ -14,7 +15,7 @@ impl Tree {
     pub async fn count_deleted(&self, selections: &[Selection]) -> Result<Removal, ClientError> {
         let mut totals = Removal::default();
         for selection in selections {
-            let mut trash = TrashListing::new(self, selection.text(), selection.is_file());
+            let mut trash = TrashListing::new(self, selection.text(), selection.name_match());
             while let Some(item) = trash.next().await? {
                 totals.add(&item.entry);
             }
@@ -29,15 +30,14 @@ impl Tree {
         for selection in selections {
             // Skip a name without trash items. Purging it needs rights on its parent, which the
             // owner of a directory of that name may lack.
-            let whole_name = selection.is_file();
-            if whole_name
-                && TrashListing::new(self, selection.text(), whole_name).next().await?.is_none()
+            let name_match = selection.name_match();
+            if name_match == NameMatch::Whole
+                && TrashListing::new(self, selection.text(), name_match).next().await?.is_none()
             {
                 continue;
             }
 
-            let Purged { files, bytes, more } =
-                self.purge(selection.text(), selection.is_file()).await?;
+            let Purged { files, bytes, more } = self.purge(selection.text(), name_match).await?;
             totals = Purged {
                 files: totals.files + files,
                 bytes: totals.bytes.saturating_add(bytes),
@@ -70,15 +70,14 @@ impl Tree {
             Ok::<_, ClientError>(last_number)
         };
 
-        let whole_name = true;
-        let file_deletion = last_deletion(TrashListing::new(self, name.into(), whole_name)).await?;
+        let file_deletion =
+            last_deletion(TrashListing::new(self, name.into(), NameMatch::Whole)).await?;
         if file_deletion.is_none() {
             return Ok(false);
         }
 
-        let whole_name = false;
         let directory_deletion =
-            last_deletion(TrashListing::new(self, name.prefix(), whole_name)).await?;
+            last_deletion(TrashListing::new(self, name.prefix(), NameMatch::Prefix)).await?;
         Ok(file_deletion > directory_deletion)
     }
 }

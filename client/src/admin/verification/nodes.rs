@@ -4,7 +4,7 @@
 //! that it does not delay the checks of other nodes. From time to time, one request probes whether
 //! it is back.
 
-use crate::files::context::ClientContext;
+use crate::files::connection::ClientContext;
 use dfs_core::id::{NodeId, Role};
 use dfs_core::limit::{COPY_CHECKS_PER_CLIENT_MAX, PEER_BACKOFF};
 use dfs_core::wire::NodeAddress;

@@ -1,5 +1,6 @@
 //! The results of a verification.
 
+use derive_more::{Add, AddAssign, Sum};
 use dfs_core::erasure::CodingStage;
 use dfs_core::id::ChunkIndex;
 use dfs_core::id::{InodeId, NodeId};
@@ -34,7 +35,7 @@ pub struct VerificationReport {
     /// Number of chunks that can be neither read nor decoded. Their files are damaged.
     pub lost_chunks: u64,
     /// Number of lost chunks of abandoned references. They do not count in `lost_chunks`.
-    pub given_up_chunks: u64,
+    pub abandoned_chunks: u64,
     /// Number of replicas that uploads or repair have yet to make.
     ///
     /// Files with several extents are not counted.
@@ -50,7 +51,7 @@ pub struct VerificationReport {
 }
 
 /// The number of replicas in each state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Add, AddAssign, Sum)]
 pub struct CopyCounts {
     /// Number of intact replicas.
     pub intact: u64,
@@ -78,7 +79,7 @@ pub struct AffectedFile {
 }
 
 /// The numbers of a file's replicas that are not intact or were not checked.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, AddAssign)]
 pub struct CopyProblems {
     /// Number of damaged replicas.
     pub damaged: u64,
@@ -96,25 +97,13 @@ impl CopyCounts {
     pub fn checked(&self) -> u64 {
         self.intact + self.damaged + self.missing
     }
-
-    fn add(&mut self, other: &CopyCounts) {
-        self.intact += other.intact;
-        self.intact_bytes += other.intact_bytes;
-        self.damaged += other.damaged;
-        self.missing += other.missing;
-        self.unchecked += other.unchecked;
-    }
 }
 
 impl VerificationReport {
     /// Returns the replica counts of all nodes together.
     #[must_use]
     pub fn copies(&self) -> CopyCounts {
-        let mut sum = CopyCounts::default();
-        for counts in self.nodes.values() {
-            sum.add(counts);
-        }
-        sum
+        self.nodes.values().copied().sum()
     }
 }
 
@@ -135,12 +124,12 @@ impl Verification {
         let mut report = self.0.lock();
         report.chunks += group.chunks;
         report.lost_chunks += group.lost_chunks;
-        report.given_up_chunks += group.given_up_chunks;
+        report.abandoned_chunks += group.abandoned_chunks;
         report.copies_to_make += group.copies_to_make;
         report.bytes += group.bytes;
 
         for (node, copies) in &group.nodes {
-            report.nodes.entry(*node).or_default().add(copies);
+            *report.nodes.entry(*node).or_default() += *copies;
         }
     }
 
@@ -182,15 +171,6 @@ impl Verification {
         if report.affected.len() < AFFECTED_FILES_MAX {
             report.affected.push(AffectedFile { name: name.clone(), role, inode, problems });
         }
-    }
-}
-
-impl CopyProblems {
-    pub(super) fn add(&mut self, other: &CopyProblems) {
-        self.damaged += other.damaged;
-        self.missing += other.missing;
-        self.unchecked += other.unchecked;
-        self.lost_chunks += other.lost_chunks;
     }
 }
 
@@ -287,7 +267,7 @@ impl GroupReplies<'_> {
 pub(super) struct CheckedGroup {
     chunks: u64,
     lost_chunks: u64,
-    given_up_chunks: u64,
+    abandoned_chunks: u64,
     copies_to_make: u64,
     bytes: u64,
     nodes: Vec<(NodeId, CopyCounts)>,
@@ -344,7 +324,7 @@ impl CheckedGroup {
             chunks: group.chunks.len() as u64,
             copies_to_make: shortfalls.sum(),
             lost_chunks: slots.clone().filter(|slot| !survivors.has(*slot)).count() as u64,
-            given_up_chunks: 0,
+            abandoned_chunks: 0,
             bytes: slots.map(|slot| u64::from(length(slot))).sum(),
             nodes,
         }
@@ -352,13 +332,13 @@ impl CheckedGroup {
 
     /// Compares the nodes' replies for an erasure-coded group and its parity with the metadata.
     ///
-    /// A chunk without an intact replica is lost only if it cannot be decoded. With `is_given_up`,
+    /// A chunk without an intact replica is lost only if it cannot be decoded. With `is_abandoned`,
     /// an operator has accepted the loss, so lost chunks are counted separately.
     pub(super) fn of_stripes(
         data: &GroupReplies<'_>,
         parity: &GroupReplies<'_>,
         replication: u8,
-        is_given_up: bool,
+        is_abandoned: bool,
     ) -> CheckedGroup {
         let Some(&ParityLocations { stage, shape, .. }) = data.locations.parity.as_ref() else {
             return CheckedGroup::default();
@@ -387,10 +367,10 @@ impl CheckedGroup {
             .count() as u64;
 
         // After an accepted loss, omit the per-node counts, which would report the damage again.
-        let is_loss_accepted = is_given_up && lost_chunks > 0;
+        let is_loss_accepted = is_abandoned && lost_chunks > 0;
         CheckedGroup {
-            lost_chunks: if is_given_up { 0 } else { lost_chunks },
-            given_up_chunks: if is_given_up { lost_chunks } else { 0 },
+            lost_chunks: if is_abandoned { 0 } else { lost_chunks },
+            abandoned_chunks: if is_abandoned { lost_chunks } else { 0 },
             copies_to_make: data_summary.copies_to_make + parity_summary.copies_to_make,
             nodes: if is_loss_accepted {
                 Vec::new()
@@ -401,7 +381,7 @@ impl CheckedGroup {
         }
     }
 
-    /// Summarizes the nodes' replies for data that an operator has given up as lost.
+    /// Summarizes the nodes' replies for data that an operator has abandoned as lost.
     ///
     /// Chunks without an intact replica are counted, but not reported as problems.
     pub(super) fn without_lost(
@@ -423,19 +403,19 @@ impl CheckedGroup {
 
         let expected_replicas = 0;
         let summary = CheckedGroup::new(group, expected_replicas, &holders, length);
-        CheckedGroup { lost_chunks: 0, given_up_chunks: summary.lost_chunks, ..summary }
+        CheckedGroup { lost_chunks: 0, abandoned_chunks: summary.lost_chunks, ..summary }
     }
 
     pub(super) fn problems(&self) -> CopyProblems {
         let mut problems =
             CopyProblems { lost_chunks: self.lost_chunks, ..CopyProblems::default() };
         for (_, CopyCounts { damaged, missing, unchecked, .. }) in &self.nodes {
-            problems.add(&CopyProblems {
+            problems += CopyProblems {
                 damaged: *damaged,
                 missing: *missing,
                 unchecked: *unchecked,
                 lost_chunks: 0,
-            });
+            };
         }
         problems
     }
@@ -462,7 +442,7 @@ mod tests {
             verified: ChunkMask::EMPTY,
         };
         let group = GroupLocations {
-            parity: None.into(),
+            parity: None,
             blob: BlobId { number: BlobNumber(1), random: 2 },
             group: GroupIndex(0),
             epoch: Epoch::FIRST,

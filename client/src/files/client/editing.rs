@@ -1,13 +1,17 @@
 //! Low-level operations for mounts: writing many ranges at once, and reading one revision.
 
 use super::Client;
-use crate::files::download::{DownloadRequest, FileReader, FileRevision, SpanKind};
+use crate::files::change::writer::{FileMerge, FileWriter, MergePriority};
+use crate::files::commit::StagedUpload;
 use crate::files::error::ClientError;
 use crate::files::source::Source;
-use crate::files::upload::{self, StageRequest, StagedUpload};
-use crate::files::writer::{FileMerge, FileWriter};
+use crate::files::transfer::download::{
+    DownloadRequest, FileReader, FileRevision, ReadCache, SpanKind,
+};
+use crate::files::transfer::upload::{self, StageRequest};
+use bytes::Bytes;
 use dfs_core::range::FileSpan;
-use dfs_core::wire::metadata::GroupPage;
+use dfs_core::wire::metadata::{FileInfo, GroupPage};
 use std::sync::Arc;
 
 impl Client {
@@ -31,7 +35,7 @@ impl Client {
     ///
     /// Waits only briefly for the metadata leader. Without a reply, the upload expires later.
     pub async fn abort(&self, upload: StagedUpload) {
-        upload.abort(&self.context).await;
+        self.context.abort_staged(&upload).await;
     }
 
     /// Returns a writer with default options, which commits staged bytes.
@@ -68,6 +72,44 @@ impl Client {
         FileReader::new(Arc::clone(&self.context), file, locations, spans, request)
     }
 
+    /// Reads a short range through a cache. Bytes beyond the end of the file read as zeros.
+    ///
+    /// # Errors
+    /// No replica of a chunk can be read, or the revision was purged or has expired.
+    pub async fn read_cached(
+        &self,
+        cache: &ReadCache,
+        file: &FileRevision,
+        span: FileSpan,
+    ) -> Result<Bytes, ClientError> {
+        cache.read(&self.context, file, span).await
+    }
+
+    /// Caches the locations that came with a file's lookup, if there are any.
+    pub fn cache_locations(&self, cache: &ReadCache, file: &FileInfo, locations: GroupPage) {
+        cache.add_locations(&self.context, file, locations);
+    }
+
+    /// If a small file must be located, locates the small ones among its `siblings` with it.
+    ///
+    /// The siblings that are likeliest to be read come first.
+    ///
+    /// # Errors
+    /// The cluster is unavailable, or does not admit the user.
+    pub async fn locate_with_siblings(
+        &self,
+        cache: &ReadCache,
+        file: &FileInfo,
+        siblings: impl FnOnce() -> Vec<FileInfo>,
+    ) -> Result<(), ClientError> {
+        cache.locate_with_siblings(&self.context, file, siblings).await
+    }
+
+    /// Starts to fetch the small ones among `files` into a cache, in the background and in order.
+    pub fn prefetch(&self, cache: &Arc<ReadCache>, files: Vec<FileInfo>) {
+        cache.prefetch(&self.context, files);
+    }
+
     /// Returns the offset of the first hole or the first data in a range of a revision.
     ///
     /// Bytes beyond the end of the file count as a hole.
@@ -91,7 +133,6 @@ impl Client {
     /// # Errors
     /// Bytes cannot be read or stored. Another call continues the merge.
     pub async fn merge(&self, merge: &mut FileMerge) -> Result<(), ClientError> {
-        let is_background = true;
-        merge.run(&self.context, is_background).await
+        merge.run(&self.context, MergePriority::Background).await
     }
 }

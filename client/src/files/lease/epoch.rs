@@ -3,9 +3,10 @@
 //! Renewals use the control connection, so chunk transfers cannot delay them. The leader sends
 //! keep-alives while a renewal waits, so its death is noticed as fast as by any other request.
 
-use super::{HolderState, LeaseHolder};
+use super::LeaseHolder;
+use crate::files::connection::leader::LeaderClient;
 use crate::files::error::{ErrorKind, Subject};
-use crate::files::leader::LeaderClient;
+use crate::files::lease_state::HolderPhase;
 use dfs_core::backoff::Backoff;
 use dfs_core::id::HolderId;
 use dfs_core::limit::{LEADER_BACKOFF, LEASE_RENEWAL_WAIT, READ_LEASE_TERM};
@@ -14,92 +15,14 @@ use dfs_core::wire::metadata::{EndLeases, Recalls, RenewLeases, StartLeases};
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// How long reads wait for the start of an epoch, before they go on without leases.
-const START_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The pause after a start that failed or was declined.
 const START_BACKOFF: Backoff = Backoff::new(1_000, 20_000);
 /// The minimum time between two starts, each of which costs the cluster a log entry.
 const START_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// A holder returns its leases if its cache was not asked for this long.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
-
-/// Where a holder is in the cycle of its epochs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HolderPhase {
-    /// The next miss starts an epoch, and waits for it.
-    Idle,
-    /// The last start failed. The next miss asks for another one, but does not wait for it.
-    Declined,
-    /// A miss has asked for an epoch.
-    Starting { reads_wait_until: Instant },
-    /// The leader knows the holder by this id. The cache may have left the epoch already.
-    Registered(HolderId),
-    /// No further epoch starts.
-    Stopped,
-}
-
-impl HolderState {
-    /// Asks for an epoch if none is running, and waits briefly if its start is likely to succeed.
-    pub(super) async fn request_epoch(&self) {
-        self.phase.send_if_modified(|phase| {
-            let wait = match phase {
-                HolderPhase::Idle => START_WAIT_MAX,
-                HolderPhase::Declined => Duration::ZERO,
-                _ => return false,
-            };
-            *phase = HolderPhase::Starting { reads_wait_until: Instant::now() + wait };
-            true
-        });
-
-        if let HolderPhase::Starting { reads_wait_until } = self.phase()
-            && Instant::now() < reads_wait_until
-        {
-            let start = self.wait_for_phase(|phase| !matches!(phase, HolderPhase::Starting { .. }));
-            let _ = timeout_at(reads_wait_until, start).await;
-        }
-    }
-
-    fn phase(&self) -> HolderPhase {
-        *self.phase.borrow()
-    }
-
-    /// Enters the next phase. Returns false, and does nothing, if the holder has stopped.
-    fn enter(&self, next_phase: HolderPhase) -> bool {
-        self.phase.send_if_modified(|phase| {
-            let is_running = *phase != HolderPhase::Stopped;
-            if is_running {
-                *phase = next_phase;
-            }
-            is_running
-        })
-    }
-
-    async fn wait_for_phase(&self, is_reached: fn(&HolderPhase) -> bool) {
-        let _ = self.phase.subscribe().wait_for(is_reached).await;
-    }
-
-    /// Waits until the cache has left its epoch.
-    async fn wait_for_end(&self) {
-        let mut recalls = self.recalls.subscribe();
-        while self.with_cache(LeaseCache::header).is_some() {
-            let _ = recalls.changed().await;
-        }
-    }
-
-    /// Waits until the kernel can no longer use any name under a dropped lease.
-    async fn wait_for_kernel(&self) {
-        loop {
-            let confirmation = self.confirmed_loans.notified();
-            let wait = self.with_cache(|cache, now| cache.kernel_wait(now));
-            if wait.is_zero() {
-                return;
-            }
-            let _ = timeout(wait, confirmation).await;
-        }
-    }
-}
 
 impl LeaseHolder {
     /// Starts epochs on demand, and renews their leases. Nothing is cached unless this runs.

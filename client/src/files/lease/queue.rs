@@ -1,8 +1,8 @@
 //! Defers a mount's changes under its [delegation](dfs_core::delegation), and stores them later.
 //!
 //! [`ChangeQueue::defer`] predicts a change's reply, and shows its effects in all reads of the
-//! [`LeaseHolder`]. The state machines in `dfs_core` decide what happens next. Here, `state` joins
-//! them under one lock, `worker` uploads, `batch` sends, `failure` retries or drops, and
+//! [`LeaseHolder`]. The state machines in `dfs_core` decide what happens next. `lease_state` joins
+//! them under one lock. Here, `worker` uploads, `batch` sends, `failure` retries or drops, and
 //! `direct` orders the changes that are not deferred (ADR 0093).
 //!
 //! The queue's lock is taken before the cache's. Observers are called under neither.
@@ -10,30 +10,25 @@
 mod batch;
 mod direct;
 mod failure;
-mod state;
 mod wait;
 mod worker;
 
 pub(crate) use direct::SubqueuePosition;
 
-use super::{HolderState, LeaseHolder};
-use crate::files::context::ClientContext;
-use crate::files::download::ReadCache;
+use super::LeaseHolder;
+use crate::files::connection::ClientContext;
 use crate::files::error::ClientError;
-use bytes::Bytes;
-use dfs_core::delegation::{Confirmation, Overlay, SubqueueId, Subqueues};
-use dfs_core::id::{InodeId, OperationId, SessionId};
+use crate::files::lease_state::queue::{QueueItem, QueueState, SharedQueue};
+use crate::files::lease_state::{DeferredChange, HolderState};
+use dfs_core::delegation::{SubqueueId, Subqueues};
+use dfs_core::id::InodeId;
 use dfs_core::limit::{
     BURST_REST, DEFERRED_BYTES_MAX, DEFERRED_CHANGES_MAX, DELEGATION_RETURN_MAX,
 };
-use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{CachedItem, Change, ChangeResult, DelegationMode, Recalls};
-use dfs_transport::lock::Mutex;
-use state::{QueueItem, QueueState};
-use std::fmt;
+use dfs_core::wire::metadata::{CachedItem, ChangeResult, DelegationMode};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 use wait::Predecessors;
 
@@ -51,113 +46,6 @@ pub struct ChangeQueue {
 /// Space for one change in a [`ChangeQueue`].
 #[derive(Debug)]
 pub struct QueueSlot(Option<OwnedSemaphorePermit>);
-
-/// A change that is offered to [`ChangeQueue::defer`].
-pub struct DeferredChange {
-    /// The subqueue, whose earlier changes are stored first.
-    pub subqueue: SubqueueId,
-    /// The change.
-    pub change: Change<()>,
-    /// The whole content of a commit. Empty for other changes.
-    pub content: Bytes,
-    /// The time of the change, which becomes the ctime.
-    pub time: FileTime,
-    /// The operation under which the trash records the change. By default it is a new one.
-    pub operation: Option<OperationId>,
-    /// The session on whose locks the change depends.
-    pub session: Option<SessionId>,
-    /// True for a creation with `O_EXCL`, which a program may use as a lock.
-    pub is_exclusive: bool,
-    /// Keeps the content for reads after the change is stored.
-    pub cache: Arc<ReadCache>,
-    /// Receives the change's outcome.
-    pub observer: Box<dyn ChangeObserver>,
-}
-
-/// Receives the outcome of a deferred change, before any wait for that change ends.
-pub trait ChangeObserver: Send + Sync {
-    /// The change is durable. If it is part of a commit, `confirmation` has the stored revision.
-    fn confirmed(self: Box<Self>, confirmation: Option<&Confirmation>);
-
-    /// The change was dropped. Changes that were folded into one get the same `change`.
-    fn lost(self: Box<Self>, change: &LostChange);
-}
-
-/// A deferred change that could not be stored.
-#[derive(Clone, Debug)]
-pub struct LostChange {
-    /// Its subqueue.
-    pub subqueue: SubqueueId,
-    /// The change.
-    pub change: Change<()>,
-    /// The content of a commit.
-    pub content: Bytes,
-    /// Why this change, or an earlier one that it depends on, has failed.
-    pub cause: Arc<ClientError>,
-}
-
-/// The part of a holder's state that belongs to its queue.
-pub(super) struct SharedQueue {
-    state: Mutex<QueueState>,
-    free_bytes: Arc<Semaphore>,
-    /// Wakes the worker.
-    work: Notify,
-    /// Wakes those who wait for an upload, a batch or a direct change to end.
-    progress: Notify,
-}
-
-impl fmt::Debug for SharedQueue {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("SharedQueue").finish_non_exhaustive()
-    }
-}
-
-impl SharedQueue {
-    pub(super) fn new() -> SharedQueue {
-        SharedQueue {
-            state: Mutex::new(QueueState::new()),
-            free_bytes: Arc::new(Semaphore::new(DEFERRED_BYTES_MAX as usize)),
-            work: Notify::new(),
-            progress: Notify::new(),
-        }
-    }
-
-    pub(super) fn read_overlay<T>(&self, read: impl FnOnce(&Overlay) -> T) -> T {
-        read(&self.state.lock().overlay)
-    }
-
-    pub(super) fn handle_recalls(&self, recalls: &Recalls) {
-        self.state.lock().holder.handle_recalls(recalls);
-        self.work.notify_one();
-    }
-
-    fn notify_all(&self) {
-        self.progress.notify_waiters();
-        self.work.notify_one();
-    }
-}
-
-impl HolderState {
-    /// Returns true if more changes are likely to follow at once.
-    pub(crate) fn is_in_burst(&self) -> bool {
-        self.with_queue(|state, _| state.holder.is_in_burst())
-    }
-
-    /// Calls `action` with the queue and the current time, after ending an outdated delegation.
-    fn with_queue<T>(&self, action: impl FnOnce(&mut QueueState, Duration) -> T) -> T {
-        let mut state = self.queue.state.lock();
-        let was_active = state.holder.active().is_some();
-        let now = self.now();
-        let valid_epoch = self.cache.lock().valid_epoch(now);
-        state.holder.advance(valid_epoch, now);
-
-        let result = action(&mut state, now);
-        if was_active && state.holder.active().is_none() {
-            self.queue.work.notify_one();
-        }
-        result
-    }
-}
 
 impl LeaseHolder {
     /// Sets up the queue of deferred changes. With `None`, the holder asks for no delegations.
@@ -217,7 +105,7 @@ impl ChangeQueue {
         let mut offer = Some(change);
         let result = holder.with_queue(|state, now| {
             let admission = state.admit(&mut holder.cache.lock(), offer.as_ref()?, now)?;
-            Some(state.add(self.client(), offer.take()?, admission, permit, now))
+            Some(state.add(&holder.world, offer.take()?, admission, permit, now))
         })?;
 
         *holder.used_at.lock() = tokio::time::Instant::now();

@@ -5,12 +5,14 @@
 
 use super::Objects;
 use super::put::stored_object;
-use crate::files::download::{DownloadRequest, FileReader, FileRevision};
+use crate::files::change::writer::{FileChange, FileWriter};
+use crate::files::commit::StagedUpload;
 use crate::files::error::ClientError;
-use crate::files::sparse::SparseLayout;
-use crate::files::upload::{StageRequest, StagedUpload};
-use crate::files::writer::{FileChange, FileWriter};
+use crate::files::source::sparse::SparseLayout;
+use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision};
+use crate::files::transfer::upload::StageRequest;
 use bytes::Bytes;
+use dfs_core::limit::HOLES_MAX;
 use dfs_core::limit::MULTIPART_EXTENTS_MAX;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
@@ -117,7 +119,7 @@ impl Objects<'_> {
             return Box::pin(self.put_sparse(Bytes::new(), layout, request, target, None)).await;
         };
 
-        let mut layout = SparseLayout::of_copy(self.0, file, span).await?;
+        let mut layout = SparseLayout::of_revision(self.0, file, span, HOLES_MAX).await?;
         if exceeds_multipart(source, &target) {
             // Give this part its share of the extents that the completed object can have.
             let holes_max = layout.data.len() * MULTIPART_EXTENTS_MAX / file.extents as usize;

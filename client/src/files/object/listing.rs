@@ -131,17 +131,11 @@ impl Objects<'_> {
             };
 
             items.extend(page.items);
-            hidden = hidden.or(page.hidden.0);
+            hidden = hidden.or(page.hidden);
             if !page.more || items.len() >= limit {
                 let more = page.more || items.len() > limit;
                 items.truncate(limit);
-                return Ok(KeyPage {
-                    owner: page.owner,
-                    items,
-                    more,
-                    passed: None,
-                    hidden: hidden.into(),
-                });
+                return Ok(KeyPage { owner: page.owner, items, more, passed: None, hidden });
             }
 
             let (last_key, last_id) =

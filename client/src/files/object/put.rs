@@ -3,15 +3,14 @@
 //! The body can be read only once, and its digests are known only after its last byte.
 
 use super::Objects;
-use crate::files::context::ClientContext;
+use crate::files::change::writer::{FileChange, FileWriter};
+use crate::files::commit::StagedUpload;
+use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::source::Source;
-use crate::files::sparse::SparseLayout;
-use crate::files::upload::{StageRequest, StagedUpload, Stager};
-use crate::files::writer::{FileChange, FileWriter};
+use crate::files::source::sparse::SparseLayout;
+use crate::files::transfer::upload::{StageRequest, Stager};
 use bytes::Bytes;
-use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
-use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AbortUpload, Commit, CommitTarget, Committed, Expect, FileInfo, StoredObject,
 };
@@ -157,19 +156,8 @@ impl<'a, S: Source> BodyUpload<'a, S> {
         let commit = Commit { base: source.map(FileInfo::revision), ..commit };
         let mut change =
             BodyCommit { stager: &mut self.stager, commit, layout, staged: Some(staged) };
-        let mut result = Box::pin(FileWriter::new(self.client).write(&mut change)).await;
 
-        // Retry without a base that has too many extents for format level 2. That level takes no
-        // permissions from it anyway. Large extended attributes can cause the same refusal at any
-        // level, and must not make a copy lose its source's permissions.
-        if matches!(result, Err(ClientError::Refused(Refusal::TooLarge)))
-            && source.is_some_and(|file| file.extended.bytes() <= EXTENDED_ATTRIBUTES_BYTES_MAX)
-        {
-            change.commit.base = None;
-            result = Box::pin(FileWriter::new(self.client).write(&mut change)).await;
-        }
-
-        match result {
+        match Box::pin(FileWriter::new(self.client).write(&mut change)).await {
             Ok(committed) => {
                 // Disarm the abort that dropping the upload would trigger.
                 self.abort_sender = None;

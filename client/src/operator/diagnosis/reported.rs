@@ -596,8 +596,8 @@ fn free_space(summary: &ClusterSummary) -> Remedy {
     };
 
     // Point to the snapshots or the trash, whichever uses more space.
-    if *summary.snapshot_bytes > summary.restorable_bytes {
-        let size = ByteCount(*summary.snapshot_bytes);
+    if summary.snapshot_bytes > summary.restorable_bytes {
+        let size = ByteCount(summary.snapshot_bytes);
         advise(format!("{pending}{add_disk}, or delete snapshots, which hold {size}; list them"))
             .run("snapshot list")
     } else if summary.restorable_bytes > 0 {

@@ -12,7 +12,7 @@ use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal, MirrorRefusal};
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::IdentityError;
 use dfs_transport::peers::CertificateFault;
-use dfs_transport::peers::UnreachableReason::{OwnCertificate, PeerCertificate};
+use dfs_transport::peers::UnreachableReason::{Hello, OwnCertificate, PeerCertificate};
 
 /// The advice for an invitation that does not work.
 pub const NEW_INVITATION: &str = "ask an administrator for a new one: dfs-cli invite --help";
@@ -82,7 +82,7 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::Mirror(refusal)) => mirror_hint(refusal)?,
         ClientError::Refused(Refusal::HomeShared(_)) => {
             "choose another --home; to share the directory, use --no-home and then `dfs-cli \
-             grant`. After `upgrade finalize`, an administrator's grant above the home is allowed"
+             grant`"
         }
         ClientError::Refused(Refusal::Bucket(refusal)) => return bucket_hint(refusal),
         ClientError::Refused(Refusal::Join(refusal)) => join_hint(refusal)?,
@@ -104,6 +104,13 @@ fn hint(error: &ClientError) -> Option<String> {
         // This error's message already says what to do.
         ClientError::Identity(IdentityError::ExposedKey { .. }) => return None,
         ClientError::Identity(_) => "check ca, certificate and key in the cluster file",
+        ClientError::Unreachable {
+            cause: CallError::Unreachable(Hello(Refusal::UnsupportedVersion)),
+            ..
+        } => {
+            "use the release that the cluster runs; one of 0.3.0 or earlier cannot be upgraded, and \
+             the changelog describes how to copy its files"
+        }
         ClientError::Unreachable {
             cause:
                 CallError::Unreachable(
@@ -263,10 +270,7 @@ fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
         MirrorRefusal::TooManySnapshots => {
             "release the held snapshots; see `dfs-cli snapshot list`"
         }
-        MirrorRefusal::NestedRoot => {
-            "see `dfs-cli snapshot list`; existing snapshots can stay after `dfs-cli upgrade finalize`"
-        }
-        MirrorRefusal::Versioning => "see `dfs-cli upgrade finalize --help`",
+        MirrorRefusal::NestedRoot => "see `dfs-cli snapshot list`",
         MirrorRefusal::Superseded => "run the same command again",
         MirrorRefusal::OtherUser | MirrorRefusal::IsCheckpoint => {
             return None;
@@ -377,5 +381,15 @@ mod tests {
         );
         assert!(failure.hint.is_some_and(|hint| hint.contains("--overwrite")));
         assert_eq!(Failure::from(ClientError::Stopped).hint, None);
+    }
+
+    #[test]
+    fn a_cluster_of_an_incompatible_release_is_not_reported_as_down() {
+        let cause = CallError::Unreachable(Hello(Refusal::UnsupportedVersion));
+        let tried = vec!["10.0.0.1:7400".parse().unwrap()];
+        let failure = Failure::from(ClientError::Unreachable { tried, cause });
+
+        assert!(failure.message.contains("releases that cannot work together"));
+        assert!(failure.hint.is_some_and(|hint| hint.contains("changelog")));
     }
 }

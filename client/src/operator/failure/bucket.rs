@@ -1,7 +1,7 @@
 //! Explains why a bucket that looks empty cannot be removed.
 
-use crate::files::bucket::Buckets;
 use crate::files::error::ClientError;
+use crate::files::object::bucket::Buckets;
 use dfs_core::id::InodeId;
 
 impl Buckets<'_> {

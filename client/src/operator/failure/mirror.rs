@@ -4,7 +4,7 @@ use crate::admin::mirror::MirrorError;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{MirrorFailure, MirrorRefusal, Right};
+use dfs_core::wire::metadata::{MirrorFailure, MirrorRefusal};
 
 /// The advice when the source and the target have no identical snapshot to continue from.
 const RESYNC: &str =
@@ -28,12 +28,6 @@ impl From<MirrorError> for Failure {
                      name has only been moved, run `dfs-cli mirror resync DIRECTORY`",
                 )
             }
-            MirrorError::Local(
-                error @ ClientError::Refused(Refusal::AccessDenied { right: Right::Manage, .. }),
-            ) => Failure::from(error).hint(
-                "run `dfs-cli upgrade finalize` at this site; until then, the mirror's user needs \
-                 `manage` to move grants and quotas",
-            ),
             MirrorError::HasTarget(_) => refused("see `dfs-cli mirror status`"),
             MirrorError::Local(error) => error.into(),
             MirrorError::Snapshot(error) => error.into(),

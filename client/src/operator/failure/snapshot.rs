@@ -2,7 +2,7 @@
 
 use crate::admin::rollback::IncompleteRollback;
 use crate::files::error::ErrorKind;
-use crate::files::snapshot::SnapshotError;
+use crate::files::tree::snapshot::SnapshotError;
 use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::wire::metadata::SnapshotRefusal;
 
@@ -14,12 +14,6 @@ impl From<SnapshotError> for Failure {
     fn from(error: SnapshotError) -> Failure {
         match error {
             SnapshotError::Request(cause) => cause.into(),
-            // From format level 3 on, these limits do not refuse an undo snapshot.
-            SnapshotError::NoUndo(SnapshotRefusal::TooMany | SnapshotRefusal::KeepTooMuch) => {
-                let message = "the undo snapshot for this restore is over a limit, which it may \
-                               exceed only after `dfs-cli upgrade finalize`";
-                Failure::new(FailureKind::Refused, message).hint(WITHOUT_UNDO)
-            }
             SnapshotError::NoUndo(SnapshotRefusal::NotSnapshotter) => {
                 Failure::new(FailureKind::Denied, error).hint(WITHOUT_UNDO)
             }

@@ -1,7 +1,7 @@
 //! The report about a bucket.
 
 use crate::operator::report::rfc3339;
-use dfs_core::wire::metadata::{BucketInfo, Versioning};
+use dfs_core::wire::metadata::BucketInfo;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -26,11 +26,7 @@ impl From<&BucketInfo> for BucketReport {
             name: bucket.name.to_string(),
             owner: bucket.owner.clone(),
             created: rfc3339(bucket.created),
-            versioning: match bucket.versioning {
-                Versioning::Off => "off",
-                Versioning::Enabled => "enabled",
-                Versioning::Suspended => "suspended",
-            },
+            versioning: bucket.versioning.into(),
             object_lock: bucket.locking.is_some(),
         }
     }

@@ -31,7 +31,7 @@ pub struct CredentialReport {
     pub host: Option<String>,
     /// When the key's newest certificate, or the invitation, expires, in RFC 3339 format.
     pub expires: Option<String>,
-    /// True if the key may expire later, because it has not been used since `upgrade finalize`.
+    /// True if the key may expire later, because the cluster has not recorded its expiry.
     pub is_expiry_estimated: bool,
 }
 
@@ -65,7 +65,7 @@ impl From<&CredentialInfo> for CredentialReport {
             Maker::Key { name, .. } => Some(name.clone()),
         };
 
-        let expiry = info.expiry.0;
+        let expiry = info.expiry;
         let has_expired = !info.state.has_ended()
             && expiry.is_some_and(|expiry| expiry.has_passed && !expiry.is_estimate);
 
@@ -130,7 +130,6 @@ impl From<&InvitationInfo> for InvitationReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::format::Added;
     use dfs_core::id::KeyId;
     use dfs_core::time::WallTime;
     use dfs_core::wire::metadata::{CredentialState, KeyExpiry};
@@ -144,7 +143,7 @@ mod tests {
                 maker: Maker::Unknown,
                 made: None,
                 host: None,
-                expiry: Added(Some(expiry)),
+                expiry: Some(expiry),
             })
         };
         let past = KeyExpiry { time: WallTime(0), is_estimate: false, has_passed: true };

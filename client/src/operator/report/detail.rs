@@ -206,6 +206,7 @@ fn process_values(report: &NodeReport) -> Vec<(&'static str, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sample::RaftRole;
     use crate::sample::{metadata_node, no_report, report, storage_node};
     use dfs_core::id::Incarnation;
     use dfs_core::liveness::{HealthCause, HealthChange};
@@ -275,9 +276,8 @@ mod tests {
         assert!(json.node.state == "dead" && !json.process.responding, "{json:?}");
 
         // A metadata leader whose log index is unknown shows a question mark for it.
-        let is_leader = true;
         let silent_ms = None;
-        let leader_view = LeaderView::Metadata(metadata_node(1, is_leader, silent_ms));
+        let leader_view = LeaderView::Metadata(metadata_node(1, RaftRole::Leader, silent_ms));
         let leader = NodeDetail { leader_view, report: report("metadata-1") };
         assert!(
             text(&leader).contains(

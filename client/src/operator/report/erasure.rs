@@ -44,8 +44,6 @@ pub struct ErasureReport {
     pub saving_bytes: u64,
     /// The estimated time to code the waiting data; null if rebalancing is off.
     pub eta_ms: Option<u64>,
-    /// The 0.1.0 clients that release 0.2.0 saw in the last week. Empty from format level 3 on.
-    pub old_clients: Vec<String>,
     /// Number of times that two hosts computed different bytes for the same stripe.
     ///
     /// `status` names the nodes for a day afterwards.
@@ -155,7 +153,6 @@ impl ErasureReport {
             saved_bytes: survey.saved_bytes,
             saving_bytes: survey.saving_bytes,
             eta_ms: eta.map(whole_milliseconds),
-            old_clients: survey.old_clients.iter().map(|(name, _)| name.clone()).collect(),
             disagreements: survey.totals.disagreements,
         }
     }

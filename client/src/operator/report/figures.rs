@@ -125,8 +125,8 @@ fn deleted(summary: &ClusterSummary) -> String {
             ByteCount(summary.restorable_bytes)
         ));
     }
-    if *summary.snapshot_bytes > 0 {
-        parts.push(format!("{} in snapshots", ByteCount(*summary.snapshot_bytes)));
+    if summary.snapshot_bytes > 0 {
+        parts.push(format!("{} in snapshots", ByteCount(summary.snapshot_bytes)));
     }
     if summary.pending_deletion_bytes > 0 {
         let obstacle =

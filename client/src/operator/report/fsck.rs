@@ -74,8 +74,8 @@ pub struct FileAtRiskReport {
     /// The kind of reference.
     #[serde(flatten)]
     pub reference: ReferenceReport,
-    /// True if an administrator abandoned the file with `give-up`.
-    pub given_up: bool,
+    /// True if an administrator abandoned the file with `abandon`.
+    pub abandoned: bool,
     /// The file's chunks at risk.
     #[serde(flatten)]
     pub at_risk: ChunksAtRisk,
@@ -84,10 +84,9 @@ pub struct FileAtRiskReport {
 impl From<&FileAtRisk> for FileAtRiskReport {
     fn from(file: &FileAtRisk) -> FileAtRiskReport {
         FileAtRiskReport {
-            // The reference says what owns the data, such as a file or an older version.
-            name: file.reference().map_or(&file.name, |reference| &reference.name).clone(),
-            reference: file.reference().map(|reference| reference.role.into()).unwrap_or_default(),
-            given_up: file.is_given_up(),
+            name: file.reference.name.clone(),
+            reference: file.reference.role.into(),
+            abandoned: file.is_abandoned,
             at_risk: file.totals.into(),
         }
     }

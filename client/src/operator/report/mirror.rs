@@ -146,11 +146,7 @@ impl From<&MirrorStatus> for MirrorReport {
 
         let targets = status.copies.iter().map(|(user, copy)| MirrorTargetReport {
             user: user.clone(),
-            state: match copy.state {
-                MirrorCopyState::Missing => "missing",
-                MirrorCopyState::Assumed => "assumed",
-                MirrorCopyState::Complete => "complete",
-            },
+            state: copy.state.into(),
             lag_ms: whole_milliseconds(status.age(copy.since)),
             interval_ms: copy.interval.map(whole_milliseconds),
             is_late: status.is_late(copy),

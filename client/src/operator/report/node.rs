@@ -107,7 +107,7 @@ impl MetadataNodeReport {
             match_index: node.matched,
             last_contact_ms: node.silent_ms,
             votes: node.votes,
-            host: node.host.0.clone(),
+            host: node.host.clone(),
             fault: node.fault.map(MemberFault::word),
             version: build.map(|build| build.version.to_string()),
             commit: build.and_then(|build| build.commit).map(|commit| commit.to_string()),

@@ -10,8 +10,7 @@ use serde::Serialize;
 pub struct ReferenceReport {
     /// The kind of reference: `file`, `older_version`, `part`, `held`, `trash`, `displaced`,
     /// `upload` or `snapshot`.
-    #[serde(rename = "keeper")]
-    pub reference: Option<&'static str>,
+    pub reference: &'static str,
     /// The S3 version id of an older version.
     pub version_id: Option<String>,
     /// The S3 upload id of a part.
@@ -25,8 +24,7 @@ pub struct ReferenceReport {
 impl From<ReferenceRole> for ReferenceReport {
     fn from(role: ReferenceRole) -> ReferenceReport {
         // Every report names the kind. Only versions, upload parts and held files also have ids.
-        let report =
-            ReferenceReport { reference: Some(role.kind().key()), ..ReferenceReport::default() };
+        let report = ReferenceReport { reference: role.kind().key(), ..ReferenceReport::default() };
         match role {
             ReferenceRole::OlderVersion(version) => {
                 ReferenceReport { version_id: Some(version.to_string()), ..report }
@@ -44,9 +42,9 @@ impl From<ReferenceRole> for ReferenceReport {
     }
 }
 
-/// One line of the output of `give-up`.
+/// One line of the output of `abandon`.
 #[derive(Debug, Serialize, JsonSchema)]
-pub struct GiveUpReport {
+pub struct AbandonReport {
     /// The reference's full path.
     pub name: String,
     /// The reference.

@@ -10,7 +10,7 @@ use serde::Serialize;
 /// The scans of all metadata and storage nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ScansReport {
-    /// The scans, by node. Nodes running 0.2.0 report none.
+    /// The scans, by node.
     pub scans: Vec<ScanReport>,
     /// The names of the nodes that did not respond.
     pub unreachable: Vec<String>,

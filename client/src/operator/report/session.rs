@@ -93,7 +93,7 @@ impl SessionReport {
             id: inode.0,
             name,
             deleted: !is_linked,
-            cached: *is_cached,
+            cached: is_cached,
             locks: locks.into_iter().map(LockReport::from).collect(),
         };
 

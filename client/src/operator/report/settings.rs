@@ -1,8 +1,6 @@
 //! The report about the settings of a cluster.
 
-use dfs_core::settings::{
-    CLUSTER_SETTINGS, ClusterSetting, ClusterSettings, SettingUnit, write_quorum,
-};
+use dfs_core::settings::{CLUSTER_SETTINGS, ClusterSetting, ClusterSettings, write_quorum};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -55,10 +53,7 @@ impl SettingReport {
             key: setting.name,
             value,
             default: setting.default(),
-            unit: match setting.unit {
-                SettingUnit::Count => "count",
-                SettingUnit::Milliseconds => "ms",
-            },
+            unit: setting.unit.into(),
             min: setting.min,
             max: setting.max,
             constraint: setting.relation,

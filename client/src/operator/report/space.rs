@@ -5,7 +5,7 @@ use crate::files::tree::Tree;
 use crate::operator::failure::Failure;
 use dfs_core::name::NameBytes;
 use dfs_core::unit::{ByteCount, count};
-use dfs_core::wire::metadata::{ClusterSummary, QuotaEffect, ReferenceKind, ReferenceNames, Usage};
+use dfs_core::wire::metadata::{ClusterSummary, ReferenceKind, ReferenceNames, Usage};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -16,7 +16,6 @@ pub struct ReferenceUsageReport {
     pub name: String,
     /// The kind: `file`, `older_version`, `part`, `held`, `trash`, `displaced`, `upload` or
     /// `snapshot`.
-    #[serde(rename = "keeper")]
     pub reference: &'static str,
     /// Number of references of this kind.
     pub count: u64,
@@ -71,11 +70,7 @@ pub async fn reference_usage(
 
 /// Returns a usage report with zero counts for one kind of reference.
 fn empty_usage(name: &NameBytes, kind: ReferenceKind) -> ReferenceUsageReport {
-    let quota = match kind.quota_effect() {
-        QuotaEffect::Used => "used",
-        QuotaEffect::Reserved => "reserved",
-        QuotaEffect::Exempt => "exempt",
-    };
+    let quota = kind.quota_effect().into();
 
     let (_singular, plural) = kind.words();
     let name = name.or_root().to_string();
@@ -112,8 +107,7 @@ pub struct SpaceReport {
     pub snapshot_bytes: u64,
     /// The size of the data that is erasure coded.
     pub coded_bytes: u64,
-    /// The usage of each kind of reference that the caller may list. Null without `--keepers`.
-    #[serde(rename = "keepers")]
+    /// The usage of each kind of reference that the caller may list. Null without `--references`.
     pub references: Option<Vec<ReferenceUsageReport>>,
 }
 
@@ -162,12 +156,12 @@ impl From<ClusterSummary> for SpaceReport {
         SpaceReport {
             usable: SpaceFigures::new(summary.usable.total_bytes, summary.usable.free_bytes),
             disks: SpaceFigures::new(summary.capacity_bytes, summary.available_bytes),
-            reclaimable_bytes: *summary.reclaimable_bytes,
+            reclaimable_bytes: summary.reclaimable_bytes,
             replication: summary.replication,
             files: summary.files,
             file_bytes: summary.file_bytes,
             restorable_bytes: summary.restorable_bytes,
-            snapshot_bytes: *summary.snapshot_bytes,
+            snapshot_bytes: summary.snapshot_bytes,
             coded_bytes: summary.coding.map_or(0, |totals| totals.coded_bytes),
             references: None,
         }
@@ -183,7 +177,7 @@ const OWN_DIRECTORIES_MAX: usize = 50;
 pub async fn own_spaces(client: &Client) -> Result<Vec<(String, SpaceFigures)>, Failure> {
     let user = client.users().who_am_i().await?.user;
     let mut grants = client.grants().usable_by(&user).await?;
-    grants.sort_by_key(|grant| (Some(grant.directory) != *user.home, grant.name.clone()));
+    grants.sort_by_key(|grant| (Some(grant.directory) != user.home, grant.name.clone()));
     grants.dedup_by_key(|grant| grant.directory);
 
     let mut rows = Vec::new();

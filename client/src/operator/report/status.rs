@@ -95,7 +95,7 @@ impl StatusReport {
             chunks: summary.chunks,
             open_uploads: summary.open_uploads,
             restorable_bytes: summary.restorable_bytes,
-            snapshot_bytes: *summary.snapshot_bytes,
+            snapshot_bytes: summary.snapshot_bytes,
             pending_deletion_bytes: summary.pending_deletion_bytes,
             unknown_bytes: summary.unknown_bytes,
             deletion_waits_for: summary.freeing_waits.map(|wait| wait.to_string()),

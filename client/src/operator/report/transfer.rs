@@ -1,10 +1,10 @@
 //! Reports about uploads and downloads of local files.
 
+use derive_more::AddAssign;
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::ops::AddAssign;
 
 /// The result of uploading or downloading one file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -51,7 +51,7 @@ pub struct TransferTotalsReport {
 }
 
 /// The attributes that a copy left out. Each field counts files and directories.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema, AddAssign)]
 pub struct Omissions {
     /// Entries whose owner or group differs from the source.
     pub owners: u64,
@@ -65,15 +65,4 @@ pub struct Omissions {
     pub directory_modes: u64,
     /// Entries with extended attributes that no option can preserve, such as NFSv4 ACLs.
     pub unsupported: u64,
-}
-
-impl AddAssign for Omissions {
-    fn add_assign(&mut self, other: Omissions) {
-        self.owners += other.owners;
-        self.acls += other.acls;
-        self.extended_attributes += other.extended_attributes;
-        self.privileges += other.privileges;
-        self.directory_modes += other.directory_modes;
-        self.unsupported += other.unsupported;
-    }
 }

@@ -20,7 +20,7 @@ pub struct UsageReport {
     pub directories: u64,
     /// The stored bytes of older versions, parts and held files. Quotas count them too.
     ///
-    /// Null unless the directory is a bucket, or has a quota or grants. `du --keepers` works for
+    /// Null unless the directory is a bucket, or has a quota or grants. `du --references` works for
     /// every directory.
     pub kept_bytes: Option<u64>,
     /// The bytes that open uploads have reserved. Null if `kept_bytes` is null.
@@ -95,8 +95,8 @@ impl From<&QuotaInfo> for QuotaReport {
         QuotaReport {
             directory: format!("{}/", info.directory),
             id: info.inode.0,
-            user: info.user.0.clone(),
-            unused_bytes: *info.unused_bytes,
+            user: info.user.clone(),
+            unused_bytes: info.unused_bytes,
             limit_bytes: info.quota.bytes,
             used_bytes: info.used.bytes,
             reserved_bytes: info.reserved.bytes,

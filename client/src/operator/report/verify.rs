@@ -15,10 +15,8 @@ pub struct VerifyReport {
     /// Number of other references that were verified.
     ///
     /// These are older versions, parts, held files, the trash, displaced bytes and open uploads.
-    #[serde(rename = "other_keepers")]
     pub other_references: u64,
     /// Number of references that were skipped, because the caller may not read them.
-    #[serde(rename = "denied_keepers")]
     pub denied_references: u64,
     /// Number of files that other clients permanently deleted during the verification.
     pub deleted_files: u64,
@@ -29,7 +27,7 @@ pub struct VerifyReport {
     /// Number of chunks that can be neither read nor decoded.
     pub lost_chunks: u64,
     /// Number of lost chunks whose references were abandoned. `lost_chunks` excludes them.
-    pub given_up_chunks: u64,
+    pub abandoned_chunks: u64,
     /// Number of replicas that uploads or repair still have to make.
     ///
     /// This includes replacements for the bad replicas that an earlier `verify` reported.
@@ -60,7 +58,7 @@ impl VerifyReport {
             files: results.files,
             other_references: results.others.values().sum(),
             denied_references: results.denied,
-            given_up_chunks: results.given_up_chunks,
+            abandoned_chunks: results.abandoned_chunks,
             deleted_files: results.gone,
             file_bytes: results.bytes,
             chunks: results.chunks,

@@ -50,7 +50,6 @@ pub struct ChunkAnswer {
     /// The name of the chunk, and how many live replicas it has.
     pub chunk: Vec<String>,
     /// The first few files, older versions and other references that use the chunk's blob.
-    #[serde(rename = "keepers")]
     pub references: Vec<String>,
     /// What the chunk's repair is waiting for; empty if it is not waiting.
     pub waits: Vec<String>,
@@ -68,7 +67,7 @@ impl ChunkAnswer {
         let ChunkAnswer { chunk, references, waits, next, nodes, receipts } = self;
         vec![
             ("chunk", chunk),
-            ("keepers", references),
+            ("used by", references),
             ("waits", waits),
             ("next", next),
             ("nodes", nodes),

@@ -96,7 +96,7 @@ pub fn balance_progress(repair: &RepairSummary) -> String {
         ),
     };
 
-    if let Some(backlog) = *repair.balance_left {
+    if let Some(backlog) = repair.balance_left {
         text += &format!("; about {} and {} left", ByteCount(backlog.bytes), span(backlog.time));
     }
     text

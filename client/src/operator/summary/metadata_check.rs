@@ -22,7 +22,7 @@ impl MetadataCheck {
 
         if totals.unavailable > 0 {
             let message = format!("{} no live copy", chunks_have(totals.unavailable));
-            let hint = "`dfs-cli why NAME` shows where the copies were; `dfs-cli give-up` clears \
+            let hint = "`dfs-cli why NAME` shows where the copies were; `dfs-cli abandon` clears \
                         the alarm if they are lost";
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }

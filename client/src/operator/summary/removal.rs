@@ -1,7 +1,7 @@
 //! The messages of a deletion: the confirmation prompt and the result.
 
 use crate::admin::selection::Selection;
-use crate::files::removal::Removal;
+use crate::files::change::removal::Removal;
 use crate::operator::failure::{Failure, FailureKind, check_complete};
 use dfs_core::name::NameBytes;
 use dfs_core::unit::{ByteCount, count};

@@ -28,10 +28,10 @@ impl VerificationReport {
                 count(self.denied, "file", "files")
             );
         }
-        if self.given_up_chunks > 0 {
+        if self.abandoned_chunks > 0 {
             text += &format!(
-                "{} given up\n",
-                count(self.given_up_chunks, "lost chunk is", "lost chunks are")
+                "{} abandoned\n",
+                count(self.abandoned_chunks, "lost chunk is", "lost chunks are")
             );
         }
         if self.copies_to_make > 0 {
@@ -63,7 +63,7 @@ impl VerificationReport {
                 format!("{} no intact copy{place}", count(lost_chunks, "chunk has", "chunks have"));
             let hint = "start storage nodes that had copies; repair also combines damaged ones. If \
                         `fsck` still lists the files in a few minutes, upload them again or use \
-                        `dfs-cli give-up`";
+                        `dfs-cli abandon`";
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
 

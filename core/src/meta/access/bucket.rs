@@ -1,7 +1,6 @@
 //! Creates, removes and lists buckets, and decides who may do that.
 
 use super::{Access, Permit, bucket_setting, reserved_name, user};
-use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
 use crate::meta::cluster::{allotment, privilege};
@@ -47,7 +46,7 @@ pub fn create(
         _ if request.adopts => return Err(Refusal::NotFound.into()),
         _ => None,
     };
-    if tx.has(Behaviour::ReservedNames) && !tx.request.is_privileged {
+    if !tx.request.is_privileged {
         reserved_name::check_bucket(&tx.state, request, &tx.request.user)?;
     }
 
@@ -164,8 +163,7 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     }
     // Only an administrator may keep the files, because they would no longer count against the
     // owner's quota. A mirror's round must follow its source.
-    let is_round = tx.has(Behaviour::MirrorsMarkedDirectories)
-        && fence::is_round_in(tx, InodeId::ROOT, InodeId::ROOT)?;
+    let is_round = fence::is_round_in(tx, InodeId::ROOT, InodeId::ROOT)?;
     if request.keeps_files && account.is_some() && !tx.request.is_privileged && !is_round {
         return Err(Refusal::NotPermitted.into());
     }
@@ -314,7 +312,7 @@ impl Access<'_> {
         Ok(FoundBucket {
             info: BUCKETS.referred(self.view, id)?,
             rights,
-            has_grant_below: has_grant_below.into(),
+            has_grant_below,
             cors: record.settings.cors,
             public: public_grants,
         })

@@ -5,7 +5,6 @@
 
 use super::{grant, user};
 use crate::encoding;
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::{
     BUCKET_SETTINGS_BYTES_MAX, DIRECTORY_GRANTS_MAX, LIFECYCLE_RULES_MAX, POLICY_GRANTS_MAX,
@@ -47,7 +46,7 @@ pub fn change(
             let is_owner_removed =
                 revocation::is_revoked(&tx.state, &Revoked::User(bucket.owner.clone()))?
                     || privilege::is_withdrawn(&tx.state, &ownership)?;
-            if is_owner_removed && tx.has(Behaviour::UserSettings) {
+            if is_owner_removed {
                 acl.remove(&Principal::User(bucket.owner.clone()));
             } else {
                 acl.insert(Principal::User(bucket.owner.clone()), Rights::ALL);
@@ -99,11 +98,9 @@ fn keep_mirror_grants(
     record: &SettingsRecord,
     new_acl: &mut BucketAcl,
 ) -> Result<(), MetadataError> {
-    if tx.has(Behaviour::MirrorsMarkedDirectories) {
-        for (principal, rights) in acl(&tx.state, bucket, record)? {
-            if fence::is_mirror_grant(&tx.state, bucket, &principal)? {
-                new_acl.insert(principal, rights);
-            }
+    for (principal, rights) in acl(&tx.state, bucket, record)? {
+        if fence::is_mirror_grant(&tx.state, bucket, &principal)? {
+            new_acl.insert(principal, rights);
         }
     }
     Ok(())
@@ -149,8 +146,6 @@ pub fn set_versioning(
         if usage::of_tree(&tx.state, bucket.directory)?.linked > 0 {
             return Err(BucketRefusal::HasHardLinks.into());
         }
-        // Check that versioning would not conflict with a mirror.
-        fence::check_versioning(tx, bucket.directory)?;
         tx.counters.versioned_buckets += 1;
     }
 
@@ -331,9 +326,6 @@ impl GrantEditor {
     }
 
     /// Withdraws the rights that a policy added.
-    ///
-    /// A directory may have left the bucket at an older format level. Its change is not reported,
-    /// because the caller may have no right to see its new path.
     fn withdraw(
         &mut self,
         tx: &mut Transaction<'_>,
@@ -348,7 +340,8 @@ impl GrantEditor {
                 inodes::get(&tx.state, directory)?.is_some_and(|record| record.links() > 0);
             if is_in_tree && mark::above(&tx.state, directory)?.0.contains(&bucket) {
                 self.change(tx, directory, &grant.principal, Rights::NONE, grant.added)?;
-            } else if is_in_tree && tx.has(Behaviour::PoliciesFollowPaths) {
+            } else if is_in_tree {
+                // Report no change outside the bucket: the caller may not see that path.
                 policy::withdraw(tx, &grant)?;
             }
         }

@@ -1,7 +1,6 @@
 //! Lists all credentials, and applies the revocations that storage nodes return after a recovery.
 
 use super::{Access, grant, user, withdrawal};
-use crate::format::{Added, Behaviour, FormatLevel};
 use crate::id::{InodeId, KeyId};
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::cluster::revocation::{self, RecordRevocations};
@@ -36,13 +35,11 @@ pub fn record_revocations(
     tx: &mut Transaction<'_>,
     command: &RecordRevocations,
 ) -> Result<u64, MetadataError> {
-    // Note which entries are new before recording them. Older format levels delete nothing.
+    // Note which entries are new before recording them.
     let mut new_entries = Vec::new();
-    if tx.has(Behaviour::AllCredentialsRevoked) {
-        for entry in &command.entries {
-            if !revocation::is_revoked(&tx.state, entry)? {
-                new_entries.push(entry);
-            }
+    for entry in &command.entries {
+        if !revocation::is_revoked(&tx.state, entry)? {
+            new_entries.push(entry);
         }
     }
 
@@ -113,15 +110,12 @@ struct CredentialPage<'v> {
 impl Access<'_> {
     /// Returns one page of the credentials. `now` is the leader's wall-clock time.
     ///
-    /// The page has only the kinds and states that a client of `client_level` can decode.
-    ///
     /// # Errors
     /// The caller is not an administrator.
     pub fn list_credentials(
         &self,
         request: &ListCredentials,
         now: WallTime,
-        client_level: FormatLevel,
     ) -> Result<Vec<CredentialInfo>, MetadataError> {
         self.require_admin()?;
 
@@ -158,13 +152,11 @@ impl Access<'_> {
             _ => page.add_grants(InodeId(0))?,
         }
 
-        if client_level.has(Behaviour::ListsPrivileges) {
-            match &request.after {
-                Some(CredentialId::Membership(last)) => page.add_memberships(last.user.clone())?,
-                _ => page.add_memberships(String::new())?,
-            }
-            page.mark_disabled()?;
+        match &request.after {
+            Some(CredentialId::Membership(last)) => page.add_memberships(last.user.clone())?,
+            _ => page.add_memberships(String::new())?,
         }
+        page.mark_disabled()?;
 
         page.add_expiries(now)?;
         Ok(page.credentials)
@@ -197,7 +189,7 @@ impl CredentialPage<'_> {
                 maker: origin.maker,
                 made: Some(origin.made),
                 host: origin.host,
-                expiry: Added(None),
+                expiry: None,
             },
             None => CredentialInfo {
                 credential,
@@ -205,7 +197,7 @@ impl CredentialPage<'_> {
                 maker: Maker::Unknown,
                 made: None,
                 host: None,
-                expiry: Added(None),
+                expiry: None,
             },
         };
 
@@ -325,10 +317,10 @@ impl CredentialPage<'_> {
     fn add_expiries(&mut self, now: WallTime) -> Result<(), StateError> {
         for info in &mut self.credentials {
             if let Some((key, _)) = info.credential.held_key() {
-                info.expiry.0 = expiry::of_key(self.view, key, now)?;
+                info.expiry = expiry::of_key(self.view, key, now)?;
             } else if let Credential::Invitation(invitation) = &info.credential {
                 let time = invitation.expires;
-                info.expiry.0 = Some(KeyExpiry { time, is_estimate: false, has_passed: false });
+                info.expiry = Some(KeyExpiry { time, is_estimate: false, has_passed: false });
             }
         }
         Ok(())

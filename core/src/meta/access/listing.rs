@@ -10,7 +10,7 @@ use crate::meta::commit::open_upload;
 use crate::meta::state::REMOVED;
 use crate::meta::table::{MetadataError, PageBudget};
 use crate::meta::tree::{deleted, level, listing};
-use crate::model::Right;
+use crate::model::{NameMatch, Right};
 use crate::name::NameBytes;
 use crate::time::ClusterTime;
 use crate::wire::metadata::{
@@ -24,8 +24,7 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the directory, and has no grant below it.
     pub fn list_level(&self, request: &ListLevel) -> Result<EntryPage, MetadataError> {
-        let is_prefix = true;
-        if let Some(path) = self.snapshot_path(request.start, &request.prefix, is_prefix)? {
+        if let Some(path) = self.snapshot_path(request.start, &request.prefix, NameMatch::Prefix)? {
             return self.list_level_in_snapshots(&path, request.after.as_ref(), request.limit);
         }
 
@@ -69,8 +68,7 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the directory of the prefix, and has no grant below it.
     pub fn list(&self, request: &ListFiles) -> Result<EntryPage, MetadataError> {
-        let is_prefix = true;
-        if let Some(path) = self.snapshot_path(InodeId::ROOT, &request.prefix, is_prefix)? {
+        if let Some(path) = self.snapshot_path(InodeId::ROOT, &request.prefix, NameMatch::Prefix)? {
             return self.list_in_snapshots(&path, request);
         }
 

@@ -1,10 +1,8 @@
 //! Decides who may lock a file, and who sees sessions and their locks.
 
 use super::{Access, Permit};
-use crate::format::Behaviour;
 use crate::id::{InodeId, SessionId};
 use crate::limit::CHECKED_INODES_MAX;
-use crate::meta::cluster::upgrade;
 use crate::meta::inode::{inodes, reservation};
 use crate::meta::session::cached::{self, CachedClaim};
 use crate::meta::session::{claim, expired, lifetime};
@@ -66,17 +64,12 @@ impl Access<'_> {
         for (inode, locks) in expired::locks_of(self.view, request.session, &self.requester.user)? {
             self.require_open(inode, needed_for(&locks))?;
         }
-        if upgrade::format_level(self.view)?.has(Behaviour::ChecksHeldFiles) {
-            self.check_held_files(request.session)?;
-        }
+        self.check_held_files(request.session)?;
         Ok(Permit::ALL)
     }
 
     /// Checks that the caller may still open the files that its expired session held without locks.
-    ///
-    /// # Errors
-    /// The caller may neither read nor write one of them.
-    pub fn check_held_files(&self, session: SessionId) -> Result<(), MetadataError> {
+    fn check_held_files(&self, session: SessionId) -> Result<(), MetadataError> {
         let own_session = EXPIRED_SESSIONS
             .get(self.view, session)?
             .filter(|expired| expired.record.user == self.requester.user);

@@ -93,8 +93,7 @@ fn forbidden_locks(
         return Ok(None);
     };
 
-    let is_privileged = false;
-    let access = Access::with(view, Requester::read(view, &record.user, is_privileged)?);
+    let access = Access::with(view, Requester::read(view, &record.user)?);
     let Some(rights) = access.on_inode(inode)?.map(|permit| permit.rights) else { return Ok(None) };
 
     let may_open = rights.has(Right::Read) || rights.has(Right::Write);

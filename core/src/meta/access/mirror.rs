@@ -19,7 +19,7 @@ use crate::wire::metadata::{MirrorStatus, RunnerClaim, ShowMirror, TraceInode, T
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn all_mirrors(view: &dyn StateReader) -> Result<Vec<MirrorStatus>, MetadataError> {
-    let mirror_count = *query::counters(view)?.mirrors;
+    let mirror_count = query::counters(view)?.mirrors;
     let mut roots = ROOTS.range(..).scan();
     let mut mirrors = Vec::new();
 
@@ -53,8 +53,8 @@ fn status(view: &dyn StateReader, root: InodeId) -> Result<MirrorStatus, Metadat
         has_versions,
         now: counters.time,
         activity: None,
-        wall_time: None.into(),
-        copies: copies.into(),
+        wall_time: None,
+        copies,
     })
 }
 

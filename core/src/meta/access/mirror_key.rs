@@ -1,7 +1,6 @@
 //! The requests that a mirror's key may send. See ADR 0108.
 //!
-//! The leader checks this list before it serves a request, so it holds at every format level.
-//! Grants apply in addition.
+//! The leader checks this list before it serves a request. Grants apply in addition.
 
 use crate::meta::cluster::access_key::is_mirror_user;
 use crate::meta::table::{MetadataError, StateReader};

@@ -3,10 +3,8 @@
 mod listing;
 
 use super::{Access, Permit};
-use crate::format::{Behaviour, FormatLevel};
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::LIST_PAGE_MAX;
-use crate::meta::cluster::upgrade;
 use crate::meta::inode::past_view::Snapshot;
 use crate::meta::record::SetupEntryRecord;
 use crate::meta::snapshot::{catalog, setup};
@@ -75,7 +73,7 @@ impl Access<'_> {
     /// Returns one page of what a current or former target has stored about the setup.
     ///
     /// # Errors
-    /// The caller neither runs the mirror nor is an administrator, or the format level is too low.
+    /// The caller neither runs the mirror nor is an administrator.
     pub fn show_recorded_setup(
         &self,
         request: ShowRecordedSetup,
@@ -85,10 +83,6 @@ impl Access<'_> {
         self.may_use_recorded_setup(root)?;
         path::check_start(view, root)?;
 
-        let level = upgrade::format_level(view)?;
-        if !level.has(Behaviour::MirrorSetups) {
-            return Err(Refusal::LevelTooLow { needed: FormatLevel::THIRD, level }.into());
-        }
         let Some(record) = SETUPS.get(view, root)? else { return Ok(RecordedPage::default()) };
 
         let mut page = match request.part {

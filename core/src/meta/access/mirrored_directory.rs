@@ -4,10 +4,8 @@
 
 use super::{Access, bucket, bucket_setting};
 use crate::encoding;
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::{DIRECTORY_PAIRS_MAX, LIST_PAGE_MAX};
-use crate::meta::cluster::upgrade;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::past_view::Snapshot;
 use crate::meta::inode::{account, fence, grants, mark};
@@ -82,8 +80,7 @@ fn withdraw_grants(
 ///
 /// A bucket cannot lose its name. Only the mirror of a whole file system has buckets below it.
 pub fn release_bucket(tx: &mut Transaction<'_>, path: &FilePath) -> Result<(), MetadataError> {
-    if tx.has(Behaviour::MirrorsMarkedDirectories)
-        && *tx.counters.mirrors > 0
+    if tx.counters.mirrors > 0
         && fence::is_round_in(tx, InodeId::ROOT, InodeId::ROOT)?
         && let NameLookup::Found(_, EntryTarget::Directory(id)) = path::look(&tx.state, path)?
         && BUCKETS.contains(&tx.state, id)?
@@ -122,10 +119,6 @@ impl Access<'_> {
         &self,
         path: &FilePath,
     ) -> Result<Option<(InodeId, TargetRole)>, MetadataError> {
-        if !upgrade::format_level(self.view)?.has(Behaviour::MirrorsMarkedDirectories) {
-            return Ok(None);
-        }
-
         let target = fence::target_above(self.view, path::last_directory(self.view, path)?)?;
         Ok(target.filter(|(_, role)| role.user == self.requester.user))
     }
@@ -144,8 +137,7 @@ impl Access<'_> {
     /// Returns one page of a target's marked directories, with their originals.
     ///
     /// # Errors
-    /// The directory is not a target, the caller is neither its user nor an administrator, or the
-    /// format level is too low.
+    /// The directory is not a target, or the caller is neither its user nor an administrator.
     pub fn list_marked_copies(
         &self,
         ListMarkedCopies { root, after, limit }: ListMarkedCopies,
@@ -154,12 +146,6 @@ impl Access<'_> {
         let role = target_role(self.view, root)?;
         if !self.owns(&role.user) {
             return Err(MirrorRefusal::OtherUser.into());
-        }
-
-        let level = upgrade::format_level(self.view)?;
-        let needed = Behaviour::MirrorsMarkedDirectories.level();
-        if level < needed {
-            return Err(Refusal::LevelTooLow { needed, level }.into());
         }
 
         let original_of = |copy: InodeId| -> Result<Option<InodeId>, StateError> {

@@ -26,7 +26,7 @@ impl Access<'_> {
         key: &[u8],
         right: Right,
     ) -> Result<Option<Snapshot>, MetadataError> {
-        if *query::counters(self.view)?.mirrors == 0 || !BUCKETS.contains(self.view, bucket)? {
+        if query::counters(self.view)?.mirrors == 0 || !BUCKETS.contains(self.view, bucket)? {
             return Ok(None);
         }
 

@@ -17,7 +17,9 @@ use crate::meta::state::{ROOTS, SNAPSHOT_NAMES, SNAPSHOTS};
 use crate::meta::table::{MetadataError, PageBudget, ReadScope, StateError};
 use crate::meta::tree::listing::TreeWalk;
 use crate::meta::tree::path::{self, NameLookup};
-use crate::model::{FilePath, FileTarget, ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
+use crate::model::{
+    FilePath, FileTarget, ListEntry, NameMatch, Right, Rights, SNAPSHOTS_DIRECTORY,
+};
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
@@ -78,7 +80,7 @@ impl PageBuilder {
             // With the snapshot's prefix, the name is too long. End the page here. If the page is
             // empty, report the name in `passed`, so that the client can resume after it.
             self.page.more = true;
-            *self.page.passed =
+            self.page.passed =
                 self.page.entries.is_empty().then(|| PassedName::TooLong(name.clone()));
             return false;
         };
@@ -102,7 +104,7 @@ impl PageBuilder {
 
         // An empty page has no last entry to resume from, so `passed` gives the client a cursor.
         let needs_cursor = self.page.more && self.page.entries.is_empty();
-        *self.page.passed = needs_cursor.then_some(PassedName::Absent(name));
+        self.page.passed = needs_cursor.then_some(PassedName::Absent(name));
         !self.page.more
     }
 }
@@ -190,7 +192,7 @@ impl Access<'_> {
         &self,
         start: InodeId,
         text: &'p [u8],
-        is_prefix: bool,
+        name_match: NameMatch,
     ) -> Result<Option<SnapshotPath<'p>>, MetadataError> {
         let mut end = 0;
         for component in text.split_inclusive(|byte| *byte == b'/') {
@@ -199,7 +201,9 @@ impl Access<'_> {
 
             let is_snapshots_directory = match component.strip_suffix(b"/") {
                 Some(name) => name == SNAPSHOTS_DIRECTORY.as_bytes(),
-                None => !is_prefix && component == SNAPSHOTS_DIRECTORY.as_bytes(),
+                None => {
+                    name_match == NameMatch::Whole && component == SNAPSHOTS_DIRECTORY.as_bytes()
+                }
             };
             // The name is special only in a directory that has snapshots (`ROOTS`), and never for
             // S3 gateway requests (`is_signed`).

@@ -1,7 +1,7 @@
 //! Answers queries about single files, and about the cluster.
 
 use super::{Access, Permit};
-use crate::format::{Added, FormatLevel};
+use crate::format::FormatLevel;
 use crate::id::{GroupIndex, InodeId, NodeId, Revision};
 use crate::limit::{CHUNKS_PER_GROUP, LOCATE_BLOBS_MAX};
 use crate::location::Domains;
@@ -18,7 +18,8 @@ use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::{attribute, path, replication};
 use crate::model::{
-    Event, FileInfo, FilePath, FileTarget, ListEntry, NodeMode, Replication, Right, Rights,
+    Event, FileInfo, FilePath, FileTarget, ListEntry, NameMatch, NodeMode, Replication, Right,
+    Rights,
 };
 use crate::refusal::Refusal;
 use crate::repair::DegradedBlobs;
@@ -30,7 +31,7 @@ use std::collections::BTreeMap;
 
 /// The reply for a target that does not exist, or an id that the caller may not see.
 pub(super) const NOT_FOUND: FoundEntry =
-    FoundEntry { entry: None, rights: Rights::NONE, is_sealed: false, is_read_only: Added(false) };
+    FoundEntry { entry: None, rights: Rights::NONE, is_sealed: false, is_read_only: false };
 
 /// Restrictions on writing to a file or directory, regardless of the caller's rights.
 #[derive(Default)]
@@ -69,7 +70,7 @@ impl Access<'_> {
         let WriteRestrictions { is_sealed, is_read_only } =
             self.write_restrictions(target, rights)?;
         let rights = if is_read_only { rights.without(Right::Write.into()) } else { rights };
-        Ok(FoundEntry { entry, rights, is_sealed, is_read_only: is_read_only.into() })
+        Ok(FoundEntry { entry, rights, is_sealed, is_read_only })
     }
 
     /// Returns the restrictions on writing to `target`, which need not exist.
@@ -83,7 +84,7 @@ impl Access<'_> {
         // Skip the lookups in a cluster without versioned buckets and mirrors.
         let counters = query::counters(self.view)?;
         let may_be_sealed = counters.versioned_buckets > 0 && !rights.is_empty();
-        let may_be_read_only = *counters.mirrors > 0 && rights.has(Right::Write);
+        let may_be_read_only = counters.mirrors > 0 && rights.has(Right::Write);
         if !may_be_sealed && !may_be_read_only {
             return Ok(WriteRestrictions::default());
         }
@@ -116,8 +117,7 @@ impl Access<'_> {
     /// Looks up a path that leads into snapshots. Returns `None` for any other target.
     fn find_in_snapshot(&self, target: &FileTarget) -> Result<Option<FoundEntry>, MetadataError> {
         let FileTarget::Path(FilePath { start, name, .. }) = target else { return Ok(None) };
-        let is_prefix = false;
-        let Some(path) = self.snapshot_path(*start, name.as_bytes(), is_prefix)? else {
+        let Some(path) = self.snapshot_path(*start, name.as_bytes(), NameMatch::Whole)? else {
             return Ok(None);
         };
         self.find_in_snapshots(&path, name).map(Some)

@@ -2,10 +2,7 @@
 //!
 //! This could happen by creating a bucket with that name, or through a grant above a new user's
 //! home.
-//!
-//! `apply` makes these checks with [`Behaviour::ReservedNames`].
 
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::cluster::revocation;
 use crate::meta::inode::{description, fence, grants, inodes, mark};
@@ -38,7 +35,7 @@ pub(super) fn check_bucket(
 /// Neither do an administrator's grants above the home, such as that for a login server.
 pub(super) fn check_home(
     tx: &Transaction<'_>,
-    AddUser { name, home }: &AddUser,
+    AddUser { name, home, .. }: &AddUser,
 ) -> Result<(), MetadataError> {
     let Some(home) = home else { return Ok(()) };
     let path = home.directory.clone().into();
@@ -56,16 +53,13 @@ pub(super) fn check_home(
 
     for id in mark::above(view, deepest_directory)?.0.into_iter().filter(|id| *id != InodeId::ROOT)
     {
-        let trusts_administrators =
-            tx.has(Behaviour::HomesBelowGrants) && Some(id) != existing_home;
+        let trusts_administrators = Some(id) != existing_home;
 
         for principal in grants::on(view, id)?.0.into_keys() {
             if trusts_administrators && is_by_administrator(view, id, &principal)? {
                 continue;
             }
-            if tx.has(Behaviour::MirrorsMarkedDirectories)
-                && fence::is_mirror_grant(view, id, &principal)?
-            {
+            if fence::is_mirror_grant(view, id, &principal)? {
                 continue;
             }
             if is_foreign(view, id, &principal, name)? {

@@ -123,7 +123,7 @@ impl Access<'_> {
             page.push(if permit.rights.has(Right::List) {
                 info
             } else {
-                SnapshotInfo { files: 0, bytes: 0, data_bytes: None.into(), ..info }
+                SnapshotInfo { files: 0, bytes: 0, data_bytes: 0, ..info }
             });
         }
         Ok(page)

@@ -10,7 +10,7 @@ use crate::meta::inode::inodes;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::recount;
 use crate::meta::tree::usage::{self, WriteLimits};
-use crate::model::{FileTarget, Right, SnapshotRefusal};
+use crate::model::{FileTarget, NameMatch, Right, SnapshotRefusal};
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
@@ -24,9 +24,8 @@ impl Access<'_> {
     /// The caller may not list the target, or it does not exist.
     pub fn show_usage(&self, request: &ShowUsage) -> Result<TargetUsage, MetadataError> {
         // Usage is not available for paths inside snapshots.
-        let is_prefix = false;
         if let FileTarget::Path(path) = &request.target
-            && self.snapshot_path(path.start, path.name.as_bytes(), is_prefix)?.is_some()
+            && self.snapshot_path(path.start, path.name.as_bytes(), NameMatch::Whole)?.is_some()
         {
             return Err(SnapshotRefusal::NoUsage.into());
         }

@@ -1,7 +1,6 @@
 //! Adds, removes and lists users, and changes their groups.
 
 use super::{Access, reserved_name};
-use crate::format::Behaviour;
 use crate::limit::{CHANGED_MEMBERS_MAX, LIST_PAGE_MAX, RETENTION_DAYS_MAX, USER_GROUPS_MAX};
 use crate::meta::cluster::{access_key, origin, privilege, revocation};
 use crate::meta::inode::{account, grants};
@@ -13,8 +12,7 @@ use crate::meta::tree::{directory, quota};
 use crate::model::{
     ANONYMOUS, AddUser, ChangeUser, ChangedUser, ClearHome, CredentialId, EVERYONE, EventPlace,
     FileTarget, GroupMembership, Home, MakeDirectory, MirrorRefusal, Principal, Privilege, Quota,
-    RemoveUser, Revoked, Rights, SetBucketLimit, SetMembership, SetNote, SetQuota, SetUpUser,
-    UserSettings,
+    RemoveUser, Revoked, Rights, SetBucketLimit, SetMembership, SetNote, SetQuota, UserSettings,
 };
 use crate::refusal::Refusal;
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
@@ -22,30 +20,20 @@ use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
 /// The permissions of a new home directory, if its user has a Unix owner.
 const HOME_MODE: u32 = 0o700;
 
-/// Adds a user with default settings. Returns its home directory, if it gets one.
+/// Adds a user. Returns its home directory, if it gets one.
 pub fn add(
     tx: &mut Transaction<'_>,
     request: &AddUser,
 ) -> Result<Option<EventPlace>, MetadataError> {
-    set_up(tx, &SetUpUser { user: request.clone(), settings: UserSettings::default() })
-}
-
-/// Adds a user with the given settings. Returns its home directory, if it gets one.
-pub fn set_up(
-    tx: &mut Transaction<'_>,
-    SetUpUser { user: request, settings }: &SetUpUser,
-) -> Result<Option<EventPlace>, MetadataError> {
-    let AddUser { name, home } = request;
+    let AddUser { name, home, settings } = request;
     check_settings(settings)?;
     check_usable(&tx.state, name)?;
     if USERS.contains(&tx.state, name.clone())? {
         return Err(Refusal::UserExists { user: name.clone() }.into());
     }
-    if tx.has(Behaviour::ReservedNames) {
-        reserved_name::check_home(tx, request)?;
-    }
+    reserved_name::check_home(tx, request)?;
 
-    let record = UserRecord { settings: (*settings).into(), ..UserRecord::default() };
+    let record = UserRecord { settings: *settings, ..UserRecord::default() };
     tx.put(USERS, name.clone(), &record);
 
     // Create the home directory. If it is new and the user has a Unix owner, make it private.
@@ -68,11 +56,9 @@ pub fn set_up(
     }
     grants::set(tx, home, &Principal::User(name.clone()), Rights::ALL)?;
 
-    // Newer format levels also record the home, and put it under the user's overall quota.
-    if tx.has(Behaviour::UserSettings) {
-        tx.put(USERS, name.clone(), &UserRecord { home: Some(home).into(), ..record });
-        account::update(tx, name)?;
-    }
+    // Record the home, and put it under the user's overall quota.
+    tx.put(USERS, name.clone(), &UserRecord { home: Some(home), ..record });
+    account::update(tx, name)?;
 
     Ok(Some(EventPlace::new(home, make_home.path.name.as_bytes())))
 }
@@ -84,7 +70,7 @@ pub fn change(
 ) -> Result<ChangedUser, MetadataError> {
     let ChangeUser { ref name, owner, quota, lock_days, is_disabled, home } = *request;
     let record = existing(&tx.state, name)?;
-    let before = *record.settings;
+    let before = record.settings;
     let after = UserSettings {
         owner: owner.unwrap_or(before.owner),
         quota: before.quota.changed(quota),
@@ -93,8 +79,8 @@ pub fn change(
         is_mirror: before.is_mirror,
     };
     check_settings(&after)?;
-    if tx.has(Behaviour::DisablesAdministrators) {
-        request.check_sender(&tx.request.user)?;
+    if is_disabled == Some(true) && *name == tx.request.user {
+        return Err(Refusal::OwnAccess.into());
     }
 
     // A new home directory must exist.
@@ -104,7 +90,7 @@ pub fn change(
     tx.put(
         USERS,
         name.clone(),
-        &UserRecord { settings: after.into(), home: home.or(*record.home).into(), ..record },
+        &UserRecord { settings: after, home: home.or(record.home), ..record },
     );
     account::update(tx, name)?;
 
@@ -124,8 +110,8 @@ pub fn change(
 /// Executes [`ClearHome`].
 pub fn clear_home(tx: &mut Transaction<'_>, request: &ClearHome) -> Result<(), MetadataError> {
     let record = existing(&tx.state, &request.user)?;
-    if *record.home == Some(request.directory) {
-        tx.put(USERS, request.user.clone(), &UserRecord { home: None.into(), ..record });
+    if record.home == Some(request.directory) {
+        tx.put(USERS, request.user.clone(), &UserRecord { home: None, ..record });
         account::update(tx, &request.user)?;
     }
     Ok(())
@@ -184,11 +170,9 @@ pub fn remove(
 
 /// Deletes the record and the access keys of a user whose name is revoked.
 pub(super) fn delete(tx: &mut Transaction<'_>, name: &str) -> Result<(), MetadataError> {
-    if tx.has(Behaviour::ListsPrivileges) {
-        for group in tx.get(USERS, name.to_owned())?.unwrap_or_default().groups {
-            let membership = GroupMembership { user: name.to_owned(), group };
-            origin::delete(tx, CredentialId::Membership(membership));
-        }
+    for group in tx.get(USERS, name.to_owned())?.unwrap_or_default().groups {
+        let membership = GroupMembership { user: name.to_owned(), group };
+        origin::delete(tx, CredentialId::Membership(membership));
     }
 
     tx.delete(USERS, name.to_owned());
@@ -254,10 +238,6 @@ fn record_membership(
     membership: GroupMembership,
     is_member: bool,
 ) -> Result<(), MetadataError> {
-    if !tx.has(Behaviour::ListsPrivileges) {
-        return Ok(());
-    }
-
     let credential = CredentialId::Membership(membership.clone());
     if is_member {
         origin::set_to_caller(tx, credential)?;

@@ -27,7 +27,7 @@ pub(super) fn reduce(
             if let Some(mut record) = tx.get(USERS, name.clone())?
                 && record.settings.lock_days > limit
             {
-                record.settings.0.lock_days = limit;
+                record.settings.lock_days = limit;
                 tx.put(USERS, name.clone(), &record);
                 user::limit_object_locks(tx, name, limit)?;
             }
@@ -40,7 +40,7 @@ pub(super) fn reduce(
         Privilege::Login(name) => {
             if !revocation::is_revoked(&tx.state, &Revoked::User(name.clone()))? {
                 let mut record = tx.get(USERS, name.clone())?.unwrap_or_default();
-                record.settings.0.is_disabled = true;
+                record.settings.is_disabled = true;
                 tx.put(USERS, name.clone(), &record);
             }
         }

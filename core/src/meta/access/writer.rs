@@ -30,7 +30,7 @@ impl Access<'_> {
         if files.len() > CHECKED_INODES_MAX {
             return Err(Refusal::TooLarge.into());
         }
-        if *query::counters(self.view)?.mirrors == 0 {
+        if query::counters(self.view)?.mirrors == 0 {
             return Ok(None);
         }
 

@@ -5,7 +5,6 @@
 //! deleted.
 
 use crate::erasure::coded_bytes;
-use crate::format::Behaviour;
 use crate::id::{BlobNumber, GroupIndex};
 use crate::limit::{
     DISPLACED_BYTES_PER_BACKUP, DISPLACED_PART_PER_BACKUP, FREED_BLOBS_PER_HEARTBEAT_MAX,
@@ -32,12 +31,10 @@ pub fn free(tx: &mut Transaction<'_>, freed: FreedBlob) -> Result<(), StateError
     } else {
         let record = BLOBS.referred(&tx.state, number)?;
         let position = FREED.bounds(&tx.state)?.next;
-        if tx.has(Behaviour::CountsReclaimable) {
-            let offset = tx.counters.trash.freed_offset;
-            let bytes = disk_bytes(tx, number, &record, freed.bytes)?;
-            tx.put(FREED_OFFSETS, position, &offset);
-            tx.counters.trash.freed_offset = offset.wrapping_add(bytes);
-        }
+        let offset = tx.counters.trash.freed_offset;
+        let bytes = disk_bytes(tx, number, &record, freed.bytes)?;
+        tx.put(FREED_OFFSETS, position, &offset);
+        tx.counters.trash.freed_offset = offset.wrapping_add(bytes);
 
         let state = BlobState::Freed { position };
         tx.put(BLOBS, number, &BlobRecord { state, ..record });
@@ -116,7 +113,7 @@ pub fn freed_blobs(
 /// Returns the total size in bytes of the freed blobs from queue position `from` on.
 ///
 /// The result is exact if at most `rows_max` blobs precede or follow that position. Otherwise it is
-/// estimated from their disk space. Below format level 3, it then covers only `rows_max` blobs.
+/// estimated from their disk space.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -143,7 +140,7 @@ pub fn listed_bytes(view: &dyn StateReader, from: u64, rows_max: usize) -> Resul
     Ok(estimate.max(page_bytes(from..bounds.next)?))
 }
 
-/// Returns the disk space of the freed blobs from queue position `from` on. Zero below level 3.
+/// Returns the disk space of the freed blobs from queue position `from` on.
 pub fn listed_disk_bytes(view: &dyn StateReader, from: u64) -> Result<u64, StateError> {
     let end_offset = query::counters(view)?.trash.freed_offset;
     let position = from.max(FREED.bounds(view)?.first);

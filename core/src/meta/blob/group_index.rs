@@ -307,8 +307,8 @@ impl Transaction<'_> {
         // A data group and its parity group store the same coding state, so count only the former.
         if !id.1.is_parity() {
             self.counters.coding.replace(
-                old_group.as_ref().and_then(|record| *record.coding),
-                group.and_then(|record| *record.coding),
+                old_group.as_ref().and_then(|record| record.coding),
+                group.and_then(|record| record.coding),
             );
         }
 

@@ -78,19 +78,12 @@ fn of_group(
     // For erasure-coded data, also locate the parity chunks.
     let mut parity = None;
     if !index.is_parity()
-        && let Some(Coding { stage, shape, .. }) = *group.coding
+        && let Some(Coding { stage, shape, .. }) = group.coding
     {
         let GroupLocations { epoch, chunks, holders, .. } =
             of_group(view, blob, index.parity(), generations)?;
         parity = Some(ParityLocations { stage, shape, epoch, chunks, holders });
     }
 
-    Ok(GroupLocations {
-        blob,
-        group: index,
-        epoch: group.current().epoch,
-        chunks,
-        holders,
-        parity: parity.into(),
-    })
+    Ok(GroupLocations { blob, group: index, epoch: group.current().epoch, chunks, holders, parity })
 }

@@ -81,13 +81,13 @@ pub fn add(
         let mut record = BLOBS.referred(&tx.state, number)?;
 
         // If only snapshots have kept the blob so far, stop counting its bytes for them.
-        if *tx.counters.snapshot_roots > 0
+        if tx.counters.snapshot_roots > 0
             && BlobUsers::of(number, &record).next(&tx.state)?.is_none()
         {
             let length = record.length().unwrap_or(0);
             let roots = snapshot_roots_using(&tx.state, number)?;
             if !roots.is_empty() {
-                *tx.counters.snapshot_bytes -= length;
+                tx.counters.snapshot_bytes -= length;
             }
             for root in roots {
                 count_snapshot_bytes(tx, root, -length.cast_signed())?;
@@ -136,7 +136,7 @@ pub fn remove(
     // If no file version uses the blob any more, free it. If snapshots still need it, charge its
     // bytes to them instead.
     if BlobUsers::of(number, &record).next(&tx.state)?.is_none() {
-        let roots = if *tx.counters.snapshot_roots > 0 {
+        let roots = if tx.counters.snapshot_roots > 0 {
             snapshot_roots_using(&tx.state, number)?
         } else {
             Vec::new()
@@ -147,7 +147,7 @@ pub fn remove(
                 FreedBlob { blob: record.id(number), groups: record.groups(), bytes: length },
             )?;
         } else {
-            *tx.counters.snapshot_bytes += length;
+            tx.counters.snapshot_bytes += length;
         }
         for root in roots {
             count_snapshot_bytes(tx, root, length.cast_signed())?;
@@ -183,7 +183,7 @@ pub fn remove_past(
     }
 
     if roots.is_empty() {
-        *tx.counters.snapshot_bytes -= bytes;
+        tx.counters.snapshot_bytes -= bytes;
         freed::free(tx, FreedBlob { blob: record.id(number), groups: record.groups(), bytes })
     } else {
         Ok(())
@@ -257,7 +257,7 @@ pub fn set_redundancy(
 
         // Convert an erasure-coded group back to replicas if coding does not suit the new
         // redundancy.
-        if let Some(coding) = *group.coding
+        if let Some(coding) = group.coding
             && !(2..=LIKE_COPIES).contains(&new_replication)
         {
             tx.set_coding(

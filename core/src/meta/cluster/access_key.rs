@@ -142,7 +142,7 @@ pub fn usable(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKeyRecor
 /// [`BucketRefusal::NoSuchAccessKey`], [`BucketRefusal::SecretLost`].
 pub fn access_key(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKey, MetadataError> {
     let AccessKeyRecord { info, fingerprint, encrypted } = usable(view, id)?;
-    // Release 0.2.0 let a mirror's user create access keys.
+    // A mirror's user never signs S3 requests.
     if is_mirror_user(view, &info.user)? {
         return Err(BucketRefusal::NoSuchAccessKey.into());
     }

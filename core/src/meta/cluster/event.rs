@@ -64,29 +64,19 @@ pub fn add_daily(
 
 /// Returns up to [`EVENTS_PAGE_MAX`] events with their numbers, starting at number `first`.
 ///
-/// `level` is the newest format level that the reader knows. Events that it cannot decode are left
+/// `level` is the newest format level that the reader knows. The settings of later levels are left
 /// out.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn events(
     view: &dyn StateReader,
-    mut first: u64,
+    first: u64,
     level: FormatLevel,
 ) -> Result<Vec<(u64, Event)>, StateError> {
-    let mut events = Vec::new();
-    // Refill the page after filtering, because a short page tells the reader that it has all
-    // events.
-    loop {
-        let page = EVENTS.rows(view, first..u64::MAX, EVENTS_PAGE_MAX - events.len())?;
-        let Some((last, _)) = page.last() else { return Ok(events) };
-        first = last + 1;
-
-        for (number, mut event) in
-            page.into_iter().filter(|(_, event)| event.decision.level() <= level)
-        {
-            event.decision.limit_to(level);
-            events.push((number, event));
-        }
+    let mut events = EVENTS.rows(view, first..u64::MAX, EVENTS_PAGE_MAX)?;
+    for (_, event) in &mut events {
+        event.decision.limit_to(level);
     }
+    Ok(events)
 }

@@ -3,8 +3,7 @@
 //! The leader records a key's first certificate, and a renewed one once it is in use. The rows stay
 //! for as long as their keys are listed, even through a recovery. See ADR 0108.
 
-use super::{admission, upgrade};
-use crate::format::FormatLevel;
+use super::admission;
 use crate::health::{EXPIRY_WARNING, Problem};
 use crate::id::{KeyId, Role};
 use crate::limit::CERTIFICATE_VALIDITY_MS;
@@ -43,7 +42,7 @@ pub fn record(tx: &mut Transaction<'_>, command: &RecordExpiry) -> Result<(), Me
     Ok(())
 }
 
-/// Returns true if [`RecordExpiry`] is possible, and would change the key's expiry.
+/// Returns true if [`RecordExpiry`] would change the key's expiry.
 ///
 /// # Errors
 /// The state cannot be read.
@@ -52,8 +51,7 @@ pub fn is_expiry_new(
     key: KeyId,
     expires: WallTime,
 ) -> Result<bool, StateError> {
-    Ok(upgrade::format_level(view)? >= FormatLevel::THIRD
-        && KEY_EXPIRIES.get(view, key)? < Some(expires.0)
+    Ok(KEY_EXPIRIES.get(view, key)? < Some(expires.0)
         && admission::accepted_holder(view, key)?.is_some())
 }
 
@@ -89,11 +87,6 @@ pub fn of_key(
 /// # Errors
 /// The state cannot be read.
 pub fn scan_expiries(view: &dyn StateReader, now: WallTime) -> Result<ExpiryScan, StateError> {
-    // Below level 3, no renewal could end a warning.
-    if upgrade::format_level(view)? < FormatLevel::THIRD {
-        return Ok(ExpiryScan::default());
-    }
-
     let mut warning = None;
     let mut notice = None;
     let mut key_count = 0;
@@ -111,7 +104,7 @@ pub fn scan_expiries(view: &dyn StateReader, now: WallTime) -> Result<ExpiryScan
         }
 
         let user = USERS.get(view, holder.name.clone())?;
-        let settings = user.map(|user| *user.settings).unwrap_or_default();
+        let settings = user.map(|user| user.settings).unwrap_or_default();
         let is_essential = holder.role == Role::Admin || settings.is_mirror;
         if settings.is_disabled || !(is_essential || is_near) {
             continue;

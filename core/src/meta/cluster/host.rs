@@ -5,7 +5,6 @@
 
 use super::storage_nodes::StorageNodes;
 use super::{event, invitation, issuer, origin, returned_lists, revocation};
-use crate::format::Behaviour;
 use crate::id::{KeyId, NodeId, NodeName, Role};
 use crate::limit::{HOST_NODES_MAX, JOINED_NODES_MAX, TROUBLED_NODES_MAX};
 use crate::location::Location;
@@ -276,14 +275,11 @@ pub fn record_holder(
             }
 
             // Retire the old key. A metadata node's key is special, because it signed the
-            // revocation lists that storage nodes return after a recovery. From format level 2 on
-            // it is revoked, but those signatures stay valid for now. At level 1, an operator must
-            // revoke it.
+            // revocation lists that storage nodes return after a recovery. It is revoked, but
+            // those signatures stay valid for now.
             if holder.role != Role::Metadata {
                 retire_key(tx, old_key)?;
-            } else if tx.has(Behaviour::AllCredentialsRevoked)
-                && revocation::revoke(tx, &Revoked::Key(old_key))?
-            {
+            } else if revocation::revoke(tx, &Revoked::Key(old_key))? {
                 returned_lists::keep_signatures(tx, old_key)?;
             }
         } else if host.nodes.len() > HOST_NODES_MAX {
@@ -317,10 +313,8 @@ pub fn present_key(
 pub fn put_holder(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) {
     tx.put(HOLDERS, key, holder);
     // A key belongs in only one table, so remove it from the other two.
-    if tx.has(Behaviour::KeyAdmission) {
-        tx.delete(USED_KEYS, key);
-        tx.delete(WAITING_KEYS, key);
-    }
+    tx.delete(USED_KEYS, key);
+    tx.delete(WAITING_KEYS, key);
 }
 
 /// Marks a node's id as taken, so that [`allocate_id`] never returns it.
@@ -499,9 +493,7 @@ pub fn remove(
 /// Its record moves to `USED_KEYS`, so that the credentials it created can still be traced to it.
 fn retire_key(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), MetadataError> {
     revocation::revoke(tx, &Revoked::Key(key))?;
-    if tx.has(Behaviour::CredentialOrigins)
-        && let Some(holder) = tx.get(HOLDERS, key)?
-    {
+    if let Some(holder) = tx.get(HOLDERS, key)? {
         tx.put(USED_KEYS, key, &KeyHolder { host: None, ..holder });
     }
     tx.delete(HOLDERS, key);

@@ -1,9 +1,6 @@
 //! Records which key made each credential, and on which host.
-//!
-//! Nothing is recorded at format levels without [`Behaviour::CredentialOrigins`].
 
 use super::revocation::is_revoked;
-use crate::format::Behaviour;
 use crate::id::KeyId;
 use crate::limit::HOST_USER_KEYS_MAX;
 use crate::meta::record::OriginRecord;
@@ -20,10 +17,8 @@ pub fn set(
     maker: Maker,
     made: WallTime,
 ) -> Result<(), StateError> {
-    if tx.has(Behaviour::CredentialOrigins) {
-        let host = ORIGINS.get(&tx.state, id.clone())?.and_then(|earlier| earlier.host);
-        tx.put(ORIGINS, id, &OriginRecord { maker, made, time: tx.counters.time, host });
-    }
+    let host = ORIGINS.get(&tx.state, id.clone())?.and_then(|earlier| earlier.host);
+    tx.put(ORIGINS, id, &OriginRecord { maker, made, time: tx.counters.time, host });
     Ok(())
 }
 
@@ -31,10 +26,6 @@ pub fn set(
 ///
 /// If the caller uses an access key, the maker of that key is recorded instead.
 pub fn set_to_caller(tx: &mut Transaction<'_>, id: CredentialId) -> Result<(), StateError> {
-    if !tx.has(Behaviour::CredentialOrigins) {
-        return Ok(());
-    }
-
     let maker = caller(tx)?;
     set(tx, id, maker, tx.request.received)
 }
@@ -52,9 +43,7 @@ pub fn caller(tx: &Transaction<'_>) -> Result<Maker, StateError> {
 
 /// Deletes the origin of a credential. Call it when the credential itself is deleted.
 pub fn delete(tx: &mut Transaction<'_>, id: CredentialId) {
-    if tx.has(Behaviour::CredentialOrigins) {
-        tx.delete(ORIGINS, id);
-    }
+    tx.delete(ORIGINS, id);
 }
 
 /// Returns true if the key that made a credential is no longer valid, or its user is removed.

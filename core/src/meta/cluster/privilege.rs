@@ -4,7 +4,6 @@
 //! ADR 0081.
 
 use super::{returned_lists, revocation};
-use crate::format::Behaviour;
 use crate::meta::state::{REVOKED, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Privilege, Revoked};
@@ -33,10 +32,6 @@ pub fn record_change<V: Into<u32>>(
     before: V,
     after: V,
 ) -> Result<(), MetadataError> {
-    if !tx.has(Behaviour::ListsPrivileges) {
-        return Ok(());
-    }
-
     let limit: u32 = after.into();
     let latest = latest_change(&tx.state, &privilege)?;
 

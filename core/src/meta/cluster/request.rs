@@ -46,17 +46,13 @@ pub fn once<T: Serialize + DeserializeOwned>(
         if user != tx.request.user {
             return Err(Refusal::Malformed.into());
         }
-        return Ok(encoding::decode_at(*level, &result).map_err(|_| REQUESTS.damaged(key.id))?);
+        return Ok(encoding::decode_at(level, &result).map_err(|_| REQUESTS.damaged(key.id))?);
     }
 
     let outcome = execute(tx)?;
     let (result, level) = encoding::encode_at(tx.state.level, &outcome);
-    let record = RequestRecord {
-        at: tx.counters.time,
-        user: tx.request.user.clone(),
-        result,
-        level: level.into(),
-    };
+    let record =
+        RequestRecord { at: tx.counters.time, user: tx.request.user.clone(), result, level };
     keep(tx, key.id, &record)?;
     Ok(outcome)
 }

@@ -8,7 +8,6 @@
 //!   storage node needs them.
 
 use super::{event, query};
-use crate::format::Behaviour;
 use crate::id::{Incarnation, KeyId, NodeId};
 use crate::meta::record::{RecoveryRecord, ReplacedSigners};
 use crate::meta::state::{RECOVERY, REPLACED_SIGNERS, Transaction};
@@ -112,10 +111,8 @@ fn end_signer_wait(
 
 /// Records a recovery at `at`. Clients then wait for all storage nodes' revocation lists.
 pub fn await_all(tx: &mut Transaction<'_>, at: WallTime) -> Result<(), StateError> {
-    if tx.has(Behaviour::KeyAdmission) {
-        let awaited = storage_nodes(&tx.state)?;
-        tx.put(RECOVERY, (), &RecoveryRecord { at, admin: None, awaited });
-    }
+    let awaited = storage_nodes(&tx.state)?;
+    tx.put(RECOVERY, (), &RecoveryRecord { at, admin: None, awaited });
     Ok(())
 }
 

@@ -7,7 +7,6 @@
 //! be merged in any order.
 
 use super::{issuer, origin};
-use crate::format::Behaviour;
 use crate::id::KeyId;
 use crate::limit::{
     ADMIN_REVOCATIONS_MAX, REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX,
@@ -56,7 +55,6 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
 
     // A revoked key no longer waits for admission.
     if let Revoked::Key(key) = *revoked
-        && tx.has(Behaviour::KeyAdmission)
         && WAITING_KEYS.contains(&tx.state, key)?
     {
         tx.delete(WAITING_KEYS, key);
@@ -73,13 +71,9 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
 pub fn remember_deleted(tx: &mut Transaction<'_>, deleted: &Revoked) -> Result<(), MetadataError> {
     // The cluster itself is privileged too, but has no credential.
     let is_administrator = tx.request.is_privileged && tx.request.credential.is_some();
-    let entries_max = if is_administrator && tx.has(Behaviour::ListsPrivileges) {
-        ADMIN_REVOCATIONS_MAX
-    } else {
-        USER_REVOCATIONS_MAX
-    };
+    let entries_max = if is_administrator { ADMIN_REVOCATIONS_MAX } else { USER_REVOCATIONS_MAX };
 
-    if tx.has(Behaviour::AllCredentialsRevoked) && tx.counters.revocations < entries_max {
+    if tx.counters.revocations < entries_max {
         revoke(tx, deleted)?;
     }
     Ok(())

@@ -10,7 +10,7 @@ use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{NodeMode, RaiseLevel};
 use crate::refusal::Refusal;
 
-/// Returns the cluster's format level, or the first level before initialisation.
+/// Returns the cluster's format level, or the oldest level before initialisation.
 ///
 /// # Errors
 /// The state cannot be read.

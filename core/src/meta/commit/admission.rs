@@ -1,11 +1,10 @@
 //! Admits uploads, based on the quotas above their targets and the limits of their users.
 
 use super::upload;
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::blob::allocation::{self, Allocation, PlaceGroup};
 use crate::meta::blob::charge;
-use crate::meta::cluster::{query, upgrade};
+use crate::meta::cluster::query;
 use crate::meta::inode::{fence, inodes, mark, quota};
 use crate::meta::record::{Amount, InodePlace, MarkedDirectories};
 use crate::meta::state::{SESSIONS, Transaction};
@@ -65,9 +64,7 @@ impl ChargedTarget {
                 let mut target = of_file(*id)?;
                 // Add the lowest quota to the credit: an overwrite needs no free space, whatever
                 // other uploads have reserved. The commit checks the quota.
-                if target.credit.bytes > 0
-                    && upgrade::format_level(view)?.has(Behaviour::ChargesData)
-                {
+                if target.credit.bytes > 0 {
                     target.credit.bytes +=
                         i128::from(quota::lowest_bytes(view, &target.marked)?.unwrap_or(0));
                 }
@@ -140,7 +137,7 @@ fn mirrors_above(
     view: &dyn StateReader,
     target: &UploadTarget,
 ) -> Result<Vec<(InodeId, Mirror)>, MetadataError> {
-    if *query::counters(view)?.mirrors == 0 {
+    if query::counters(view)?.mirrors == 0 {
         return Ok(Vec::new());
     }
 

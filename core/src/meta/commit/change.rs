@@ -7,6 +7,7 @@ use super::{extent_map, multipart, small_file, upload};
 use crate::id::{InodeId, Revision};
 use crate::limit::EDITED_FILE_BYTES_MAX;
 use crate::meta::blob::completion;
+use crate::meta::inode::version::ContentChange;
 use crate::meta::inode::{bucket, description, facts, inodes, quota, version};
 use crate::meta::record::{ExtentTotals, InodeBody, InodeRecord};
 use crate::meta::session::claim;
@@ -184,17 +185,19 @@ fn edit(
 
     let replaces_all_content =
         commit.mode == CommitMode::Replace && commit.base.is_none_or(|base| base.inode != id);
-    let body = version::set(tx, id, Some(&old), version, *redundancy, replaces_all_content)?;
+    let content_change =
+        if replaces_all_content { ContentChange::Overwrite } else { ContentChange::Edit };
+    let body = version::set(tx, id, Some(&old), version, *redundancy, content_change)?;
 
     // Update the inode. A merge only defragments the file, so it does not count as a change.
     let previous = Some(Revision { inode: id, commit: current.commit });
     let old_totals = current.totals();
     let mut record = InodeRecord { body, ..old };
-    facts::change(tx, &mut record, commit.attributes);
+    facts::change(&mut record, commit.attributes);
     let has_new_revision =
         record.version().map(|version| version.commit) != previous.map(|previous| previous.commit);
     if has_new_revision {
-        facts::drop_outdated(tx, &mut record.extended);
+        facts::drop_outdated(&mut record.extended);
     }
     if commit.mode != CommitMode::Merge {
         record.touch(tx.request.time);

@@ -29,7 +29,7 @@ pub fn add_page(tx: &mut Transaction<'_>, request: &MapUpload) -> Result<(), Met
     }
 
     let mut upload = tx.get(UPLOADS, request.nonce)?.ok_or(Refusal::UploadGone)?;
-    let mut map = match *upload.map {
+    let mut map = match upload.map {
         old_map if request.mapped_bytes == 0 => {
             discard(tx, old_map);
             ExtentMap { version: tx.draw_commit(), count: 0, data_bytes: 0, end: 0 }
@@ -59,7 +59,7 @@ pub fn add_page(tx: &mut Transaction<'_>, request: &MapUpload) -> Result<(), Met
     }
     editor.finish_page(tx)?;
 
-    *upload.map = Some(map);
+    upload.map = Some(map);
     tx.put(UPLOADS, request.nonce, &upload);
     Ok(())
 }
@@ -67,7 +67,7 @@ pub fn add_page(tx: &mut Transaction<'_>, request: &MapUpload) -> Result<(), Met
 /// Detaches the map from an open upload, so that its rows outlast the upload.
 pub fn take(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<Option<ExtentMap>, StateError> {
     let mut upload = UPLOADS.referred(&tx.state, nonce)?;
-    let map = upload.map.0.take();
+    let map = upload.map.take();
     tx.put(UPLOADS, nonce, &upload);
     Ok(map)
 }

@@ -6,19 +6,17 @@
 use super::checked::CheckedCommit;
 use super::new_content::NewContent;
 use super::new_file::{self, CompletedUpload, NewFile, NewPlace};
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::{
     COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN, PARTS_MAX,
 };
 use crate::meta::inode::facts::NewAttributes;
 use crate::meta::inode::version::FoundVersion;
-use crate::meta::inode::{
-    bucket, extent, extent_removal, facts, inodes, kept_index, mark, retention, usage,
-};
+use crate::meta::inode::{bucket, extent, extent_removal, facts, inodes, mark, retention, usage};
 use crate::meta::record::{Amount, ExtentRecord, InodeBody, KeptAs, MultipartRecord, ObjectRecord};
 use crate::meta::state::{
-    ENDED_MULTIPARTS, INODES, MULTIPARTS, PARTS, QuotaAllowance, Transaction, VERSION_PARTS,
+    ENDED_MULTIPARTS, INODES, KEPT_AS, MULTIPARTS, PARTS, QuotaAllowance, Transaction,
+    VERSION_PARTS,
 };
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::{object, path, versioning};
@@ -57,7 +55,7 @@ pub fn create(
     }
 
     // Validate the attributes, the object lock and the path length. The results are discarded.
-    facts::check_size(tx, &properties.extended)?;
+    facts::check_size(&properties.extended)?;
     retention::start(tx, &mut ObjectRecord::default(), Some(&bucket), properties.lock)?;
     bucket.name.directory().join(key.name.as_bytes()).map_err(|_| Refusal::NameTooLong)?;
 
@@ -113,9 +111,7 @@ pub fn store_part(
             .create(tx, content)?;
     tx.put(PARTS, row, &part_file.id);
 
-    if tx.has(Behaviour::ChargesData) {
-        credit_replaced(tx, &part.upload.key)?;
-    }
+    credit_replaced(tx, &part.upload.key)?;
 
     // Index the part's file by its bucket, key and upload.
     let index_row = KeptAs::part(
@@ -124,7 +120,7 @@ pub fn store_part(
         part.upload.id,
         part.number.into(),
     );
-    kept_index::add(tx, part_file.id, &index_row);
+    tx.put(KEPT_AS, part_file.id, &index_row);
 
     let PartInfo { digests, modified, .. } = read_part(&tx.state, part.number, part_file.id)?.0;
     Ok(Committed {
@@ -226,10 +222,6 @@ fn common_source(
     tx: &Transaction<'_>,
     parts: &[JoinedPart],
 ) -> Result<Option<NewAttributes>, StateError> {
-    if !tx.has(Behaviour::KeepsFilesPrivate) {
-        return Ok(None);
-    }
-
     let mut common: Option<NewAttributes> = None;
     for part in parts {
         let record = inodes::referred(&tx.state, part.id)?;

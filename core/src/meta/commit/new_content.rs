@@ -1,7 +1,6 @@
 //! Builds a file's new version from a commit's upload, ranges and base revision.
 
 use super::checked::CheckedCommit;
-use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX};
 use crate::meta::blob::uses;
@@ -247,8 +246,7 @@ impl<'c> NewContent<'c> {
         let size = self.commit.size;
         let edited_ranges: RangeSet<u64> =
             self.commit.ranges.iter().map(|range| range.span.range()).collect();
-        let needs_base = edited_ranges.gaps(&(0..size)).next().is_some()
-            || !tx.has(Behaviour::SkipsReplacedBase);
+        let needs_base = edited_ranges.gaps(&(0..size)).next().is_some();
 
         let mut extents = self.added.clone();
         if needs_base && let Some(base) = base {

@@ -2,12 +2,11 @@
 
 use super::checked::CheckedUpload;
 use super::new_content::{NewContent, NewVersion};
-use crate::format::Behaviour;
 use crate::id::{InodeId, Revision};
 use crate::meta::inode::facts::{self, NewAttributes, Origin};
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::Requester;
-use crate::meta::inode::version::FoundVersion;
+use crate::meta::inode::version::{ContentChange, FoundVersion};
 use crate::meta::inode::{
     bucket, description, fence, inodes, mark, quota, reservation, retention, trash, version,
 };
@@ -20,9 +19,9 @@ use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::{entries, object, path, removal, replication, versioning};
 use crate::model::{
-    ACCESS_ACL, BucketRefusal, CommitMode, Committed, Digests, ExtendedAttributes, FileAttributes,
-    FileInfo, FilePath, FileType, MultipartId, NewInode, NewObject, ObjectProperties,
-    RemovalReason, Right, S3_ATTRIBUTES,
+    ACCESS_ACL, BucketRefusal, CAPABILITY_ATTRIBUTE, CommitMode, Committed, Digests,
+    ExtendedAttributes, FileAttributes, FileInfo, FilePath, FileType, MultipartId, NewInode,
+    NewObject, ObjectProperties, RemovalReason, Right, S3_ATTRIBUTES,
 };
 use crate::name::FileName;
 use crate::quorum::Redundancy;
@@ -168,13 +167,12 @@ impl<'c> NewFile<'c> {
         if object != ObjectRecord::default() {
             version.object = Some(Box::new(object));
         }
-        facts::check_size(tx, &facts.extended)?;
+        facts::check_size(&facts.extended)?;
         if self.properties.is_some() && matches!(self.place, NewPlace::Name(..)) {
             facts.attributes.mode.get_or_insert(OBJECT_MODE.into());
         }
 
-        let replaces_all_content = false;
-        let body = version::set(tx, id, None, version, redundancy, replaces_all_content)?;
+        let body = version::set(tx, id, None, version, redundancy, ContentChange::Edit)?;
         let NewAttributes { attributes, extended } = facts;
         let record = InodeRecord {
             attributes,
@@ -182,7 +180,7 @@ impl<'c> NewFile<'c> {
             extended,
             place,
             body,
-            named: None.into(),
+            named: None,
         };
         inodes::put(tx, id, &record)?;
         check_nameless(tx, id, &record)?;
@@ -203,16 +201,10 @@ impl<'c> NewFile<'c> {
         let is_exact_copy = base.is_some_and(|base| content.is_whole_copy(base));
         let mut facts = NewAttributes::stated(commit.attributes.apply(self.inode.attributes));
 
-        // A file takes attributes from its base revision. At older format levels, an S3 object,
-        // which has `properties`, does so only if it is an exact copy.
-        let inherits_from_base = self.properties.is_none()
-            || tx.has(Behaviour::KeepsFilesPrivate)
-            || is_exact_copy
-                && matches!(self.place, NewPlace::Name(..))
-                && tx.has(Behaviour::CommonFacts);
+        // A file takes attributes from its base revision.
         let source = match commit.base {
-            Some(revision) if inherits_from_base => attributes_at(tx, revision)?,
-            _ => self.upload.and_then(|upload| upload.source.clone()),
+            Some(revision) => attributes_at(tx, revision)?,
+            None => self.upload.and_then(|upload| upload.source.clone()),
         };
         let origin = if source.is_some() { Origin::Copy } else { Origin::File };
 
@@ -223,7 +215,7 @@ impl<'c> NewFile<'c> {
             (None, Some(source)) => {
                 facts.extended = source.extended;
                 if !is_exact_copy {
-                    facts::drop_outdated(tx, &mut facts.extended);
+                    facts::drop_outdated(&mut facts.extended);
                 }
             }
             // An S3 copy keeps the source's mode, owner and non-S3 attributes. The S3 ones come
@@ -237,7 +229,7 @@ impl<'c> NewFile<'c> {
                         NewPlace::Part => name == ACCESS_ACL,
                         _ => !name.starts_with(S3_ATTRIBUTES),
                     });
-                    facts::drop_capabilities(tx, &mut extended);
+                    extended.0.remove(CAPABILITY_ATTRIBUTE);
                     facts.extended = extended;
                 }
                 facts.extended.0.extend(properties.extended.0.clone());
@@ -309,10 +301,7 @@ fn attributes_at(
         version::find_old(&tx.state, Some(tx.counters.time), revision)?
     };
     let old_attributes = old_version.and_then(|old_version| {
-        Some(NewAttributes {
-            attributes: old_version.attributes,
-            extended: old_version.extended.0?,
-        })
+        Some(NewAttributes { attributes: old_version.attributes, extended: old_version.extended })
     });
     Ok(old_attributes.or(
         file.map(|InodeRecord { attributes, extended, .. }| NewAttributes { attributes, extended })
@@ -331,14 +320,7 @@ pub fn create_object(
     object::check_write(&tx.state, key, condition)?;
     let (directory, replaced) = path::occupant(&tx.state, &path)?;
 
-    let mut attributes = FileAttributes::from(tx.request.time);
-    // At format level 1, an object gets a fixed mode and the Unix owner of its bucket.
-    if !tx.has(Behaviour::CommonFacts) {
-        attributes.mode = Some(OBJECT_MODE.into());
-        attributes.owner = inodes::referred(&tx.state, key.bucket)?.attributes.owner;
-    }
-
-    let inode = attributes.into();
+    let inode = FileAttributes::from(tx.request.time).into();
     let place = NewPlace::Name(&path, replaced);
     let digests = digests.as_ref();
     let properties = Some(properties);

@@ -129,7 +129,7 @@ pub fn create(
     let charge = UploadCharge { credit: charged_target.credit, ..UploadCharge::default() };
     let is_signed = tx.request.is_signed;
     let marked = charged_target.marked;
-    let map = None.into();
+    let map = None;
     let record =
         UploadRecord { blob, user, name, size_hint, source_time, is_signed, marked, charge, map };
     charge::put(tx, record, &open, chunk_size)?;
@@ -259,7 +259,7 @@ pub fn abort(tx: &mut Transaction<'_>, request: &AbortUpload) -> Result<bool, Me
 /// The caller must update the blob's record.
 pub fn close(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<(), StateError> {
     let UploadRecord { blob, name, map, .. } = charge::take(tx, nonce)?;
-    extent_map::discard(tx, *map);
+    extent_map::discard(tx, map);
     tx.counters.open_uploads = tx.counters.open_uploads.saturating_sub(1);
     tx.delete(OPEN_UPLOADS, (NameBytes::from(&name), Reverse(blob)));
     Ok(())

@@ -20,7 +20,7 @@ pub fn check_delegations(view: &dyn StateReader) -> Result<(), StateError> {
     let directories = DELEGATED.range(..).rows(view, usize::MAX)?;
     let index = BTreeSet::from_iter(DELEGATION_INDEX.range(..).keys(view, usize::MAX)?);
 
-    let counts = *query::counters(view)?.delegations;
+    let counts = query::counters(view)?.delegations;
     let revoked_count = records.iter().filter(|(_, record)| record.is_revoked).count();
     require(counts.total as usize == records.len(), COUNTERS.damaged(()))?;
     require(counts.revoked as usize == revoked_count, COUNTERS.damaged(()))?;

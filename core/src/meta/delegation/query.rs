@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn has_delegations(view: &dyn StateReader) -> Result<bool, StateError> {
-    let counts = *counters(view)?.delegations;
+    let counts = counters(view)?.delegations;
     Ok(counts.total > counts.revoked)
 }
 

@@ -5,7 +5,6 @@
 
 use super::usage::{self, QuotaUsage};
 use super::{inodes, mark};
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::record::{AccountRecord, Amount};
 use crate::meta::state::{
@@ -84,9 +83,7 @@ pub fn update(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
         if of(&tx.state, directory)?.is_some_and(|account| account.user == user) {
             tx.delete(ACCOUNTS, directory);
             set_user_quota_flag(tx, directory, false)?;
-            if tx.has(Behaviour::HomesKeepTheirQuota) {
-                return_to_bucket_owner(tx, directory, user)?;
-            }
+            return_to_bucket_owner(tx, directory, user)?;
         }
     }
 
@@ -95,14 +92,14 @@ pub fn update(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
     }
 
     // Attach the user's current buckets and home.
-    for directory in buckets(&tx.state, user)?.into_iter().chain(*record.home) {
+    for directory in buckets(&tx.state, user)?.into_iter().chain(record.home) {
         if !is_linked(&tx.state, directory)? {
             continue;
         }
 
         // One user's home may be another user's bucket. It can count for only one of them.
         if let Some(other) = of(&tx.state, directory)? {
-            if tx.has(Behaviour::HomesKeepTheirQuota) && *record.home != Some(directory) {
+            if record.home != Some(directory) {
                 continue;
             }
             tx.delete(ACCOUNT_DIRECTORIES, (other.user, directory));
@@ -191,7 +188,7 @@ fn set_user_quota_flag(
     usage::handle_new_limits(tx, directory);
 
     match inodes::get(&tx.state, directory)? {
-        Some(_) => mark::change(tx, directory, |marks| *marks.has_account = has_account),
+        Some(_) => mark::change(tx, directory, |marks| marks.has_account = has_account),
         None => Ok(()),
     }
 }

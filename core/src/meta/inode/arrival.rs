@@ -6,7 +6,6 @@
 
 use super::past_view::{PastView, Snapshot};
 use super::{fence, grants, inodes, mark, past_file};
-use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{ArrivalRecord, DirectoryGrants, TrashItem, TrashRecord};
@@ -129,9 +128,7 @@ fn arrival_after(
 }
 
 fn is_round_at(tx: &Transaction<'_>, directory: InodeId) -> Result<bool, StateError> {
-    Ok(tx.has(Behaviour::TargetsKeepHistory)
-        && *tx.counters.mirrors > 0
-        && fence::is_round_in(tx, directory, directory)?)
+    Ok(tx.counters.mirrors > 0 && fence::is_round_in(tx, directory, directory)?)
 }
 
 fn record(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {

@@ -133,8 +133,8 @@ pub fn of_record(inode: InodeId, name: FileName, record: InodeRecord) -> ListEnt
                 attributes,
                 changed,
                 extended,
-                snapshot: None.into(),
-                past_settings: Vec::new().into(),
+                snapshot: None,
+                past_settings: Vec::new(),
             })
         }
     }
@@ -165,7 +165,7 @@ pub fn directory(
 
 /// Returns the metadata of an old version of a file.
 pub fn of_old_version(inode: InodeId, name: FileName, old: OldVersion) -> FileInfo {
-    let extended = old.extended.0.unwrap_or_default();
+    let extended = old.extended;
     FileInfo { extended, ..of_version(inode, name, &old.version, old.redundancy, old.attributes) }
 }
 

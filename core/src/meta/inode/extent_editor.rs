@@ -6,7 +6,6 @@
 
 use super::past::VersionWriter;
 use super::{extent, trash};
-use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::{
     COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED,
@@ -226,9 +225,6 @@ impl ExtentEditor {
             );
         }
 
-        // Record how many stored bytes no longer hold file data, if the format level tracks that.
-        let excess = self.totals.stored_bytes.saturating_sub(self.totals.data_bytes);
-        *self.totals.unused_bytes = tx.has(Behaviour::ChargesData).then_some(excess);
         Ok(EditedLayout { layout: VersionLayout::Extents(self.totals), crowded })
     }
 

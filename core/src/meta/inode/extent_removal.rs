@@ -5,14 +5,13 @@
 
 use super::need;
 use super::past::VersionWriter;
-use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber};
 use crate::limit::REPLICATED_GROUPS_MAX;
 use crate::meta::blob::uses;
 use crate::meta::cluster::allotment;
 use crate::meta::record::{BlobShare, ChangeId, Resource, VersionId, VersionLayout, VersionRecord};
 use crate::meta::state::{
-    CHANGES, DISPLACED, EXTENTS, GIVEN_UP, RANGES, SHARES, Transaction, VERSION_PARTS,
+    ABANDONED_VERSIONS, CHANGES, DISPLACED, EXTENTS, RANGES, SHARES, Transaction, VERSION_PARTS,
 };
 use crate::meta::table::{Key, MetadataError, Record, StateError, Table};
 use std::ops::RangeInclusive;
@@ -25,8 +24,8 @@ pub fn remove_version(
     row_budget: &mut usize,
 ) -> Result<bool, MetadataError> {
     // Drop the row that marks the version as lost, if an administrator abandoned it.
-    if tx.has(Behaviour::FollowsReferences) && GIVEN_UP.contains(&tx.state, id.created)? {
-        tx.delete(GIVEN_UP, id.created);
+    if ABANDONED_VERSIONS.contains(&tx.state, id.created)? {
+        tx.delete(ABANDONED_VERSIONS, id.created);
     }
 
     // Delete the rows that list the object's parts. An edit clears the object record but leaves
@@ -149,9 +148,7 @@ fn release(
     let mut group_budget = REPLICATED_GROUPS_MAX;
     for blob in blobs {
         uses::remove(tx, blob, version)?;
-        if tx.has(Behaviour::FollowsReferences) {
-            need::lower(tx, blob, &mut group_budget)?;
-        }
+        need::lower(tx, blob, &mut group_budget)?;
     }
 
     *row_budget = row_budget.saturating_sub((REPLICATED_GROUPS_MAX - group_budget) as usize);

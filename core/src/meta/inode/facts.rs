@@ -4,9 +4,8 @@
 //! table.
 
 use super::inodes;
-use crate::format::{Behaviour, FormatLevel};
 use crate::id::InodeId;
-use crate::limit::{EXTENDED_ATTRIBUTES_BYTES_MAX, LARGE_ATTRIBUTES_BYTES_MAX};
+use crate::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
 use crate::meta::record::InodeRecord;
 use crate::meta::state::{Transaction, USERS};
 use crate::meta::table::StateError;
@@ -67,7 +66,7 @@ impl NewAttributes {
         overrides: AttributeChange,
     ) -> Result<NewAttributes, StateError> {
         let has_same_type = old.attributes.file_type == self.attributes.file_type;
-        if !tx.has(Behaviour::KeepsFilesPrivate) || !has_same_type {
+        if !has_same_type {
             return self.complete(tx, origin, directory, Some(old));
         }
 
@@ -133,11 +132,6 @@ impl NewAttributes {
             inherit_from_replaced(stated_attributes, old.attributes)
         });
 
-        // Older format levels inherit nothing else.
-        if !tx.has(Behaviour::CommonFacts) {
-            return Ok(self);
-        }
-
         // Apply the requested mode to an ACL. Skip a mode that equals the ACL's own permission
         // bits, because applying it would take rights away.
         let apply_mode = |acl: Acl| match stated_attributes.mode {
@@ -158,12 +152,7 @@ impl NewAttributes {
                     None => USERS.get(&tx.state, tx.request.user.clone())?,
                 };
                 let caller = user.and_then(|user| user.settings.owner);
-                self.inherit(
-                    origin,
-                    &NewAttributes { attributes, extended },
-                    caller,
-                    tx.state.level,
-                )
+                self.inherit(origin, &NewAttributes { attributes, extended }, caller)
             }
         };
         let own_acl = Acl::stored(&self.extended, ACCESS_ACL).map(apply_mode);
@@ -191,7 +180,7 @@ impl NewAttributes {
             NewAttributes { attributes: parent.attributes(), extended: parent.extended().clone() };
         let mut new = NewAttributes::stated(stated);
 
-        if let Some(acl) = new.inherit(origin, &parent, caller, FormatLevel::THIRD) {
+        if let Some(acl) = new.inherit(origin, &parent, caller) {
             acl.assign(&mut new.attributes, &mut new.extended);
         }
         new
@@ -205,7 +194,6 @@ impl NewAttributes {
         origin: Origin,
         parent: &NewAttributes,
         caller: Option<FileOwner>,
-        level: FormatLevel,
     ) -> Option<Acl> {
         let FileAttributes { mode: stated_mode, file_type, .. } = self.attributes;
         let is_directory = origin == Origin::Directory;
@@ -242,7 +230,7 @@ impl NewAttributes {
         self.attributes.mode = mode;
 
         let Some(default) = Acl::stored(&parent.extended, DEFAULT_ACL) else {
-            if stated_mode.is_none() && level.has(Behaviour::KeepsFilesPrivate) {
+            if stated_mode.is_none() {
                 let excess = excess_bits(parent, self.attributes.owner);
                 self.attributes.mode = mode.map(|mode| (u32::from(mode) & !excess).into());
             }
@@ -289,56 +277,28 @@ fn inherit_from_replaced(new: FileAttributes, old: FileAttributes) -> FileAttrib
 }
 
 /// Changes the times, the owner or the mode. A new mode also updates the access ACL.
-pub fn change(tx: &Transaction<'_>, record: &mut InodeRecord, change: AttributeChange) {
-    if tx.has(Behaviour::CommonFacts) {
-        change.apply_with_acl(&mut record.attributes, &mut record.extended);
-    } else {
-        record.attributes = change.apply(record.attributes);
-    }
-
-    if tx.has(Behaviour::KeepsFilesPrivate) {
-        change.clear_masked_set_id(&mut record.attributes, &record.extended);
-    }
+pub fn change(record: &mut InodeRecord, change: AttributeChange) {
+    change.apply_with_acl(&mut record.attributes, &mut record.extended);
+    change.clear_masked_set_id(&mut record.attributes, &record.extended);
 }
 
 /// Sets or removes one extended attribute. A new access ACL also updates the mode.
-pub fn change_extended(
-    tx: &Transaction<'_>,
-    record: &mut InodeRecord,
-    change: &ExtendedChange,
-) -> Result<(), Refusal> {
-    // Older format levels store the attribute without interpreting it as an ACL.
-    if !tx.has(Behaviour::CommonFacts) {
-        record.extended.change(change);
-    } else if change.name == DEFAULT_ACL && change.value.is_some() && record.directory().is_none() {
+pub fn change_extended(record: &mut InodeRecord, change: &ExtendedChange) -> Result<(), Refusal> {
+    if change.name == DEFAULT_ACL && change.value.is_some() && record.directory().is_none() {
         return Err(Refusal::NotDirectory);
-    } else {
-        change.apply(&mut record.attributes, &mut record.extended)?;
     }
-    check_size(tx, &record.extended)
+
+    change.apply(&mut record.attributes, &mut record.extended)?;
+    check_size(&record.extended)
 }
 
 /// Drops the extended attributes that describe a file's content. Call it when the content changes.
-pub fn drop_outdated(tx: &Transaction<'_>, extended: &mut ExtendedAttributes) {
-    if tx.has(Behaviour::CommonFacts) {
-        extended.0.retain(|name, _| !depends_on_bytes(name));
-    }
-    drop_capabilities(tx, extended);
-}
-
-/// Drops a program's capabilities.
-pub fn drop_capabilities(tx: &Transaction<'_>, extended: &mut ExtendedAttributes) {
-    if tx.has(Behaviour::KeepsFilesPrivate) {
-        extended.0.remove(CAPABILITY_ATTRIBUTE);
-    }
+pub fn drop_outdated(extended: &mut ExtendedAttributes) {
+    extended.0.retain(|name, _| !depends_on_bytes(name));
+    extended.0.remove(CAPABILITY_ATTRIBUTE);
 }
 
 /// Fails with [`Refusal::TooLarge`] if the extended attributes exceed the size limit.
-pub fn check_size(tx: &Transaction<'_>, extended: &ExtendedAttributes) -> Result<(), Refusal> {
-    let max = if tx.has(Behaviour::CommonFacts) {
-        LARGE_ATTRIBUTES_BYTES_MAX
-    } else {
-        EXTENDED_ATTRIBUTES_BYTES_MAX
-    };
-    if extended.bytes() <= max { Ok(()) } else { Err(Refusal::TooLarge) }
+pub fn check_size(extended: &ExtendedAttributes) -> Result<(), Refusal> {
+    if extended.bytes() <= EXTENDED_ATTRIBUTES_BYTES_MAX { Ok(()) } else { Err(Refusal::TooLarge) }
 }

@@ -4,13 +4,12 @@
 //! transaction. These roots are checked after the command, so no command can forget the check.
 
 use super::{past, quota, usage};
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::OVERDRAWN_QUOTAS_MAX;
-use crate::meta::record::{InodeRecord, MarkedDirectories, RootRecord};
+use crate::meta::record::{InodeRecord, MarkedDirectories};
 use crate::meta::state::{COUNTERS, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{Mirror, MirrorRefusal, MirrorRole, Principal, QuotaKind, TargetRole};
+use crate::model::{Mirror, MirrorRole, Principal, QuotaKind, TargetRole};
 
 /// Returns true if a write of an inode changes anything that a mirror copies.
 ///
@@ -114,7 +113,7 @@ pub fn mirrors_above(
     directory: InodeId,
 ) -> Result<Vec<(InodeId, Mirror)>, StateError> {
     let mut mirrors = Vec::new();
-    if COUNTERS.get(view, ())?.is_some_and(|counters| *counters.mirrors > 0) {
+    if COUNTERS.get(view, ())?.is_some_and(|counters| counters.mirrors > 0) {
         for root in past::find_roots(view, directory)? {
             mirrors.extend(ROOTS.referred(view, root)?.mirror.map(|mirror| (root, mirror)));
         }
@@ -181,27 +180,4 @@ pub fn is_round_in(
 /// Returns true if a directory is in a mirror target that may show half a round.
 pub fn is_incomplete(view: &dyn StateReader, directory: InodeId) -> Result<bool, StateError> {
     Ok(target_above(view, directory)?.is_some_and(|(_, target)| target.check_complete().is_err()))
-}
-
-/// Refuses versioning for a bucket that is inside a mirror's target, or contains one.
-///
-/// This applies only below the level of [`Behaviour::TargetsKeepHistory`].
-pub fn check_versioning(tx: &Transaction<'_>, bucket: InodeId) -> Result<(), MetadataError> {
-    if tx.has(Behaviour::TargetsKeepHistory) {
-        return Ok(());
-    }
-
-    let mut roots = ROOTS.range(..).scan();
-    while *tx.counters.mirrors > 0
-        && let Some((root, RootRecord { mirror, .. })) = roots.next(&tx.state)?
-    {
-        // Refuse if the target is the whole file system, or lies at or below the bucket.
-        if mirror.is_some_and(|mirror| mirror.target().is_some())
-            && (root == InodeId::ROOT || super::mark::above(&tx.state, root)?.0.contains(&bucket))
-        {
-            return Err(MirrorRefusal::Versioning.into());
-        }
-    }
-
-    Ok(())
 }

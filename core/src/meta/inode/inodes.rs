@@ -1,10 +1,9 @@
 //! Reads and writes inodes, and keeps the cluster's totals and the usage sums up to date.
 
-use super::{arrival, grants, hold, kept_index, past, reclaimable, usage};
-use crate::format::Behaviour;
+use super::{arrival, grants, hold, past, reclaimable, usage};
 use crate::id::InodeId;
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord, NameTime};
-use crate::meta::state::{INODES, ORIGINALS, Transaction};
+use crate::meta::state::{INODES, KEPT_AS, ORIGINALS, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{ExtendedAttributes, FileAttributes, FileType};
 use crate::time::{ClusterTime, FileTime};
@@ -14,9 +13,8 @@ pub fn get(view: &dyn StateReader, id: InodeId) -> Result<Option<InodeRecord>, S
     let record = INODES.get(view, id)?;
     if record.is_none() && id == InodeId::ROOT {
         // The root stays even when it is empty.
-        let is_kept = true;
         let epoch = FileTime::default();
-        return Ok(Some(new_directory(InodePlace::Root, epoch.into(), epoch, is_kept)));
+        return Ok(Some(new_directory(InodePlace::Root, epoch.into(), epoch, WhenEmpty::Keep)));
     }
     Ok(record)
 }
@@ -72,22 +70,34 @@ pub fn usable(
     Ok(is_usable.then_some(record))
 }
 
+/// What happens to a directory when its last entry is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WhenEmpty {
+    /// The directory stays.
+    Keep,
+    /// The directory is removed too.
+    Remove,
+}
+
 /// Returns the record of an empty directory that is created at the time `now`.
 ///
-/// Without `is_kept`, the directory is removed together with its last entry.
+/// With `WhenEmpty::Remove`, the directory is removed together with its last entry.
 pub fn new_directory(
     place: InodePlace,
     attributes: FileAttributes,
     now: FileTime,
-    is_kept: bool,
+    when_empty: WhenEmpty,
 ) -> InodeRecord {
     InodeRecord {
         attributes: FileAttributes { file_type: FileType::Regular, ..attributes },
         changed: now,
         extended: ExtendedAttributes::default(),
         place,
-        body: InodeBody::Directory(DirectoryState { is_kept, ..DirectoryState::default() }),
-        named: None.into(),
+        body: InodeBody::Directory(DirectoryState {
+            is_kept: when_empty == WhenEmpty::Keep,
+            ..DirectoryState::default()
+        }),
+        named: None,
     }
 }
 
@@ -95,9 +105,7 @@ pub fn new_directory(
 ///
 /// For S3, that counts as a change of the object, or of all objects below a directory.
 pub fn stamp_name(tx: &Transaction<'_>, record: &mut InodeRecord) {
-    *record.named = tx
-        .has(Behaviour::CommonFacts)
-        .then_some(NameTime { since: tx.counters.time, at: tx.request.time });
+    record.named = Some(NameTime { since: tx.counters.time, at: tx.request.time });
     record.touch(tx.request.time);
 }
 
@@ -151,7 +159,7 @@ fn recount(
     // Drop the index row of a file that stops being an older S3 version or a multipart part.
     let is_kept = |record: &InodeRecord| matches!(record.place, InodePlace::Kept(_));
     if old.as_ref().is_some_and(is_kept) && !new.is_some_and(is_kept) {
-        kept_index::remove(tx, id);
+        tx.delete(KEPT_AS, id);
     }
 
     usage::handle_inode(tx, id, old.as_ref(), new)

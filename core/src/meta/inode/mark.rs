@@ -27,7 +27,7 @@ pub fn change(
     // Without the root's original, a mirror's next round looks for all missing originals.
     let is_newly_marked = state.marks.any() && !record.is_marked() && record.links() > 0;
     if is_newly_marked
-        && *tx.counters.mirrors > 0
+        && tx.counters.mirrors > 0
         && let Some((root, target)) = fence::target_above(&tx.state, directory)?
         && ORIGINALS.get(&tx.state, directory)?.is_none_or(|original| !original.belongs_to(&target))
     {

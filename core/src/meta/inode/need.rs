@@ -35,7 +35,7 @@ pub struct BlobNeed {
     pub copies: u8,
     /// True if the blob has references, and an administrator has abandoned them all. Nothing then
     /// waits for its lost chunks.
-    pub is_given_up: bool,
+    pub is_abandoned: bool,
 }
 
 /// How strongly a reference needs its blobs, from weakest to strongest.
@@ -43,7 +43,7 @@ pub struct BlobNeed {
 pub enum Demand {
     /// The reference is abandoned. Chunks with a replica are still repaired, but no drain waits for
     /// lost ones.
-    GivenUp,
+    Abandoned,
     /// The chunks are repaired, but `fsck` does not fail if they are lost.
     Quiet,
     /// The loss of a chunk raises the alarm.
@@ -56,8 +56,8 @@ pub enum Demand {
 impl FoundReference {
     /// Returns how strongly the reference needs its blobs.
     pub fn demand(&self, view: &dyn StateReader) -> Result<Demand, StateError> {
-        if self.is_given_up(view)? {
-            return Ok(Demand::GivenUp);
+        if self.is_abandoned(view)? {
+            return Ok(Demand::Abandoned);
         }
 
         Ok(match self.role.kind() {
@@ -108,7 +108,7 @@ impl BlobNeeds {
             return Ok(BlobNeed {
                 status,
                 copies: possible_copies.max(write_quorum(requested_copies)),
-                is_given_up: false,
+                is_abandoned: false,
             });
         }
 
@@ -131,10 +131,10 @@ impl BlobNeeds {
 
         let status = match highest_demand {
             None => FileStatus::Gone,
-            Some(Demand::GivenUp | Demand::Quiet) => FileStatus::Removed,
+            Some(Demand::Abandoned | Demand::Quiet) => FileStatus::Removed,
             Some(Demand::Alarm | Demand::AllCopies) => FileStatus::Visible,
         };
-        Ok(BlobNeed { status, copies, is_given_up: highest_demand == Some(Demand::GivenUp) })
+        Ok(BlobNeed { status, copies, is_abandoned: highest_demand == Some(Demand::Abandoned) })
     }
 
     /// Returns the number of replicas that one reference to a blob needs.
@@ -208,7 +208,7 @@ pub fn highest_replication(
     }
 
     // Then look at the files in snapshots.
-    if copies < enough && *query::counters(view)?.snapshot_roots > 0 {
+    if copies < enough && query::counters(view)?.snapshot_roots > 0 {
         if uses::past_uses(number, InodeId(0)).keys(view, PAST_USES_READ_MAX)?.len()
             == PAST_USES_READ_MAX
         {

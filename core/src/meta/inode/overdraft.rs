@@ -6,13 +6,12 @@
 //! directory and its ancestors, until it is freed.
 //!
 //! Each user's overdrafts have a limit, and so has their sum. The latter is zero until the leader
-//! sets it, which needs format level 3.
+//! sets it.
 
 use super::{account, mark, usage};
-use crate::format::FormatLevel;
 use crate::id::InodeId;
 use crate::limit::{DISPLACED_BYTES_ALLOWED, OVERDRAFT_PART, OVERDRAFT_USERS_MAX};
-use crate::meta::cluster::{allotment, query, upgrade};
+use crate::meta::cluster::{allotment, query};
 use crate::meta::record::{
     Charges, MarkedDirectories, Overdraft, Resource, TrashTotals, saturated,
 };
@@ -35,7 +34,7 @@ const DISPLACED_QUOTAS_MAX: u64 = 2;
 /// The leader replaces the limit for all overdrafts when it is off by more than 1/N.
 const LIMIT_TOLERANCE_PART: u64 = 16;
 
-/// Sets the limit for the trash that all quotas have given up, and that is not freed yet.
+/// Sets the limit for the trash that all quotas have released, and that is not freed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetOverdraftLimit {
     /// The limit in bytes, without redundancy.
@@ -51,22 +50,32 @@ pub fn set_limit(
     Ok(())
 }
 
+/// Which storage nodes have reported their free space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpaceReports {
+    /// All nodes have reported.
+    Complete,
+    /// Some nodes may be missing.
+    Partial,
+}
+
 /// Returns the command that adapts the limit to `free_bytes` of space for files, if one is needed.
 ///
-/// Unless `is_complete`, storage nodes may be missing from `free_bytes`, so the limit only rises.
+/// Unless `reports` is `Complete`, storage nodes may be missing from `free_bytes`, so the limit
+/// only rises.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn plan_overdraft_limit(
     view: &dyn StateReader,
     free_bytes: u64,
-    is_complete: bool,
+    reports: SpaceReports,
 ) -> Result<Option<SetOverdraftLimit>, StateError> {
     let old_bytes = query::counters(view)?.trash.overdrawn_bytes_max;
     let bytes = free_bytes / OVERDRAFT_PART;
     let is_outdated = bytes.abs_diff(old_bytes) > old_bytes / LIMIT_TOLERANCE_PART
-        && (is_complete || bytes > old_bytes);
-    if !is_outdated || upgrade::format_level(view)? < FormatLevel::THIRD {
+        && (reports == SpaceReports::Complete || bytes > old_bytes);
+    if !is_outdated {
         return Ok(None);
     }
 
@@ -115,7 +124,7 @@ impl StoredBytes {
     }
 
     /// Returns the size of the trash that is purged, or is about to be.
-    fn given_up_bytes(&self) -> u64 {
+    fn released_bytes(&self) -> u64 {
         let excess_trash = (self.charges.trash.bytes - i128::from(self.quota_bytes)).max(0);
         saturated(self.charges.purged.bytes + excess_trash)
     }
@@ -129,7 +138,7 @@ impl StoredBytes {
 
         // Deleted files that are still open do not go away by themselves.
         let is_temporary =
-            self.excess().saturating_sub(overdraft.bytes_below) <= self.given_up_bytes();
+            self.excess().saturating_sub(overdraft.bytes_below) <= self.released_bytes();
         if fits && is_temporary { Ok(shortfall) } else { Err(Refusal::TrashFull) }
     }
 }
@@ -137,7 +146,7 @@ impl StoredBytes {
 /// Fails with [`Refusal::TrashFull`] if a write must wait, whichever user makes it.
 pub fn check(view: &dyn StateReader, write: &StoredBytes) -> Result<(), MetadataError> {
     if write.excess() > 0 {
-        write.shortfall(&read(view, write.directory)?, *query::counters(view)?.trash)?;
+        write.shortfall(&read(view, write.directory)?, query::counters(view)?.trash)?;
     }
     Ok(())
 }
@@ -155,7 +164,7 @@ pub fn borrow(tx: &mut Transaction<'_>, writes: &[StoredBytes]) -> Result<(), Me
 
     for (write, ancestors) in by_depth {
         let mut overdraft = read(&tx.state, write.directory)?;
-        let bytes = write.shortfall(&overdraft, *tx.counters.trash)?;
+        let bytes = write.shortfall(&overdraft, tx.counters.trash)?;
         if bytes == 0 {
             continue;
         }

@@ -51,7 +51,7 @@ impl VersionWriter {
     pub fn of(tx: &mut Transaction<'_>, version: VersionId) -> Result<VersionWriter, StateError> {
         let mut homes = Vec::new();
 
-        if *tx.counters.snapshot_roots > 0 {
+        if tx.counters.snapshot_roots > 0 {
             // Include the snapshot roots that the file has left: their snapshots may still contain
             // it.
             let file = INODES.get(&tx.state, version.inode)?;
@@ -312,6 +312,7 @@ pub fn remove_row(
 ///
 /// Only two kinds of rows have one: a version's share of a blob, and the inode of a single-blob
 /// file.
+#[must_use]
 pub fn kept_blob(key: &PastKey, row: &PastRow) -> Option<BlobNumber> {
     let value = row.value.as_ref()?;
     match key {
@@ -430,7 +431,7 @@ pub fn find_roots(
 
 /// Returns true if an inode is a directory with snapshots.
 pub fn is_root(record: &InodeRecord) -> bool {
-    record.directory().is_some_and(|state| *state.marks.has_snapshots)
+    record.directory().is_some_and(|state| state.marks.has_snapshots)
 }
 
 /// Returns the directories with snapshots at and above `directory`, the nearest first.
@@ -440,7 +441,7 @@ pub fn roots_above(
     tx: &mut Transaction<'_>,
     directory: InodeId,
 ) -> Result<Vec<InodeId>, StateError> {
-    if *tx.counters.snapshot_roots == 0 {
+    if tx.counters.snapshot_roots == 0 {
         return Ok(Vec::new());
     } else if let Some(cached_roots) = tx.roots_above.get(&directory) {
         return Ok(cached_roots.clone());

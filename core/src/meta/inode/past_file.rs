@@ -164,8 +164,8 @@ impl PastFile {
                 let parent =
                     if self.inode == self.snapshot.root { self.inode } else { directory.parent };
                 directory.parent = parent.in_snapshots();
-                *directory.snapshot = Some(self.snapshot.number);
-                *directory.past_settings = settings;
+                directory.snapshot = Some(self.snapshot.number);
+                directory.past_settings = settings;
             }
         }
         entry
@@ -176,7 +176,7 @@ impl PastFile {
 fn settings_of(DirectoryState { marks, redundancy, .. }: DirectoryState) -> Vec<DirectorySetting> {
     let settings = [
         marks.has_grants.then_some(DirectorySetting::Grants),
-        (marks.has_quota || *marks.has_account).then_some(DirectorySetting::Quota),
+        (marks.has_quota || marks.has_account).then_some(DirectorySetting::Quota),
         marks.is_bucket.then_some(DirectorySetting::Bucket),
         redundancy.map(|_| DirectorySetting::Replication),
     ];

@@ -10,7 +10,6 @@
 use super::past_view::{PastView, Snapshot};
 use super::reference::ReferenceRecord;
 use super::{hold, past};
-use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::{RECLAIMABLE_USERS_MAX, RECOUNTED_USES_PER_ENTRY};
 use crate::meta::blob::freed;
@@ -25,12 +24,12 @@ use crate::meta::table::{Record, StateError, StateReader};
 /// Returns the disk space that deleted data occupies in the cluster, in bytes, with redundancy.
 ///
 /// This covers the reclaimable blobs, and the freed blobs from the queue position `deleted_before`
-/// on, which a storage node at that position has yet to delete. It is zero below format level 3.
+/// on, which a storage node at that position has yet to delete.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn reclaimable_bytes(view: &dyn StateReader, deleted_before: u64) -> Result<u64, StateError> {
-    let totals = *query::counters(view)?.trash;
+    let totals = query::counters(view)?.trash;
     let freed_bytes = freed::listed_disk_bytes(view, deleted_before)?;
     Ok(totals.reclaimable_bytes.saturating_add(freed_bytes))
 }
@@ -71,10 +70,6 @@ pub fn handle_past_row(
 
 /// Judges the blobs and versions that the transaction has noted. Call it after each command.
 pub fn settle(tx: &mut Transaction<'_>) -> Result<(), StateError> {
-    if !tx.has(Behaviour::CountsReclaimable) {
-        return Ok(());
-    }
-
     // The command's own limits bound the number of blobs, so these are never postponed.
     let mut budget = RECOUNTED_USES_PER_ENTRY;
     for blob in std::mem::take(&mut tx.changed_blobs) {
@@ -193,7 +188,7 @@ fn is_reclaimable(
         }
     }
 
-    let has_snapshots = *tx.counters.snapshot_roots > 0;
+    let has_snapshots = tx.counters.snapshot_roots > 0;
     Ok(!has_snapshots || uses::past_uses(number, InodeId(0)).keys(&tx.state, 1)?.is_empty())
 }
 
@@ -218,7 +213,7 @@ fn outlasts_trash(
     }
 
     // Snapshots read the extents of a version in the trash, and save them only when it expires.
-    if *tx.counters.snapshot_roots > 0 {
+    if tx.counters.snapshot_roots > 0 {
         for root in past::former_roots(&tx.state, user.inode)? {
             let snapshots = ROOTS.referred(&tx.state, root)?;
             let home = past::home_of_extents(&tx.state, root, &snapshots, user, CommitNumber::NOW)?;

@@ -14,14 +14,13 @@ use crate::meta::record::{
     BlobRecord, BlobState, InodePlace, InodeRecord, KeptAs, MarkedDirectories, OldVersion,
     Retention, TrashKey, UploadRecord, VersionId, VersionLayout, VersionRecord,
 };
-use crate::meta::state::PAST_GIVEN_UP;
+use crate::meta::state::PAST_ABANDONED;
 use crate::meta::state::{
-    BLOBS, BUCKETS, CLAIMS, GIVEN_UP, INODES, KEPT_AS, OLD_VERSIONS, SHARES, UPLOADS,
+    ABANDONED_VERSIONS, BLOBS, BUCKETS, CLAIMS, INODES, KEPT_AS, OLD_VERSIONS, SHARES, UPLOADS,
 };
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{
-    BlobReference, FileTarget, ObjectLock, ObjectVersion, ReferenceId, ReferenceKind,
-    ReferenceRole, Right, Rights,
+    BlobReference, FileTarget, ObjectLock, ReferenceId, ReferenceKind, ReferenceRole, Right, Rights,
 };
 use crate::name::FileName;
 
@@ -101,9 +100,6 @@ pub struct FoundReference {
     pub role: ReferenceRole,
     pub record: ReferenceRecord,
     /// The object that an older version or a part belongs to.
-    ///
-    /// Absent if the file is from format level 1 and not indexed yet. It then counts as an older
-    /// version.
     pub kept: Option<KeptAs>,
 }
 
@@ -173,22 +169,8 @@ impl FoundReference {
                     }
                     Retention::Expired => None,
                 },
-                // An older S3 version or a multipart part. Without an index row, assume a version.
-                InodePlace::Kept(_) => {
-                    kept = KEPT_AS.get(view, *inode)?;
-                    let version = match file.version() {
-                        Some(version)
-                            if version.object.as_ref().is_some_and(|object| object.has_id) =>
-                        {
-                            ObjectVersion::Id(version.created)
-                        }
-                        _ => ObjectVersion::Null,
-                    };
-                    Some(
-                        kept.as_ref()
-                            .map_or(ReferenceRole::OlderVersion(version), |kept| kept.role),
-                    )
-                }
+                // An older S3 version or a multipart part.
+                InodePlace::Kept(_) => Some(kept.insert(KEPT_AS.referred(view, *inode)?).role),
             },
         };
 
@@ -199,11 +181,11 @@ impl FoundReference {
     }
 
     /// Returns true if an administrator has abandoned the reference as lost.
-    pub fn is_given_up(&self, view: &dyn StateReader) -> Result<bool, StateError> {
+    pub fn is_abandoned(&self, view: &dyn StateReader) -> Result<bool, StateError> {
         let Some(version) = self.record.version() else { return Ok(false) };
         // Files in snapshots are recorded in a separate table.
         if let ReferenceRecord::Past(file) = &self.record {
-            return PAST_GIVEN_UP.contains(view, (file.snapshot.root, version.created));
+            return PAST_ABANDONED.contains(view, (file.snapshot.root, version.created));
         }
 
         let may_be_abandoned = match self.role.kind() {
@@ -215,7 +197,7 @@ impl FoundReference {
             ReferenceKind::Held | ReferenceKind::Trash | ReferenceKind::Displaced => true,
             ReferenceKind::Upload | ReferenceKind::Snapshot => false,
         };
-        Ok(may_be_abandoned && GIVEN_UP.contains(view, version.created)?)
+        Ok(may_be_abandoned && ABANDONED_VERSIONS.contains(view, version.created)?)
     }
 
     /// Returns the rights of `requester` at the reference's current or last location.
@@ -390,7 +372,7 @@ impl BlobReferences {
         }
 
         // After the live versions, continue with the files in snapshots.
-        if self.past.is_none() && *query::counters(view)?.snapshot_roots > 0 {
+        if self.past.is_none() && query::counters(view)?.snapshot_roots > 0 {
             self.past = Some(past_file::references_of(view, self.blob, &self.edited)?.into_iter());
         }
         Ok(self.past.as_mut().and_then(Iterator::next).map(FoundReference::from))

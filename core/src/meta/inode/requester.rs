@@ -37,21 +37,29 @@ pub struct Requester {
 
 impl Requester {
     /// Reads a user's groups and settings.
-    pub fn read(
-        view: &dyn StateReader,
-        user: &str,
-        is_privileged: bool,
-    ) -> Result<Requester, StateError> {
-        let record = if is_privileged { None } else { USERS.get(view, user.to_owned())? };
-        let UserRecord { groups, settings, .. } = record.unwrap_or_default();
-        let UserSettings { is_disabled, is_mirror, .. } = *settings;
-        Ok(Requester { user: user.to_owned(), groups, is_privileged, is_disabled, is_mirror })
+    pub fn read(view: &dyn StateReader, user: &str) -> Result<Requester, StateError> {
+        let record = USERS.get(view, user.to_owned())?;
+        Ok(Requester::from_record(user, record.unwrap_or_default()))
+    }
+
+    /// Returns a privileged requester, to whom no groups or settings apply.
+    pub fn privileged(user: &str) -> Requester {
+        Requester { is_privileged: true, ..Requester::from_record(user, UserRecord::default()) }
+    }
+
+    fn from_record(user: &str, UserRecord { groups, settings, .. }: UserRecord) -> Requester {
+        let UserSettings { is_disabled, is_mirror, .. } = settings;
+        Requester { user: user.to_owned(), groups, is_privileged: false, is_disabled, is_mirror }
     }
 
     /// Returns the caller of a log entry.
     pub fn of(tx: &Transaction<'_>) -> Result<Requester, StateError> {
-        Ok(Requester::read(&tx.state, &tx.request.user, tx.request.is_privileged)?
-            .signed(tx.request.is_signed))
+        let requester = if tx.request.is_privileged {
+            Requester::privileged(&tx.request.user)
+        } else {
+            Requester::read(&tx.state, &tx.request.user)?
+        };
+        Ok(requester.signed(tx.request.is_signed))
     }
 
     /// Adds the group [`ANONYMOUS`] if `is_signed`, which means that an S3 gateway sent the

@@ -5,12 +5,13 @@
 //! that recoveries skip does not count.
 
 use super::trash::RemovalGrace;
-use crate::format::Behaviour;
 use crate::limit::RETENTION_DAYS_MAX;
 use crate::meta::record::{InodeRecord, ObjectRecord};
 use crate::meta::state::{LOCK_LIMITS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError};
-use crate::model::{BucketInfo, BucketRefusal, ObjectLock, ObjectRetention, RetentionMode};
+use crate::model::{
+    BucketInfo, BucketRefusal, Governance, ObjectLock, ObjectRetention, RetentionMode,
+};
 use crate::time::{DAY_MS, WallTime, whole_milliseconds};
 
 /// Returns how much cluster time must still pass before a retention can end, in milliseconds.
@@ -24,10 +25,10 @@ fn remaining_ms(tx: &Transaction<'_>, object: &ObjectRecord) -> Result<u64, Stat
 fn in_force(
     tx: &Transaction<'_>,
     object: &ObjectRecord,
-    bypasses_governance: bool,
+    governance: Governance,
 ) -> Result<Option<ObjectRetention>, StateError> {
     let Some(retention) = object.lock.retention else { return Ok(None) };
-    if bypasses_governance && retention.mode != RetentionMode::Compliance {
+    if governance == Governance::Bypass && retention.mode != RetentionMode::Compliance {
         return Ok(None);
     }
 
@@ -39,17 +40,17 @@ fn in_force(
 
 /// Fails with [`BucketRefusal::Locked`] if a legal hold or a retention protects the file.
 ///
-/// With `bypasses_governance`, a retention in governance mode is ignored.
+/// With `Governance::Bypass`, a retention in governance mode is ignored.
 pub fn check_unlocked(
     tx: &Transaction<'_>,
     file: &InodeRecord,
-    bypasses_governance: bool,
+    governance: Governance,
 ) -> Result<(), MetadataError> {
     let Some(object) = file.version().and_then(|version| version.object.as_deref()) else {
         return Ok(());
     };
-    let is_locked = object.lock.legal_hold == Some(true)
-        || in_force(tx, object, bypasses_governance)?.is_some();
+    let is_locked =
+        object.lock.legal_hold == Some(true) || in_force(tx, object, governance)?.is_some();
     if is_locked { Err(BucketRefusal::Locked.into()) } else { Ok(()) }
 }
 
@@ -61,11 +62,11 @@ pub fn set(
     tx: &Transaction<'_>,
     object: &mut ObjectRecord,
     retention: Option<ObjectRetention>,
-    bypasses_governance: bool,
+    governance: Governance,
 ) -> Result<(), MetadataError> {
     let mut length_ms =
         retention.map_or(0, |new| new.until.0.saturating_sub(WallTime::from(tx.request.time).0));
-    if let Some(old) = in_force(tx, object, bypasses_governance)? {
+    if let Some(old) = in_force(tx, object, governance)? {
         let is_extension =
             retention.is_some_and(|new| new.mode == old.mode && new.until >= old.until);
         if !is_extension {
@@ -119,7 +120,7 @@ pub fn check_days(
 
 /// Checks that the caller may enable object lock, and copies its retention limit to the bucket.
 pub fn permit(tx: &mut Transaction<'_>, bucket: &BucketInfo) -> Result<(), MetadataError> {
-    if tx.request.is_privileged || !tx.has(Behaviour::UserSettings) {
+    if tx.request.is_privileged {
         return Ok(());
     }
 
@@ -159,6 +160,5 @@ pub fn start(
     };
 
     object.lock.legal_hold = requested_lock.legal_hold;
-    let bypasses_governance = false;
-    set(tx, object, requested_lock.retention.or(default_retention), bypasses_governance)
+    set(tx, object, requested_lock.retention.or(default_retention), Governance::Enforce)
 }

@@ -4,7 +4,6 @@
 //! item's replicas until the item expires.
 
 use super::description;
-use crate::format::Behaviour;
 use crate::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 use crate::meta::cluster::query;
 use crate::meta::record::{
@@ -29,9 +28,7 @@ pub fn with_origin(
     let (name, parents) = description::name_and_parents(&tx.state, link)?;
 
     record.origin = Some(TrashOrigin { name, reason, operation: tx.request.operation });
-    if tx.has(Behaviour::KeepsFilesPrivate) {
-        *record.parents = parents;
-    }
+    record.parents = parents;
     Ok(record)
 }
 

@@ -18,12 +18,12 @@ use crate::meta::state::{
 };
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{Quota, QuotaKind};
+use derive_more::{Add, Sub};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::ops::{Add, Sub};
 
 /// The usage that counts against a directory's quota, or a change in that usage.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Add, Sub)]
 pub struct QuotaUsage {
     /// The tree below the directory, plus its nameless files, such as deleted files that are still
     /// open.
@@ -34,31 +34,6 @@ pub struct QuotaUsage {
     pub unused_bytes: i128,
 }
 
-impl Add for QuotaUsage {
-    type Output = QuotaUsage;
-
-    fn add(self, other: QuotaUsage) -> QuotaUsage {
-        let unused_bytes = self.unused_bytes + other.unused_bytes;
-        QuotaUsage {
-            used: self.used + other.used,
-            reserved: self.reserved + other.reserved,
-            unused_bytes,
-        }
-    }
-}
-
-impl Sub for QuotaUsage {
-    type Output = QuotaUsage;
-
-    fn sub(self, other: QuotaUsage) -> QuotaUsage {
-        self + QuotaUsage {
-            used: -other.used,
-            reserved: -other.reserved,
-            unused_bytes: -other.unused_bytes,
-        }
-    }
-}
-
 impl QuotaUsage {
     /// Reads the usage of a directory.
     pub fn read(view: &dyn StateReader, directory: InodeId) -> Result<QuotaUsage, StateError> {
@@ -67,7 +42,7 @@ impl QuotaUsage {
 
     /// Combines the usage of a directory's tree with that of its nameless files and open uploads.
     pub fn of(tree: TreeUsage, Charges { held, reserved, .. }: Charges) -> QuotaUsage {
-        QuotaUsage { used: tree.amount() + held, reserved, unused_bytes: *tree.unused_bytes }
+        QuotaUsage { used: tree.amount() + held, reserved, unused_bytes: tree.unused_bytes }
     }
 }
 
@@ -91,7 +66,7 @@ pub fn of_inode(record: &InodeRecord) -> TreeUsage {
             linked: (record.links() > 1).into(),
             bytes: version.size.into(),
             stored_bytes: record.stored_bytes().into(),
-            unused_bytes: i128::from(record.unused_bytes()).into(),
+            unused_bytes: i128::from(record.unused_bytes()),
             ..TreeUsage::default()
         },
         InodeBody::Directory(state) => {

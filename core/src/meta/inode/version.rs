@@ -3,7 +3,6 @@
 use super::past_file::PastFile;
 use super::past_view::Snapshot;
 use super::{inodes, mark, trash};
-use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId, Revision};
 use crate::meta::record::{
     ChangeId, InodeBody, InodeRecord, OldVersion, Retention, TrashItem, TrashRecord, VersionId,
@@ -27,18 +26,27 @@ pub struct FoundVersion {
     pub snapshot: Option<Snapshot>,
 }
 
+/// How a commit changes a file's content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ContentChange {
+    /// The commit replaces all content.
+    Overwrite,
+    /// The commit keeps the content that it does not write.
+    Edit,
+}
+
 /// Makes `version` a file's current version, and returns the new body for its inode.
 ///
 /// This is the only function that sets a version. If the previous record `old` has a different
 /// version, that version moves to the trash. It stays there for the grace period if
-/// `is_overwritten`, and otherwise just long enough for readers to finish.
+/// `content_change` is `Overwrite`, and otherwise just long enough for readers to finish.
 pub fn set(
     tx: &mut Transaction<'_>,
     inode: InodeId,
     old: Option<&InodeRecord>,
     version: VersionRecord,
     redundancy: Redundancy,
-    is_overwritten: bool,
+    content_change: ContentChange,
 ) -> Result<InodeBody, StateError> {
     if let Some(
         old @ InodeRecord { body: InodeBody::File(replaced, old_redundancy), attributes, .. },
@@ -51,7 +59,7 @@ pub fn set(
             TrashRecord { stored_bytes: old.stored_bytes(), ..TrashRecord::new(item, marked) };
 
         // Users can restore the old version only if it had data and a path.
-        if is_overwritten
+        if content_change == ContentChange::Overwrite
             && replaced.size > 0
             && let Some(link) = old.first_link()
         {
@@ -61,14 +69,12 @@ pub fn set(
         let trash = trash::add(tx, retention, &record);
         tx.changed_versions.insert(replaced.id(inode));
 
-        // Older format levels do not keep the extended attributes of old versions.
-        let extended = tx.has(Behaviour::CommonFacts).then(|| old.extended.clone()).into();
         let old_version = OldVersion {
             version: replaced.clone(),
             attributes: *attributes,
             redundancy: *old_redundancy,
             trash,
-            extended,
+            extended: old.extended.clone(),
         };
         tx.put(OLD_VERSIONS, (inode, replaced.created), &old_version);
         tx.put(OLD_REVISIONS, (inode, replaced.commit, Reverse(replaced.created)), &());

@@ -51,8 +51,18 @@ pub struct LeasedResult {
     pub offers: Vec<LeaseOffer>,
 }
 
+/// Whether a read also collects the facts that a mount may cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Offering {
+    /// The read collects the facts.
+    Collect,
+    /// The read returns only its reply.
+    Skip,
+}
+
 impl Access<'_> {
-    /// Answers a holder's query. If `wants_offers`, also collects the facts that it may cache.
+    /// Answers a holder's query. If `offering` is `Collect`, also collects the facts that it may
+    /// cache.
     ///
     /// The offers show more than the answer, and so enlarge the read's footprint.
     ///
@@ -61,21 +71,21 @@ impl Access<'_> {
     pub fn read_leased(
         &self,
         query: &LeaseQuery,
-        wants_offers: bool,
+        offering: Offering,
     ) -> Result<LeasedResult, MetadataError> {
         let mut offers = OfferBuilder::new(self)?;
 
         let (answer, groups) = match query {
             LeaseQuery::Inode(id) => {
                 let reply = self.find_entry(&FileTarget::Inode(*id))?;
-                if wants_offers && reply.entry.is_some() {
+                if offering == Offering::Collect && reply.entry.is_some() {
                     offers.add_inode(*id)?;
                 }
                 (entry_answer(reply), Vec::new())
             }
             LeaseQuery::Name { directory, name, listing } => {
                 let (reply, groups) = self.open_entry(&target_in(*directory, name))?;
-                if wants_offers && is_leasable(name) {
+                if offering == Offering::Collect && is_leasable(name) {
                     offers.add_lookup(*directory, name, reply.entry.clone())?;
                     if let Some(listing) = listing
                         && offers.list_ahead(*directory, &listing.after)?
@@ -88,7 +98,7 @@ impl Access<'_> {
             }
             LeaseQuery::Page { directory, after, limit, walk_root } => {
                 let page = self.list_level(&page_request(*directory, after, *limit))?;
-                if wants_offers {
+                if offering == Offering::Collect {
                     offers.add_page(*directory, after, page.clone())?;
                     // A program reads a directory to its end before it descends.
                     if let Some(root) = walk_root.filter(|_| !page.more) {

@@ -77,7 +77,7 @@ impl RowKind {
             | TableId::Trash
             | TableId::VersionPart
             | TableId::KeptAs
-            | TableId::GivenUp
+            | TableId::AbandonedVersions
             | TableId::BucketSettings
             | TableId::LockLimit
             | TableId::Arrival
@@ -85,7 +85,7 @@ impl RowKind {
             | TableId::Past
             | TableId::PastBy
             | TableId::PastUse
-            | TableId::PastGivenUp
+            | TableId::PastAbandoned
             | TableId::PastNumbers => None,
             // A delegation matters only through its directories.
             TableId::Delegation
@@ -150,7 +150,6 @@ impl RowKind {
             | TableId::Holder
             | TableId::Host
             | TableId::LastNumber
-            | TableId::Unindexed
             | TableId::FormerName
             | TableId::FormerBucket
             | TableId::FormerBucketCount
@@ -167,8 +166,7 @@ impl RowKind {
             | TableId::ReplacedSigners
             | TableId::ExcusedMembers
             | TableId::HostDescription
-            | TableId::Scan
-            | TableId::OldClients => None,
+            | TableId::Scan => None,
         }
     }
 

@@ -41,7 +41,7 @@ impl DirectoryScope {
         let is_read_only = self.is_read_only && self.rights.has(Right::Write);
         let rights =
             if is_read_only { self.rights.without(Right::Write.into()) } else { self.rights };
-        FoundEntry { entry: Some(entry), rights, is_sealed, is_read_only: is_read_only.into() }
+        FoundEntry { entry: Some(entry), rights, is_sealed, is_read_only }
     }
 }
 

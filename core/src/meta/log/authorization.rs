@@ -27,9 +27,7 @@ impl Command {
             | Command::RemoveLeaseHolders(_)
             | Command::RecordScan(_)
             | Command::UncountCopies(_)
-            | Command::UncountSpreadCopies(_)
             | Command::AdvanceCoding(_)
-            | Command::RecordOldClient(_)
             | Command::RecordExpiry(_)
             | Command::ReserveIds(_)
             | Command::SetNodeMode(_)
@@ -68,7 +66,6 @@ impl Command {
             | Command::SkipRevocationLists(_)
             | Command::SetNote(_)
             | Command::AddUser(_)
-            | Command::SetUpUser(_)
             | Command::RecordPrepared(_)
             | Command::ChangeUser(_)
             | Command::ClearHome(_)
@@ -107,7 +104,6 @@ impl Command {
             Command::RemoveDirectory(request) => access.may_remove(request),
             Command::MakeLink(request) => access.may_link(request),
             Command::SetAttributes(set) => access.require(&set.target, Right::Write),
-            Command::ChangeOwner(change) => access.require(&change.target, Right::Write),
             Command::SetReplication(request) => access.may_set_replication(request),
             Command::SetReferenceCopies(request) => access.may_set_reference_copies(request),
             Command::Purge(request) => access.may_purge(request),
@@ -177,7 +173,7 @@ impl Outcome {
             Outcome::CheckedCommit(committed) => permit.conceal_file(&mut committed.file),
             Outcome::DeleteFile(file) => permit.conceal_file(file),
             Outcome::MakeDirectory(directory) => permit.conceal_directory(directory),
-            Outcome::SetAttributes(entry) | Outcome::ChangeOwner(entry) => permit.conceal(entry),
+            Outcome::SetAttributes(entry) => permit.conceal(entry),
             Outcome::SetClaim(ClaimOutcome::Granted(file))
             | Outcome::CacheClaim(ClaimOutcome::Granted(file))
                 if permit.rights.is_empty() =>

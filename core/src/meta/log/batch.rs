@@ -51,7 +51,6 @@ impl Entry {
             Change::RemoveDirectory(request) => Command::RemoveDirectory(request),
             Change::MoveName(request) => Command::MoveName(request),
             Change::SetAttributes(request) => Command::SetAttributes(request),
-            Change::ChangeOwner(request) => Command::ChangeOwner(request),
         };
         Entry { caller: self.caller.clone(), request: Some(change.key), command, ..*self }
     }
@@ -72,7 +71,6 @@ impl Outcome {
             Outcome::RemoveDirectory(()) => ChangeResult::RemoveDirectory,
             Outcome::MoveName(name) => ChangeResult::MoveName(name),
             Outcome::SetAttributes(entry) => ChangeResult::SetAttributes(entry),
-            Outcome::ChangeOwner(entry) => ChangeResult::ChangeOwner(entry),
             _ => return None,
         })
     }

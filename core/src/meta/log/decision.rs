@@ -1,10 +1,8 @@
 //! The events that each command causes.
 //!
-//! With [`Behaviour::EventsInApply`](crate::format::Behaviour::EventsInApply), a change and its
-//! events are written atomically. A log of format level 1 has separate entries for them.
+//! A change and its events are written atomically.
 
 use super::command::{Command, Outcome};
-use crate::format::FormatLevel;
 use crate::id::InodeId;
 use crate::meta::access;
 use crate::meta::cluster::host::Enrolment;
@@ -12,8 +10,8 @@ use crate::meta::record::Caller;
 use crate::meta::state::BUCKETS;
 use crate::meta::table::{MetadataError, StateReader};
 use crate::model::{
-    AccessKeyInfo, AddUser, BucketInfo, ChangedReplication, ChangedUser, Decision, EventPlace,
-    GivenUp, Purged, ReferenceFate, SetUpUser, Signer,
+    AbandonedReference, AccessKeyInfo, AddUser, BucketInfo, ChangedReplication, ChangedUser,
+    Decision, EventPlace, Purged, ReferenceFate, Signer, UserSettings,
 };
 use crate::settings::CLUSTER_SETTINGS;
 
@@ -58,7 +56,6 @@ impl Command {
         match self {
             Command::AddUser(_)
             | Command::RemoveUser(_)
-            | Command::SetUpUser(_)
             | Command::ChangeUser(_)
             | Command::SetBucketOwner(_)
             | Command::SetMembership(_)
@@ -129,9 +126,7 @@ impl Command {
             | Command::RecordPrepared(_)
             | Command::ClearHome(_)
             | Command::UncountCopies(_)
-            | Command::UncountSpreadCopies(_)
             | Command::AdvanceCoding(_)
-            | Command::RecordOldClient(_)
             | Command::RecordExpiry(_)
             | Command::DeleteFiles(_)
             | Command::ReserveIds(_)
@@ -142,7 +137,6 @@ impl Command {
             | Command::RecordRevocations(_)
             | Command::RecordEvents(_)
             | Command::SetAttributes(_)
-            | Command::ChangeOwner(_)
             | Command::ExcuseMembers(_)
             | Command::DescribeHost(_)
             | Command::OpenSession(_)
@@ -191,22 +185,12 @@ impl PendingEvents {
         };
 
         match (command, outcome.clone()) {
-            (Command::AddUser(add), Outcome::AddUser(place)) => {
-                vec![Decision::UserAdded {
-                    by,
-                    user: add.name,
-                    home: place.zip(add.home.map(|home| home.quota)),
-                }]
-            }
-            (
-                Command::SetUpUser(SetUpUser { user: AddUser { name: user, home }, settings }),
-                Outcome::SetUpUser(place),
-            ) => {
+            (Command::AddUser(AddUser { name: user, home, settings }), Outcome::AddUser(place)) => {
                 let home = place.zip(home.map(|home| home.quota));
-                vec![
-                    Decision::UserAdded { by: by.clone(), user: user.clone(), home },
-                    Decision::UserChanged { by, user, settings },
-                ]
+                let added = Decision::UserAdded { by: by.clone(), user: user.clone(), home };
+                let has_settings = settings != UserSettings::default();
+                [vec![added], only_if(has_settings, Decision::UserChanged { by, user, settings })]
+                    .concat()
             }
             (Command::ChangeUser(change), Outcome::ChangeUser(ChangedUser { before, after })) => {
                 only_if(
@@ -237,7 +221,7 @@ impl PendingEvents {
             (_, Outcome::SetQuota(change)) => {
                 only_if(change.before != change.after, Decision::QuotaChanged { by, change })
             }
-            (_, Outcome::AbandonReference(GivenUp { place, role, fate })) => only_if(
+            (_, Outcome::AbandonReference(AbandonedReference { place, role, fate })) => only_if(
                 fate != ReferenceFate::NotLost,
                 Decision::ReferenceAbandoned { by, place, role, others: 0 },
             ),
@@ -327,13 +311,10 @@ impl PendingEvents {
             }
             (Command::ChangeSettings(set), _) => {
                 // Truncate the list: a retry succeeds without validation, so it can have any
-                // length. Settings of later levels must not change the event of a released one.
-                let levels = set.changes.iter().map(|change| change.key.setting().level);
-                let level = levels.fold(FormatLevel::SECOND, FormatLevel::max);
-                let settings = CLUSTER_SETTINGS.iter().filter(|setting| setting.level <= level);
+                // length.
                 vec![Decision::SettingsChanged {
                     by,
-                    changes: set.changes.into_iter().take(settings.count()).collect(),
+                    changes: set.changes.into_iter().take(CLUSTER_SETTINGS.len()).collect(),
                 }]
             }
             (Command::SetNodeMode(set), _) => {

@@ -3,7 +3,7 @@
 use super::command::{Command, Outcome, Proposal};
 use crate::checksum::Digest;
 use crate::encoding;
-use crate::format::{Added, Behaviour, FormatLevel};
+use crate::format::FormatLevel;
 use crate::id::MountId;
 use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
 use crate::meta::access::{self, Access, mirrored_directory};
@@ -19,10 +19,7 @@ use crate::meta::snapshot::setup;
 use crate::meta::state::Transaction;
 use crate::meta::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
 use crate::meta::tree::policy;
-use crate::model::{
-    CAPABILITY_ATTRIBUTE, CredentialId, MoveName, RemoveDirectory, RequestKey, Revoked,
-    SetAttributes, Signer,
-};
+use crate::model::{CredentialId, MoveName, RemoveDirectory, RequestKey, Revoked, Signer};
 use crate::position::LeadershipId;
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, FileTime, WallTime};
@@ -44,10 +41,10 @@ pub struct Entry {
     pub request: Option<RequestKey>,
     /// The command that changes the state.
     pub command: Command,
-    /// The leader's wall-clock time. Absent below the second format level.
-    pub wall_time: Added<2, Option<WallTime>>,
+    /// The leader's wall-clock time.
+    pub wall_time: WallTime,
     /// The mount that sent the request, if it may have a delegation.
-    pub mount: Added<3, Option<MountId>>,
+    pub mount: Option<MountId>,
 }
 
 impl Entry {
@@ -65,17 +62,17 @@ impl Entry {
             caller,
             request,
             command,
-            wall_time: Added::default(),
-            mount: Added::default(),
+            wall_time: WallTime::default(),
+            mount: None,
         }
     }
 
-    /// Stamps the entry with the leader's wall time `now`, if entries at `level` have that field.
+    /// Stamps the entry with the leader's wall time `now`.
     ///
     /// `now` also replaces the client's time if that is more than [`CLIENT_CLOCK_AHEAD_MAX_MS`]
     /// ahead. A ctime never decreases, so one wrong clock would otherwise spoil it for good.
-    pub fn set_wall_time(&mut self, now: WallTime, level: FormatLevel) {
-        *self.wall_time = level.has(Behaviour::EventsInApply).then_some(now);
+    pub fn set_wall_time(&mut self, now: WallTime) {
+        self.wall_time = now;
 
         let time_max = FileTime::from(WallTime(now.0.saturating_add(CLIENT_CLOCK_AHEAD_MAX_MS)));
         let changes = match &mut self.command {
@@ -100,27 +97,7 @@ impl Entry {
     /// Returns the lowest format level whose builds can decode the entry.
     #[must_use]
     pub fn level(&self) -> FormatLevel {
-        let wall_time_level = self.wall_time.map(|_| Behaviour::EventsInApply.level());
-        let mount_level = self.mount.map(|_| FormatLevel::THIRD);
-        let fields_level = wall_time_level.max(mount_level).unwrap_or_default();
-        self.command.level().max(self.caller.level()).max(fields_level)
-    }
-
-    /// Checks that the leader of a cluster at `level` may propose the entry.
-    ///
-    /// # Errors
-    /// [`Refusal::LevelTooLow`].
-    pub fn check_proposable(&self, level: FormatLevel) -> Result<(), Refusal> {
-        // Refuse to give a file capabilities while `apply` would keep them for new bytes.
-        if let Command::SetAttributes(SetAttributes { extended: Some(change), .. }) = &self.command
-            && change.name == CAPABILITY_ATTRIBUTE
-            && change.value.is_some()
-            && !level.has(Behaviour::KeepsFilesPrivate)
-        {
-            let needed = Behaviour::KeepsFilesPrivate.level();
-            return Err(Refusal::LevelTooLow { needed, level });
-        }
-        self.check_level(level)
+        self.command.level()
     }
 
     /// Checks that a cluster at `level` supports every part of the entry.
@@ -159,14 +136,14 @@ impl Entry {
         }
 
         let request_id = self.request.map(|key| (key.id, key.first_tried));
-        Digest::of(&encoding::encode(&(&self.caller, *self.mount, request_id, command)))
+        Digest::of(&encoding::encode(&(&self.caller, self.mount, request_id, command)))
     }
 
     /// Records the request's credential and wall time in the transaction.
     ///
     /// Fails if the caller's key was revoked after the leader checked it.
     fn note_credential(&self, tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
-        tx.request.received = self.wall_time.unwrap_or_default();
+        tx.request.received = self.wall_time;
         tx.request.credential = match &self.caller {
             Caller::Certified { key, .. }
                 if revocation::is_revoked(&tx.state, &Revoked::Key(*key))? =>
@@ -199,7 +176,7 @@ impl Entry {
         tx.request.user = access::user_of(&tx.state, &self.caller)?;
         tx.request.is_signed = matches!(self.caller, Caller::Signed { .. });
         tx.request.is_privileged = self.caller.is_privileged();
-        tx.request.mount = *self.mount;
+        tx.request.mount = self.mount;
         self.note_credential(tx)?;
 
         let outcome = match self.request {
@@ -231,18 +208,9 @@ impl Entry {
     fn authorize_and_run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
         exclusion::check_fence(tx)?;
         let permit = self.command.authorize(&Access::of(&tx.state, &self.caller)?)?;
-        if tx.has(Behaviour::GuardsNamesInUse) {
-            self.command.check_names_in_use(&tx.state, &self.caller)?;
-        }
+        self.command.check_names_in_use(&tx.state, &self.caller)?;
 
-        // An entry that was proposed before the upgrade has no wall time. Its leader records the
-        // events separately.
-        let records_events = self.wall_time.is_some() && tx.has(Behaviour::EventsInApply);
-        let events = if records_events {
-            self.command.pending_events(&tx.state, &self.caller)?
-        } else {
-            None
-        };
+        let events = self.command.pending_events(&tx.state, &self.caller)?;
 
         if let Command::MoveName(MoveName { from: path, .. })
         | Command::RemoveDirectory(RemoveDirectory { path, .. }) = &self.command
@@ -258,11 +226,9 @@ impl Entry {
             exclusion::settle(tx)?;
         }
 
-        if let Some(events) = events
-            && let Some(time) = *self.wall_time
-        {
+        if let Some(events) = events {
             for decision in events.decisions(&outcome) {
-                event::add(tx, time, decision)?;
+                event::add(tx, self.wall_time, decision)?;
             }
         }
         Ok(outcome.conceal(permit))
@@ -317,7 +283,7 @@ impl RequestRecord {
     /// Returns the result of the request, or `None` if it is damaged.
     #[must_use]
     pub fn outcome(&self) -> Option<Outcome> {
-        encoding::decode_at(*self.level, &self.result).ok()
+        encoding::decode_at(self.level, &self.result).ok()
     }
 }
 

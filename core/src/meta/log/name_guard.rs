@@ -1,22 +1,14 @@
 //! Protects names that are in use, although S3 shows nothing there.
-//!
-//! `apply` cannot change at a released format level. Until the upgrade is finalized, the leader
-//! makes these checks before it proposes an entry. It then also refuses to move a directory that a
-//! bucket policy names, because the policy's grants would move along.
 
-use super::command::{Command, Proposal};
-use crate::format::{Behaviour, FormatLevel};
+use super::command::Command;
 use crate::id::BlobNumber;
-use crate::meta::access::Access;
-use crate::meta::cluster::request;
 use crate::meta::record::{Caller, EntryTarget};
 use crate::meta::state::{FORMER_NAMES, OPEN_UPLOADS};
 use crate::meta::table::{MetadataError, StateReader};
+use crate::meta::tree::object;
 use crate::meta::tree::path::{self, NameLookup};
-use crate::meta::tree::{object, policy};
-use crate::model::{BucketName, BucketRefusal, CommitTarget, EtagPattern, FilePath, ObjectKey};
+use crate::model::{BucketName, BucketRefusal, CommitTarget, EtagPattern, ObjectKey};
 use crate::name::NameBytes;
-use crate::refusal::Refusal;
 use std::cmp::Reverse;
 
 impl Command {
@@ -55,59 +47,6 @@ impl Command {
             _ => return None,
         };
         (condition.if_none_match == Some(EtagPattern::Any)).then_some(key)
-    }
-
-    /// Returns the paths that the command moves away.
-    fn moved_paths(&self) -> &[FilePath] {
-        match self {
-            Command::MoveName(request) => std::slice::from_ref(&request.from),
-            Command::ExchangeNames(request) => &request.paths,
-            _ => &[],
-        }
-    }
-}
-
-impl Proposal {
-    /// Returns true if the leader of a cluster at `level` must call [`Proposal::guard_names`].
-    #[must_use]
-    pub fn needs_name_guard(&self, level: FormatLevel) -> bool {
-        let command = &self.command;
-        let takes_name =
-            matches!(command, Command::CreateBucket(_)) || command.exclusive_key().is_some();
-
-        (takes_name && !level.has(Behaviour::GuardsNamesInUse))
-            || (!command.moved_paths().is_empty() && !level.has(Behaviour::PoliciesFollowPaths))
-    }
-
-    /// Makes the checks that `apply` lacks at `level`. A retry of an executed request passes.
-    ///
-    /// # Errors
-    /// The name is in use, or the move needs a higher level.
-    pub fn guard_names(
-        &self,
-        view: &dyn StateReader,
-        caller: &Caller,
-        level: FormatLevel,
-    ) -> Result<(), MetadataError> {
-        if let Some(key) = self.request
-            && request::was_executed(view, key)?
-        {
-            return Ok(());
-        }
-        // Reveal nothing to a caller without the rights. `apply` refuses its request.
-        if Access::of(view, caller).and_then(|access| self.command.authorize(&access)).is_err() {
-            return Ok(());
-        }
-
-        for path in self.command.moved_paths() {
-            if let Ok(NameLookup::Found(_, tree)) = path::look(view, path)
-                && policy::named_in(view, tree)?.is_some()
-            {
-                let needed = Behaviour::PoliciesFollowPaths.level();
-                return Err(Refusal::LevelTooLow { needed, level }.into());
-            }
-        }
-        self.command.check_names_in_use(view, caller)
     }
 }
 

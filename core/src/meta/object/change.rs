@@ -10,8 +10,9 @@ use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::{directory, object, path};
 use crate::model::{
-    BucketRefusal, ChangeObject, MakeDirectory, ObjectChange, ObjectKey, ObjectLock, ObjectVersion,
-    PutDirectory, Right, Rights, S3_ATTRIBUTES, StoredObject, TAG_ATTRIBUTE, Versioning,
+    BucketRefusal, ChangeObject, Governance, MakeDirectory, ObjectChange, ObjectKey, ObjectLock,
+    ObjectVersion, PutDirectory, Right, Rights, S3_ATTRIBUTES, StoredObject, TAG_ATTRIBUTE,
+    Versioning,
 };
 use crate::refusal::Refusal;
 
@@ -110,12 +111,12 @@ pub fn change(
             &ObjectChange::Retention { retention, bypasses_governance },
             InodeBody::File(file_version, _),
         ) => {
-            retention::set(
-                tx,
-                file_version.object.get_or_insert_default(),
-                retention,
-                bypasses_governance && is_manager,
-            )?;
+            let governance = if bypasses_governance && is_manager {
+                Governance::Bypass
+            } else {
+                Governance::Enforce
+            };
+            retention::set(tx, file_version.object.get_or_insert_default(), retention, governance)?;
         }
         (&ObjectChange::LegalHold(is_held), InodeBody::File(file_version, _)) => {
             let was_held =
@@ -137,7 +138,7 @@ fn write(
     id: InodeId,
     mut record: InodeRecord,
 ) -> Result<(), MetadataError> {
-    facts::check_size(tx, &record.extended)?;
+    facts::check_size(&record.extended)?;
     record.touch(tx.request.time);
     Ok(inodes::put(tx, id, &record)?)
 }

@@ -13,8 +13,8 @@ use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::path::NameLookup;
 use crate::meta::tree::{directory, object, path, removal, versioning};
 use crate::model::{
-    BucketInfo, BucketRefusal, DeleteFile, DeleteObject, DeleteObjects, DeletionResult, ObjectKey,
-    ObjectVersion, Parents, RemovalReason, RemoveDirectory, Right, Versioning,
+    BucketInfo, BucketRefusal, DeleteFile, DeleteObject, DeleteObjects, DeletionResult, Governance,
+    ObjectKey, ObjectVersion, Parents, RemovalReason, RemoveDirectory, Right, Versioning,
 };
 use crate::refusal::Refusal;
 
@@ -79,32 +79,39 @@ fn delete_checked(
             )?;
             Ok(None)
         }
-        Some(target) if version.is_some() => delete_version(
-            tx,
-            bucket,
-            key,
-            target,
-            bypasses_governance && rights.has(Right::Manage),
-        ),
+        Some(target) if version.is_some() => {
+            let may_bypass = bypasses_governance && rights.has(Right::Manage);
+            let governance = if may_bypass { Governance::Bypass } else { Governance::Enforce };
+            delete_version(tx, bucket, key, target, governance)
+        }
         target => {
             // No version was named. Only older versions and delete markers have a `row`.
             let has_current = target.is_some_and(|target| target.row.is_none());
-            delete_latest(tx, bucket, key, has_current)
+            let current = if has_current { CurrentFile::Exists } else { CurrentFile::Missing };
+            delete_latest(tx, bucket, key, current)
         }
     }
 }
 
+/// Whether an object key has a current file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CurrentFile {
+    /// The key has a current file.
+    Exists,
+    /// The key has only older versions and delete markers, or nothing.
+    Missing,
+}
+
 /// Deletes a key without naming a version.
 ///
-/// `has_current` says whether the key has a current file. Returns the new delete marker if the
-/// bucket has versioning.
+/// Returns the new delete marker if the bucket has versioning.
 pub fn delete_latest(
     tx: &mut Transaction<'_>,
     bucket: &BucketInfo,
     key: &ObjectKey,
-    has_current: bool,
+    current: CurrentFile,
 ) -> Result<Option<ObjectVersion>, MetadataError> {
-    if has_current {
+    if current == CurrentFile::Exists {
         removal::delete(tx, &DeleteFile { path: key.path(), expected: None })?;
     }
 
@@ -113,7 +120,7 @@ pub fn delete_latest(
     }
 
     // Deleting a current file has already added the marker. Otherwise add it here.
-    if !has_current {
+    if current == CurrentFile::Missing {
         // Check the quota, because a client could otherwise add any number of markers for missing
         // objects. A marker that replaces a file is never refused.
         let marked = mark::above(&tx.state, path::last_directory(&tx.state, &key.path())?)?;
@@ -136,14 +143,14 @@ pub fn delete_version(
     bucket: &BucketInfo,
     key: &ObjectKey,
     target: FoundObject,
-    bypasses_governance: bool,
+    governance: Governance,
 ) -> Result<Option<ObjectVersion>, MetadataError> {
     let marker = if target.inode.is_none() { Some(target.version()) } else { None };
 
     match target {
         // Removing an older version leaves the current one unchanged.
         FoundObject { row: Some(row), is_latest: false, .. } => {
-            versioning::remove(tx, bucket, key, row, bypasses_governance)?
+            versioning::remove(tx, bucket, key, row, governance)?
         }
         FoundObject { row: Some(row), .. } => {
             // The target is the latest of the key's rows, so the second row becomes current. If
@@ -155,7 +162,7 @@ pub fn delete_version(
                 return Err(BucketRefusal::Conflict(key.text()).into());
             }
 
-            versioning::remove(tx, bucket, key, row, bypasses_governance)?;
+            versioning::remove(tx, bucket, key, row, governance)?;
             versioning::restore_latest(tx, key)?;
         }
         FoundObject { inode, .. } => {
@@ -163,7 +170,7 @@ pub fn delete_version(
             // tree.
             let (id, record) = inode.ok_or(Refusal::NotFound)?;
             let (link, _) = path::existing(&tx.state, &key.path(), None)?;
-            retention::check_unlocked(tx, &record, bypasses_governance)?;
+            retention::check_unlocked(tx, &record, governance)?;
 
             removal::discard(
                 tx,

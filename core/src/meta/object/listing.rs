@@ -299,7 +299,7 @@ fn page<W, F, T>(
         items: Vec::new(),
         more: false,
         passed: None,
-        hidden: None.into(),
+        hidden: None,
     };
     if keys.prefix.len() > NAME_BYTES_MAX {
         return Ok(page);

@@ -15,9 +15,9 @@ pub struct UserRecord {
     /// The number of buckets that the user may own.
     pub buckets_max: u32,
     /// The user's settings.
-    pub settings: Added<2, UserSettings>,
+    pub settings: UserSettings,
     /// The home directory, which counts against the user's quota. It may no longer exist.
-    pub home: Added<2, Option<InodeId>>,
+    pub home: Option<InodeId>,
     /// A test-only field, added by [`FormatLevel::TRIAL`].
     pub note: Added<{ FormatLevel::TRIAL.0 }, u64>,
 }
@@ -69,7 +69,7 @@ pub enum Resource {
     Buckets,
     /// The locks and open files of expired sessions that can still be resumed.
     ExpiredLocks,
-    /// The bytes of trash that quotas gave up for the user's writes, and that are not freed yet.
+    /// The bytes of trash that quotas released for the user's writes, and that are not freed yet.
     OverdrawnBytes,
 }
 

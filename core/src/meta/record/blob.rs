@@ -4,7 +4,6 @@
 
 use super::{MarkedDirectories, UploadCharge, VersionId};
 use crate::erasure::{GroupShape, coded_bytes};
-use crate::format::Added;
 use crate::id::{BlobId, BlobNumber, ChunkIndex, CommitNumber, GroupIndex, UploadNonce};
 use crate::limit::{CHUNKS_PER_GROUP, GROUPS_AHEAD_MAX};
 use crate::meta::table::Record;
@@ -13,7 +12,6 @@ use crate::quorum::Redundancy;
 use crate::time::{ClusterTime, FileTime};
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// The record of a blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,7 +90,7 @@ pub struct UploadRecord {
     /// The amounts that the upload counts against directory quotas and its user's limits.
     pub charge: UploadCharge,
     /// The extents that the client has sent ahead of its commit, if any.
-    pub map: Added<3, Option<ExtentMap>>,
+    pub map: Option<ExtentMap>,
 }
 
 /// The extents of an open upload. They are rows of a version that no file has yet.
@@ -200,8 +198,6 @@ impl BlobRecord {
 }
 
 impl Record for BlobRecord {
-    const VERSION: u8 = 2;
-
     /// Returns false if an open upload has placed more chunk groups than it may.
     fn is_sound(&self) -> bool {
         match &self.state {
@@ -209,12 +205,4 @@ impl Record for BlobRecord {
             _ => true,
         }
     }
-}
-
-/// The clients that cannot decode stripes, each with the time at which it was last recorded.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OldClients(pub BTreeMap<String, ClusterTime>);
-
-impl Record for OldClients {
-    const VERSION: u8 = 1;
 }

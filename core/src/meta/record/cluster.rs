@@ -2,7 +2,7 @@
 
 use crate::build::Build;
 use crate::checksum::Digest;
-use crate::format::{Added, FormatLevel};
+use crate::format::FormatLevel;
 use crate::id::NodeName;
 use crate::id::{
     BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, KeyId, NodeId, Role, StoreId,
@@ -78,7 +78,7 @@ pub struct RequestRecord {
     #[serde(with = "crate::encoding::bytes")]
     pub result: Vec<u8>,
     /// The format level at which `result` was encoded.
-    pub level: Added<2, FormatLevel>,
+    pub level: FormatLevel,
 }
 
 /// A change to a chunk's replicas, caused by a repair order or by the discovery of damage.
@@ -145,17 +145,6 @@ pub enum Caller {
 }
 
 impl Caller {
-    /// Returns the lowest format level whose builds can decode the caller.
-    #[must_use]
-    pub fn level(&self) -> FormatLevel {
-        match self {
-            Caller::Cluster | Caller::Client(_) | Caller::Admin(_) | Caller::Signed { .. } => {
-                FormatLevel::FIRST
-            }
-            Caller::Certified { .. } => FormatLevel::SECOND,
-        }
-    }
-
     /// Returns the caller for a certificate's role and name.
     ///
     /// A node's name gets its role as a prefix, so that it cannot collide with a user's name.

@@ -2,7 +2,6 @@
 
 use super::DelegationCounts;
 use crate::erasure::CodingTotals;
-use crate::format::Added;
 use crate::id::{BlobNumber, CommitNumber, InodeId, NodeName, SessionId};
 use crate::position::LogPosition;
 use crate::quorum::Topology;
@@ -84,17 +83,17 @@ pub struct Counters {
     /// Blob numbers that metadata leaders have reserved for small files, oldest first.
     pub reserved: Vec<ReservedIds>,
     /// Number of directories with snapshots. While it is zero, writes skip the search for one.
-    pub snapshot_roots: Added<2, u64>,
+    pub snapshot_roots: u64,
     /// Total size of the blobs that only snapshots refer to, in bytes, without replication.
-    pub snapshot_bytes: Added<2, u64>,
+    pub snapshot_bytes: u64,
     /// Number of directories that are the source or the target of a mirror.
-    pub mirrors: Added<2, u64>,
+    pub mirrors: u64,
     /// The total sizes of the erasure-coded groups.
-    pub coding: Added<2, CodingTotals>,
+    pub coding: CodingTotals,
     /// The space that deleted data occupies.
-    pub trash: Added<3, TrashTotals>,
+    pub trash: TrashTotals,
     /// The numbers of delegations.
-    pub delegations: Added<3, DelegationCounts>,
+    pub delegations: DelegationCounts,
 }
 
 /// The space that deleted data occupies in the whole cluster.
@@ -168,12 +167,12 @@ impl Default for Counters {
             freed_bytes: 0,
             losses: 0,
             reserved: Vec::new(),
-            snapshot_roots: Added::default(),
-            snapshot_bytes: Added::default(),
-            mirrors: Added::default(),
-            coding: Added::default(),
-            trash: Added::default(),
-            delegations: Added::default(),
+            snapshot_roots: 0,
+            snapshot_bytes: 0,
+            mirrors: 0,
+            coding: CodingTotals::default(),
+            trash: TrashTotals::default(),
+            delegations: DelegationCounts::default(),
         }
     }
 }

@@ -91,8 +91,6 @@ impl ExtentRecord {
 }
 
 impl Record for ExtentRecord {
-    const VERSION: u8 = 1;
-
     /// Returns true if the extent has bytes, and its end fits in a `u64` in both file and blob.
     fn is_sound(&self) -> bool {
         self.span.length > 0

@@ -8,11 +8,10 @@
 //! A damaged replica is marked *bad*: it does not count, but readers and repair still use its
 //! intact blocks. It counts again if its node reads it back intact, and it is dropped once the
 //! chunk gets a new replica. A missing replica is marked bad only if it is the chunk's last one,
-//! and otherwise removed. Below format level 3, that also applies to damaged replicas.
+//! and otherwise removed.
 
 use crate::checksum::Digest;
 use crate::erasure::Coding;
-use crate::format::{Added, FormatLevel};
 use crate::id::{Epoch, Incarnation, NodeId};
 use crate::mask::ChunkMask;
 use crate::meta::table::Record;
@@ -32,7 +31,7 @@ pub struct GroupRecord {
     /// then ignored, because they could name the deleted replica.
     closed: bool,
     /// The erasure coding state. A data group and its parity group store the same value.
-    pub coding: Added<2, Option<Coding>>,
+    pub coding: Option<Coding>,
 }
 
 /// The storage nodes that are assigned to a group of chunks in one epoch.
@@ -129,7 +128,7 @@ impl GroupRecord {
             checksums: Vec::new(),
             holders: Vec::new(),
             closed: false,
-            coding: Added::default(),
+            coding: None,
         }
     }
 
@@ -420,9 +419,6 @@ impl Placement {
 }
 
 impl Record for GroupRecord {
-    const VERSION: u8 = 1;
-    const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::SECOND)];
-
     /// Returns true if the placements, checksums and replicas agree on which chunks exist.
     fn is_sound(&self) -> bool {
         let reported_chunks = self.known();

@@ -1,10 +1,9 @@
 //! The records of files and directories. An inode keeps its id when its names or contents change.
 
 use super::{MarkedDirectories, Marks, TrashKey, VersionRecord};
-use crate::format::Added;
 use crate::id::InodeId;
 use crate::limit::RESERVED_INODES;
-use crate::model::{ExtendedAttributes, FileAttributes};
+use crate::model::{EntryKind, ExtendedAttributes, FileAttributes};
 use crate::name::NameBytes;
 use crate::quorum::Redundancy;
 use crate::time::{ClusterTime, FileTime};
@@ -24,7 +23,7 @@ pub struct InodeRecord {
     /// The fields that are specific to a file or to a directory.
     pub body: InodeBody,
     /// When a move, link or restore last gave the inode a name. Absent if it has its original name.
-    pub named: Added<2, Option<NameTime>>,
+    pub named: Option<NameTime>,
 }
 
 /// When an inode got a name.
@@ -134,7 +133,8 @@ impl InodeRecord {
 
     /// Returns how many bytes of a file's blobs no longer hold its data, because of edits.
     pub fn unused_bytes(&self) -> u64 {
-        self.version().and_then(|version| *version.totals().unused_bytes).unwrap_or(0)
+        let totals = self.version().map(VersionRecord::totals).unwrap_or_default();
+        totals.stored_bytes.saturating_sub(totals.data_bytes)
     }
 
     /// Returns true for a bucket, and for a directory with grants, a quota or snapshots.
@@ -168,6 +168,15 @@ impl InodeRecord {
 }
 
 impl EntryTarget {
+    /// Returns whether the name belongs to a directory or to a file.
+    pub fn kind(self) -> EntryKind {
+        if matches!(self, EntryTarget::Directory(_)) {
+            EntryKind::Directory
+        } else {
+            EntryKind::File
+        }
+    }
+
     /// Returns the inode that the entry points to.
     pub fn inode(self) -> InodeId {
         let (EntryTarget::File(inode) | EntryTarget::Directory(inode)) = self;

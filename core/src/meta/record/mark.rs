@@ -2,7 +2,6 @@
 //!
 //! A marked directory is a boundary for rights and usage, and is never removed automatically.
 
-use crate::format::Added;
 use crate::id::InodeId;
 use serde::{Deserialize, Serialize};
 
@@ -16,9 +15,9 @@ pub struct Marks {
     /// True if the directory is a bucket.
     pub is_bucket: bool,
     /// True if the directory counts against a user's quota.
-    pub has_account: Added<2, bool>,
+    pub has_account: bool,
     /// True if the directory is a snapshot root, and so has a [`RootRecord`](super::RootRecord).
-    pub has_snapshots: Added<2, bool>,
+    pub has_snapshots: bool,
 }
 
 /// The marked directories above a place in the tree, nearest first.

@@ -1,11 +1,10 @@
 //! The records of buckets, of the versions and multipart uploads in them, and of access keys.
 
 use super::MarkedDirectories;
-use crate::format::Added;
-use crate::id::InodeId;
+use crate::id::{CommitNumber, InodeId};
 use crate::model::{
     AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, Maker, MultipartId,
-    ObjectLock, ObjectProperties, Principal, PrivateKey, ReferenceRole, Rights,
+    ObjectLock, ObjectProperties, ObjectVersion, Principal, PrivateKey, ReferenceRole, Rights,
 };
 use crate::name::NameBytes;
 use crate::time::{ClusterTime, FileTime, WallTime};
@@ -20,7 +19,7 @@ pub struct SettingsRecord {
     /// The grants that the bucket's policy created.
     pub granted: Vec<PolicyRights>,
     /// The policy's grants whose paths have no directory now.
-    pub detached: Added<3, Vec<DetachedGrant>>,
+    pub detached: Vec<DetachedGrant>,
 }
 
 /// A grant of a bucket policy that waits for a directory to get its path.
@@ -124,15 +123,6 @@ pub struct KeptAs {
     pub role: ReferenceRole,
 }
 
-/// The progress of indexing the older versions and parts that were stored at format level 1.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IndexProgress {
-    /// The key of the last indexed row in the versions table.
-    pub version: Vec<u8>,
-    /// The key of the last indexed row in the multipart uploads table.
-    pub multipart: Vec<u8>,
-}
-
 /// An open multipart upload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MultipartRecord {
@@ -172,4 +162,28 @@ pub struct SecretRecord {
     pub keys: KeySecret,
     /// The issuer's private key, if the cluster signs certificates.
     pub issuer: Option<PrivateKey>,
+}
+
+impl KeptAs {
+    /// Returns the index row for the older S3 version that the commit `created` wrote.
+    ///
+    /// `is_null` selects S3's null version, which is written while versioning is not enabled.
+    pub fn version(
+        bucket: InodeId,
+        key: NameBytes,
+        created: CommitNumber,
+        is_null: bool,
+    ) -> KeptAs {
+        let version = if is_null { ObjectVersion::Null } else { ObjectVersion::Id(created) };
+        KeptAs { bucket, key, role: ReferenceRole::OlderVersion(version) }
+    }
+
+    /// Returns the index row for a part of a multipart upload.
+    pub fn part(bucket: InodeId, key: NameBytes, upload: MultipartId, number: u32) -> KeptAs {
+        KeptAs {
+            bucket,
+            key,
+            role: ReferenceRole::Part(upload, u16::try_from(number).unwrap_or(u16::MAX)),
+        }
+    }
 }

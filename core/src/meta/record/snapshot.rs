@@ -138,7 +138,7 @@ impl RootRecord {
 
 impl PastKey {
     /// The numbers of the tables, in the order of the variants.
-    pub const TABLES: [u8; 4] = [0x10, 0x11, 0x14, 0x1D];
+    pub const TABLES: [u8; 4] = [13, 14, 17, 23];
 
     /// Returns the key of the live row.
     #[must_use]

@@ -1,7 +1,6 @@
 //! The records of the trash: removed names, and replaced versions and extents.
 
 use super::{ChangeId, EntryTarget, MarkedDirectories, VersionId};
-use crate::format::Added;
 use crate::id::OperationId;
 use crate::meta::table::Key;
 use crate::model::{RemovalReason, TrashParent};
@@ -9,9 +8,12 @@ use crate::name::{FileName, NameBytes};
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
+use strum::VariantArray;
 
 /// How long the trash keeps an item.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, VariantArray,
+)]
 pub enum Retention {
     /// Kept for the cluster's grace period. Users can list and restore the item.
     Grace,
@@ -25,8 +27,7 @@ pub enum Retention {
 
 impl Retention {
     /// All retentions, in the order of their keys.
-    pub const ALL: [Retention; 4] =
-        [Retention::Grace, Retention::Brief, Retention::Purged, Retention::Expired];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 }
 
 /// The position of an item in the trash. Items with the same retention expire in this order.
@@ -54,7 +55,7 @@ pub struct TrashRecord {
     /// The stored bytes that deleting the item frees. Until then, they are charged to `marked`.
     pub stored_bytes: u64,
     /// The directories on the path in `origin`, from the top down, or empty if they are unknown.
-    pub parents: Added<3, Vec<TrashParent>>,
+    pub parents: Vec<TrashParent>,
 }
 
 /// The content of a trash item.
@@ -82,7 +83,7 @@ pub struct TrashOrigin {
 impl TrashRecord {
     /// Returns an item without an origin and without bytes.
     pub fn new(item: TrashItem, marked: MarkedDirectories) -> TrashRecord {
-        TrashRecord { item, origin: None, marked, stored_bytes: 0, parents: Added::default() }
+        TrashRecord { item, origin: None, marked, stored_bytes: 0, parents: Vec::new() }
     }
 
     /// Returns the key of this item in the index of removed names, if users can list it.

@@ -4,16 +4,17 @@
 //! sparse files and copies can add up to more than 64.
 
 use super::MarkedDirectories;
-use crate::format::Added;
 use crate::model::{Quota, QuotaKind};
+use derive_more::{Add, AddAssign, Neg, Sub};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::ops::{Add, AddAssign, Neg, Sub};
 
 /// Totals for everything below a directory, excluding the directory itself.
 ///
 /// An empty directory has no record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Add, AddAssign, Neg, Sub,
+)]
 pub struct TreeUsage {
     /// Number of file names. Each hard link counts.
     pub files: i128,
@@ -29,11 +30,13 @@ pub struct TreeUsage {
     /// counts for each file.
     pub stored_bytes: i128,
     /// The part of `stored_bytes` that no longer holds file data.
-    pub unused_bytes: Added<2, i128>,
+    pub unused_bytes: i128,
 }
 
 /// A number of bytes and files: the two quantities that quotas limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Add, AddAssign, Neg, Sub,
+)]
 pub struct Amount {
     /// Stored bytes, before redundancy.
     pub bytes: i128,
@@ -46,7 +49,9 @@ pub struct Amount {
 ///
 /// Each upload, held file and trash item records the directories that it charged, and later refunds
 /// the same ones. Moves therefore never change charges.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Add, AddAssign, Neg, Sub,
+)]
 pub struct Charges {
     /// The reservations of open uploads.
     pub reserved: Amount,
@@ -115,47 +120,6 @@ pub struct AccountRecord {
     pub quota: Quota,
 }
 
-/// Implements field-by-field addition, subtraction and negation.
-macro_rules! arithmetic {
-    ($($sums:ident { $($field:ident),+ })+) => {$(
-        impl Add for $sums {
-            type Output = $sums;
-
-            fn add(self, other: $sums) -> $sums {
-                $sums { $($field: self.$field + other.$field),+ }
-            }
-        }
-
-        impl Sub for $sums {
-            type Output = $sums;
-
-            fn sub(self, other: $sums) -> $sums {
-                $sums { $($field: self.$field - other.$field),+ }
-            }
-        }
-
-        impl Neg for $sums {
-            type Output = $sums;
-
-            fn neg(self) -> $sums {
-                $sums::default() - self
-            }
-        }
-
-        impl AddAssign for $sums {
-            fn add_assign(&mut self, other: $sums) {
-                *self = *self + other;
-            }
-        }
-    )+};
-}
-
-arithmetic! {
-    TreeUsage { files, directories, marked, linked, bytes, stored_bytes, unused_bytes }
-    Amount { bytes, files }
-    Charges { reserved, held, trash, purged }
-}
-
 impl TreeUsage {
     /// The usage of each additional hard link to a file.
     pub const FURTHER_LINK: TreeUsage = TreeUsage {
@@ -165,13 +129,13 @@ impl TreeUsage {
         linked: 1,
         bytes: 0,
         stored_bytes: 0,
-        unused_bytes: Added(0),
+        unused_bytes: 0,
     };
 
     /// Returns the part that quotas limit.
     pub fn amount(&self) -> Amount {
         Amount {
-            bytes: self.stored_bytes - *self.unused_bytes,
+            bytes: self.stored_bytes - self.unused_bytes,
             files: self.files + self.directories,
         }
     }

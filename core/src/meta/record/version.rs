@@ -4,7 +4,6 @@
 //! extents, and the file keeps the version. Only a commit that replaces all bytes makes a new one.
 
 use super::{ObjectRecord, TrashKey};
-use crate::format::Added;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::model::{ExtendedAttributes, FileAttributes};
 use crate::quorum::Redundancy;
@@ -64,9 +63,6 @@ pub struct ExtentTotals {
     pub data_bytes: u64,
     /// The total size of the blobs that the extents refer to, in bytes.
     pub stored_bytes: u64,
-    /// By how much `stored_bytes` exceeds `data_bytes`. Absent if the last change was made at
-    /// format level 1.
-    pub unused_bytes: Added<2, Option<u64>>,
 }
 
 /// A version that a newer one replaced. Its bytes never change.
@@ -80,9 +76,8 @@ pub struct OldVersion {
     pub redundancy: Redundancy,
     /// The trash item whose expiry removes this record.
     pub trash: TrashKey,
-    /// The file's extended attributes when the version was replaced. Absent if that happened at
-    /// format level 1.
-    pub extended: Added<2, Option<ExtendedAttributes>>,
+    /// The file's extended attributes when the version was replaced.
+    pub extended: ExtendedAttributes,
 }
 
 impl VersionRecord {
@@ -92,23 +87,16 @@ impl VersionRecord {
     }
 
     /// Returns the bytes that the version adds to the trash total.
-    ///
-    /// These are its stored bytes, or its size if it was last changed at format level 1.
     pub fn removed_bytes(&self) -> u64 {
-        let totals = self.totals();
-        // Format level 1 does not record `unused_bytes`.
-        if totals.unused_bytes.is_some() { totals.stored_bytes } else { self.size }
+        self.totals().stored_bytes
     }
 
     /// Returns the totals of the version's extents. A whole blob counts as one extent.
     pub fn totals(&self) -> ExtentTotals {
         match self.layout {
-            VersionLayout::Whole(_) => ExtentTotals {
-                count: 1,
-                data_bytes: self.size,
-                stored_bytes: self.size,
-                unused_bytes: None.into(),
-            },
+            VersionLayout::Whole(_) => {
+                ExtentTotals { count: 1, data_bytes: self.size, stored_bytes: self.size }
+            }
             VersionLayout::Extents(totals) => totals,
         }
     }

@@ -10,9 +10,7 @@ use crate::meta::record::{InodeBody, InodeRecord, OldVersion};
 use crate::meta::state::{BLOBS, OLD_VERSIONS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{path, replication};
-use crate::model::{
-    ChangedReplication, EventPlace, ReferenceKind, Replication, SetReferenceCopies,
-};
+use crate::model::{ChangedReplication, EventPlace, Governance, Replication, SetReferenceCopies};
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
 
@@ -28,11 +26,6 @@ pub fn set(
         FoundReference::read(&tx.state, &grace, request.reference)?.ok_or(Refusal::NotFound)?;
     if !reference.role.kind().follows_replication() {
         return Err(Refusal::NotFound.into());
-    }
-    if reference.role.kind() == ReferenceKind::OlderVersion && reference.kept.is_none() {
-        // The version is not indexed yet after an upgrade, so its key is unknown. A retry succeeds
-        // soon.
-        return Err(Refusal::Unavailable.into());
     }
 
     let name = reference.name(&tx.state)?;
@@ -61,8 +54,7 @@ pub fn set(
     let inode = match reference.record {
         ReferenceRecord::Current(inode, file) => {
             if copies < before {
-                let bypasses_governance = false;
-                retention::check_unlocked(tx, &file, bypasses_governance)?;
+                retention::check_unlocked(tx, &file, Governance::Enforce)?;
             }
             inodes::put(
                 tx,

@@ -15,7 +15,7 @@ use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::record::InodeRecord;
 use crate::meta::record::PastKey;
-use crate::meta::record::{InodePlace, KeptAs, KeptItem, Retention, TrashItem, TrashKey};
+use crate::meta::record::{InodePlace, KeptItem, Retention, TrashItem, TrashKey};
 use crate::meta::state::PAST;
 use crate::meta::state::{
     BUCKETS, CHANGES, CLAIMS, KEPT_VERSIONS, MULTIPARTS, OPEN_UPLOADS, PARTS, REMOVED, TRASH,
@@ -107,11 +107,8 @@ impl Listing<'_> {
             && keys.has(row.0, &row.1)
         {
             let cursor = KEPT_VERSIONS.encode(&row);
-            let (bucket, key, Reverse(created)) = row;
             let reference = match version.item {
-                KeptItem::File(file) => {
-                    self.kept(file, KeptAs::version(bucket, key, created, version.is_null))?
-                }
+                KeptItem::File(file) => self.read(self.current(file)?)?,
                 KeptItem::Marker { .. } => None,
             };
             // `add` returns true if the cursor may move past this row.
@@ -139,8 +136,7 @@ impl Listing<'_> {
             let mut parts =
                 PARTS.range((*upload, 0)..=(*upload, u32::MAX)).after_key(last_part).scan();
             while let Some((part, file)) = self.next(&mut parts)? {
-                let reference =
-                    self.kept(file, KeptAs::part(*bucket, key.clone(), *upload, part.1))?;
+                let reference = self.read(self.current(file)?)?;
                 if self.add(reference)? {
                     self.position.part = Some(part);
                 }
@@ -335,14 +331,6 @@ impl Listing<'_> {
         Ok(may_list.then_some(reference))
     }
 
-    /// Reads the reference of an older S3 version or of a multipart part.
-    ///
-    /// Takes the role from `kept_as`, because the file may not be indexed yet.
-    fn kept(&self, file: InodeId, kept_as: KeptAs) -> Result<Option<FoundReference>, StateError> {
-        let Some(reference) = self.read(self.current(file)?)? else { return Ok(None) };
-        Ok(Some(FoundReference { role: kept_as.role, kept: Some(kept_as), ..reference }))
-    }
-
     /// Returns the reference id of a file's current version.
     fn current(&self, inode: InodeId) -> Result<Option<ReferenceId>, StateError> {
         let file = inodes::get(self.view, inode)?;
@@ -403,7 +391,7 @@ impl Listing<'_> {
                         .or(blob.map(|blob| blob.size)),
                     blob,
                     may_read: rights.has(Right::Read) && is_open_to(&reference, self.requester),
-                    is_given_up: reference.is_given_up(self.view)?,
+                    is_abandoned: reference.is_abandoned(self.view)?,
                     reference: BlobReference { name, role: reference.role, id: reference.id },
                 });
             }

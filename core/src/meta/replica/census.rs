@@ -5,24 +5,20 @@
 //!
 //! No command updates them. After each log entry, [`settle`] subtracts the changed groups as they
 //! were, and adds them as they are. A *recount* reads all groups, a page per log entry. It is needed
-//! only after the upgrade to format level 3, and after a disk with replicas has moved to another
-//! failure domain. Below that level, the leader keeps the same rows in a [`MemoryCensus`].
+//! only after a disk with replicas has moved to another failure domain.
 //!
 //! Deliberately absent: the health of nodes, and who refers to a blob. The census counts uploads
 //! and the trash too, so it can claim too little, but never too much.
 
 mod check;
 mod group;
-mod memory;
 mod query;
 mod survey;
 mod update;
 
 pub use check::find_census_error;
-pub use memory::MemoryCensus;
 pub use query::{CensusView, CountedStore, CountedStores};
 
-use crate::format::Behaviour;
 use crate::id::{BlobNumber, NodeId};
 use crate::meta::state::{BLOBS, CENSUS, CLUSTER, GROUPS, NODES, RECLAIMABLE, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateOverlay};
@@ -36,8 +32,7 @@ use update::CensusUpdate;
 pub struct AdvanceCensus;
 
 /// The keys of the changed rows on which the census depends.
-#[derive(Clone, Debug, Default)]
-pub struct CensusChanges {
+struct CensusChanges {
     /// Data groups. Each also stands for its parity group.
     groups: BTreeSet<GroupId>,
     blobs: BTreeSet<BlobNumber>,
@@ -46,10 +41,7 @@ pub struct CensusChanges {
 
 impl CensusChanges {
     /// Collects the keys that `state` has written or deleted.
-    ///
-    /// # Errors
-    /// Fails if a key is damaged.
-    pub fn of(state: &StateOverlay<'_>) -> Result<CensusChanges, StateError> {
+    fn of(state: &StateOverlay<'_>) -> Result<CensusChanges, StateError> {
         let groups = GROUPS.changed_keys(state)?.into_iter();
         let blobs = BLOBS.changed_keys(state)?.into_iter();
 
@@ -60,33 +52,20 @@ impl CensusChanges {
         })
     }
 
-    /// Adds later changes.
-    pub fn extend(&mut self, later: CensusChanges) {
-        self.groups.extend(later.groups);
-        self.blobs.extend(later.blobs);
-        self.nodes.extend(later.nodes);
-    }
-
-    /// Returns the number of keys.
-    #[must_use]
-    pub fn key_count(&self) -> usize {
-        self.groups.len() + self.blobs.len() + self.nodes.len()
+    fn is_empty(&self) -> bool {
+        self.groups.is_empty() && self.blobs.is_empty() && self.nodes.is_empty()
     }
 }
 
 /// Brings the census up to date with a transaction. Call it once, after all other changes.
 pub fn settle(tx: &mut Transaction<'_>) -> Result<(), StateError> {
-    if !tx.has(Behaviour::KeepsCensus) {
-        return Ok(());
-    }
-
     let changes = CensusChanges::of(&tx.state)?;
     let is_new = CLUSTER.is_changed_in(&tx.state) && !CENSUS.contains(&tx.state, ())?;
-    if changes.key_count() == 0 && !is_new {
+    if changes.is_empty() && !is_new {
         return Ok(());
     }
 
-    let mut update = CensusUpdate::open(&tx.state, &tx.state, usize::MAX)?;
+    let mut update = CensusUpdate::open(&tx.state)?;
     update.follow(tx.state.base(), changes)?;
     // Begin a recount at once, so that a small cluster is never without a census.
     if update.has_restarted() {
@@ -100,7 +79,7 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), StateError> {
 
 /// Executes [`AdvanceCensus`].
 pub fn advance(tx: &mut Transaction<'_>, _: &AdvanceCensus) -> Result<(), MetadataError> {
-    let mut update = CensusUpdate::open(&tx.state, &tx.state, usize::MAX)?;
+    let mut update = CensusUpdate::open(&tx.state)?;
     update.count_page()?;
 
     let rows = update.into_changes();

@@ -16,22 +16,20 @@ use crate::erasure::{
     Coding, CodingStage, GroupShape, Holder, SpreadLimit, SpreadShortage, can_replace_stripe,
     coded_bytes, parity_epoch,
 };
-use crate::format::Behaviour;
 use crate::id::{BlobNumber, ChunkIndex, GroupIndex, NodeId};
-use crate::limit::{CODING_STEPS_MAX, OLD_CLIENT_KEPT_MS, OLD_CLIENTS_MAX, SURVEYED_BLOBS_MAX};
+use crate::limit::{CODING_STEPS_MAX, SURVEYED_BLOBS_MAX};
 use crate::mask::ChunkMask;
 use crate::meta::blob::generation::StoreGenerations;
-use crate::meta::cluster::{query, upgrade};
+use crate::meta::cluster::query;
 use crate::meta::inode::need::BlobNeeds;
-use crate::meta::record::{BlobRecord, GroupRecord, OldClients};
-use crate::meta::state::{BLOBS, GROUPS, OLD_CLIENTS, Transaction};
+use crate::meta::record::{BlobRecord, GroupRecord};
+use crate::meta::state::{BLOBS, GROUPS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::refusal::Refusal;
 use crate::repair::{FileStatus, GroupId};
-use crate::time::ClusterTime;
 use crate::wire::metadata::{CodingSurvey, SurveyCoding};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Moves groups to their next coding stage. Skips steps whose conditions no longer hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,15 +57,6 @@ pub enum CodingStep {
     Leave,
     /// Deletes the parity's record.
     Finish,
-}
-
-/// Records the sighting of a client that is too old to read erasure-coded data.
-///
-/// Only a leader of release 0.2.0 proposes it. Later releases refuse such clients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordOldClient {
-    /// The client's user or gateway name.
-    pub name: String,
 }
 
 /// The recorded replicas of one stripe's shards.
@@ -108,7 +97,7 @@ impl RecordedStripe {
         // pass.
         let partner_index =
             if own_index.is_parity() { own_index.data() } else { own_index.parity() };
-        let partner_group = match *group.coding {
+        let partner_group = match group.coding {
             Some(_) => Some(GROUPS.referred(view, (blob, partner_index))?),
             None => None,
         };
@@ -174,7 +163,7 @@ pub fn advance(
     let remaining_nodes = query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode.stays());
     let domains: Vec<_> = remaining_nodes.map(|node| node.location.domains()).collect();
     let has_enough_disks = SpreadShortage::of(&domains).is_none();
-    let may_code = has_enough_disks && may_code(&tx.state, tx.counters.time)?;
+    let may_code = has_enough_disks && tx.cluster()?.settings.is_coding();
     let mut generations = StoreGenerations::default();
     let limit = generations.spread_limit(&tx.state)?;
 
@@ -187,7 +176,7 @@ pub fn advance(
         let Some(group) = tx.get(GROUPS, group_id)? else { continue };
 
         // A group without parity can only begin coding.
-        let Some(coding) = *group.coding else {
+        let Some(coding) = group.coding else {
             if let CodingStep::Begin { encoder, checksums } = step
                 && may_code
             {
@@ -228,7 +217,7 @@ pub fn advance(
                 if stripes.iter().all(|stripe| stripe.has_copies(blob.copies(), alive)) =>
             {
                 let mut group = group;
-                *group.coding = None;
+                group.coding = None;
                 tx.delete_group(number, index.parity(), blob.copies())?;
                 tx.put_group(number, index, &group, blob.copies())?;
             }
@@ -279,54 +268,6 @@ fn begin(
     tx.set_coding(group_id, coding, blob.copies())
 }
 
-/// Returns true if erasure coding is enabled, and not blocked by a client too old to decode it.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn may_code(view: &dyn StateReader, now: ClusterTime) -> Result<bool, StateError> {
-    let Some((_, settings)) = query::cluster(view)? else { return Ok(false) };
-    if !settings.is_coding() {
-        return Ok(false);
-    }
-
-    Ok(settings.erasure_despite_old_clients == 1 || old_clients(view, now)?.is_empty())
-}
-
-/// Returns the clients that cannot decode stripes and were seen in the last week, with the times.
-fn old_clients(
-    view: &dyn StateReader,
-    now: ClusterTime,
-) -> Result<BTreeMap<String, ClusterTime>, StateError> {
-    if upgrade::format_level(view)?.has(Behaviour::IgnoresOldClients) {
-        return Ok(BTreeMap::new());
-    }
-
-    let OldClients(mut clients) = OLD_CLIENTS.get(view, ())?.unwrap_or_default();
-    clients.retain(|_, time| now.0.saturating_sub(time.0) < OLD_CLIENT_KEPT_MS);
-    Ok(clients)
-}
-
-/// Records a client that is too old to read erasure-coded data.
-///
-/// If there are too many, drops the one that was recorded least recently.
-pub fn record_old_client(
-    tx: &mut Transaction<'_>,
-    RecordOldClient { name }: &RecordOldClient,
-) -> Result<(), MetadataError> {
-    let mut clients = old_clients(&tx.state, tx.counters.time)?;
-    clients.insert(name.clone(), tx.counters.time);
-
-    if clients.len() > OLD_CLIENTS_MAX
-        && let Some(oldest_name) =
-            clients.iter().min_by_key(|(_, time)| **time).map(|(name, _)| name.clone())
-    {
-        clients.remove(&oldest_name);
-    }
-
-    tx.put(OLD_CLIENTS, (), &OldClients(clients));
-    Ok(())
-}
-
 /// Sums up how much space erasure coding saves, or would save, for one page of blobs.
 ///
 /// # Errors
@@ -340,11 +281,7 @@ pub fn survey_coding(
     let blobs = BLOBS.range(..).after_key(after).rows(view, SURVEYED_BLOBS_MAX)?;
 
     let mut survey = CodingSurvey {
-        totals: *counters.coding,
-        old_clients: old_clients(view, counters.time)?
-            .into_iter()
-            .map(|(name, time)| (name, counters.time.since(time)))
-            .collect(),
+        totals: counters.coding,
         next: if blobs.len() == SURVEYED_BLOBS_MAX {
             blobs.last().map(|(number, _)| *number)
         } else {
@@ -372,7 +309,7 @@ pub fn survey_coding(
 
 /// Adds a range of a blob's data groups to the counts of `survey`, if the blob is committed.
 ///
-/// The census stores the results, so these rules are part of format level 3.
+/// The census stores the results, so these rules are part of the format.
 pub(super) fn survey_groups(
     survey: &mut CodingSurvey,
     blob: &BlobRecord,
@@ -405,8 +342,8 @@ pub(super) fn survey_groups(
         Some(CodingStage::Building) => survey.saving_bytes += saving,
         Some(CodingStage::Leaving) => {}
         None if is_visible => {
-            *survey.waiting_groups += group_count;
-            *survey.waiting_parity_bytes += coded_group_bytes - group_bytes;
+            survey.waiting_groups += group_count;
+            survey.waiting_parity_bytes += coded_group_bytes - group_bytes;
             survey.waiting_bytes += group_bytes;
             survey.saving_bytes += saving;
         }

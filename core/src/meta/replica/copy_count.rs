@@ -16,8 +16,7 @@ use crate::repair::{
     ChunkFacts, DegradedBlobs, FileStatus, GroupFacts, GroupId, GroupScan, ScanRange,
 };
 use crate::wire::metadata::{
-    ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk, FileKind,
-    ReferenceAtRisk,
+    ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk,
 };
 use std::collections::BTreeMap;
 
@@ -92,9 +91,9 @@ pub(super) struct CountedBlob {
 }
 
 impl CountedBlob {
-    /// Returns the size of the names in a reply, which has each in a file and in its reference.
+    /// Returns the size of the names in a reply.
     pub fn name_bytes(&self) -> usize {
-        self.files.iter().chain(&self.others).map(|file| 2 * file.name.as_bytes().len()).sum()
+        self.files.iter().chain(&self.others).map(|file| file.reference.name.as_bytes().len()).sum()
     }
 }
 
@@ -164,7 +163,7 @@ fn split(
     }
 
     let is_abandoned = purpose == FileStatus::Removed
-        && BlobNeeds::read(view)?.of(view, blob, &BLOBS.referred(view, blob)?)?.is_given_up;
+        && BlobNeeds::read(view)?.of(view, blob, &BLOBS.referred(view, blob)?)?.is_abandoned;
     if !is_abandoned {
         return Ok(SplitGroups { counted_groups: groups.to_vec(), other_groups: Vec::new() });
     }
@@ -201,16 +200,13 @@ pub fn degraded_files(
         };
 
         for file in at_risk(view, requester, group, ChunkTotals::default(), None)? {
-            let reference = file.reference().cloned().into();
-            let FileAtRisk { name, kind, copies, .. } = file;
+            let FileAtRisk { reference, copies, .. } = file;
 
             // Merge the entries of a file that consists of several blobs.
-            // The page budget counts each name twice, because the reference repeats it.
-            if let Some(file) = files.iter_mut().find(|file| file.kind == kind && file.name == name)
-            {
+            if let Some(file) = files.iter_mut().find(|file| file.reference == reference) {
                 file.lacking += *lacking;
-            } else if budget.take(2 * name.as_bytes().len()) {
-                files.push(DegradedFile { name, kind, copies, lacking: *lacking, reference });
+            } else if budget.take(reference.name.as_bytes().len()) {
+                files.push(DegradedFile { reference, copies, lacking: *lacking });
             } else {
                 return Ok(DegradedFiles { files, more: true });
             }
@@ -319,7 +315,7 @@ fn at_risk(
     // blob's status, which reflects its strongest reference.
     let demand_min = match group.purpose {
         FileStatus::Visible => Demand::Alarm,
-        _ if needs.of(view, group.blob, &record)?.is_given_up => Demand::GivenUp,
+        _ if needs.of(view, group.blob, &record)?.is_abandoned => Demand::Abandoned,
         FileStatus::Upload { .. } | FileStatus::Removed | FileStatus::Gone => Demand::Quiet,
     };
 
@@ -336,10 +332,8 @@ fn at_risk(
                 needs.copies_of(view, &candidate)?
             };
 
-            let (kind, name) = FileKind::of(&reference);
-            let is_given_up = demand == Demand::GivenUp;
-            let details = ReferenceAtRisk { reference, lost, is_given_up };
-            files.push(FileAtRisk { name, kind, copies, totals, found: Some(details).into() });
+            let is_abandoned = demand == Demand::Abandoned;
+            files.push(FileAtRisk { reference, copies, totals, lost, is_abandoned });
         }
     }
     Ok(files)

@@ -10,11 +10,9 @@
 
 use crate::checksum::Digest;
 use crate::erasure::{Coding, CodingStage, GroupShape, LIKE_COPIES, coded_bytes};
-use crate::format::Behaviour;
 use crate::id::{ChunkIndex, NodeId};
 use crate::mask::ChunkMask;
 use crate::meta::blob::generation::StoreGenerations;
-use crate::meta::cluster::upgrade::format_level;
 use crate::meta::record::{BlobRecord, GroupRecord};
 use crate::meta::state::{CLUSTER, GROUPS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -44,7 +42,7 @@ pub(super) fn can_adopt(
 ) -> Result<bool, StateError> {
     let was_recovered =
         CLUSTER.get(view, ())?.is_some_and(|cluster| !cluster.skipped_time.is_empty());
-    if !was_recovered || !format_level(view)?.has(Behaviour::AdoptsParity) {
+    if !was_recovered {
         return Ok(false);
     }
 
@@ -87,7 +85,7 @@ pub(super) fn adopt(
         group
     });
 
-    let coding = match *group.coding {
+    let coding = match group.coding {
         // The parity has the recorded bytes, so the group stays in its stage.
         Some(coding) if group.checksum(slot) == Some(checksum) => coding,
         // One node cannot overrule the two hosts that agreed on another checksum.

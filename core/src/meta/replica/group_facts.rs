@@ -27,7 +27,7 @@ pub fn group_facts(
         let Some(record) = BLOBS.get(view, *number)? else { continue };
         let chunks = chunks_of(view, *number, &record, *index, &group, &mut generations)?;
 
-        let parity = match *group.coding {
+        let parity = match group.coding {
             None => {
                 record.coded_shape(*index).map_or(ParityFacts::Unsuitable, ParityFacts::Possible)
             }
@@ -86,7 +86,7 @@ fn chunks_of(
             chunk: ChunkId { blob: record.id(number), index: chunk },
             epoch: placement.epoch,
             checksum: group.checksum(slot).ok_or_else(|| GROUPS.damaged((number, index)))?,
-            length: match *group.coding {
+            length: match group.coding {
                 Some(coding) => coding.shape.chunk_length(chunk),
                 None => record.chunk_length(chunk),
             },

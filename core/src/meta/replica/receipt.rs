@@ -12,7 +12,6 @@ use super::coding::RecordedStripe;
 use super::found_parity;
 use crate::checksum::Digest;
 use crate::erasure::{Coding, CodingStage};
-use crate::format::Behaviour;
 use crate::id::{ChunkId, Incarnation, NodeId};
 use crate::limit::{RECEIPTS_KEPT_MAX, REPAIR_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use crate::location::DomainKind;
@@ -98,7 +97,7 @@ fn apply_receipt(
 
     // The node recomputed the chunk, and got a different checksum than the recorded one.
     if receipt.outcome == OrderOutcome::Disagrees
-        && let Some(coding) = *group.coding
+        && let Some(coding) = group.coding
     {
         // Abandon parity that is still being built, because either host may be wrong. Completed
         // parity stays: two hosts agreed on it, so the reporter must be wrong.
@@ -161,7 +160,7 @@ fn apply_receipt(
 
     tx.put_group(number, index, &group, record.copies())?;
     if group.coding != old_group.coding
-        && let Some(coding) = *group.coding
+        && let Some(coding) = group.coding
     {
         tx.set_coding((number, index), coding, record.copies())?;
     }
@@ -253,7 +252,7 @@ fn confirm_parity(
     sender: &NodeRecord,
 ) -> Result<(), MetadataError> {
     let host = |node: &NodeRecord| DomainKind::Host.of(node.location.domains());
-    if let Some(coding) = &mut *parity.coding
+    if let Some(coding) = &mut parity.coding
         && tx.node(coding.encoder)?.is_some_and(|encoder| host(&encoder) != host(sender))
     {
         coding.agreed = coding.agreed.union(ChunkMask::of(slot));
@@ -316,10 +315,8 @@ fn add_replica(
     let replication =
         group.coding.map_or(replication, |coding| coding.copies(chunk.index.group(), replication));
 
-    if group.coding.is_some() || tx.has(Behaviour::KeepsDamagedReplicas) {
-        // Forget the bad replicas first, because the new one can replace one on the same disk.
-        group.forget_bad(slot);
-    }
+    // Forget the bad replicas first, because the new one can replace one on the same disk.
+    group.forget_bad(slot);
     // The new replica counts as verified only when its own node reports that.
     group.add_holders(slot, &[placed(&target)]);
 
@@ -361,8 +358,7 @@ fn uncount(
     let slot = receipt.chunk.index.slot();
     let was_counted = holds(group, slot, source);
     // The other replicas may turn out to be damaged too, in other blocks.
-    let may_help =
-        receipt.outcome == OrderOutcome::SourceDamaged && tx.has(Behaviour::KeepsDamagedReplicas);
+    let may_help = receipt.outcome == OrderOutcome::SourceDamaged;
     if was_counted && !may_help && count_replicas(tx, group, slot)? > 1 {
         return Ok(group.remove_copy(slot, source.node));
     }

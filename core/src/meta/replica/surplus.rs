@@ -15,7 +15,6 @@
 
 use super::coding::RecordedStripe;
 use crate::erasure::{Coding, CodingStage, GroupShape};
-use crate::format::Behaviour;
 use crate::id::{ChunkId, ChunkIndex, Incarnation, NodeId};
 use crate::limit::DROPPED_COPIES_MAX;
 use crate::meta::blob::generation::StoreGenerations;
@@ -43,13 +42,10 @@ pub struct UncountCopies {
     /// The storage nodes that the leader considers alive. Only their replicas can justify a
     /// deletion.
     pub alive: BTreeSet<NodeId>,
+    /// True if each shard of a stripe must keep a host of its own. The leader requires that while
+    /// at least six hosts have free space.
+    pub is_one_per_host: bool,
 }
-
-/// Removes a node's surplus replicas from the records, but keeps each stripe on six hosts.
-///
-/// The leader uses it while at least six hosts have free space.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UncountSpreadCopies(pub UncountCopies);
 
 /// The conditions that a chunk's other replicas must meet before one may be deleted.
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +87,7 @@ pub fn is_surplus(
     let blob = chunk.blob.number;
     let slot = chunk.index.slot();
 
-    if let Some(Coding { stage, shape, .. }) = *group.coding
+    if let Some(Coding { stage, shape, .. }) = group.coding
         && (stage != CodingStage::Leaving || chunk.index.group().is_parity())
     {
         let stripe = RecordedStripe::read(view, generations, blob, chunk.index, group, shape)?;
@@ -168,30 +164,10 @@ fn stays_protected(
     }
 }
 
-/// Removes a storage node's surplus replicas from the records, so that the node can delete them.
+/// Removes each listed replica that is surplus, and returns their positions in the list.
 pub fn uncount(
     tx: &mut Transaction<'_>,
-    command: &UncountCopies,
-) -> Result<DroppedCopies, MetadataError> {
-    let is_one_per_host = false;
-    drop_copies(tx, command, is_one_per_host)
-}
-
-/// Removes a node's surplus replicas from the records, but keeps a stripe's shards on separate
-/// hosts.
-pub fn uncount_spread(
-    tx: &mut Transaction<'_>,
-    command: &UncountSpreadCopies,
-) -> Result<DroppedCopies, MetadataError> {
-    // `true` requires a separate host for each shard.
-    drop_copies(tx, &command.0, true)
-}
-
-/// Removes each listed replica that is surplus, and returns their positions in the list.
-fn drop_copies(
-    tx: &mut Transaction<'_>,
-    UncountCopies { node, incarnation, records, alive }: &UncountCopies,
-    is_one_per_host: bool,
+    UncountCopies { node, incarnation, records, alive, is_one_per_host }: &UncountCopies,
 ) -> Result<DroppedCopies, MetadataError> {
     if records.len() > DROPPED_COPIES_MAX {
         return Err(Refusal::Malformed.into());
@@ -199,9 +175,10 @@ fn drop_copies(
 
     let mut owner = tx.reporter(*node, *incarnation)?;
     let mut generations = StoreGenerations::default();
+    let others = OtherCopies { alive, is_one_per_host: *is_one_per_host };
     let mut dropped = Vec::new();
     for (position, record) in (0..).zip(records) {
-        if drop_copy(tx, &mut generations, record, *node, OtherCopies { alive, is_one_per_host })? {
+        if drop_copy(tx, &mut generations, record, *node, others)? {
             dropped.push(position);
         }
     }
@@ -249,10 +226,8 @@ fn drop_copy(
         return Ok(false);
     }
 
-    if tx.has(Behaviour::KeepsDamagedReplicas) {
-        // The chunk has enough verified replicas, and the node may be deleting a damaged one.
-        group.forget_bad(slot);
-    }
+    // The chunk has enough verified replicas, and the node may be deleting a damaged one.
+    group.forget_bad(slot);
     group.drop_copy(slot, node);
     tx.put_group(blob.number, index, &group, blob_record.copies())?;
     Ok(true)

@@ -304,7 +304,7 @@ pub fn list_claims(
         if !budget.take(name.as_bytes().len() + locks.len() * LOCK_BYTES_MAX) {
             break;
         }
-        let is_cached = CACHED_CLAIMS.contains(view, (session, inode))?.into();
+        let is_cached = CACHED_CLAIMS.contains(view, (session, inode))?;
         page.push(ClaimInfo { inode, name, is_linked, locks, is_cached });
     }
     Ok(page)

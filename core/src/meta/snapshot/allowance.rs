@@ -4,7 +4,6 @@
 //! time. A quota that is *imposed* on the user limits the user's directories together.
 
 use super::root;
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::{QUOTA_SNAPSHOT_ROOTS_MAX, SNAPSHOT_QUOTAS_MAX, USER_SNAPSHOT_ROOTS_MAX};
 use crate::meta::inode::requester::Requester;
@@ -31,8 +30,7 @@ enum QuotaHolder {
 /// Returns true if the caller, who is no administrator, may make `directory` a snapshot root.
 pub fn admits_root(tx: &Transaction<'_>, directory: InodeId) -> Result<bool, StateError> {
     // Directories with their own quota do not count while enough slots remain for other users.
-    let exempts_quotas = tx.has(Behaviour::SnapshotLimitsPerQuota)
-        && *tx.counters.snapshot_roots < QUOTA_SNAPSHOT_ROOTS_MAX;
+    let exempts_quotas = tx.counters.snapshot_roots < QUOTA_SNAPSHOT_ROOTS_MAX;
     if exempts_quotas && QUOTAS.contains(&tx.state, directory)? {
         return Ok(true);
     }
@@ -51,11 +49,7 @@ pub fn check_retained_bytes(tx: &Transaction<'_>, root: InodeId) -> Result<(), M
         return Ok(());
     };
 
-    let is_allowed = if tx.has(Behaviour::SnapshotLimitsPerQuota) {
-        fits(tx, &[root], lowest_quota)? && fits_imposed_quotas(tx, root)?
-    } else {
-        fits(tx, &with_own_roots(tx, root)?, lowest_quota)?
-    };
+    let is_allowed = fits(tx, &[root], lowest_quota)? && fits_imposed_quotas(tx, root)?;
     if is_allowed { Ok(()) } else { Err(SnapshotRefusal::KeepTooMuch.into()) }
 }
 

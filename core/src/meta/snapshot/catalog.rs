@@ -3,7 +3,6 @@
 use super::{allowance, deletion, root};
 use crate::checksum::Digest;
 use crate::encoding::encode;
-use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId, SnapshotId};
 use crate::limit::{SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
 use crate::meta::cluster::{event, query};
@@ -42,7 +41,7 @@ pub fn create(
     }
 
     // Let an undo snapshot exceed the limits: the damage to be repaired may have used them up.
-    let is_undo = request.name.starts_with(UNDO_PREFIX) && tx.has(Behaviour::UndoSnapshots);
+    let is_undo = request.name.starts_with(UNDO_PREFIX);
     let exceeds_limits = limit_check.is_err();
     match limit_check {
         Err(MetadataError::Refused(_)) if is_undo && !record.snapshots.is_empty() => {
@@ -54,7 +53,7 @@ pub fn create(
     record_event(tx, root, SnapshotEvent::Created(request.name.clone()))?;
     let mut info = take(tx, root, &mut record, request.name.clone(), author)?;
     if exceeds_limits {
-        *info.exceeds_limits = true;
+        info.exceeds_limits = true;
         tx.put(SNAPSHOTS, info.number, &info);
     }
     Ok(info)
@@ -74,10 +73,8 @@ fn check_excess_undo(tx: &Transaction<'_>, root: InodeId) -> Result<(), Metadata
     {
         let mut free_bytes = quota;
         for other_root in root::of_caller(tx)? {
-            let bytes = excess_undo(&tx.state, other_root)?.and_then(|info| *info.data_bytes);
-            free_bytes = free_bytes
-                .checked_sub(bytes.unwrap_or(0))
-                .ok_or(SnapshotRefusal::UndoExceedsLimits)?;
+            let bytes = excess_undo(&tx.state, other_root)?.map_or(0, |info| info.data_bytes);
+            free_bytes = free_bytes.checked_sub(bytes).ok_or(SnapshotRefusal::UndoExceedsLimits)?;
         }
     }
     Ok(())
@@ -91,7 +88,7 @@ fn excess_undo(view: &dyn StateReader, root: InodeId) -> Result<Option<SnapshotI
 
     while let Some((_, number)) = undo_snapshots.next(view)? {
         let info = SNAPSHOTS.referred(view, number)?;
-        if *info.exceeds_limits {
+        if info.exceeds_limits {
             return Ok(Some(info));
         }
     }
@@ -134,7 +131,7 @@ pub fn take(
     let time = tx.request.received;
     let files = saturated(usage.files);
     let bytes = saturated(usage.bytes);
-    let data_bytes = tx.has(Behaviour::UndoSnapshots).then(|| saturated(usage.amount().bytes));
+    let data_bytes = saturated(usage.amount().bytes);
     tx.put(SNAPSHOT_NAMES, (root, name.clone()), &number);
 
     // Derive the id by hashing, because applying a log entry must be deterministic. The input is
@@ -154,9 +151,9 @@ pub fn take(
         is_held: false,
         files,
         bytes,
-        data_bytes: data_bytes.into(),
-        exceeds_limits: false.into(),
-        reads: None.into(),
+        data_bytes,
+        exceeds_limits: false,
+        reads: None,
     };
     tx.put(SNAPSHOTS, number, &info);
     record.snapshots.push(number);

@@ -4,13 +4,11 @@
 //! decide alike, and an election forgets no reader.
 
 use super::{catalog, deletion};
-use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{
     CHECKPOINT_IDLE_MS, CHECKPOINT_READ_INTERVAL_MS, REPLACED_CHECKPOINT_KEPT_MS_MAX,
     REPLACED_CHECKPOINTS_MAX,
 };
-use crate::meta::cluster::upgrade;
 use crate::meta::record::PastKey;
 use crate::meta::state::{PAST_BY, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -57,7 +55,7 @@ impl RecordCheckpointRead {
         let is_recorded = info.reads.is_some_and(|reads| {
             now.since(reads.read_at) < READ_INTERVAL && !predates_replacement(reads)
         });
-        Ok(!is_recorded && upgrade::format_level(view)?.has(Behaviour::KeepsCheckpoints))
+        Ok(!is_recorded)
     }
 }
 
@@ -69,7 +67,7 @@ pub fn record_read(
     let mut info = tx.get(SNAPSHOTS, number)?.ok_or(SnapshotRefusal::NoSuchSnapshot)?;
     let replaced_at = info.reads.and_then(|reads| reads.replaced_at);
 
-    *info.reads = Some(CheckpointReads { read_at: tx.counters.time, replaced_at });
+    info.reads = Some(CheckpointReads { read_at: tx.counters.time, replaced_at });
     tx.put(SNAPSHOTS, number, &info);
     Ok(())
 }
@@ -109,7 +107,7 @@ pub fn advance(
 fn can_reuse(tx: &Transaction<'_>, snapshot: &SnapshotInfo) -> Result<bool, StateError> {
     let &SnapshotInfo { root, number, is_held, .. } = snapshot;
     // A held snapshot keeps its id and time.
-    if is_held || !tx.has(Behaviour::KeepsCheckpoints) {
+    if is_held {
         return Ok(false);
     }
 
@@ -148,7 +146,7 @@ fn replace(tx: &mut Transaction<'_>, mut snapshot: SnapshotInfo) -> Result<(), M
     record.deletions += 1;
     tx.put(ROOTS, snapshot.root, &record);
 
-    *snapshot.reads = Some(CheckpointReads { replaced_at: Some(now), ..reads });
+    snapshot.reads = Some(CheckpointReads { replaced_at: Some(now), ..reads });
     tx.put(SNAPSHOTS, snapshot.number, &snapshot);
     Ok(catalog::retire(tx, snapshot.number)?)
 }

@@ -11,13 +11,13 @@ use crate::meta::blob::freed;
 use crate::meta::inode::past_view::Snapshot;
 use crate::meta::inode::{need, past};
 use crate::meta::record::{InodeRecord, PastKey, PastRow, RootRecord, VersionId};
-use crate::meta::state::{DELETED_SNAPSHOTS, PAST, PAST_BY, PAST_GIVEN_UP, ROOTS, Transaction};
+use crate::meta::state::{DELETED_SNAPSHOTS, PAST, PAST_ABANDONED, PAST_BY, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, Record, StateError};
 use crate::name::NameBytes;
 
 /// Cleans up one page of the first deleted snapshot. Returns false if there is no such snapshot.
 pub fn advance(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
-    if *tx.counters.snapshot_roots == 0 {
+    if tx.counters.snapshot_roots == 0 {
         return Ok(false);
     }
     let Some((root, number)) = DELETED_SNAPSHOTS.range(..).keys(&tx.state, 1)?.pop() else {
@@ -58,7 +58,7 @@ pub fn advance_one(
             if let Some(blob) = past::kept_blob(key, &row) {
                 need::lower(tx, blob, &mut group_budget)?;
             }
-            forget_given_up(tx, root, &record, key, &row)?;
+            forget_abandoned(tx, root, &record, key, &row)?;
         }
     }
     freed::count_waste(tx, tx.counters.freed_bytes - freed_before)?;
@@ -101,7 +101,7 @@ fn next_reading_snapshot(
 /// Forgets that an administrator abandoned a version as lost, once no snapshot contains it.
 ///
 /// `row` is a saved row that was just deleted. Only a file's inode has a version.
-fn forget_given_up(
+fn forget_abandoned(
     tx: &mut Transaction<'_>,
     root: InodeId,
     record: &RootRecord,
@@ -112,7 +112,7 @@ fn forget_given_up(
     let file = InodeRecord::from_bytes(value);
 
     if let Some(version) = file.as_ref().and_then(InodeRecord::version)
-        && PAST_GIVEN_UP.contains(&tx.state, (root, version.created))?
+        && PAST_ABANDONED.contains(&tx.state, (root, version.created))?
         && past::newest_with(
             &tx.state,
             root,
@@ -123,7 +123,7 @@ fn forget_given_up(
         )?
         .is_none()
     {
-        tx.delete(PAST_GIVEN_UP, (root, version.created));
+        tx.delete(PAST_ABANDONED, (root, version.created));
     }
     Ok(())
 }

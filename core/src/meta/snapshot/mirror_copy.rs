@@ -3,7 +3,6 @@
 //! A target names only the snapshot that it copied. All times come from the source's own clocks.
 
 use super::{catalog, role, root};
-use crate::format::Behaviour;
 use crate::meta::record::RootRecord;
 use crate::meta::state::{ROOTS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -16,10 +15,8 @@ use std::collections::BTreeMap;
 
 /// Starts to wait for the first copy of a newly allowed user, and forgets former users.
 pub fn expect(tx: &Transaction<'_>, source: &mut SourceRole, user: &str) {
-    if tx.has(Behaviour::TracksMirrorCopies) {
-        source.targets.0.retain(|name, _| source.users.contains(name));
-        source.targets.0.entry(user.to_owned()).or_insert(missing_since(now(tx)));
-    }
+    source.targets.retain(|name, _| source.users.contains(name));
+    source.targets.entry(user.to_owned()).or_insert(missing_since(now(tx)));
 }
 
 /// Executes [`RecordMirrorCopy`].
@@ -36,7 +33,7 @@ pub fn record(tx: &mut Transaction<'_>, request: &RecordMirrorCopy) -> Result<()
     }
 
     let now = now(tx);
-    let copy = source.targets.0.entry(tx.request.user.clone()).or_insert(missing_since(now));
+    let copy = source.targets.entry(tx.request.user.clone()).or_insert(missing_since(now));
     copy.interval = Some(request.interval);
 
     // A snapshot that the source lacks proves nothing, so the copy keeps its age.
@@ -71,7 +68,7 @@ pub fn all(
         let copy = match source.targets.get(user).copied() {
             Some(report @ MirrorCopy { interval: Some(_), .. }) => report,
             expectation => {
-                // Below level 3, only the root's own age is known, and only in cluster time.
+                // Without an expectation, only the root's age is known, and only in cluster time.
                 let root_time = Timestamp { cluster: record.since, wall: WallTime(u64::MAX) };
                 let estimate = estimate(catalog::all(view, record)?, user);
                 estimate.or(expectation).unwrap_or(missing_since(root_time))
@@ -82,7 +79,7 @@ pub fn all(
     Ok(copies)
 }
 
-/// Estimates the copy of a target that sends no reports, if it has a snapshot at the source.
+/// Estimates the copy of a target that has sent no report, if it has a snapshot at the source.
 ///
 /// A target deletes its older snapshots when it completes a round, except for held ones.
 fn estimate(mut snapshots: Vec<SnapshotInfo>, user: &str) -> Option<MirrorCopy> {

@@ -3,11 +3,10 @@
 //! [`round`](super::round) has the commands that the mirror itself sends.
 
 use super::{catalog, mirror_copy, root, schedule, setup};
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::MIRROR_USERS_MAX;
 use crate::meta::cluster::privilege;
-use crate::meta::inode::{bucket, fence, inodes};
+use crate::meta::inode::{fence, inodes};
 use crate::meta::record::RootRecord;
 use crate::meta::state::{ROOTS, SNAPSHOTS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError};
@@ -211,7 +210,7 @@ fn end_target_role(tx: &mut Transaction<'_>, target: &TargetRole) -> Result<(), 
     if let Some(mut user) = tx.get(USERS, target.user.clone())?
         && user.settings.is_mirror
     {
-        user.settings.0.is_disabled = true;
+        user.settings.is_disabled = true;
         tx.put(USERS, target.user.clone(), &user);
         privilege::withdraw(tx, Privilege::Login(target.user.clone()))?;
     }
@@ -227,7 +226,7 @@ fn add(
     root: InodeId,
     request: &NewTarget,
 ) -> Result<TargetRole, MetadataError> {
-    check_history(tx, root)?;
+    check_nested_mirrors(tx, root)?;
     if catalog::find(&tx.state, root, LATEST_SNAPSHOT)?.is_some() {
         return Err(SnapshotRefusal::NameTaken.into());
     }
@@ -278,7 +277,7 @@ fn add(
         let SnapshotInfo { id, time, number, .. } = info;
         // A replaced checkpoint must no longer expire.
         if info.is_replaced_checkpoint() {
-            *info.reads = None;
+            info.reads = None;
             tx.put(SNAPSHOTS, number, &info);
         }
 
@@ -305,20 +304,12 @@ fn add(
     })
 }
 
-/// Checks that a new target can keep the older versions and the nested snapshots that it has.
-fn check_history(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
-    let keeps_history = tx.has(Behaviour::TargetsKeepHistory);
-
+/// Checks that no directory below a new target belongs to a mirror.
+fn check_nested_mirrors(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
     for inner_root in root::below(tx, root)? {
-        if !keeps_history || ROOTS.referred(&tx.state, inner_root)?.mirror.is_some() {
+        if ROOTS.referred(&tx.state, inner_root)?.mirror.is_some() {
             return Err(MirrorRefusal::NestedRoot.into());
         }
-    }
-
-    let has_versioning = bucket::versioned_above(tx, root)?.is_some()
-        || (root == InodeId::ROOT && tx.counters.versioned_buckets > 0);
-    if has_versioning && !keeps_history {
-        return Err(MirrorRefusal::Versioning.into());
     }
     Ok(())
 }
@@ -332,8 +323,8 @@ pub fn set(
     mirror: Option<Mirror>,
 ) -> Result<(), StateError> {
     let record = ROOTS.referred(&tx.state, root)?;
-    *tx.counters.mirrors =
-        *tx.counters.mirrors + u64::from(mirror.is_some()) - u64::from(record.mirror.is_some());
+    tx.counters.mirrors =
+        tx.counters.mirrors + u64::from(mirror.is_some()) - u64::from(record.mirror.is_some());
     tx.put(ROOTS, root, &RootRecord { mirror, ..record });
     Ok(())
 }

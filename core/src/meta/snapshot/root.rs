@@ -13,7 +13,7 @@ use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::deleted_settings;
 use crate::meta::tree::path;
 use crate::model::{
-    FileTarget, MirrorRefusal, PrepareSnapshots, RootReadiness, SNAPSHOTS_DIRECTORY,
+    EntryKind, FileTarget, MirrorRefusal, PrepareSnapshots, RootReadiness, SNAPSHOTS_DIRECTORY,
     SnapshotRefusal, SnapshotSchedule,
 };
 use crate::name::{FileName, NameBytes};
@@ -88,8 +88,8 @@ fn get_or_create(
     };
 
     tx.put(ROOTS, root, &record);
-    *tx.counters.snapshot_roots += 1;
-    mark::change(tx, root, |marks| *marks.has_snapshots = true)?;
+    tx.counters.snapshot_roots += 1;
+    mark::change(tx, root, |marks| marks.has_snapshots = true)?;
     Ok((root, record))
 }
 
@@ -102,7 +102,7 @@ fn check_new_root(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataErr
     // Half of the cluster's limit on snapshot roots is reserved for administrators.
     let is_user = !tx.request.is_privileged;
     let roots_max = if is_user { SNAPSHOT_ROOTS_MAX / 2 } else { SNAPSHOT_ROOTS_MAX };
-    if *tx.counters.snapshot_roots >= roots_max || (is_user && !allowance::admits_root(tx, root)?) {
+    if tx.counters.snapshot_roots >= roots_max || (is_user && !allowance::admits_root(tx, root)?) {
         return Err(SnapshotRefusal::TooManyRoots.into());
     }
 
@@ -117,11 +117,10 @@ fn check_new_root(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataErr
     }
 
     // No file or directory may have the name under which the snapshots will appear.
-    for is_directory in [false, true] {
-        if ENTRIES.contains(
-            &tx.state,
-            path::entry_key(root, SNAPSHOTS_DIRECTORY.as_bytes(), is_directory),
-        )? {
+    for kind in [EntryKind::File, EntryKind::Directory] {
+        if ENTRIES
+            .contains(&tx.state, path::entry_key(root, SNAPSHOTS_DIRECTORY.as_bytes(), kind))?
+        {
             return Err(SnapshotRefusal::NameInUse.into());
         }
     }
@@ -242,10 +241,10 @@ pub fn first_deleted(
 /// Turns a snapshot root back into an ordinary directory if it is unused.
 pub fn release_if_unused(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), StateError> {
     if is_unused(&tx.state, root, &ROOTS.referred(&tx.state, root)?)? {
-        mark::change(tx, root, |marks| *marks.has_snapshots = false)?;
+        mark::change(tx, root, |marks| marks.has_snapshots = false)?;
         tx.delete(ROOTS, root);
         deleted_settings::forget_all(tx, root)?;
-        *tx.counters.snapshot_roots -= 1;
+        tx.counters.snapshot_roots -= 1;
     }
     Ok(())
 }

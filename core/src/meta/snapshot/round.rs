@@ -7,7 +7,6 @@
 
 use super::schedule::{self, RunSchedule};
 use super::{catalog, checkpoint, role, root};
-use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{HELD_MIRROR_SNAPSHOTS_MAX, MIRROR_SNAPSHOTS_MAX};
 use crate::meta::inode::{bucket, facts, fence, inodes, quota};
@@ -16,8 +15,8 @@ use crate::meta::state::{ENTRIES, ROOTS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{object, path};
 use crate::model::{
-    AdvanceMirror, BucketRefusal, Digests, FileTarget, Mirror, MirrorCheckpoint, MirrorGoal,
-    MirrorRefusal, MirrorRole, MirrorRound, MirrorVerdict, RoundStep, SetMirroredFacts,
+    AdvanceMirror, BucketRefusal, Digests, EntryKind, FileTarget, Mirror, MirrorCheckpoint,
+    MirrorGoal, MirrorRefusal, MirrorRole, MirrorRound, MirrorVerdict, RoundStep, SetMirroredFacts,
     SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
 };
 use crate::refusal::Refusal;
@@ -51,11 +50,7 @@ pub fn take_snapshot(
     own_snapshots.retain(|info| info.author == author);
 
     // Count held snapshots separately: a mirror needs all of its own to abandon a goal.
-    let held_count = if tx.has(Behaviour::LimitsHeldMirrorSnapshots) {
-        own_snapshots.iter().filter(|info| info.is_held).count()
-    } else {
-        0
-    };
+    let held_count = own_snapshots.iter().filter(|info| info.is_held).count();
     if own_snapshots.len() - held_count >= MIRROR_SNAPSHOTS_MAX
         || held_count > HELD_MIRROR_SNAPSHOTS_MAX
     {
@@ -163,10 +158,9 @@ fn complete(
     MirrorRound { goal, overdrawn, .. }: &MirrorRound,
 ) -> Result<CommitNumber, MetadataError> {
     // The mirror must remove its work directory first.
-    let is_directory = true;
     if ENTRIES.contains(
         &tx.state,
-        path::entry_key(root, goal.work_directory().as_bytes(), is_directory),
+        path::entry_key(root, goal.work_directory().as_bytes(), EntryKind::Directory),
     )? {
         return Err(MirrorRefusal::RoundOpen.into());
     }
@@ -213,7 +207,7 @@ pub fn set_facts(
     {
         return Err(Refusal::Malformed.into());
     }
-    facts::check_size(tx, &request.extended)?;
+    facts::check_size(&request.extended)?;
     check_version_unchanged(tx, directory, &record, request)?;
 
     record.attributes = request.attributes;

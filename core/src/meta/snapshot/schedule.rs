@@ -5,10 +5,9 @@
 //! older snapshots.
 
 use super::{catalog, checkpoint, root};
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::{SCHEDULED_SNAPSHOTS_MAX, SNAPSHOTS_MAX};
-use crate::meta::cluster::{query, upgrade};
+use crate::meta::cluster::query;
 use crate::meta::inode::{fence, past, usage};
 use crate::meta::record::RootRecord;
 use crate::meta::state::{ROOTS, Transaction};
@@ -104,7 +103,7 @@ pub fn run(
 /// Both wait while a round is open. Roots beyond [`NESTED_RUNS_MAX`] wait for the leader's next
 /// check, or for the end of the next round.
 pub fn run_below(tx: &mut Transaction<'_>, target: InodeId) -> Result<(), MetadataError> {
-    if !tx.has(Behaviour::TargetsKeepHistory) || usage::of_tree(&tx.state, target)?.marked == 0 {
+    if usage::of_tree(&tx.state, target)?.marked == 0 {
         return Ok(());
     }
 
@@ -185,9 +184,7 @@ fn is_paused(view: &dyn StateReader, root: InodeId) -> Result<bool, StateError> 
         return Ok(true);
     }
 
-    Ok(upgrade::format_level(view)?.has(Behaviour::TargetsKeepHistory)
-        && usage::of_tree(view, root)?.files == 0
-        && kept_root::is_kept(view, root)?)
+    Ok(usage::of_tree(view, root)?.files == 0 && kept_root::is_kept(view, root)?)
 }
 
 /// Returns true if a directory's schedule should take a snapshot now.

@@ -2,7 +2,6 @@
 //!
 //! Nothing here changes a user, grant, quota or bucket.
 
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::{SETUP_BYTES_MAX, SETUP_CHANGES_MAX};
 use crate::meta::inode::past_view::{PastView, Snapshot};
@@ -21,10 +20,7 @@ use std::ops::RangeInclusive;
 
 /// Runs after each command, and updates the stamp if the command may have changed a setup.
 pub fn update_stamp(tx: &mut Transaction<'_>) -> Result<(), StateError> {
-    if !tx.has(Behaviour::MirrorSetups) {
-        return Ok(());
-    }
-    if *tx.counters.mirrors == 0 {
+    if tx.counters.mirrors == 0 {
         // The last mirror may just have been removed, and later changes will go unnoticed.
         if ROOTS.is_changed_in(&tx.state) && SETUP_STAMP.contains(&tx.state, ())? {
             tx.delete(SETUP_STAMP, ());

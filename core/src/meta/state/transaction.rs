@@ -1,7 +1,7 @@
 //! The changes that one log entry makes while it is applied.
 
 use super::{CLUSTER, COUNTERS, NODES, UsageChanges};
-use crate::format::{Behaviour, FormatLevel};
+use crate::format::FormatLevel;
 use crate::id::{
     BlobNumber, CommitNumber, Incarnation, InodeId, MountId, NodeId, OperationId, SessionId,
 };
@@ -54,7 +54,7 @@ pub struct RequestOrigin {
     pub is_signed: bool,
     /// The key or access key that sent the request, if the log entry records it.
     pub credential: Option<CredentialId>,
-    /// The log entry's time, by the leader's clock. Zero below the second format level.
+    /// The log entry's time, by the leader's clock.
     pub received: WallTime,
     /// The request's time, by the caller's clock.
     pub time: FileTime,
@@ -106,11 +106,6 @@ impl<'v> Transaction<'v> {
             changed_versions: BTreeSet::new(),
             stored,
         }
-    }
-
-    /// Returns true if the cluster's format level has the behaviour.
-    pub fn has(&self, behaviour: Behaviour) -> bool {
-        self.state.level.has(behaviour)
     }
 
     /// Advances cluster time to `time`. Cluster time never goes back.

@@ -25,8 +25,6 @@ pub struct QueueBounds {
 }
 
 impl Record for QueueBounds {
-    const VERSION: u8 = 1;
-
     fn is_sound(&self) -> bool {
         self.first <= self.next
     }

@@ -12,9 +12,7 @@ use std::cmp::Reverse;
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Number(u64);
 
-impl Record for Number {
-    const VERSION: u8 = 1;
-}
+impl Record for Number {}
 
 const NUMBERS: Table<u64, Number> = Table::new(2, "numbers");
 const NEIGHBOURS: [Table<u64, Number>; 2] = [Table::new(1, "before"), Table::new(3, "after")];
@@ -68,17 +66,16 @@ proptest! {
 
 #[test]
 fn a_record_is_written_in_the_version_of_the_level_and_unknown_versions_are_refused() {
-    /// A later version of `Number`, with a field that format level 2 added.
+    /// A later version of `Number`, with a field that the trial level added.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Grown(Number, Added<2, bool>);
+    struct Grown(Number, Added<{ FormatLevel::TRIAL.0 }, bool>);
 
     impl Record for Grown {
-        const VERSION: u8 = 1;
-        const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::SECOND)];
+        const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::TRIAL)];
     }
 
     let grown = Grown(Number(7), true.into());
-    let [old, new] = [FormatLevel::FIRST, FormatLevel::TRIAL].map(|level| grown.to_bytes(level));
+    let [old, new] = [FormatLevel::OLDEST, FormatLevel::TRIAL].map(|level| grown.to_bytes(level));
 
     assert_eq!((Number::from_bytes(&old), Number::from_bytes(&new)), (Some(Number(7)), None));
     assert_eq!(Grown::from_bytes(&old), Some(Grown(Number(7), false.into())));
@@ -86,13 +83,13 @@ fn a_record_is_written_in_the_version_of_the_level_and_unknown_versions_are_refu
 }
 
 #[test]
-#[should_panic(expected = "format level 1 has no table numbers")]
+#[should_panic(expected = "has no table numbers")]
 fn a_table_of_a_later_level_is_never_changed() {
     let memory = Memory::default();
-    let table = NUMBERS.since(FormatLevel::SECOND);
+    let table = NUMBERS.since(FormatLevel::TRIAL);
     let mut state = StateOverlay::new(&memory);
 
-    // The state is at level 1, so a delete is ignored and a put panics.
+    // The state is at the oldest level, so a delete is ignored and a put panics.
     table.delete(&mut state, 1);
     assert!(!table.is_changed_in(&state));
 
@@ -108,7 +105,7 @@ fn no_cursor_leads_out_of_a_range() {
 
     assert_eq!(first(&NUMBERS.encode(&10)), [11]);
     assert_eq!(first(&NEIGHBOURS[0].encode(&15)), [10]);
-    assert_eq!(first(&NEIGHBOURS[1].encode(&15)), []);
+    assert_eq!(first(&NEIGHBOURS[1].encode(&15)), [0; 0]);
     assert_eq!(NUMBERS.range(..).keys(&memory, 5000).unwrap().len(), 1002);
 }
 

@@ -60,7 +60,8 @@ pub enum ReadScope {
 pub struct StateOverlay<'v> {
     base: &'v dyn StateReader,
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// The format level at which records are written. A transaction sets it to the cluster's level.
+    /// The format level at which records are written. A transaction sets it to the cluster's level,
+    /// so `apply` can compare it to choose a behaviour.
     pub(in crate::meta) level: FormatLevel,
 }
 
@@ -68,7 +69,7 @@ impl<'v> StateOverlay<'v> {
     /// Creates an overlay over `base` that has no changes yet.
     #[must_use]
     pub fn new(base: &'v dyn StateReader) -> StateOverlay<'v> {
-        StateOverlay { base, changes: BTreeMap::new(), level: FormatLevel::FIRST }
+        StateOverlay { base, changes: BTreeMap::new(), level: FormatLevel::OLDEST }
     }
 
     /// Adds changes that were made to this state.

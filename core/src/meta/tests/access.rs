@@ -8,6 +8,7 @@ mod usage;
 
 use super::*;
 use crate::limit::{DIRECTORY_GRANTS_MAX, SESSIONS_MAX, USER_GROUPS_MAX};
+use crate::model::IfNotEmpty;
 
 pub fn user(name: &str) -> Principal {
     Principal::User(name.to_owned())
@@ -126,6 +127,7 @@ fn with_homes() -> (Machine, FileInfo) {
             .once(AddUser {
                 name: user.to_owned(),
                 home: Some(name(&format!("home/{user}")).into()),
+                ..AddUser::default()
             })
             .unwrap();
     }
@@ -207,7 +209,7 @@ fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
             lookup,
             Ok(FoundEntry {
                 is_sealed: false,
-                is_read_only: false.into(),
+                is_read_only: false,
                 entry: None,
                 rights: Rights::NONE
             })
@@ -216,6 +218,7 @@ fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
         let set = SetAttributes {
             target: FileTarget::Inode(id),
             change: AttributeChange::default(),
+            owner: None,
             extended: None,
         };
         assert_eq!(machine.as_user("mallory", |machine| machine.once(set)), Err(Refusal::NotFound));
@@ -262,7 +265,12 @@ fn without_list_an_id_shows_no_name_and_without_read_no_bytes() {
     let extended =
         Some(ExtendedChange { name: "user.note".to_owned(), value: Some(b"secret".to_vec()) });
     machine
-        .once(SetAttributes { target: by_id.clone(), change: AttributeChange::default(), extended })
+        .once(SetAttributes {
+            target: by_id.clone(),
+            change: AttributeChange::default(),
+            owner: None,
+            extended,
+        })
         .unwrap();
     let locate = LocateGroups {
         inode: file.inode,
@@ -422,7 +430,7 @@ fn one_user_cannot_take_all_sessions() {
 #[test]
 fn a_removed_user_can_do_nothing_and_its_name_is_never_used_again() {
     let (mut machine, _) = with_homes();
-    let add = |name: &str| AddUser { name: name.to_owned(), home: None };
+    let add = |name: &str| AddUser { name: name.to_owned(), ..AddUser::default() };
     assert_eq!(machine.once(add("alice")), Err(Refusal::UserExists { user: "alice".into() }));
     assert_eq!(
         machine.as_user("alice", |machine| machine.once(add("bob"))),
@@ -481,14 +489,14 @@ fn a_directory_with_a_grant_stays_and_its_grants_rest_while_it_is_in_the_trash()
     };
     assert!(sees(&machine));
 
-    machine.remove_directory(1, "a", false).unwrap();
+    machine.remove_directory(1, "a", IfNotEmpty::Fail).unwrap();
     assert!(!sees(&machine));
 
     // Restoring the directory, under the name `b`, reactivates the grant.
     machine.link(directory, "b").unwrap();
     assert!(sees(&machine));
 
-    machine.remove_directory(2, "b", false).unwrap();
+    machine.remove_directory(2, "b", IfNotEmpty::Fail).unwrap();
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
     assert_eq!(
@@ -516,7 +524,7 @@ fn an_observer_sees_a_name_only_with_list() {
         })?;
         Ok([
             events[0].1.decision.clone().place_mut().unwrap().to_string(),
-            counts.files[0].name.to_string(),
+            counts.files[0].to_string(),
         ])
     };
     assert_eq!(
@@ -560,7 +568,7 @@ fn a_check_reads_a_few_keys_per_level_however_many_users_and_grants_there_are() 
     for number in 0..500 {
         let other = format!("user-{number}");
         let shared_directory = format!("a/user-{number}");
-        machine.once(AddUser { name: other.clone(), home: None }).unwrap();
+        machine.once(AddUser { name: other.clone(), ..AddUser::default() }).unwrap();
         let attributes = file_time(machine.now).into();
         machine
             .once(MakeDirectory {

@@ -36,7 +36,7 @@ fn each_setting_is_refused_just_outside_of_its_bounds() {
 #[test]
 fn lists_in_commands_have_a_limit() {
     let mut machine = Machine::with_nodes(1);
-    machine.once(AddUser { name: "alice".to_owned(), home: None }).unwrap();
+    machine.once(AddUser { name: "alice".to_owned(), ..AddUser::default() }).unwrap();
 
     // Send three commands whose lists are exactly at their limit, and then one item too long.
     for excess in [0, 1] {
@@ -57,6 +57,7 @@ fn lists_in_commands_have_a_limit() {
             incarnation: Incarnation(1),
             records,
             alive,
+            is_one_per_host: false,
         });
 
         let refusals = [Refusal::TooLarge, Refusal::Malformed, Refusal::Malformed];
@@ -90,7 +91,7 @@ fn sessions_reserved_ranges_and_issuers_have_a_limit() {
 #[test]
 fn invitations_have_a_limit_and_name_a_possible_user() {
     let mut machine = Machine::with_nodes(0);
-    machine.once(AddUser { name: "gone".to_owned(), home: None }).unwrap();
+    machine.once(AddUser { name: "gone".to_owned(), ..AddUser::default() }).unwrap();
     machine.once(RemoveUser { name: "gone".to_owned() }).unwrap();
 
     // Invites `user` with the key `number`. Returns false if that invitation already exists.
@@ -215,7 +216,7 @@ fn a_removed_node_can_only_become_active_and_a_location_has_valid_names() {
 fn requests_about_what_does_not_exist_change_nothing() {
     let mut machine = Machine::with_nodes(3);
     // `Ok(false)` and `Ok(None)` mean that the command had no effect.
-    assert_eq!(machine.once(RaiseLevel { level: FormatLevel::FIRST }), Ok(false));
+    assert_eq!(machine.once(RaiseLevel { level: FormatLevel::OLDEST }), Ok(false));
     assert_eq!(machine.apply(EndSession { session: SessionId(99) }), Ok(None));
     let abort = |blob| AbortUpload { blob, nonce: None };
     assert_eq!(machine.apply(abort(BlobNumber(99))), Ok(false));

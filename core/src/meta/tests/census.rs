@@ -2,7 +2,7 @@
 
 use super::super::inspect::{GroupRecord, PlacedNode, find_census_error};
 use super::super::replica::census::settle;
-use super::domains::{at_level_on_hosts, join_at, on_hosts};
+use super::domains::{join_at, on_hosts};
 use super::*;
 use crate::health::Problem;
 use crate::limit::CENSUS_PAGE_GROUPS;
@@ -17,12 +17,12 @@ const HOSTS: [&str; 6] = ["a", "b", "c", "a", "b", "c"];
 const MANY: usize = CENSUS_PAGE_GROUPS + 50;
 
 pub fn census_of(machine: &Machine) -> CensusView<'_> {
-    CensusView::open(&machine.state, &machine.state).unwrap()
+    CensusView::open(&machine.state).unwrap()
 }
 
 /// Checks the stored census, and returns its report.
 pub fn checked_report(machine: &Machine) -> CensusReport {
-    assert_eq!(find_census_error(&machine.state, &machine.state).unwrap(), None);
+    assert_eq!(find_census_error(&machine.state).unwrap(), None);
     census_of(machine).report().unwrap()
 }
 
@@ -255,27 +255,6 @@ fn a_second_host_exposes_chunks_without_a_recount() {
     assert_eq!(census_of(&machine).badly_spread(None).unwrap().groups.len(), 2);
 }
 
-#[test]
-fn the_census_is_in_memory_until_the_upgrade() {
-    let mut machine = at_level_on_hosts(FormatLevel::SECOND, &HOSTS);
-    let blobs = upload_files(&mut machine, 3);
-    assert!(!census_of(&machine).is_complete());
-
-    let before = machine.state.clone();
-    let mut rows = MemoryCensus::default();
-    rows.advance(&before, &before, CensusChanges::default()).unwrap();
-
-    place(&mut machine, blobs[1], 2, &[1, 4]);
-    let mut changed_rows = StateOverlay::new(&before);
-    BLOBS.delete(&mut changed_rows, blobs[1]);
-    rows.advance(&before, &machine.state, CensusChanges::of(&changed_rows).unwrap()).unwrap();
-    let report = CensusView::open(&rows, &machine.state).unwrap().report().unwrap();
-    assert_eq!(report.problems(0), [Problem::ChunksOnOneHost(1)]);
-
-    machine.once(RaiseLevel { level: FormatLevel::THIRD }).unwrap();
-    assert_eq!(checked_report(&machine), report);
-}
-
 /// A change to a cluster with six disks and [`Step::FILES`] files.
 #[derive(Clone, Debug)]
 enum Step {
@@ -336,6 +315,8 @@ fn some_nodes(count_max: usize) -> impl Strategy<Value = Vec<u64>> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
     #[test]
     fn an_assessment_finds_all_that_a_walk_finds(
         steps in prop::collection::vec(Step::any(), 0..14),

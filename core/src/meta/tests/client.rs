@@ -2,6 +2,7 @@
 
 use super::super::blob::uses::BlobUsers;
 use super::*;
+use crate::model::IfNotEmpty;
 use std::ops::Range;
 
 /// The blob and blob offset of each byte of a file, or `None` for a byte in a hole.
@@ -284,17 +285,18 @@ impl Machine {
         &mut self,
         request: u128,
         text: &str,
-        when_empty: bool,
+        if_not_empty: IfNotEmpty,
     ) -> Result<(), Refusal> {
         self.apply(self.key(request).of(RemoveDirectory {
             path: path(text),
-            when_empty,
+            when_empty: if_not_empty == IfNotEmpty::Defer,
             expected: None,
         }))
     }
 
     pub fn set_attributes(&mut self, text: &str, change: AttributeChange) -> ListEntry {
-        self.once(SetAttributes { target: by_name(text), change, extended: None }).unwrap()
+        self.once(SetAttributes { target: by_name(text), change, owner: None, extended: None })
+            .unwrap()
     }
 
     pub fn purge(&mut self, prefix: &str) -> Purged {

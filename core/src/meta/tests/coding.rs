@@ -7,13 +7,12 @@ mod search;
 mod space;
 
 use super::census::{census_of, checked_report, compare_with_walks, live_except};
-use super::domains::{at_level_on_hosts, join_at, on_hosts};
+use super::domains::{join_at, on_hosts};
 use super::group_index::{known_nodes, scan};
 use super::receipts::record;
 use super::*;
 use crate::erasure::{CodingObstacle, CodingStage, GroupShape, Margin};
 use crate::health::Problem;
-use crate::limit::OLD_CLIENT_KEPT_MS;
 use crate::location::Location;
 use crate::repair::{
     Balancer, ChunkFacts, ClusterView, CodingProgress, Converter, GroupFacts, KnownNodes,
@@ -34,6 +33,13 @@ const THREE_HOSTS: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
 const CHUNKS: u32 = 20;
 /// The margin of a healthy stripe on three hosts: it survives the loss of two disks or one host.
 const HEALTHY_MARGIN: Option<Margin> = Some(Margin { disks: 2, hosts: 1 });
+
+/// What a copy is meant to do to its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    Replaced,
+    Kept,
+}
 
 /// A cluster with one file, and its leader.
 #[derive(Clone)]
@@ -186,7 +192,6 @@ impl Leader {
         let time = counters.time;
         let now = Duration::from_millis(self.machine.now);
         let settings = cluster(state).unwrap().unwrap().1;
-        let may_code = may_code(state, time).unwrap();
 
         // `OrderLeases` remembers read failures, but is recreated in each round, so report them
         // again.
@@ -204,9 +209,8 @@ impl Leader {
             time,
             applied,
             next_blob: counters.next_blob,
-            totals: *counters.coding,
+            totals: counters.coding,
             is_coding: settings.is_coding(),
-            may_code,
         });
         self.converter.observe(&nodes, &settings, self.makes_backups.then_some(applied), now);
         self.converter.update_search(&view, &leases);
@@ -303,15 +307,9 @@ impl Leader {
             incarnation: nodes[&NodeId(node)].incarnation,
             records,
             alive,
+            is_one_per_host: needs_six_hosts(&nodes),
         };
-
-        // If stripes must span six hosts, use the command that also preserves that spread.
-        let outcome = if needs_six_hosts(&nodes) {
-            self.machine.apply(UncountSpreadCopies(command))
-        } else {
-            self.machine.apply(command)
-        };
-        outcome.unwrap().dropped.len()
+        self.machine.apply(command).unwrap().dropped.len()
     }
 
     /// Lets each node in turn ask for permission to delete everything.
@@ -321,11 +319,11 @@ impl Leader {
         }
     }
 
-    /// Records a verified replica on `target`. With `replaces`, it is meant to replace its source.
-    fn copy(&mut self, chunk: &ChunkFacts, target: u64, replaces: bool) {
+    /// Records a verified replica on `target`.
+    fn copy(&mut self, chunk: &ChunkFacts, target: u64, source_fate: Source) {
         let source = self.holders(chunk)[0];
         let target_facts = self.nodes()[&NodeId(target)];
-        let replaces = replaces.then_some(NodeId(source));
+        let replaces = (source_fate == Source::Replaced).then_some(NodeId(source));
         let reason = CopyReason::NodeDead;
         let copy = CopyOrder {
             target: NodeId(target),
@@ -406,7 +404,7 @@ fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
     // Put every shard on all seven nodes, and complete the coding by hand.
     for chunk in leader.chunks() {
         for target in 1..=7 {
-            leader.copy(&chunk, target, false);
+            leader.copy(&chunk, target, Source::Kept);
         }
     }
     leader.advance(CodingStep::Complete);
@@ -428,7 +426,7 @@ fn a_copy_stays_while_another_shard_is_on_a_dead_disk() {
     let spare_node = (1..=7)
         .find(|node| chunks[..6].iter().all(|shard| leader.holders(shard) != [*node]))
         .unwrap();
-    leader.copy(&chunks[0], spare_node, false);
+    leader.copy(&chunks[0], spare_node, Source::Kept);
 
     // `delete` returns the number of replicas that the node may delete.
     leader.dead = leader.holders(&chunks[1]);
@@ -455,7 +453,7 @@ fn six_hosts_get_one_shard_each() {
     // Node 7 must keep its shard, because the new replicas are on host `a`, which already has one.
     let shard = leader.chunks().into_iter().find(|chunk| leader.holders(chunk) == [7]).unwrap();
     for target in [1, 2] {
-        leader.copy(&shard, target, false);
+        leader.copy(&shard, target, Source::Kept);
     }
     assert_eq!(leader.delete(7, vec![stored(&shard)]), 0);
 }
@@ -493,8 +491,7 @@ fn a_copy_beside_another_shard_replaces_nothing() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     let chunks = leader.chunks();
     let occupied_node = leader.holders(&chunks[1])[0];
-    let replaces_source = true;
-    leader.copy(&chunks[0], occupied_node, replaces_source);
+    leader.copy(&chunks[0], occupied_node, Source::Replaced);
     assert_eq!((leader.replica_count(), leader.margin()), (31, HEALTHY_MARGIN));
 }
 
@@ -787,7 +784,7 @@ fn a_disk_is_needed_while_a_salvage_needs_its_damaged_shard() {
 
 /// A dead host's shards are rebuilt as temporary replicas on the other hosts, until it returns.
 #[test]
-fn the_shards_of_a_lost_host_get_stand_ins() {
+fn the_shards_of_a_lost_host_get_temporary_replicas() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     leader.dead = vec![5, 6];
     leader.run();
@@ -810,7 +807,7 @@ fn parity_stays_until_all_copies_are_back() {
 
     // Give each data chunk a second replica on the next host, which is still too few.
     for chunk in leader.chunks().iter().filter(|chunk| !chunk.is_parity()) {
-        leader.copy(chunk, (leader.holders(chunk)[0] + 1) % 6 + 1, false);
+        leader.copy(chunk, (leader.holders(chunk)[0] + 1) % 6 + 1, Source::Kept);
     }
     leader.delete_all();
     leader.advance(CodingStep::Finish);
@@ -838,30 +835,9 @@ fn parity_goes_with_its_blob() {
     leader.machine.reclaim_all();
 
     assert_eq!(scan(&leader.machine, ScanRange::All, 9), []);
-    assert_eq!(*counters(&leader.machine.state).unwrap().coding, Default::default());
+    assert_eq!(counters(&leader.machine.state).unwrap().coding, Default::default());
     // The parity chunk, at position 0 of its holder's inventory, is now garbage.
     assert_eq!(leader.inventory(leader.holders(&parity)[0], &parity).garbage, [0]);
-}
-
-#[test]
-fn an_old_client_holds_coding_back_for_a_week_unless_it_is_forced() {
-    let mut leader = Leader::on(at_level_on_hosts(FormatLevel::SECOND, &THREE_HOSTS));
-    leader.machine.apply(RecordOldClient { name: "alice".to_owned() }).unwrap();
-    leader.run();
-    assert_eq!(leader.stages(), [None; 2]);
-    assert_eq!(leader.converter.problems(), [Problem::CodingHeldBack(CodingObstacle::OldClients)]);
-
-    let mut finalized = leader.clone();
-    finalized.machine.once(crate::model::RaiseLevel { level: FormatLevel::THIRD }).unwrap();
-    let mut forced = leader.clone();
-    forced.set("erasure_despite_old_clients=1");
-    leader.machine.wait(OLD_CLIENT_KEPT_MS);
-
-    for mut leader in [finalized, forced, leader] {
-        // Coding completes, which leaves only the file's 30 shards.
-        leader.run();
-        assert_eq!(leader.replica_count(), 30);
-    }
 }
 
 /// Each obstacle to erasure coding is reported as a health problem.
@@ -869,7 +845,7 @@ fn an_old_client_holds_coding_back_for_a_week_unless_it_is_forced() {
 fn whatever_holds_coding_back_is_a_problem() {
     type Change = fn(&mut Leader);
     // Each case has the nodes' hosts, a change to the cluster, and the expected obstacle.
-    let cases: [(&[&str], Change, _); 5] = [
+    let cases: [(&[&str], Change, _); 4] = [
         (&THREE_HOSTS, |_| {}, None),
         (&["a", "a", "a", "b", "b", "c"], |_| {}, Some(CodingObstacle::Disks)),
         (&THREE_HOSTS, |leader| leader.dead.push(4), Some(CodingObstacle::Space)),
@@ -877,11 +853,6 @@ fn whatever_holds_coding_back_is_a_problem() {
             &THREE_HOSTS,
             |leader| leader.set("rebalance_mib_per_s=0"),
             Some(CodingObstacle::NoBudget),
-        ),
-        (
-            &THREE_HOSTS,
-            |leader| leader.machine.apply(RecordOldClient { name: "alice".to_owned() }).unwrap(),
-            None,
         ),
     ];
 
@@ -939,10 +910,10 @@ fn backups_come_sooner_only_until_one_has_the_parity() {
 
 /// A file can be abandoned as lost only if fewer than four of a stripe's six shards remain.
 #[test]
-fn a_file_that_can_be_decoded_is_not_given_up() {
+fn a_file_that_can_be_decoded_is_not_abandoned() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     let file = leader.machine.stat("f").unwrap();
-    let request = GiveUp {
+    let request = Abandon {
         reference: ReferenceId::Version(file.inode, file.commit),
         lost: (leader.blob, GroupIndex(0)),
     };
@@ -968,7 +939,7 @@ fn a_stripe_that_has_begun_to_move_is_spread_over_six_hosts() {
 
     // Copy the first shard of each stripe to a new host.
     for chunk in leader.chunks().iter().step_by(6) {
-        leader.copy(chunk, 7, false);
+        leader.copy(chunk, 7, Source::Kept);
     }
     leader.run();
     assert_eq!(
@@ -985,7 +956,7 @@ fn copies_on_one_host_do_not_replace_parity() {
     leader.advance(CodingStep::Leave);
     for chunk in leader.chunks().iter().filter(|chunk| !chunk.is_parity()) {
         for target in 1..=3 {
-            leader.copy(chunk, target, false);
+            leader.copy(chunk, target, Source::Kept);
         }
     }
 

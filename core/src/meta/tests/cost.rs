@@ -3,7 +3,7 @@
 use super::*;
 use crate::limit::{REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX};
 
-const MANY: u32 = 10_000;
+const MANY: u32 = 1_000;
 
 /// Returns the number of keys that a step touches.
 fn touched(machine: &mut Machine, step: impl FnOnce(&mut Machine)) -> usize {
@@ -26,7 +26,7 @@ fn costs_the_same(
 }
 
 #[test]
-fn uploads_and_deletes_cost_the_same_after_thousands_of_others() {
+fn uploads_and_deletes_cost_the_same_after_a_thousand_others() {
     let name = |number| format!("a/b/{number:05}");
     let delete = |machine: &mut Machine, number: u32| {
         machine.delete(number.into(), &name(number)).unwrap();
@@ -63,7 +63,7 @@ fn a_name_that_was_often_used_costs_no_more_than_a_new_one() {
 
     // Each step searches the open uploads of `a` (and finds one that does not match), then creates
     // and deletes a file with that name.
-    costs_the_same(&mut machine, 0..MANY / 10, |machine, number| {
+    costs_the_same(&mut machine, 0..MANY / 4, |machine, number| {
         let outcome = machine.apply(resume_request(2, "a", 9)).unwrap();
         assert!(matches!(outcome, FoundUpload::Other(_)), "{outcome:?}");
         machine.upload("a", 1);

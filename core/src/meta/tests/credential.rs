@@ -28,7 +28,7 @@ fn founded() -> Machine {
     let mut machine = Machine::with_nodes(2);
     machine.apply(RecordRootKey { presented: presented(ROOT, Role::Admin, "root") }).unwrap();
     machine.once_with_key(ROOT, issuer(200)).unwrap();
-    machine.once_with_key(ROOT, AddUser { name: "alice".into(), home: None }).unwrap();
+    machine.once_with_key(ROOT, AddUser { name: "alice".into(), ..AddUser::default() }).unwrap();
     machine
 }
 
@@ -138,12 +138,9 @@ impl Machine {
         loop {
             let request =
                 ListCredentials { after: credentials.last().map(|last| last.credential.id()) };
-            let page = query(self.access().list_credentials(
-                &request,
-                WallTime(START.0 + self.now),
-                FormatLevel::THIRD,
-            ))
-            .unwrap();
+            let page =
+                query(self.access().list_credentials(&request, WallTime(START.0 + self.now)))
+                    .unwrap();
             if page.is_empty() {
                 return credentials;
             }
@@ -270,7 +267,7 @@ fn long_lists_have_each_credential_once() {
     }
     for number in 0..700 {
         let home = Some(Home { directory: name(&format!("u{number}")), quota: Quota::default() });
-        machine.once(AddUser { name: format!("u{number}"), home }).unwrap();
+        machine.once(AddUser { name: format!("u{number}"), home, ..AddUser::default() }).unwrap();
         let request = CreateAccessKey {
             id: format!("key{number}").parse().unwrap(),
             user: Some(format!("u{number}")),
@@ -358,7 +355,7 @@ fn an_access_key_ends_with_the_key_and_with_the_user_that_made_it() {
             );
         }
 
-        let late_request = AddUser { name: "late".into(), home: None };
+        let late_request = AddUser { name: "late".into(), ..AddUser::default() };
         assert_eq!(
             machine.once_with_key(2, late_request),
             Err(Refusal::Revoked),

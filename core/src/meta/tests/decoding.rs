@@ -2,7 +2,6 @@
 
 use super::super::record::{EntryTarget, GroupRecord, InodePlace, InodeRecord, Link, PlacedNode};
 use super::*;
-use crate::encoding::{decode_at, encode_at};
 use crate::repair::{GroupScan, ScanRange};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -73,7 +72,7 @@ fn full_machine() -> Machine {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 32, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
     #[test]
     fn arbitrary_bytes_never_panic(mut bytes in vec(any::<u8>(), 0..400)) {
@@ -191,7 +190,7 @@ fn a_record_of_another_version_is_damaged() {
 #[test]
 fn entries_and_outcomes_decode_to_what_was_encoded() {
     for entry in full_machine().log {
-        assert_eq!(decode_at(entry.level(), &encode_at(entry.level(), &entry).0), Ok(entry));
+        assert_eq!(wire::decode(&wire::encode(&entry)), Ok(entry));
     }
 
     let outcome = Outcome::RegisterNode(Incarnation(3));

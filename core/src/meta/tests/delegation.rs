@@ -51,7 +51,12 @@ fn rmdir(text: &str) -> CheckedChange {
 
 fn touch(inode: InodeId) -> CheckedChange {
     let target = FileTarget::Inode(inode);
-    Change::SetAttributes(SetAttributes { target, change: Default::default(), extended: None })
+    Change::SetAttributes(SetAttributes {
+        target,
+        change: Default::default(),
+        owner: None,
+        extended: None,
+    })
 }
 
 fn is_delegated<T>(result: Result<T, Refusal>) -> bool {
@@ -69,7 +74,7 @@ fn with_tree() -> Machine {
     }
 
     for TestMount { user, number } in [ALICE, BOB, MALLORY] {
-        machine.once(AddUser { name: user.to_owned(), home: None }).unwrap();
+        machine.once(AddUser { name: user.to_owned(), ..AddUser::default() }).unwrap();
         machine.apply(AddLeaseHolder { holder: HolderId(number), user: user.to_owned() }).unwrap();
     }
     for mount in [ALICE, BOB] {
@@ -406,11 +411,10 @@ fn delegations_are_listed_and_their_failures_are_events() {
             .unwrap();
     }
 
-    let new_events = events(&machine.state, first, FormatLevel::THIRD).unwrap();
+    let new_events = events(&machine.state, first, FormatLevel::NEWEST).unwrap();
     let decisions: Vec<_> = new_events.into_iter().map(|(_, event)| event.decision).collect();
     assert!(matches!(
         decisions[..],
         [Decision::DelegationRevoked { .. }, Decision::QueueStopped { changes: 6, .. }]
     ));
-    assert!(events(&machine.state, first, FormatLevel::SECOND).unwrap().is_empty());
 }

@@ -1,6 +1,7 @@
 //! Directories that users create and remove.
 
 use super::*;
+use crate::model::IfNotEmpty;
 
 #[test]
 fn a_created_directory_stays_when_it_is_empty_until_it_is_removed() {
@@ -11,16 +12,19 @@ fn a_created_directory_stays_when_it_is_empty_until_it_is_removed() {
 
     machine.upload("a/b/c/d", 0);
     assert_eq!(machine.names(), ["a/b/", "a/b/c/d"]);
-    assert_eq!(machine.remove_directory(2, "a/b", false), Err(Refusal::DirectoryNotEmpty));
+    assert_eq!(
+        machine.remove_directory(2, "a/b", IfNotEmpty::Fail),
+        Err(Refusal::DirectoryNotEmpty)
+    );
 
     machine.delete(3, "a/b/c/d").unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
-    assert_eq!(machine.remove_directory(4, "a/b/c", false), Err(Refusal::NotFound));
+    assert_eq!(machine.remove_directory(4, "a/b/c", IfNotEmpty::Fail), Err(Refusal::NotFound));
     assert_eq!(machine.row_count(ENTRIES.number()), 2);
 
-    machine.remove_directory(5, "a/b", false).unwrap();
+    machine.remove_directory(5, "a/b", IfNotEmpty::Fail).unwrap();
     assert_eq!(machine.row_count(ENTRIES.number()), 0, "its parent is removed too");
-    assert_eq!(machine.remove_directory(6, "a/b", false), Err(Refusal::NotFound));
+    assert_eq!(machine.remove_directory(6, "a/b", IfNotEmpty::Fail), Err(Refusal::NotFound));
 }
 
 #[test]
@@ -31,11 +35,11 @@ fn a_directory_can_be_removed_together_with_its_last_entry() {
     machine.upload("a/c", 0);
 
     // With `true`, the directory is removed as soon as it becomes empty.
-    machine.remove_directory(3, "a", true).unwrap();
+    machine.remove_directory(3, "a", IfNotEmpty::Defer).unwrap();
     machine.delete(4, "a/c").unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
 
-    machine.remove_directory(5, "a/b", true).unwrap();
+    machine.remove_directory(5, "a/b", IfNotEmpty::Defer).unwrap();
     assert_eq!(machine.row_count(ENTRIES.number()), 0);
 }
 
@@ -59,7 +63,7 @@ fn a_repeated_request_does_not_create_a_directory_again() {
     let mut machine = Machine::checked();
     // The numbers are request ids, so the third call is a retry of the first.
     machine.make_directory(1, "a").unwrap();
-    machine.remove_directory(2, "a", false).unwrap();
+    machine.remove_directory(2, "a", IfNotEmpty::Fail).unwrap();
     machine.make_directory(1, "a").unwrap();
     assert!(machine.names().is_empty());
 }

@@ -29,12 +29,7 @@ pub fn join_at(machine: &mut Machine, node: u64, location: Location) {
 
 /// Returns a cluster whose storage nodes 1, 2 and so on are on these hosts.
 pub fn on_hosts(hosts: &[&str]) -> Machine {
-    at_level_on_hosts(FormatLevel::NEWEST, hosts)
-}
-
-/// Like [`on_hosts`], at the given format level.
-pub fn at_level_on_hosts(level: FormatLevel, hosts: &[&str]) -> Machine {
-    let mut machine = Machine::at_level(level, 0);
+    let mut machine = Machine::with_nodes(0);
     for (node, host) in (1..).zip(hosts) {
         join(&mut machine, node, host);
     }
@@ -89,6 +84,7 @@ fn the_only_copy_on_a_second_host_is_not_deleted() {
         incarnation: Incarnation(1),
         records,
         alive,
+        is_one_per_host: false,
     });
     assert_eq!(outcome.unwrap().dropped, [0; 0]);
 }

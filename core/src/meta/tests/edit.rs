@@ -170,6 +170,7 @@ fn extended_attributes_are_limited_and_stay_with_the_file() {
             .once(SetAttributes {
                 target: by_name("a"),
                 change: AttributeChange::default(),
+                owner: None,
                 extended,
             })
             .map(drop)
@@ -182,6 +183,8 @@ fn extended_attributes_are_limited_and_stay_with_the_file() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
     #[test]
     fn every_revision_keeps_its_bytes_and_all_are_freed_in_the_end(
         edits in proptest::collection::vec((proptest::collection::vec((1_u64..60, any::<Option<bool>>()), 0..5), 0..4), 1..10),

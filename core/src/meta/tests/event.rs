@@ -3,11 +3,14 @@
 use super::access::user;
 use super::*;
 use crate::id::KeyId;
-use crate::limit::EVENTS_PAGE_MAX;
 
-/// Returns the decisions in the event log, as a client of this format level sees them.
-fn decisions(machine: &Machine, level: FormatLevel) -> Vec<Decision> {
-    events(&machine.state, 0, level).unwrap().into_iter().map(|(_, event)| event.decision).collect()
+/// Returns the decisions in the event log.
+fn decisions(machine: &Machine) -> Vec<Decision> {
+    events(&machine.state, 0, FormatLevel::NEWEST)
+        .unwrap()
+        .into_iter()
+        .map(|(_, event)| event.decision)
+        .collect()
 }
 
 /// Uploads and deletes the file `text`, then purges `prefix`.
@@ -17,40 +20,34 @@ fn purge_new_file(machine: &mut Machine, text: &str, prefix: &str) {
     machine.purge(prefix);
 }
 
-/// From format level 2 on, an administrative change records its event in the same log entry.
 #[test]
-fn each_change_has_its_event_in_the_same_entry_from_the_second_level_on() {
-    for level in [FormatLevel::FIRST, FormatLevel::SECOND] {
-        let mut machine = Machine::at_level(level, 3);
-        machine.once(AddUser { name: "alice".to_owned(), home: None }).unwrap();
-        machine.make_directory(1, "d").unwrap();
-        machine.grant("d", user("alice"), "read").unwrap();
-        machine.set_quota("d", quota::files(5));
-        purge_new_file(&mut machine, "d/a", "d/");
-        machine.once(CheckedRevokeKey { key: KeyId([1; 16]), sender: KeyId([2; 16]) }).unwrap();
+fn each_change_has_its_event_in_the_same_entry() {
+    let mut machine = Machine::with_nodes(3);
+    machine.once(AddUser { name: "alice".to_owned(), ..AddUser::default() }).unwrap();
+    machine.make_directory(1, "d").unwrap();
+    machine.grant("d", user("alice"), "read").unwrap();
+    machine.set_quota("d", quota::files(5));
+    purge_new_file(&mut machine, "d/a", "d/");
+    machine.once(CheckedRevokeKey { key: KeyId([1; 16]), sender: KeyId([2; 16]) }).unwrap();
 
-        let logged_decisions = decisions(&machine, level);
-        let is_complete = matches!(
-            &logged_decisions[..],
-            [
-                Decision::UserAdded { .. },
-                Decision::GrantChanged { .. },
-                Decision::QuotaChanged { .. },
-                Decision::Purged { files: 1, .. },
-                Decision::KeyRevoked { by, .. },
-            ] if by == ADMIN
-        );
-        assert!(
-            if level == FormatLevel::FIRST { logged_decisions.is_empty() } else { is_complete },
-            "{logged_decisions:?}"
-        );
-    }
+    let logged_decisions = decisions(&machine);
+    let is_complete = matches!(
+        &logged_decisions[..],
+        [
+            Decision::UserAdded { .. },
+            Decision::GrantChanged { .. },
+            Decision::QuotaChanged { .. },
+            Decision::Purged { files: 1, .. },
+            Decision::KeyRevoked { by, .. },
+        ] if by == ADMIN
+    );
+    assert!(is_complete, "{logged_decisions:?}");
 }
 
 #[test]
 fn a_retry_a_refusal_and_a_request_that_changes_nothing_have_no_event() {
     let mut machine = Machine::with_nodes(3);
-    let add = || AddUser { name: "alice".to_owned(), home: None };
+    let add = || AddUser { name: "alice".to_owned(), ..AddUser::default() };
 
     // Only the first request adds the user. The second has the same request id, so it is a retry.
     for _ in 0..2 {
@@ -60,7 +57,7 @@ fn a_retry_a_refusal_and_a_request_that_changes_nothing_have_no_event() {
     machine.once(add()).unwrap_err();
     machine.purge("a");
 
-    assert_eq!(decisions(&machine, FormatLevel::NEWEST).len(), 1);
+    assert_eq!(decisions(&machine).len(), 1);
 }
 
 /// Back-to-back purges of the same prefix share one event. Another prefix or a pause starts a new
@@ -74,20 +71,5 @@ fn the_entries_of_one_purge_share_an_event() {
     }
 
     let files = |decision| if let Decision::Purged { files, .. } = decision { files } else { 0 };
-    assert_eq!(
-        Vec::from_iter(decisions(&machine, FormatLevel::NEWEST).into_iter().map(files)),
-        [2, 1, 1]
-    );
-}
-
-/// Events that an old client cannot decode are skipped, even if they fill more than a page.
-#[test]
-fn an_older_client_gets_the_events_after_any_number_that_it_cannot_decode() {
-    let mut machine = Machine::with_nodes(3);
-    for number in 0..=EVENTS_PAGE_MAX {
-        purge_new_file(&mut machine, &number.to_string(), &number.to_string());
-    }
-    machine.once(AddUser { name: "alice".to_owned(), home: None }).unwrap();
-
-    assert!(matches!(decisions(&machine, FormatLevel::FIRST)[..], [Decision::UserAdded { .. }]));
+    assert_eq!(Vec::from_iter(decisions(&machine).into_iter().map(files)), [2, 1, 1]);
 }

@@ -162,6 +162,8 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
     #[test]
     fn extents_have_the_bytes_that_a_plain_list_would_have(changes in proptest::collection::vec(change(), 1..12)) {
         let mut machine = Machine::checked();

@@ -26,7 +26,7 @@ fn a_full_range_takes_no_more_extents_until_it_is_merged() {
 
     let file = machine.send(write(&file, 5..6)).expect("an extent takes the place of another one");
     let file =
-        machine.send(write(&file, RANGE_BYTES..RANGE_BYTES + 1)).expect("other ranges have room");
+        machine.send(write(&file, RANGE_BYTES..RANGE_BYTES + 1)).expect("other ranges have space");
 
     // Merging ten extents into one lets the first range take a new extent.
     machine.send(merge_of(&file, 0..10)).unwrap();

@@ -1,7 +1,6 @@
 //! Uploads whose extents are sent ahead of their commit.
 
 use super::*;
-use crate::format::FormatLevel;
 use crate::limit::{COMMIT_EXTENTS_MAX, COMMIT_RANGES_MAX, FREED_EXTENTS_PER_ENTRY_MAX};
 use std::ops::Range;
 
@@ -98,12 +97,4 @@ fn a_file_with_more_extents_than_a_commit_can_read_is_mapped_and_copied() {
 
     let copy = copy_of(&file, "b", Expect::Absent);
     machine.send(Commit { ranges: EditedRange::all(file.size), ..copy }).unwrap();
-}
-
-#[test]
-fn maps_need_the_third_level() {
-    let mut machine = Machine::at_level(FormatLevel::SECOND, 3);
-    let commit = machine.stage_sparse(new_file("a", Expect::Absent, 2));
-    assert!(matches!(machine.map(&commit, 0..1), Err(Refusal::LevelTooLow { .. })));
-    assert!(matches!(machine.once(commit), Err(Refusal::LevelTooLow { .. })));
 }

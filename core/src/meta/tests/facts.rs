@@ -16,7 +16,7 @@ fn create(machine: &mut Machine, text: &str, attributes: AttributeChange) -> Fil
 fn set_extended(machine: &mut Machine, text: &str, name: &str) {
     let extended = Some(ExtendedChange { name: name.to_owned(), value: Some(vec![1]) });
     let change = AttributeChange::default();
-    machine.once(SetAttributes { target: by_name(text), change, extended }).unwrap();
+    machine.once(SetAttributes { target: by_name(text), change, owner: None, extended }).unwrap();
 }
 
 /// Formats a mode and a user like `stat -c '%04a %u'`.
@@ -26,17 +26,15 @@ fn shown(attributes: FileAttributes) -> String {
 
 #[test]
 fn a_replaced_file_keeps_its_owner_and_gains_no_permissions_unless_the_commit_sets_them() {
-    for (level, expected) in [(FormatLevel::SECOND, "4755 1"), (FormatLevel::THIRD, "0640 2")] {
-        let mut machine = Machine::at_level(level, 3);
-        let source = create(&mut machine, "source", owned_by(1, 0o4755));
-        create(&mut machine, "target", owned_by(2, 0o2660));
+    let mut machine = Machine::with_nodes(3);
+    let source = create(&mut machine, "source", owned_by(1, 0o4755));
+    create(&mut machine, "target", owned_by(2, 0o2660));
 
-        let copy = copy_of(&source, "target", Expect::Any);
-        assert_eq!(shown(machine.send(copy.clone()).unwrap().attributes), expected);
+    let copy = copy_of(&source, "target", Expect::Any);
+    assert_eq!(shown(machine.send(copy.clone()).unwrap().attributes), "0640 2");
 
-        let exact_copy = Commit { attributes: owned_by(1, 0o4755), ..copy };
-        assert_eq!(shown(machine.send(exact_copy).unwrap().attributes), "4755 1");
-    }
+    let exact_copy = Commit { attributes: owned_by(1, 0o4755), ..copy };
+    assert_eq!(shown(machine.send(exact_copy).unwrap().attributes), "4755 1");
 }
 
 #[test]
@@ -80,16 +78,4 @@ fn another_group_does_not_inherit_the_permissions_of_the_directorys_group() {
 
     let file = create(&mut machine, "team/file", AttributeChange { mode: None, ..owned_by(1, 0) });
     assert_eq!(shown(file.attributes), "0644 1");
-}
-
-#[test]
-fn the_leader_sets_no_capabilities_before_the_upgrade_is_finalized() {
-    let machine = Machine::at_level(FormatLevel::SECOND, 3);
-    let extended = Some(ExtendedChange { name: CAPABILITY_ATTRIBUTE.into(), value: Some(vec![1]) });
-    let change = AttributeChange::default();
-    let request = SetAttributes { target: by_name("a"), change, extended };
-    let entry = machine.entry(machine.key(1).of(request));
-
-    entry.check_proposable(FormatLevel::SECOND).unwrap_err();
-    entry.check_proposable(FormatLevel::THIRD).unwrap();
 }

@@ -1,4 +1,4 @@
-//! Compares tables, commands, messages and signed bytes with their encodings in each release.
+//! Compares tables, commands, messages and signed bytes with their recorded encodings.
 //!
 //! See `support/formats/README.md`.
 
@@ -43,7 +43,7 @@ fn catalog_at(level: FormatLevel, add: impl FnOnce(&mut Catalog)) -> Catalog {
 }
 
 #[test]
-fn encodings_are_those_of_the_releases() {
+fn encodings_are_as_recorded() {
     let add_all = |catalog: &mut Catalog| {
         add_commands(catalog);
         add_tables(catalog);
@@ -52,11 +52,11 @@ fn encodings_are_those_of_the_releases() {
         add_derived_values(catalog);
     };
 
-    let mut catalog = catalog_at(FormatLevel::FIRST, add_all);
-    for level in FormatLevel::SECOND.0..=FormatLevel::NEWEST.0 {
-        let earlier = catalog_at(FormatLevel(level - 1), add_all);
-        let later = catalog_at(FormatLevel(level), add_all);
-        catalog.add_changes(&earlier, &later, &format!("at level {level}"));
+    let mut catalog = catalog_at(FormatLevel::BASE, add_all);
+    for level in FormatLevel::BASE.0..FormatLevel::NEWEST.0 {
+        let earlier = catalog_at(FormatLevel(level), add_all);
+        let later = catalog_at(FormatLevel(level + 1), add_all);
+        catalog.add_changes(&earlier, &later, &format!("at level {}", level + 1));
     }
 
     catalog.check("core");
@@ -81,8 +81,10 @@ fn types_with_fields_above(level: FormatLevel, add: fn(&mut Catalog)) -> Vec<Str
 
 /// Adds the cluster settings to the catalog: their encoding, numbers, format levels and defaults.
 fn add_settings(catalog: &mut Catalog) {
-    let (first_settings, later_settings): (Vec<_>, Vec<_>) =
-        CLUSTER_SETTINGS.iter().copied().partition(|setting| setting.level == FormatLevel::FIRST);
+    let (first_settings, later_settings): (Vec<_>, Vec<_>) = CLUSTER_SETTINGS
+        .iter()
+        .copied()
+        .partition(|setting| setting.key.level() == FormatLevel::BASE);
 
     // Give each setting an explicit value, so that no sample depends on the defaults.
     let list: Vec<(u16, u64)> = (0..).zip(1..).take(first_settings.len()).collect();
@@ -92,7 +94,7 @@ fn add_settings(catalog: &mut Catalog) {
     for setting in CLUSTER_SETTINGS {
         catalog.text(
             format!("setting {}", setting.name),
-            format!("#{} level {}", setting.key as u16, setting.level),
+            format!("#{} level {}", setting.key as u16, setting.key.level()),
         );
     }
     for setting in &later_settings {
@@ -111,7 +113,7 @@ fn add_commands(catalog: &mut Catalog) {
     }
 
     catalog.message::<Entry>("entry");
-    require_no_field_above::<(Caller, Command)>(FormatLevel::FIRST, "add a command instead");
+    require_no_field_above::<(Caller, Command)>(FormatLevel::BASE, "add a command instead");
     catalog.messages::<Outcome>("result");
     for sample in catalog.variants::<Command>() {
         catalog.encoded(
@@ -179,7 +181,7 @@ fn add_record<K: Key, V: Record>(catalog: &mut Catalog, table: Table<K, V>) {
     assert_eq!(V::from_bytes(&bytes).is_some(), sample.value.is_sound(), "{name}");
     catalog.encoded(format!("table {name} version {}", bytes[0]), &sample, &bytes);
 
-    let newest_level = V::LATER.last().map_or(FormatLevel::FIRST, |(_, level)| *level);
+    let newest_level = V::LATER.last().map_or(FormatLevel::BASE, |(_, level)| *level);
     require_no_field_above::<V>(newest_level, "give it a further version in `versions!`");
 }
 
@@ -204,15 +206,15 @@ fn add_tables(catalog: &mut Catalog) {
         CHANGES DISPLACED BLOBS USES UPLOADS OPEN_UPLOADS ABANDONED GROUPS PLACED_ON RECEIPTS FREED SESSIONS CLAIMS
         CLAIMED_BY CACHED_CLAIMS LOST_CLAIMS USAGE SUBDIRECTORIES QUOTAS CHARGES TRASH_BELOW EXCESS_TRASH GRANTS GRANTED_TO
         GRANTED_BY USERS ACCESS_KEYS USER_KEYS BUCKETS OWNED_BUCKETS BUCKET_SETTINGS KEPT_VERSIONS NULL_VERSIONS MULTIPARTS
-        PARTS ENDED_MULTIPARTS VERSION_PARTS KEPT_AS UNINDEXED GIVEN_UP INVITATIONS HOLDERS HOSTS LAST_NUMBERS
+        PARTS ENDED_MULTIPARTS VERSION_PARTS KEPT_AS ABANDONED_VERSIONS INVITATIONS HOLDERS HOSTS LAST_NUMBERS
         FORMER_NAMES FORMER_BUCKETS FORMER_BUCKET_COUNTS RECLAIMABLE RECOUNTS FREED_OFFSETS OVERDRAFTS PURGE_EVENTS
         ORIGINALS DELETED_SETTINGS ARRIVALS
         ORIGINS MADE_ON KEY_EXPIRIES USED_KEYS WAITING_KEYS RECOVERY REPLACED_SIGNERS EXCUSED_MEMBERS HOST_DESCRIPTIONS ACCOUNTS
         ACCOUNT_DIRECTORIES LOCK_LIMITS EXPIRED_SESSIONS EXPIRED_LOCKS
         SETUPS SETUP_ENTRIES PREPARED_ITEMS SETUP_STAMP
         DELEGATIONS USER_DELEGATIONS DELEGATED DELEGATED_TREES DELEGATION_INDEX
-        ROOTS SNAPSHOTS SNAPSHOT_NAMES DELETED_SNAPSHOTS PAST PAST_BY PAST_USES PAST_BYTES PAST_GIVEN_UP
-        PAST_NUMBERS OLD_CLIENTS DROPPED_MAPS CENSUS STORE_CENSUS WEAK_GROUPS LEASE_HOLDERS SCANS
+        ROOTS SNAPSHOTS SNAPSHOT_NAMES DELETED_SNAPSHOTS PAST PAST_BY PAST_USES PAST_BYTES PAST_ABANDONED
+        PAST_NUMBERS DROPPED_MAPS CENSUS STORE_CENSUS WEAK_GROUPS LEASE_HOLDERS SCANS
     }
 
     // `SCANS` has this cursor as bytes.
@@ -259,7 +261,7 @@ fn add_call<R: Request>(catalog: &mut Catalog) -> (Service, u8) {
     if number != (Service::Namespace, <Once<SetNote>>::METHOD) {
         let name = format!("call {} {:03} version {}", R::SERVICE.name(), R::METHOD, R::VERSION);
         catalog.message::<R>(format!("{name} request"));
-        require_no_field_above::<R>(FormatLevel::FIRST, "add a request instead");
+        require_no_field_above::<R>(FormatLevel::BASE, "add a request instead");
         catalog.message::<R::Reply>(format!("{name} reply"));
     }
     number
@@ -287,7 +289,7 @@ fn add_messages(catalog: &mut Catalog) {
     catalog.message::<Digest>("stream checksum");
 
     catalog.messages::<Refusal>("refusal");
-    require_no_field_above::<Refusal>(FormatLevel::FIRST, "add a refusal instead");
+    require_no_field_above::<Refusal>(FormatLevel::BASE, "add a refusal instead");
     // Record only this refusal with its text, because the texts of the others may change.
     let refusal = Refusal::Unknown { is_retryable: true, text: "text".into() };
     catalog.bytes("refusal with class and text", encode(&refusal.for_peer()));

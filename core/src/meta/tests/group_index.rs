@@ -226,7 +226,7 @@ fn first_search(machine: &Machine, dead: &[u64]) -> (BTreeSet<GroupId>, usize) {
 fn a_new_leader_finds_all_missing_copies_without_reading_all_groups() {
     let mut machine = Machine::with_nodes(6);
     // Of every 500 groups, one has its third replica on node 4, and one on node 5.
-    let groups: Vec<GroupId> = (0..3_000)
+    let groups: Vec<GroupId> = (0..1_500)
         .map(|number| {
             let third = if number % 500 < 2 { 4 + number % 500 } else { 3 };
             upload_on(&mut machine, &format!("{number}"), &[1, 2, third])

@@ -10,7 +10,8 @@ use super::*;
 use crate::encoding;
 use crate::id::HolderId;
 use crate::limit::{LEASE_FACTS_BYTES_MAX, LISTED_AHEAD_MAX, REQUEST_KEPT_MS};
-use crate::model::ChangeUser;
+use crate::meta::Offering;
+use crate::model::{ChangeUser, IfNotEmpty};
 use crate::name::NameBytes;
 use crate::read_lease::{AppliedChange, Footprint, Invalidation, LeaseCache, LeasePath};
 use std::ops::RangeBounds;
@@ -29,8 +30,7 @@ fn listing(directory: InodeId, walk_root: Option<InodeId>) -> LeaseQuery {
 }
 
 fn read(view: &dyn StateReader, user: &str, request: &LeaseQuery) -> Result<LeasedResult, Refusal> {
-    let wants_offers = true;
-    query(query(Access::of(view, &caller(user)))?.read_leased(request, wants_offers))
+    query(query(Access::of(view, &caller(user)))?.read_leased(request, Offering::Collect))
 }
 
 fn answer(
@@ -38,8 +38,7 @@ fn answer(
     user: &str,
     request: &LeaseQuery,
 ) -> Result<LeaseAnswer, Refusal> {
-    let wants_offers = false;
-    Ok(query(query(Access::of(view, &caller(user)))?.read_leased(request, wants_offers))?.answer)
+    Ok(query(query(Access::of(view, &caller(user)))?.read_leased(request, Offering::Skip))?.answer)
 }
 
 /// Returns true if a reply with this footprint waits for the recalls of `change`.
@@ -87,7 +86,7 @@ fn with_files(texts: &[&str]) -> Machine {
     let mut machine = Machine::with_nodes(3);
     for user in ["alice", "bob"] {
         let home = Some(name(&format!("home/{user}")).into());
-        machine.once(AddUser { name: user.to_owned(), home }).unwrap();
+        machine.once(AddUser { name: user.to_owned(), home, ..AddUser::default() }).unwrap();
     }
     for text in texts {
         machine.add_empty_file(text);
@@ -124,7 +123,8 @@ fn a_new_file_delays_only_the_requests_that_reveal_it() {
     assert_eq!(["d/other", "d/absent", "d/sub", "d/sub/x"].map(waits), [false; 4]);
 
     let retry = machine.lease_effect(|machine| machine.execute(entry).unwrap());
-    let refusal = machine.lease_effect(|machine| machine.remove_directory(1, "d", false));
+    let refusal =
+        machine.lease_effect(|machine| machine.remove_directory(1, "d", IfNotEmpty::Fail));
     let change_below = machine.lease_effect(|machine| machine.add_empty_file("d/sub/y"));
     assert!(meets(&retry.footprint, &creation) && meets(&refusal.footprint, &creation));
     assert!(!meets(&change_below.footprint, &creation));
@@ -171,7 +171,7 @@ fn the_path_to_a_home_is_leased_until_it_is_no_longer_visible() {
     machine.rename(1, "home/bob", "other/bob").unwrap();
     machine.make_directory(2, "other/kept").unwrap();
     machine.rename(3, "other", "top/middle/other").unwrap();
-    machine.remove_directory(4, "top/middle/other/bob", false).unwrap();
+    machine.remove_directory(4, "top/middle/other/bob", IfNotEmpty::Fail).unwrap();
     check_last_entries(&machine, 5);
 }
 
@@ -271,7 +271,11 @@ fn the_changes_of_a_mount_invalidate_only_what_it_declares() {
     let commit = machine.stage(rewrite(&file, 9));
     assert_declared(machine, &[by_id()], commit);
     let change = AttributeChange { mode: Some(0o700.into()), ..AttributeChange::default() };
-    assert_declared(machine, &[by_id()], SetAttributes { target: by_id(), change, extended: None });
+    assert_declared(
+        machine,
+        &[by_id()],
+        SetAttributes { target: by_id(), change, owner: None, extended: None },
+    );
 
     let creation = new_file_at(at("a-longer-name"), Expect::Absent, 0);
     assert_declared(machine, &[target("a-longer-name")], creation);

@@ -34,7 +34,7 @@ fn texts(page: &EntryPage) -> Vec<String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 32, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
     #[test]
     fn a_level_has_the_names_up_to_the_first_slash_after_the_prefix(

@@ -24,7 +24,7 @@ fn texts(page: &EntryPage) -> Vec<String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 32, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
     #[test]
     fn a_page_is_a_slice_of_the_sorted_names(

@@ -4,6 +4,7 @@
 use super::super::inode::{inodes, mark};
 use super::quota::{assert_over_quota, bytes};
 use super::*;
+use crate::model::IfNotEmpty;
 
 /// Returns the directories above an inode that are marked (by a quota, for example), innermost
 /// first.
@@ -21,8 +22,7 @@ fn a_marked_directory_never_disappears_by_itself() {
     machine.store("q/a", 1).unwrap();
     machine.once(SetQuota { target: by_name("q"), change: bytes(9).into() }).unwrap();
 
-    let when_empty = true;
-    machine.remove_directory(1, "q", when_empty).unwrap();
+    machine.remove_directory(1, "q", IfNotEmpty::Defer).unwrap();
     machine.remove("q/a");
     assert_eq!(machine.names(), ["q/"]);
 }
@@ -33,12 +33,12 @@ fn a_removed_directory_keeps_its_quota_until_it_expires() {
     let mut machine = Machine::with_quota(bytes(9));
     let directory = machine.inode("q");
 
-    machine.remove_directory(1, "q", false).unwrap();
+    machine.remove_directory(1, "q", IfNotEmpty::Fail).unwrap();
     // Restore it from the trash under another name.
     machine.link(directory, "back").unwrap();
     assert_eq!(assert_over_quota(machine.store("back/a", 10)).directory, "back");
 
-    machine.remove_directory(2, "back", false).unwrap();
+    machine.remove_directory(2, "back", IfNotEmpty::Fail).unwrap();
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
     assert_eq!(machine.row_count(QUOTAS.number()), 0);
@@ -65,7 +65,7 @@ fn a_file_without_a_name_belongs_to_the_marked_directories_of_its_last_one() {
 fn a_file_without_a_name_can_be_created_in_a_removed_directory() {
     let mut machine = Machine::with_quota(bytes(9));
     let directory = machine.make_directory(1, "q/d").unwrap().inode;
-    machine.remove_directory(2, "q/d", false).unwrap();
+    machine.remove_directory(2, "q/d", IfNotEmpty::Fail).unwrap();
 
     for (directory, ancestors) in [(directory, vec![machine.inode("q")]), (InodeId(777), vec![])] {
         let target = UploadTarget::Nameless(directory);

@@ -14,6 +14,7 @@ use super::recovery::recover;
 use super::*;
 use crate::id::{SessionId, SnapshotId};
 use crate::limit::MIRROR_SNAPSHOTS_MAX;
+use crate::model::IfNotEmpty;
 use MirrorChange::{Allow, Confirm, Demote, Pause, Promote, Remove, Resume};
 use MirrorRefusal::{
     Diverged, IsCheckpoint, NeedsForce, NestedRoot, NotEmpty, NotTarget, OtherUser, Paused,
@@ -116,7 +117,7 @@ impl Machine {
 /// Returns a cluster with the empty directory `r`, on which the mirror's user has these rights.
 fn with_root(rights: &str) -> Machine {
     let mut machine = Machine::checked();
-    machine.once(AddUser { name: SITE.to_owned(), home: None }).unwrap();
+    machine.once(AddUser { name: SITE.to_owned(), ..AddUser::default() }).unwrap();
     machine.make_directory(1, "r").unwrap();
 
     // Grant `write` on `/`, because the tests open all uploads in the root of the tree.
@@ -166,11 +167,13 @@ fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
         |machine, file| machine.link(file.inode, "r/b").map(drop),
         |machine, _| machine.link(machine.deleted_files()[0].inode, "r/gone").map(drop),
         |machine, _| machine.make_directory(9, "r/e").map(drop),
-        |machine, _| machine.remove_directory(9, "r/empty", false),
-        |machine, _| machine.remove_directory(9, "r/d", true),
+        |machine, _| machine.remove_directory(9, "r/empty", IfNotEmpty::Fail),
+        |machine, _| machine.remove_directory(9, "r/d", IfNotEmpty::Defer),
         |machine, _| {
             let change = AttributeChange { mode: Some(0o700.into()), ..AttributeChange::default() };
-            machine.once(SetAttributes { target: by_name("r"), change, extended: None }).map(drop)
+            machine
+                .once(SetAttributes { target: by_name("r"), change, owner: None, extended: None })
+                .map(drop)
         },
         |machine, _| {
             let extended = Some(ExtendedChange { name: "user.a".to_owned(), value: Some(vec![1]) });
@@ -178,6 +181,7 @@ fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
                 .once(SetAttributes {
                     target: by_name("r/d/a"),
                     change: Default::default(),
+                    owner: None,
                     extended,
                 })
                 .map(drop)
@@ -271,7 +275,9 @@ fn an_open_round_is_finished_or_restored_before_anything_else() {
     assert_eq!(machine.step(session, RoundStep::Complete), refused(RoundOpen));
 
     machine
-        .in_session(session, |machine| machine.remove_directory(10, &work_directory, false))
+        .in_session(session, |machine| {
+            machine.remove_directory(10, &work_directory, IfNotEmpty::Fail)
+        })
         .unwrap();
     // Roll the round back, which leaves the target at source snapshot 1.
     machine.step(session, RoundStep::Restore).unwrap();
@@ -555,48 +561,20 @@ fn after_a_recovery_a_root_with_a_role_waits_for_an_administrator() {
 }
 
 #[test]
-fn at_level_2_a_target_has_no_nested_root_and_no_versioning() {
-    let mut machine = Machine::at_level(FormatLevel::SECOND, 3);
-    machine.once(AddUser { name: SITE.to_owned(), home: None }).unwrap();
-    machine.make_directory(1, "r").unwrap();
+fn a_directory_with_a_mirror_below_it_cannot_become_a_target() {
+    let mut machine = Machine::with_nodes(3);
+    machine.once(AddUser { name: SITE.to_owned(), ..AddUser::default() }).unwrap();
+    machine.make_directory(1, "r/d").unwrap();
     machine.grant("/", user(SITE), "list,read,write").unwrap();
-    machine.change_role(add(None, None)).unwrap();
-    machine.run_round(goal(1), fill).unwrap();
-    assert_eq!(machine.take_snapshot("r/d", "s"), refused(NestedRoot));
+    machine.once(ChangeMirror { directory: by_name("r/d"), change: add(None, None) }).unwrap();
 
-    let owner = Some(SITE.to_owned());
-    let acl = BucketAcl::new();
-    machine.once(SetBucketLimit { user: SITE.to_owned(), buckets: 1 }).unwrap();
-    machine.rename(9, "r", "pics/r").unwrap();
-    let create = CreateBucket {
-        name: "pics".parse().unwrap(),
-        owner,
-        adopts: true,
-        has_locking: false,
-        acl,
-    };
-    let bucket = machine.once(create).unwrap().directory;
-
-    let enable = ChangeBucket { bucket, change: BucketChange::Versioning(Versioning::Enabled) };
-    assert_eq!(machine.once(enable.clone()), refused(MirrorRefusal::Versioning));
-
-    // With the target moved out, versioning works, but then the bucket cannot become a target.
-    machine.rename(10, "pics/r", "r").unwrap();
-    machine.once(enable).unwrap();
-    assert_eq!(
-        machine.once(ChangeMirror { directory: by_name("pics"), change: add(None, None) }),
-        refused(MirrorRefusal::Versioning)
-    );
-
-    machine.change_role(Remove).unwrap();
-    machine.take_snapshot("r/d", "s").unwrap();
-    assert_eq!(machine.change_role(add(Some(SnapshotId(1)), None)), refused(NestedRoot));
+    assert_eq!(machine.change_role(add(None, None)), refused(NestedRoot));
 }
 
 #[test]
 fn the_whole_tree_of_a_new_cluster_can_be_a_target() {
     let mut machine = Machine::checked();
-    machine.once(AddUser { name: SITE.to_owned(), home: None }).unwrap();
+    machine.once(AddUser { name: SITE.to_owned(), ..AddUser::default() }).unwrap();
     machine
         .once(ChangeMirror { directory: FileTarget::Inode(InodeId::ROOT), change: add(None, None) })
         .unwrap();
@@ -638,9 +616,8 @@ fn a_resync_holds_the_checkpoint_and_undoes_an_open_round_first() {
 #[test]
 fn the_user_of_a_mirror_has_only_its_own_grants_and_ends_with_its_target() {
     let mut machine = Machine::checked();
-    let user_name = AddUser { name: SITE.to_owned(), home: None };
     let settings = UserSettings { is_mirror: true, ..Default::default() };
-    machine.once(SetUpUser { user: user_name, settings }).unwrap();
+    machine.once(AddUser { name: SITE.to_owned(), home: None, settings }).unwrap();
     machine.make_directory(1, "r").unwrap();
 
     machine.grant("/", Principal::Group(EVERYONE.to_owned()), "all").unwrap();
@@ -673,8 +650,8 @@ fn a_lookup_says_that_a_name_is_read_only() {
     let mut machine = with_target();
     let is_read_only = |machine: &Machine, target: FileTarget| {
         let lookup = machine.access().find_entry(&target).unwrap();
-        assert_ne!(lookup.rights.has(Right::Write), *lookup.is_read_only);
-        *lookup.is_read_only
+        assert_ne!(lookup.rights.has(Right::Write), lookup.is_read_only);
+        lookup.is_read_only
     };
 
     // Everything in the mirror target `r` is read-only, even missing names, until it is promoted.
@@ -739,7 +716,7 @@ fn a_target_is_late_unless_a_process_fills_it_for_the_first_time() {
 /// Returns the mirror's status at `wall_ms` by the leader's clock.
 fn status_at(machine: &Machine, wall_ms: u64) -> MirrorStatus {
     let status = all_mirrors(&machine.state).unwrap().remove(0);
-    MirrorStatus { wall_time: Some(WallTime(wall_ms)).into(), ..status }
+    MirrorStatus { wall_time: Some(WallTime(wall_ms)), ..status }
 }
 
 fn lag_hours(status: &MirrorStatus) -> u64 {
@@ -822,7 +799,7 @@ fn a_change_needs_the_right_role_and_a_source_has_few_users() {
     let mut machine = with_source();
     for number in 1..=crate::limit::MIRROR_USERS_MAX {
         let name = format!("site-{number}");
-        machine.once(AddUser { name: name.clone(), home: None }).unwrap();
+        machine.once(AddUser { name: name.clone(), ..AddUser::default() }).unwrap();
         let expected = if number < crate::limit::MIRROR_USERS_MAX {
             Ok(())
         } else {

@@ -11,6 +11,7 @@ mod policy;
 mod reference;
 
 use super::*;
+use crate::model::{Governance, IfNotEmpty};
 use crate::time::DAY_MS;
 
 /// A cluster in which alice, who signs all requests, owns the bucket `pics`.
@@ -65,15 +66,15 @@ impl Machine {
     /// Adds a user who may own one bucket, and returns the signer of the user's access key.
     fn add_signer(&mut self, user: &str) -> Option<Signer> {
         self.as_admin(|machine| {
-            machine.once(AddUser { name: user.to_owned(), home: None }).unwrap();
+            machine.once(AddUser { name: user.to_owned(), ..AddUser::default() }).unwrap();
             machine.once(SetBucketLimit { user: user.to_owned(), buckets: 1 }).unwrap();
 
-            // Allow object locks. At format level 1, this request is refused and not needed.
-            drop(machine.once(crate::model::ChangeUser {
-                name: user.to_owned(),
-                lock_days: Some(36_525),
-                ..Default::default()
-            }));
+            // Allow object locks.
+            let lock_days = Some(36_525);
+            let name = user.to_owned();
+            machine
+                .once(crate::model::ChangeUser { name, lock_days, ..Default::default() })
+                .unwrap();
 
             Some(machine.add_key(user, user, None).unwrap().signer())
         })
@@ -141,21 +142,23 @@ impl Bucket {
         &mut self,
         key: &str,
         version: Option<ObjectVersion>,
-        bypasses_governance: bool,
+        governance: Governance,
     ) -> DeletionResult {
         let objects = vec![DeleteObject {
             key: self.key(key),
             version,
             condition: ObjectCondition::default(),
         }];
-        self.machine.once(DeleteObjects { objects, bypasses_governance }).unwrap().remove(0)
+        self.machine
+            .once(DeleteObjects { objects, bypasses_governance: governance == Governance::Bypass })
+            .unwrap()
+            .remove(0)
     }
 
     /// Deletes an object or one version. Returns the delete marker that was added or removed, if
     /// any.
     fn delete(&mut self, key: &str, version: Option<ObjectVersion>) -> DeletionResult {
-        let bypasses_governance = false;
-        self.delete_with(key, version, bypasses_governance)
+        self.delete_with(key, version, Governance::Enforce)
     }
 
     /// Opens an object as the current caller. Without `version`, it opens the latest version.
@@ -336,7 +339,10 @@ fn every_interface_keeps_versions_and_none_edits_them() {
     machine.purge("");
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
-    assert_eq!(machine.remove_directory(1, "pics", false), refused(BucketRefusal::IsBucket));
+    assert_eq!(
+        machine.remove_directory(1, "pics", IfNotEmpty::Fail),
+        refused(BucketRefusal::IsBucket)
+    );
     assert!(machine.locate_in(old.inode, old.blob.unwrap()).is_ok());
     assert_eq!(bucket.versions().len(), 3);
 }

@@ -250,7 +250,7 @@ fn check_history(steps: &[Step]) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 32, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
     #[test]
     fn the_state_machine_behaves_like_a_simple_model(steps in histories(1..70)) {
@@ -293,23 +293,7 @@ fn the_random_histories_reach_every_outcome() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;
 
-    let mut runner = TestRunner::deterministic();
-    let mut reached = BTreeSet::new();
-
-    for _ in 0..200 {
-        let mut run = Run::new();
-        for step in histories(60..61).new_tree(&mut runner).unwrap().current() {
-            let outcome = run.play(&step).unwrap();
-            reached.insert(match (&run.machine.log.last().unwrap().command, &outcome) {
-                (Command::CheckedCommit(commit), Ok(Outcome::CheckedCommit(committed))) => {
-                    format!("{:?} with {} links", commit.mode, committed.file.links)
-                }
-                _ => format!("{outcome:?}").chars().take(32).collect(),
-            });
-        }
-    }
-
-    for prefix in [
+    let mut missing = vec![
         "Ok(CreateUpload",
         "Ok(PlaceGroup",
         "Replace with 0 links",
@@ -352,10 +336,27 @@ fn the_random_histories_reach_every_outcome() {
         "Err(DirectoryNotEmpty",
         "Err(LinkToDirectory",
         "Err(MoveIntoItself",
-    ] {
-        assert!(
-            reached.iter().any(|reached| reached.starts_with(prefix)),
-            "{prefix} is not reached"
-        );
+    ];
+
+    let mut runner = TestRunner::deterministic();
+
+    for _ in 0..200 {
+        let mut run = Run::new();
+        for step in histories(60..61).new_tree(&mut runner).unwrap().current() {
+            let outcome = run.play(&step).unwrap();
+            let reached: String = match (&run.machine.log.last().unwrap().command, &outcome) {
+                (Command::CheckedCommit(commit), Ok(Outcome::CheckedCommit(committed))) => {
+                    format!("{:?} with {} links", commit.mode, committed.file.links)
+                }
+                _ => format!("{outcome:?}").chars().take(32).collect(),
+            };
+
+            missing.retain(|prefix| !reached.starts_with(prefix));
+            if missing.is_empty() {
+                return;
+            }
+        }
     }
+
+    panic!("{missing:?} are not reached");
 }

@@ -131,19 +131,27 @@ impl Comparison {
             }
             Action::SetMode => {
                 let change = AttributeChange { mode, ..Default::default() };
-                Change::SetAttributes(SetAttributes { target, change, extended: None })
+                Change::SetAttributes(SetAttributes { target, change, owner: None, extended: None })
             }
-            Action::SetGroup => Change::ChangeOwner(ChangeOwner {
-                target,
-                user: None,
-                group: Some(argument as u32),
-                default: OWNER,
-                change: clearing,
-            }),
+            Action::SetGroup => {
+                let owner =
+                    Some(OwnerChange { user: None, group: Some(argument as u32), default: OWNER });
+                Change::SetAttributes(SetAttributes {
+                    target,
+                    change: clearing,
+                    owner,
+                    extended: None,
+                })
+            }
             Action::SetAcl(name) => {
                 let value = (size > 0).then(acl_with_named_user);
                 let extended = Some(ExtendedChange { name: name.to_owned(), value });
-                Change::SetAttributes(SetAttributes { target, change: clearing, extended })
+                Change::SetAttributes(SetAttributes {
+                    target,
+                    change: clearing,
+                    owner: None,
+                    extended,
+                })
             }
             Action::StoreOldest => return None,
         })
@@ -243,9 +251,6 @@ fn store(machine: &mut Machine, change: &Change<()>, time: FileTime) -> ChangeRe
         Change::SetAttributes(request) => {
             machine.apply(key.of(request)).map(ChangeResult::SetAttributes)
         }
-        Change::ChangeOwner(request) => {
-            machine.apply(key.of(request)).map(ChangeResult::ChangeOwner)
-        }
     };
     result.unwrap_or_else(|refusal| panic!("{change:?} was predicted, but: {refusal}"))
 }
@@ -280,7 +285,7 @@ fn entry_of(result: ChangeResult) -> Option<ListEntry> {
         | ChangeResult::DeleteFile(file)
         | ChangeResult::MoveName(MovedName::File(file)) => ListEntry::File(file),
         ChangeResult::MakeDirectory(directory) => ListEntry::Directory(directory),
-        ChangeResult::SetAttributes(entry) | ChangeResult::ChangeOwner(entry) => entry,
+        ChangeResult::SetAttributes(entry) => entry,
         ChangeResult::RemoveDirectory | ChangeResult::MoveName(MovedName::Directory) => {
             return None;
         }
@@ -323,6 +328,8 @@ fn any_action() -> impl Strategy<Value = Action> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
     #[test]
     fn deferred_changes_look_like_stored_ones(
         steps in prop::collection::vec((any_action(), 0..600_usize, 0..600_usize), 1..60),

@@ -3,6 +3,7 @@
 use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, NAME_BYTES_MAX, PURGE_DELAY_MS};
+use crate::model::IfNotEmpty;
 
 #[test]
 fn a_purged_file_is_freed_a_minute_after_its_removal() {
@@ -53,7 +54,7 @@ fn a_purge_selects_by_prefix_or_by_whole_name() {
         machine.upload(text, 1);
         machine.remove(text);
     }
-    machine.remove_directory(2, "d", false).unwrap();
+    machine.remove_directory(2, "d", IfNotEmpty::Fail).unwrap();
     let live_file = machine.upload("a", 1);
 
     assert_eq!(machine.once(Purge { prefix: "a".into(), whole_name: true }).unwrap().files, 2);

@@ -7,7 +7,7 @@ use super::*;
 use crate::id::{KeyId, NodeName, Role, SessionId};
 use crate::limit::UPLOAD_EXPIRY_MIN_MS;
 use crate::model::{
-    ChangeOwner, DescribeHost, ExcuseMembers, HostDescription, InvitedRole, JoinRefusal, KeyHolder,
+    DescribeHost, ExcuseMembers, HostDescription, InvitedRole, JoinRefusal, KeyHolder, OwnerChange,
 };
 
 #[test]
@@ -37,7 +37,9 @@ fn a_write_clears_set_id_bits_and_a_file_of_another_type_inherits_no_mode() {
 fn an_upload_gets_no_credit_for_a_file_that_stays_or_has_left_the_quota() {
     let mut machine = Machine::checked();
     let home = Home { directory: name("d"), quota: bytes(150) };
-    machine.once(AddUser { name: "alice".to_owned(), home: Some(home) }).unwrap();
+    machine
+        .once(AddUser { name: "alice".to_owned(), home: Some(home), ..AddUser::default() })
+        .unwrap();
     let file = machine.store("d/a", 100).unwrap();
     let upload =
         |nonce, target| CreateBlob { target, size_hint: Some(100), ..create_request(nonce, "d/a") };
@@ -118,6 +120,7 @@ fn a_user_learns_no_name_from_a_change_by_id_and_cannot_limit_what_is_missing() 
         let request = SetAttributes {
             target: FileTarget::Inode(inode),
             change: AttributeChange::default(),
+            owner: None,
             extended: None,
         };
         let returned_name = match machine.once(request).unwrap() {
@@ -179,7 +182,10 @@ fn changes_of_only_the_user_and_of_only_the_group_both_stay() {
         // The file starts without an owner, so `default` supplies the part that is not given.
         let default = FileOwner { user: 7, group: 8 };
         let change = AttributeChange::default();
-        machine.once(ChangeOwner { target: by_name("a"), user, group, default, change }).unwrap();
+        let owner = Some(OwnerChange { user, group, default });
+        machine
+            .once(SetAttributes { target: by_name("a"), change, owner, extended: None })
+            .unwrap();
         assert_eq!(
             machine.stat("a").unwrap().attributes.owner.map(|owner| (owner.user, owner.group)),
             Some(expected)

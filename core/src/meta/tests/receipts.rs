@@ -249,8 +249,8 @@ fn damaged_replicas_stay_recorded_until_the_chunk_has_a_new_one() {
 }
 
 #[test]
-fn at_level_2_a_damaged_replica_is_kept_only_if_it_is_the_last() {
-    let mut machine = Machine::at_level(FormatLevel::SECOND, 3);
+fn a_missing_replica_is_kept_only_if_it_is_the_last() {
+    let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 1);
     let damaged = |outcome| Receipt { outcome, ..verified_receipt(blob, 0) };
 
@@ -258,7 +258,7 @@ fn at_level_2_a_damaged_replica_is_kept_only_if_it_is_the_last() {
     record(&mut machine, 3, vec![damaged(OrderOutcome::SourceDamaged)]);
     assert_eq!(holders(&machine, blob).len(), 2, "it had none");
 
-    record(&mut machine, 2, vec![damaged(OrderOutcome::SourceDamaged)]);
+    record(&mut machine, 2, vec![damaged(OrderOutcome::SourceMissing)]);
     // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
     assert_eq!(holders(&machine, blob), [(1, 1, 0)]);
 
@@ -272,7 +272,7 @@ fn at_level_2_a_damaged_replica_is_kept_only_if_it_is_the_last() {
     let records: Vec<_> = receipts(&machine.state, None, 9).unwrap();
     assert_eq!(
         records.iter().map(|(_, record)| &record.change).collect::<Vec<_>>(),
-        [&CopyChange::Damaged, &CopyChange::Missing]
+        [&CopyChange::Missing; 2]
     );
 }
 

@@ -163,6 +163,7 @@ fn uploads_expire_early_if_there_is_little_space() {
 }
 
 #[test]
+#[ignore = "slow; .ci/nightly runs it"]
 fn large_files_and_many_files_are_freed_in_steps() {
     let mut machine = Machine::with_nodes(3);
     let groups = FREED_GROUPS_PER_ENTRY_MAX + 9;
@@ -342,6 +343,8 @@ fn check_readable(machine: &Machine, info: &FileInfo) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
     #[test]
     fn content_is_freed_once_and_only_when_no_file_uses_it(changes in proptest::collection::vec(change(), 1..30)) {
         let names = ["a", "b", "c"];

@@ -75,6 +75,7 @@ fn the_blobs_of_a_snapshot_are_reclaimable_only_after_its_deletion() {
 }
 
 #[test]
+#[ignore = "slow; .ci/nightly runs it"]
 fn later_entries_count_the_rest_of_a_file_with_very_many_blobs() {
     let mut machine = Machine::with_nodes(3);
     let batch = RECOUNTED_USES_PER_ENTRY as u64;

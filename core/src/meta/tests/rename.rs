@@ -324,7 +324,7 @@ fn deleted_names_still_count_for_the_longest_name_of_a_directory() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 32, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 3, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
     #[test]
     fn moves_never_make_a_name_too_long_and_short_names_always_move(

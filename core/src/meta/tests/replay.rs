@@ -1,4 +1,4 @@
-//! Replays the logs that each release has recorded. See `support/formats/README.md`.
+//! Replays the logs that the last release has recorded. See `support/formats/README.md`.
 //!
 //! During an upgrade, Raft members of two releases apply the same entries. Every build must
 //! therefore make the same changes and return the same results.
@@ -102,32 +102,26 @@ impl RecordedLog {
     }
 }
 
-/// Replays each release's logs, which must give the recorded results and cover every command and
-/// refusal.
+/// Until a release is prepared, `apply` may change freely and there are no logs to replay.
 #[test]
-fn the_logs_of_each_release_cover_apply_and_give_the_same_changes_and_results() {
-    for release in
-        dfs_formats::releases().into_iter().filter(|release| !release.ends_with("unreleased"))
-    {
-        let logs: Vec<RecordedLog> =
-            decode(&dfs_formats::read_compressed(&release.join(LOGS))).unwrap();
-        let mut coverage = coverage::Coverage::default();
-        let mut differences = Vec::new();
-
-        for log in &logs {
-            if let Err(Divergence { step, difference }) =
-                log.replay(|entry, applied| coverage.add(entry, applied))
-            {
-                differences.push(format!("{}, step {step}: {difference}", log.test));
-            }
-        }
-
-        assert!(
-            differences.is_empty(),
-            "`apply` differs from {}. Keep what it did, and add a `Behaviour` for the change.\n{}",
-            release.display(),
-            differences.join("\n")
-        );
-        coverage.check(&release, logs[0].level);
+fn the_logs_of_the_last_release_give_the_same_changes_and_results() {
+    let path = dfs_formats::directory().join(LOGS);
+    if !path.exists() && !dfs_formats::is_released() {
+        eprintln!("skipped: no release has recorded its logs yet");
+        return;
     }
+
+    let logs: Vec<RecordedLog> = decode(&dfs_formats::read_compressed(&path)).unwrap();
+    let mut differences = Vec::new();
+    for log in &logs {
+        if let Err(Divergence { step, difference }) = log.replay(|_, _| ()) {
+            differences.push(format!("{}, step {step}: {difference}", log.test));
+        }
+    }
+
+    assert!(
+        differences.is_empty(),
+        "`apply` differs from the last release. Keep what it did at that format level.\n{}",
+        differences.join("\n")
+    );
 }

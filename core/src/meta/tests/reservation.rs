@@ -109,8 +109,13 @@ fn a_file_that_is_to_be_replaced_is_credited_once() {
 fn a_small_file_is_refused_before_its_bytes_are_sent() {
     let machine = Machine::with_quota(bytes(100));
     let CreateBlob { target, chunk_size, .. } = create_request(1, "q/a");
-    let prepare =
-        |size| PrepareBlob { target: target.clone(), chunk_size, replication: None, size };
+    let prepare = |size| PrepareBlob {
+        target: target.clone(),
+        chunk_size,
+        replication: None,
+        size,
+        spares: 0,
+    };
 
     query(preparation_state(&machine.state, &prepare(100))).unwrap();
     assert_over_quota(query(preparation_state(&machine.state, &prepare(101))));

@@ -7,10 +7,9 @@ mod undo;
 use super::access::user;
 use super::recovery::recover;
 use super::*;
-use crate::format::FormatLevel;
 use crate::limit::{ABSENT_NAMES_PER_PAGE_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOTS_MAX};
 use crate::meta::inode::past_view::{PastView, Snapshot};
-use crate::model::ScheduleChange;
+use crate::model::{IfNotEmpty, ScheduleChange};
 use crate::name::NameBytes;
 use crate::repair::FileStatus;
 use SnapshotRefusal::*;
@@ -67,7 +66,7 @@ impl Machine {
 
             // A page can end at a name that the snapshot does not contain. Continue after that
             // name.
-            if let Some(PassedName::Absent(name)) = page.passed.0 {
+            if let Some(PassedName::Absent(name)) = page.passed {
                 request.after = Some(name);
             }
             if !page.more {
@@ -362,10 +361,10 @@ fn a_directory_is_not_restored_outside_of_its_root_and_a_root_can_move() {
     let (mut machine, _, contents) = with_snapshot();
     let directory = machine.inode("r/d");
     machine.remove("r/d/a");
-    machine.remove_directory(7, "r/d", false).unwrap();
+    machine.remove_directory(7, "r/d", IfNotEmpty::Fail).unwrap();
 
     assert_eq!(machine.link(directory, "out/d").err(), Some(Refusal::CrossesMark));
-    assert_eq!(machine.remove_directory(8, "r", false), Err(IsRoot.into()));
+    assert_eq!(machine.remove_directory(8, "r", IfNotEmpty::Fail), Err(IsRoot.into()));
 
     machine.rename(9, "r", "gone/r").unwrap();
     machine.take_snapshot("gone/r", "later").unwrap();
@@ -514,7 +513,7 @@ fn a_page_passes_over_a_bounded_number_of_later_names() {
     let mut request =
         ListInSnapshot { directory: machine.past_id("r/.snapshots/s/d"), after: None, limit: 9 };
     let page = machine.access().list_in_snapshot(&request).unwrap();
-    let Some(PassedName::Absent(last)) = page.passed.0 else { panic!("{page:?}") };
+    let Some(PassedName::Absent(last)) = page.passed else { panic!("{page:?}") };
 
     request.after = Some(last);
     let page = machine.access().list_in_snapshot(&request).unwrap();
@@ -639,7 +638,7 @@ fn present_grants_on_the_directories_of_that_time_decide() {
 fn a_snapshotter_takes_few_snapshots_and_deletes_only_its_own() {
     let (mut machine, ..) = with_snapshot();
     machine.is_checked = false;
-    machine.once(AddUser { name: "alice".to_owned(), home: None }).unwrap();
+    machine.once(AddUser { name: "alice".to_owned(), ..AddUser::default() }).unwrap();
     machine.grant("r", user("alice"), "all").unwrap();
 
     machine.user = "alice";
@@ -678,7 +677,7 @@ fn a_snapshotter_takes_few_snapshots_and_deletes_only_its_own() {
 #[test]
 fn a_snapshotter_cannot_keep_more_by_using_more_directories() {
     let mut machine = Machine::checked();
-    machine.once(AddUser { name: "alice".to_owned(), home: None }).unwrap();
+    machine.once(AddUser { name: "alice".to_owned(), ..AddUser::default() }).unwrap();
     machine
         .once(SetMembership {
             group: SNAPSHOTTERS.to_owned(),
@@ -714,7 +713,7 @@ fn the_data_of_a_snapshot_excludes_holes() {
     let mut machine = Machine::checked();
     machine.send(Commit { size: 1000, ..new_file("r/a", Expect::Absent, 10) }).unwrap();
     let info = machine.take_snapshot("r", "s").unwrap();
-    assert_eq!((info.bytes, *info.data_bytes), (1000, Some(10)));
+    assert_eq!((info.bytes, info.data_bytes), (1000, 10));
 }
 
 #[test]
@@ -763,10 +762,6 @@ fn bad_requests_are_refused() {
         machine.take_snapshot(directory, "s").unwrap();
     }
     assert_eq!(machine.take_snapshot("r/a/b/c", "s"), Err(TooDeep.into()));
-
-    let mut old = Machine::at_level(FormatLevel::FIRST, 3);
-    old.make_directory(1, "r").unwrap();
-    assert!(matches!(old.take_snapshot("r", "s"), Err(Refusal::LevelTooLow { .. })));
 }
 
 #[test]
@@ -836,7 +831,7 @@ fn a_schedule_keeps_counts_and_is_not_hurried_by_a_clock() {
         let wall = WallTime(1_798_502_400_000 + hour * HOUR_MS);
         for due in due_schedules(&machine.state, ClusterTime(machine.now), wall).unwrap() {
             assert_eq!(due, RunSchedule { root });
-            machine.execute(Entry { wall_time: Some(wall).into(), ..machine.entry(due) }).unwrap();
+            machine.execute(Entry { wall_time: wall, ..machine.entry(due) }).unwrap();
         }
     };
 
@@ -897,7 +892,7 @@ fn the_preview_of_a_schedule_names_exactly_what_it_deletes() {
             machine.once(SetSnapshotSchedule { directory: by_name("r"), schedule }).unwrap();
             machine.wait(HOUR_MS);
             let entry = machine.entry(RunSchedule { root });
-            machine.execute(Entry { wall_time: Some(time_at(hour)).into(), ..entry }).unwrap();
+            machine.execute(Entry { wall_time: time_at(hour), ..entry }).unwrap();
 
             let record = ROOTS.referred(&machine.state, root).unwrap();
             crate::meta::snapshot::catalog::all(&machine.state, &record).unwrap()
@@ -934,7 +929,7 @@ fn schedules_and_roots_have_limits() {
 
     machine.tamper(|state| {
         let mut counters = COUNTERS.get(state, ()).unwrap().unwrap();
-        *counters.snapshot_roots = crate::limit::SNAPSHOT_ROOTS_MAX;
+        counters.snapshot_roots = crate::limit::SNAPSHOT_ROOTS_MAX;
         COUNTERS.put(state, (), &counters);
     });
     assert_eq!(

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
+use crate::model::IfNotEmpty;
 
 fn inside(start: InodeId, text: &str) -> FilePath {
     FilePath::in_directory(start, name(text))
@@ -60,7 +61,7 @@ fn every_request_in_a_directory_that_is_gone_is_refused() {
     machine.upload("pruned/a", 0);
     let pruned = machine.inode("pruned");
     machine.remove("pruned/a");
-    machine.remove_directory(2, "removed", false).unwrap();
+    machine.remove_directory(2, "removed", IfNotEmpty::Fail).unwrap();
 
     // Create new directories under the same names.
     machine.make_directory(3, "removed").unwrap();
@@ -93,7 +94,12 @@ fn every_request_in_a_directory_that_is_gone_is_refused() {
                 machine.once(MoveName { to: path(), ..move_of("file", "b") }).err(),
                 machine.once(MoveName { from: path(), ..move_of("file", "b") }).err(),
                 machine
-                    .once(SetAttributes { target: target.clone(), change, extended: None })
+                    .once(SetAttributes {
+                        target: target.clone(),
+                        change,
+                        owner: None,
+                        extended: None,
+                    })
                     .err(),
                 machine.once(SetReplication { target: target.clone(), copies: None }).err(),
                 machine.find(&target).err(),

@@ -107,8 +107,10 @@ fn stored_types() -> Vec<TypeUse> {
         }
     }
 
-    // A table's line has the form `0x70 NAME: Table<Key, Record> => Variant;`.
-    for row in TABLES.lines().filter(|row| row.trim().starts_with("0x")) {
+    // A table's line has the form `70 NAME: Table<Key, Record> => Variant;`.
+    for row in
+        TABLES.lines().filter(|row| row.trim().starts_with(|first: char| first.is_ascii_digit()))
+    {
         let types = row.split_once('<').unwrap().1.split_once("=>").unwrap().0;
         stored_types.extend(type_uses(TABLES, types));
     }

@@ -33,7 +33,15 @@ fn drop_copies(
 ) -> DroppedCopies {
     let incarnation = super::node(&machine.state, NodeId(node)).unwrap().unwrap().incarnation;
     let alive = ids(alive).into_iter().collect();
-    machine.apply(UncountCopies { node: NodeId(node), incarnation, records, alive }).unwrap()
+    machine
+        .apply(UncountCopies {
+            node: NodeId(node),
+            incarnation,
+            records,
+            alive,
+            is_one_per_host: false,
+        })
+        .unwrap()
 }
 
 /// Returns a cluster whose only chunk has replicas on all four nodes. Only node 2's replica is

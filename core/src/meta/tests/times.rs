@@ -3,6 +3,7 @@
 use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::CLIENT_CLOCK_AHEAD_MAX_MS;
+use crate::model::IfNotEmpty;
 
 #[test]
 fn the_ctime_rises_with_every_change_whatever_the_clock_of_the_client() {
@@ -56,7 +57,7 @@ fn a_directory_gets_the_time_at_which_its_entries_change() {
         &|machine| drop(machine.once(move_of("c", "outer/d/c")).unwrap()),
         &|machine| drop(machine.remove("outer/d/c")),
         &|machine| drop(machine.make_directory(1, "outer/d/e").unwrap()),
-        &|machine| machine.remove_directory(2, "outer/d/e", false).unwrap(),
+        &|machine| machine.remove_directory(2, "outer/d/e", IfNotEmpty::Fail).unwrap(),
     ];
 
     for change in changes {
@@ -115,7 +116,7 @@ fn a_time_far_ahead_of_the_leaders_is_replaced() {
         let mut entry = machine.entry(key.of(new_file("a", Expect::Absent, 0)));
         let digest = entry.request_digest();
 
-        entry.set_wall_time(WallTime(START.0 + 1000), FormatLevel::NEWEST);
+        entry.set_wall_time(WallTime(START.0 + 1000));
         assert_eq!(entry.request_digest(), digest, "it is the same request");
 
         machine.execute(entry).unwrap();

@@ -3,7 +3,7 @@
 use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::DISPLACED_KEPT_MS;
-use crate::model::TrashParent;
+use crate::model::{IfNotEmpty, TrashParent};
 
 /// Lists the inodes in the trash below a prefix, in pages of `limit` items.
 fn inodes(machine: &Machine, prefix: &str, limit: u32) -> Vec<InodeId> {
@@ -30,8 +30,8 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
     assert_eq!(
         page.files,
         [DeletedFile {
-            parents: vec![parent].into(),
-            written_ms: Some(1400).into(),
+            parents: vec![parent],
+            written_ms: Some(1400),
             entry,
             operation,
             number: 0,
@@ -99,7 +99,7 @@ fn each_removal_records_its_operation() {
     let files =
         ["p/config", "p/db"].map(|text| DeleteFile { path: path(text), expected: None }).to_vec();
     machine.once(DeleteFiles { files }).unwrap();
-    machine.remove_directory(2, "p", false).unwrap();
+    machine.remove_directory(2, "p", IfNotEmpty::Fail).unwrap();
 
     let mut items = machine.deleted("p/", 2);
     items.sort_by_key(|item| item.number);
@@ -183,7 +183,7 @@ fn a_removed_directory_comes_back_with_its_identity_and_attributes() {
         .inode();
 
     // With `true`, the directory is removed as soon as its last entry is deleted.
-    machine.remove_directory(1, "p/d", true).unwrap();
+    machine.remove_directory(1, "p/d", IfNotEmpty::Defer).unwrap();
     machine.remove("p/d/a");
     assert_eq!(machine.trash(), ["p/d/ deleted", "p/d/a deleted"], "p had nothing worth keeping");
     assert_eq!(machine.find(&FileTarget::Inode(directory)), Ok(None));

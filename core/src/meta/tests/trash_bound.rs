@@ -3,6 +3,7 @@
 use super::quota::{assert_over_quota, bytes, files};
 use super::*;
 use crate::limit::{DISPLACED_BYTES_ALLOWED, DISPLACED_KEPT_MS, PURGE_DELAY_MS};
+use crate::meta::SpaceReports;
 
 /// Stores a file and deletes it, which puts it into the trash.
 fn discard(machine: &mut Machine, text: &str, size: u64) -> FileInfo {
@@ -211,12 +212,11 @@ fn a_directory_cannot_make_its_neighbour_wait_however_it_fills_its_trash() {
 }
 
 #[test]
-fn rewrites_wait_only_when_given_up_trash_takes_a_tenth_of_the_free_space() {
+fn rewrites_wait_only_when_released_trash_takes_a_tenth_of_the_free_space() {
     let mut machine = Machine::with_quota(bytes(110));
     machine.set_quota("q/mallory", bytes(100));
     machine.set_quota("q/alice", bytes(10));
-    let is_complete = true;
-    let limit = plan_overdraft_limit(&machine.state, 10_000, is_complete).unwrap();
+    let limit = plan_overdraft_limit(&machine.state, 10_000, SpaceReports::Complete).unwrap();
     machine.apply(limit.unwrap()).unwrap();
 
     // Three files fit into the directory's bound, and ten more into the overdraft.
@@ -237,7 +237,7 @@ fn rewrites_wait_only_when_given_up_trash_takes_a_tenth_of_the_free_space() {
 }
 
 #[test]
-fn a_user_who_exceeds_the_allowance_for_given_up_trash_waits_alone() {
+fn a_user_who_exceeds_the_allowance_for_released_trash_waits_alone() {
     let mut machine = Machine { is_checked: false, ..Machine::with_quota(bytes(100)) };
     machine.grant("/", Principal::Group("everyone".to_owned()), "all").unwrap();
     machine.apply(SetOverdraftLimit { bytes: u64::MAX }).unwrap();
@@ -257,7 +257,7 @@ fn a_user_who_exceeds_the_allowance_for_given_up_trash_waits_alone() {
 #[test]
 fn a_quota_reports_its_purges_in_one_event_until_it_changes() {
     let purged_files = |machine: &Machine| {
-        let log = events(&machine.state, 0, FormatLevel::SECOND).unwrap();
+        let log = events(&machine.state, 0, FormatLevel::NEWEST).unwrap();
         Vec::from_iter(log.into_iter().filter_map(|(_, event)| match event.decision {
             Decision::Purged { files, .. } => Some(files),
             _ => None,

@@ -24,7 +24,7 @@ fn a_directory_knows_the_sums_over_its_tree() {
     // The file uses blobs of 100 and 10 bytes, and its bytes count only at its first name. `marked`
     // counts the directory with the quota.
     let expected = TreeUsage {
-        unused_bytes: 10.into(),
+        unused_bytes: 10,
         files: 2,
         directories: 3,
         marked: 1,
@@ -121,8 +121,8 @@ fn space_is_that_of_the_nearest_quota_and_free_is_the_least_of_all() {
         files: 77,
         free_files: None,
         are_nodes_full: false,
-        nodes: None.into(),
-        is_partial: false.into(),
+        nodes: None,
+        is_partial: false,
     };
     assert_eq!(cluster.within(&[]), cluster);
     // `q` has 40 bytes left, after 50 stored and 10 reserved. That is less than the 70 of

@@ -7,7 +7,7 @@ use crate::meta::inode::{description, facts, inodes, retention, version};
 use crate::meta::record::InodeBody;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateReader};
-use crate::model::{ChangeOwner, FileInfo, FileTarget, ListEntry, SetAttributes, describes_bytes};
+use crate::model::{FileInfo, FileTarget, Governance, ListEntry, SetAttributes, describes_bytes};
 use crate::refusal::Refusal;
 
 /// Returns the file or directory that a request names, if there is one.
@@ -75,13 +75,13 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<ListEntr
     // An object lock also protects the headers and user metadata, because a client may need them to
     // interpret the bytes.
     if request.extended.as_ref().is_some_and(|change| describes_bytes(&change.name)) {
-        let bypasses_governance = false;
-        retention::check_unlocked(tx, &record, bypasses_governance)?;
+        retention::check_unlocked(tx, &record, Governance::Enforce)?;
     }
 
-    facts::change(tx, &mut record, request.change);
+    let change = request.completed(record.attributes.owner);
+    facts::change(&mut record, change);
     if let Some(change) = &request.extended {
-        facts::change_extended(tx, &mut record, change)?;
+        facts::change_extended(&mut record, change)?;
     }
     if let InodeBody::Directory(state) = &mut record.body {
         // A directory with explicit attributes must not disappear with its last entry.
@@ -91,15 +91,4 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<ListEntr
     record.touch(tx.request.time);
     inodes::put(tx, id, &record)?;
     Ok(description::entry(&tx.state, id, name, record))
-}
-
-/// Changes the user or the group of a file or directory.
-pub fn change_owner(
-    tx: &mut Transaction<'_>,
-    request: &ChangeOwner,
-) -> Result<ListEntry, MetadataError> {
-    let (.., record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
-    // If the request sets only the user or only the group, keep the other one.
-    let change = request.completed(record.attributes.owner);
-    set(tx, &SetAttributes { target: request.target.clone(), change, extended: None })
 }

@@ -1,7 +1,6 @@
 //! Lists and purges trash items by name.
 
 use super::path;
-use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_PASSED_MAX};
 use crate::meta::cluster::event;
@@ -170,7 +169,7 @@ fn restorable(
 
     let removed_ms = whole_milliseconds(grace.age(key.at));
     let left_ms = whole_milliseconds(grace.left(key));
-    let written_ms = written_at.map(|time| whole_milliseconds(grace.age(time))).into();
+    let written_ms = written_at.map(|time| whole_milliseconds(grace.age(time)));
     Ok(Some(DeletedFile {
         entry,
         operation,
@@ -286,7 +285,7 @@ pub fn purge_excess(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
             budget = budget.saturating_sub(1);
         }
 
-        if purged.files > 0 && tx.has(Behaviour::ReportsQuotaPurges) {
+        if purged.files > 0 {
             report_purge(tx, directory, &purged)?;
         }
     }

@@ -3,7 +3,6 @@
 //! The records outlast a promotion, and end with the last snapshot of the mirrored directory.
 
 use super::kept_root;
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::DELETED_SETTINGS_MAX;
 use crate::meta::inode::past_file::{PastFile, prefix_of};
@@ -18,9 +17,6 @@ use crate::name::NameBytes;
 ///
 /// At [`DELETED_SETTINGS_MAX`] records, the oldest is dropped.
 pub fn record(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
-    if !tx.has(Behaviour::MirrorsMarkedDirectories) {
-        return Ok(());
-    }
     let Some((root, target)) = fence::target_above(&tx.state, directory)? else { return Ok(()) };
 
     // Prefer the path in the checkpoint: the round has moved the directory to its work directory.
@@ -36,7 +32,7 @@ pub fn record(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateE
     let mut home_of = Vec::new();
     for principal in grants.keys() {
         if let Principal::User(name) = principal
-            && USERS.get(&tx.state, name.clone())?.is_some_and(|user| *user.home == Some(directory))
+            && USERS.get(&tx.state, name.clone())?.is_some_and(|user| user.home == Some(directory))
         {
             home_of.push(name.clone());
         }
@@ -80,7 +76,7 @@ pub fn supersede(
     directory: InodeId,
     clear: impl Fn(&mut DeletedSettings),
 ) -> Result<(), StateError> {
-    if !tx.has(Behaviour::MirrorsMarkedDirectories) || *tx.counters.snapshot_roots == 0 {
+    if tx.counters.snapshot_roots == 0 {
         return Ok(());
     }
 

@@ -2,9 +2,9 @@
 
 use super::path::NameLookup;
 use super::{entries, kept_root, path, removal};
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::inode::facts::{self, NewAttributes, Origin};
+use crate::meta::inode::inodes::WhenEmpty;
 use crate::meta::inode::{description, fence, inodes, mark, reservation};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord};
 use crate::meta::state::{CLAIMS, Transaction};
@@ -30,12 +30,11 @@ pub fn make(
             let first = entries::add(tx, path, EntryTarget::Directory(id), None)?;
             let parent = first.directory;
 
-            let is_kept = true;
             let empty = inodes::new_directory(
                 InodePlace::Linked { first, count: 1 },
                 attributes,
                 tx.request.time,
-                is_kept,
+                WhenEmpty::Keep,
             );
             // Inherit the attributes that the request leaves unset. `None` means that no inode is
             // replaced.
@@ -58,7 +57,7 @@ pub fn make(
                     owner,
                     clears_set_id: false,
                 };
-                facts::change(tx, &mut record, change);
+                facts::change(&mut record, change);
                 record.body = InodeBody::Directory(DirectoryState { is_kept: true, ..state });
                 record.touch(tx.request.time);
             }
@@ -79,7 +78,7 @@ pub fn make_for_grant(
     tx: &mut Transaction<'_>,
     request: &MakeDirectory,
 ) -> Result<Option<InodeId>, MetadataError> {
-    if tx.has(Behaviour::MirrorsMarkedDirectories) && *tx.counters.mirrors > 0 {
+    if tx.counters.mirrors > 0 {
         let path = &request.path;
         let directory = path::directory_at(&tx.state, path.start, &path.name.prefix())?;
         let nearest_directory = directory.unwrap_or(path::last_directory(&tx.state, path)?);

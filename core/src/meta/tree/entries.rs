@@ -9,6 +9,7 @@ use crate::id::InodeId;
 use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
 use crate::meta::inode::facts::{NewAttributes, Origin};
 use crate::meta::inode::inodes;
+use crate::meta::inode::inodes::WhenEmpty;
 use crate::meta::inode::past;
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord, Link};
 use crate::meta::state::{INODES, Transaction};
@@ -88,12 +89,11 @@ fn create_parent(
     insert(tx, &link, EntryTarget::Directory(id), Some(state), parents)?;
 
     // The directory inherits its attributes, and is removed again with its last entry.
-    let is_kept = false;
     let now = tx.request.time;
     let facts =
         NewAttributes::stated(now.into()).complete(tx, Origin::Directory, link.directory, None)?;
     let place = InodePlace::Linked { first: link, count: 1 };
-    let record = facts.of(inodes::new_directory(place, now.into(), now, is_kept));
+    let record = facts.of(inodes::new_directory(place, now.into(), now, WhenEmpty::Remove));
     inodes::put(tx, id, &InodeRecord { body: InodeBody::Directory(state), ..record })?;
 
     Ok(id)
@@ -111,7 +111,7 @@ fn insert(
     path::check_writable(&tx.state, link.directory, &link.component)?;
     past::set_entry(
         tx,
-        path::entry_key(link.directory, &link.component, is_directory),
+        path::entry_key(link.directory, &link.component, target.kind()),
         Some(target),
     )?;
     let mut cached_parent =
@@ -162,7 +162,7 @@ pub fn remove(
     parents: Parents,
 ) -> Result<(), StateError> {
     let is_directory = matches!(target, EntryTarget::Directory(_));
-    past::set_entry(tx, path::entry_key(link.directory, &link.component, is_directory), None)?;
+    past::set_entry(tx, path::entry_key(link.directory, &link.component, target.kind()), None)?;
     // Keep a removed top-level name from being reused for another user's bucket.
     former_name::remember(tx, link);
 

@@ -7,7 +7,6 @@
 //! Names without an owner are kept forever. That is safe because only users with `write` on the
 //! root can add them.
 
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::FORMER_BUCKETS_PER_OWNER_MAX;
 use crate::meta::record::{FormerName, Link};
@@ -18,7 +17,6 @@ use crate::model::{BucketInfo, BucketName, HOMES};
 /// Remembers the name of a removed top-level entry, if it is a valid bucket name.
 pub fn remember(tx: &mut Transaction<'_>, link: &Link) {
     if link.directory == InodeId::ROOT
-        && tx.has(Behaviour::ReservedNames)
         && let Some(name) =
             str::from_utf8(&link.component).ok().and_then(|name| name.parse::<BucketName>().ok())
     {
@@ -33,10 +31,6 @@ pub fn keep_for_owner(
     tx: &mut Transaction<'_>,
     BucketInfo { name, owner, .. }: &BucketInfo,
 ) -> Result<(), StateError> {
-    if !tx.has(Behaviour::ReservedNames) {
-        return Ok(());
-    }
-
     // Each owner's names form a ring buffer.
     let count = FORMER_BUCKET_COUNTS.get(&tx.state, owner.clone())?.unwrap_or(0);
     let slot = count % FORMER_BUCKETS_PER_OWNER_MAX;

@@ -5,7 +5,6 @@
 //! above it. That crosses no root's boundary.
 
 use super::{deleted_settings, directory, entries, path, policy};
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::COMPONENT_BYTES_MAX;
 use crate::meta::inode::past_file::prefix_of;
@@ -27,16 +26,14 @@ const PRIVATE_MODE: u32 = 0o700;
 ///
 /// Returns false, and changes nothing, if the usual rules for a removal apply.
 pub fn keep(tx: &mut Transaction<'_>, link: &Link, id: InodeId) -> Result<bool, MetadataError> {
-    if !tx.has(Behaviour::TargetsKeepHistory)
-        || !fence::is_round_in(tx, link.directory, link.directory)?
-    {
+    if !fence::is_round_in(tx, link.directory, link.directory)? {
         return Ok(false);
     }
 
     let (_, state) = inodes::referred_directory(&tx.state, id)?;
     let has_kept_roots =
         path::directory_in(&tx.state, id, KEPT_ROOTS_DIRECTORY.as_bytes())?.is_some();
-    let is_needed = *state.marks.has_snapshots || has_kept_roots;
+    let is_needed = state.marks.has_snapshots || has_kept_roots;
     let is_emptied = state.entries == u64::from(has_kept_roots);
     if !is_needed || !is_emptied || state.marks.is_bucket {
         return Ok(false);

@@ -67,7 +67,7 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     bucket::check_unsealed(tx, &record)?;
     if directory.is_none() {
         bucket::check_open(tx, link.directory)?;
-    } else if *tx.counters.snapshot_roots > 0 {
+    } else if tx.counters.snapshot_roots > 0 {
         check_same_snapshot_roots(tx, id, link.directory)?;
     }
 

@@ -39,7 +39,7 @@ impl FoundObject {
         record: InodeRecord,
         path_moved: Option<NameTime>,
     ) -> Option<FoundObject> {
-        let moved = path_moved.max(*record.named);
+        let moved = path_moved.max(record.named);
         let is_object = match record.directory() {
             Some(state) => {
                 view.note_summary(id);
@@ -67,7 +67,7 @@ impl FoundObject {
             KeptItem::Marker { .. } => None,
         };
 
-        let moved = inode.as_ref().and_then(|(_, file)| *file.named);
+        let moved = inode.as_ref().and_then(|(_, file)| file.named);
         Ok(FoundObject { is_latest, row: Some(row), inode, moved })
     }
 
@@ -200,7 +200,7 @@ pub fn path_time(
     for component in components {
         let Some(inner) = path::directory_in(view, directory, component)? else { break };
         directory = inner;
-        newest = newest.max(*inodes::referred(view, inner)?.named);
+        newest = newest.max(inodes::referred(view, inner)?.named);
     }
 
     Ok(newest)

@@ -7,7 +7,7 @@ use crate::meta::inode::{description, inodes};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeRecord, Link};
 use crate::meta::state::{ENTRIES, INODES};
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
-use crate::model::{FilePath, FileTarget};
+use crate::model::{EntryKind, FilePath, FileTarget};
 use crate::model::{SNAPSHOTS_DIRECTORY, SnapshotRefusal};
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
@@ -26,21 +26,28 @@ pub enum NameLookup {
 }
 
 /// Returns the table key of an entry. A directory's key ends with a slash.
-pub fn entry_key(directory: InodeId, component: &[u8], is_directory: bool) -> (InodeId, NameBytes) {
-    (directory, if is_directory { NameBytes::concat(&[component, b"/"]) } else { component.into() })
+pub fn entry_key(directory: InodeId, component: &[u8], kind: EntryKind) -> (InodeId, NameBytes) {
+    (
+        directory,
+        if kind == EntryKind::Directory {
+            NameBytes::concat(&[component, b"/"])
+        } else {
+            component.into()
+        },
+    )
 }
 
-/// Looks up a name in `parent`: a directory if `is_directory`, and otherwise a file.
+/// Looks up a name in `parent`: a directory if `kind` is `Directory`, and otherwise a file.
 fn child(
     view: &dyn StateReader,
     parent: InodeId,
     component: &[u8],
-    is_directory: bool,
+    kind: EntryKind,
 ) -> Result<Option<EntryTarget>, StateError> {
-    match ENTRIES.get(view, entry_key(parent, component, is_directory))? {
+    match ENTRIES.get(view, entry_key(parent, component, kind))? {
         // The key encodes the entry's kind, so a target of the other kind means damage.
-        Some(target) if matches!(target, EntryTarget::Directory(_)) != is_directory => {
-            Err(ENTRIES.damaged(entry_key(parent, component, is_directory)).into())
+        Some(target) if target.kind() != kind => {
+            Err(ENTRIES.damaged(entry_key(parent, component, kind)).into())
         }
         target => Ok(target),
     }
@@ -52,8 +59,7 @@ pub fn directory_in(
     parent: InodeId,
     component: &[u8],
 ) -> Result<Option<InodeId>, StateError> {
-    let is_directory = true;
-    Ok(child(view, parent, component, is_directory)?.map(EntryTarget::inode))
+    Ok(child(view, parent, component, EntryKind::Directory)?.map(EntryTarget::inode))
 }
 
 /// Returns the directory at `path` below `start`, if it exists.
@@ -122,8 +128,8 @@ pub fn look(view: &dyn StateReader, path: &FilePath) -> Result<NameLookup, Metad
     for component in components {
         match directory_in(view, directory, component)? {
             Some(inner) => directory = inner,
-            // No directory has this name. Look for a file (`is_directory` is false).
-            None if child(view, directory, component, false)?.is_some() => {
+            // No directory has this name. Look for a file.
+            None if child(view, directory, component, EntryKind::File)?.is_some() => {
                 return Ok(NameLookup::BelowFile);
             }
             None => {
@@ -135,8 +141,8 @@ pub fn look(view: &dyn StateReader, path: &FilePath) -> Result<NameLookup, Metad
 
     // Files and directories have different keys, so try both for the last component.
     let component = path.name.base();
-    for is_directory in [false, true] {
-        if let Some(target) = child(view, directory, component, is_directory)? {
+    for kind in [EntryKind::File, EntryKind::Directory] {
+        if let Some(target) = child(view, directory, component, kind)? {
             return Ok(NameLookup::Found(Link { directory, component: component.into() }, target));
         }
     }

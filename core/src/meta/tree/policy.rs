@@ -2,10 +2,9 @@
 //!
 //! A grant is stored on a directory, and would move with it. So a policy's grant is *detached* when
 //! its directory loses its path, and *attached* to the next directory that has that path. Both
-//! happen in the log entry that changes the names, with [`Behaviour::PoliciesFollowPaths`].
+//! happen in the log entry that changes the names.
 
 use super::path;
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::cluster::{origin, revocation};
 use crate::meta::inode::{description, grants, inodes, mark, past_file};
@@ -54,9 +53,6 @@ pub fn named_in(
 ///
 /// This changes the inodes of the directories that lose their last grant.
 pub fn detach(tx: &mut Transaction<'_>, tree: EntryTarget) -> Result<(), MetadataError> {
-    if !tx.has(Behaviour::PoliciesFollowPaths) {
-        return Ok(());
-    }
     let Some(NamedDirectories { bucket, directories }) = named_in(&tx.state, tree)? else {
         return Ok(());
     };
@@ -129,9 +125,7 @@ pub fn new_detached(
 
 /// Notes that a directory gets a name in `parent`, for [`attach_all`].
 pub fn note_new_directory(tx: &mut Transaction<'_>, parent: InodeId) -> Result<(), StateError> {
-    if tx.has(Behaviour::PoliciesFollowPaths) {
-        tx.buckets_with_new_directories.extend(bucket_above(&tx.state, parent)?);
-    }
+    tx.buckets_with_new_directories.extend(bucket_above(&tx.state, parent)?);
     Ok(())
 }
 
@@ -143,7 +137,7 @@ pub fn attach_all(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
         let Some(mut record) = tx.get(BUCKET_SETTINGS, bucket)? else { continue };
         let detached_count = record.detached.len();
 
-        for grant in std::mem::take(&mut *record.detached) {
+        for grant in std::mem::take(&mut record.detached) {
             match path::directory_at(&tx.state, InodeId::ROOT, &grant.path)? {
                 None => record.detached.push(grant),
                 Some(_) if has_lapsed(&tx.state, &grant)? => {}

@@ -123,6 +123,6 @@ fn entry_usage(
 /// There are seven totals, so stored and unused bytes share the last number.
 fn packed_totals(usage: TreeUsage) -> [u64; 6] {
     let TreeUsage { files, directories, marked, linked, bytes, stored_bytes, unused_bytes } = usage;
-    [files, directories, marked, linked, bytes, stored_bytes.wrapping_add(*unused_bytes << 32)]
+    [files, directories, marked, linked, bytes, stored_bytes.wrapping_add(unused_bytes << 32)]
         .map(|sum| sum as u64)
 }

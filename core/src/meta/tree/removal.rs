@@ -4,7 +4,6 @@
 //! with versioning, the file becomes an older version instead, whichever request removes its name.
 
 use super::{deleted_settings, entries, path, policy, versioning};
-use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::DELETED_FILES_MAX;
 use crate::meta::inode::{bucket, description, inodes, mark, trash, usage};
@@ -91,11 +90,9 @@ pub fn unlink(
         Some(key) if versioning::keeps(&bucket, &record) => {
             // Add a trash item only so that `undelete` lists the name. The version stays when the
             // item expires.
-            if tx.has(Behaviour::RestoresVersions) {
-                let item = TrashRecord::new(TrashItem::Entry(target), marked.clone());
-                let item = trash::with_origin(tx, item, link, reason)?;
-                trash::add(tx, Retention::Grace, &item);
-            }
+            let item = TrashRecord::new(TrashItem::Entry(target), marked.clone());
+            let item = trash::with_origin(tx, item, link, reason)?;
+            trash::add(tx, Retention::Grace, &item);
 
             entries::remove(tx, link, target, parents)?;
             versioning::keep(tx, key, id, record, marked.clone())?
@@ -125,7 +122,7 @@ pub fn discard(
     }
     match record.directory() {
         Some(state) if state.marks.is_bucket => return Err(BucketRefusal::IsBucket.into()),
-        Some(state) if *state.marks.has_snapshots => return Err(SnapshotRefusal::IsRoot.into()),
+        Some(state) if state.marks.has_snapshots => return Err(SnapshotRefusal::IsRoot.into()),
         Some(state) if state.entries > 0 => return Err(Refusal::DirectoryNotEmpty.into()),
         _ => versioning::forget_version(&mut record),
     }

@@ -11,7 +11,9 @@ use crate::meta::inode::{description, inodes, need, retention};
 use crate::meta::record::{InodeBody, InodeRecord, VersionLayout, VersionRecord};
 use crate::meta::state::{BLOBS, SHARES, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
-use crate::model::{ChangedReplication, EventPlace, FileTarget, Replication, SetReplication};
+use crate::model::{
+    ChangedReplication, EventPlace, FileTarget, Governance, Replication, SetReplication,
+};
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
 
@@ -92,7 +94,7 @@ pub fn set(
     // An object lock forbids lowering the factor.
     if new_redundancy.copies() < before {
         // `false` means that a retention in governance mode is not bypassed.
-        retention::check_unlocked(tx, &record, false)?;
+        retention::check_unlocked(tx, &record, Governance::Enforce)?;
     }
 
     match &mut record.body {

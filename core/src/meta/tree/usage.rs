@@ -56,7 +56,7 @@ pub fn show_usage(
     Ok(TargetUsage {
         usage: of_inode(view, id, &record)?,
         quotas: quotas_above(view, id, &record)?,
-        trash: Some(trash).into(),
+        trash,
     })
 }
 
@@ -188,7 +188,7 @@ pub fn wasteful_files(
                     files.insert((inodes::referred(view, id)?.unused_bytes(), id));
                 }
                 EntryTarget::Directory(id) => {
-                    let unused_bytes = *usage::of_tree(view, id)?.unused_bytes;
+                    let unused_bytes = usage::of_tree(view, id)?.unused_bytes;
                     if unused_bytes > 0 {
                         directories.push((unused_bytes, id));
                     }
@@ -249,7 +249,7 @@ fn of_inode(
         bytes: saturated(sums.bytes),
         stored_bytes: saturated(sums.stored_bytes),
         quota,
-        unnamed: unnamed.into(),
+        unnamed,
     })
 }
 
@@ -292,7 +292,7 @@ fn describe(
         used: to_wire(used),
         reserved: to_wire(reserved),
         trash: to_wire(charges.trash + charges.purged),
-        user: user.into(),
-        unused_bytes: saturated(unused_bytes).into(),
+        user,
+        unused_bytes: saturated(unused_bytes),
     })
 }

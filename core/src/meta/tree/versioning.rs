@@ -5,17 +5,16 @@
 //! delete marker. A key has at most one null version.
 
 use super::entries;
-use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
-use crate::meta::inode::{bucket, description, inodes, kept_index, mark, retention, trash, usage};
+use crate::meta::inode::{bucket, description, inodes, mark, retention, trash, usage};
 use crate::meta::record::{
     EntryTarget, InodeBody, InodePlace, InodeRecord, KeptAs, KeptItem, KeptVersion,
     MarkedDirectories, Retention, TrashItem, TrashOrigin, TrashRecord,
 };
-use crate::meta::state::{INODES, KEPT_VERSIONS, NULL_VERSIONS, Transaction};
+use crate::meta::state::{INODES, KEPT_AS, KEPT_VERSIONS, NULL_VERSIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
-    BucketInfo, FilePath, FileType, ObjectKey, ObjectVersion, RemovalReason, Versioning,
+    BucketInfo, FilePath, FileType, Governance, ObjectKey, ObjectVersion, RemovalReason, Versioning,
 };
 use crate::name::FileName;
 use crate::refusal::Refusal;
@@ -92,7 +91,7 @@ pub fn keep(
     let number = file.version().ok_or_else(|| INODES.damaged(id))?.created;
     let is_null = !has_id(&file);
     insert(tx, key, number, is_null, KeptItem::File(id));
-    kept_index::add(tx, id, &KeptAs::version(key.bucket, key.text(), number, is_null));
+    tx.put(KEPT_AS, id, &KeptAs::version(key.bucket, key.text(), number, is_null));
 
     let mut file = InodeRecord { place: InodePlace::Kept(marked), ..file };
     file.touch(tx.request.time);
@@ -123,8 +122,7 @@ pub fn begin(
 ) -> Result<bool, MetadataError> {
     let has_id = bucket.versioning == Versioning::Enabled;
     if !has_id && let Some(null) = find(&tx.state, key, ObjectVersion::Null)? {
-        let bypasses_governance = false;
-        remove(tx, bucket, key, null, bypasses_governance)?;
+        remove(tx, bucket, key, null, Governance::Enforce)?;
     }
     Ok(has_id)
 }
@@ -155,13 +153,13 @@ pub fn remove(
     bucket: &BucketInfo,
     key: &ObjectKey,
     row: VersionRow,
-    bypasses_governance: bool,
+    governance: Governance,
 ) -> Result<(), MetadataError> {
     match &row.1.item {
         // Refund the one file that the marker counted as in quotas.
         KeptItem::Marker { marked, .. } => usage::charge_row(tx, marked, -1),
         KeptItem::File(id) => {
-            retention::check_unlocked(tx, &inodes::referred(&tx.state, *id)?, bypasses_governance)?;
+            retention::check_unlocked(tx, &inodes::referred(&tx.state, *id)?, governance)?;
             let name = bucket
                 .name
                 .directory()
@@ -194,9 +192,7 @@ pub fn restore_latest(tx: &mut Transaction<'_>, key: &ObjectKey) -> Result<(), M
     let first = entries::add(tx, &key.path(), EntryTarget::File(id), None)?;
 
     // Remove the trash item that listed the name for `undelete`.
-    if tx.has(Behaviour::RestoresVersions)
-        && let Some(trash_key) = trash::removal_of(tx, &first, EntryTarget::File(id))?
-    {
+    if let Some(trash_key) = trash::removal_of(tx, &first, EntryTarget::File(id))? {
         trash::take(tx, trash_key)?;
     }
 
@@ -228,10 +224,6 @@ pub fn uncover(
         path.start,
         &inodes::referred(&tx.state, path.start)?,
     )?;
-    if !tx.has(Behaviour::RestoresVersions) {
-        return Ok(false);
-    }
-
     // Convert the path to a key in the version's bucket.
     let name = match FileName::new(&start[..]) {
         Ok(start) => start.join(path.name.as_bytes()),
@@ -254,9 +246,8 @@ pub fn uncover(
         return Ok(false);
     }
 
-    let bypasses_governance = false;
     for marker in rows.into_iter().take(marker_count) {
-        remove(tx, &bucket, &key, marker, bypasses_governance)?;
+        remove(tx, &bucket, &key, marker, Governance::Enforce)?;
     }
     restore_latest(tx, &key)?;
     Ok(true)

@@ -13,6 +13,7 @@ use crate::meta::commit::multipart;
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{bucket, fence, mark, retention};
 use crate::meta::object::deletion;
+use crate::meta::object::deletion::CurrentFile;
 use crate::meta::object::listing::VersionWalk;
 use crate::meta::record::MultipartRecord;
 use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, MULTIPARTS, QuotaAllowance, Transaction};
@@ -20,8 +21,8 @@ use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::object::{self, FoundObject};
 use crate::meta::tree::{path, versioning};
 use crate::model::{
-    LifecycleRule, Multipart, MultipartId, ObjectExpiry, ObjectFilter, ObjectKey, ObjectVersion,
-    TAG_ATTRIBUTE,
+    Governance, LifecycleRule, Multipart, MultipartId, ObjectExpiry, ObjectFilter, ObjectKey,
+    ObjectVersion, TAG_ATTRIBUTE,
 };
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
@@ -259,11 +260,9 @@ pub fn expire(tx: &mut Transaction<'_>, command: &ExpireObjects) -> Result<(), M
 
         // Only the current version has no row.
         if object.row.is_none() {
-            let has_current = true;
-            deletion::delete_latest(tx, &bucket, key, has_current)?;
+            deletion::delete_latest(tx, &bucket, key, CurrentFile::Exists)?;
         } else {
-            let bypasses_governance = false;
-            deletion::delete_version(tx, &bucket, key, object, bypasses_governance)?;
+            deletion::delete_version(tx, &bucket, key, object, Governance::Enforce)?;
         }
     }
 
@@ -339,7 +338,7 @@ impl Rules {
         object: &FoundObject,
     ) -> Result<bool, MetadataError> {
         // Never expire objects in a read-only mirror.
-        if *tx.counters.mirrors > 0 {
+        if tx.counters.mirrors > 0 {
             let directory = path::last_directory(&tx.state, &key.path())?;
             if fence::has_read_only(&tx.state, &mark::above(&tx.state, directory)?)? {
                 return Ok(false);
@@ -387,8 +386,7 @@ impl Rules {
 
         // An object lock overrides the rules.
         let Some((_, file)) = &object.inode else { return Ok(true) };
-        let bypasses_governance = false;
-        match retention::check_unlocked(tx, file, bypasses_governance) {
+        match retention::check_unlocked(tx, file, Governance::Enforce) {
             Ok(()) => Ok(true),
             Err(MetadataError::Refused(_)) => Ok(false),
             Err(error) => Err(error),

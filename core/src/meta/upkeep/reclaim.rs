@@ -21,9 +21,6 @@
 //! The same entries handle the rows of deleted snapshots ([`deletion`]). No snapshot is ever
 //! deleted for space.
 //!
-//! After an upgrade from level 1, the same entries also index the older versions and parts
-//! ([`kept_index`]).
-//!
 //! Uploads that a recovery closed are kept until an operator discards them, because they may have
 //! been committed after the backup.
 
@@ -37,7 +34,7 @@ use crate::meta::cluster::query;
 use crate::meta::commit::upload::UploadRecords;
 use crate::meta::commit::{extent_map, multipart, upload};
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{extent_removal, hold, inodes, kept_index, reclaimable, trash, version};
+use crate::meta::inode::{extent_removal, hold, inodes, reclaimable, trash, version};
 use crate::meta::record::{
     InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, UploadRecord,
 };
@@ -86,7 +83,6 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
     made_progress |= expire_trash(tx, command.is_short)?;
     made_progress |= deletion::advance(tx)?;
     made_progress |= freed::delete_groups(tx)?;
-    made_progress |= kept_index::catch_up(tx)?;
     made_progress |= reclaimable::catch_up(tx)?;
     Ok(made_progress)
 }

@@ -7,7 +7,6 @@
 //! Chunks that the restored state does not know are kept until an operator discards them
 //! ([`DiscardChunks`]).
 
-use crate::format::{Behaviour, FormatLevel};
 use crate::id::{BlobNumber, BootId, CommitNumber, History, Incarnation, InodeId, SessionId};
 use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use crate::meta::blob::freed;
@@ -16,7 +15,7 @@ use crate::meta::cluster::{admission, event, host, lease_holder, query, returned
 use crate::meta::commit::upload;
 use crate::meta::commit::upload::UploadRecords;
 use crate::meta::delegation;
-use crate::meta::inode::{kept_index, reclaimable, reservation, usage};
+use crate::meta::inode::{reclaimable, reservation, usage};
 use crate::meta::record::{
     BlobRecord, BlobState, ClusterRecord, NodeRecord, SecretRecord, UploadRecord,
 };
@@ -48,28 +47,6 @@ const SKIPPED_TIME: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 const SKIPPED_INCARNATIONS: u64 = 1000;
 /// The number of uploads that [`close_uploads`] closes at a time.
 const UPLOADS_AT_ONCE: usize = 256;
-
-/// Returns the changes that raise restored metadata to at least the format level `level`.
-///
-/// Call this before [`begin_history`]. Unlike an upgrade, it ignores the recorded builds of the
-/// storage nodes, which are as old as the metadata. Each node is checked when it registers again.
-///
-/// # Errors
-/// [`Refusal::Unavailable`] if the state belongs to no cluster.
-pub fn raise_level(view: &dyn StateReader, level: FormatLevel) -> Result<Changes, MetadataError> {
-    let mut tx = Transaction::open(view)?;
-    let cluster = tx.cluster()?;
-    let had_index = tx.has(Behaviour::IndexesReferences);
-
-    let level = level.max(cluster.level);
-    tx.state.level = level;
-    tx.put(CLUSTER, (), &ClusterRecord { level, ..cluster });
-
-    if !had_index && tx.has(Behaviour::IndexesReferences) {
-        kept_index::begin(&mut tx)?;
-    }
-    Ok(tx.into_changes())
-}
 
 /// Returns the changes that make restored metadata safe to use, and start its new history.
 ///

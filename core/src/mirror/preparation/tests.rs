@@ -38,8 +38,8 @@ fn facts(source: &[SetupItem]) -> PreparationFacts {
         name: "bob".to_owned(),
         groups: vec!["hr".to_owned()],
         buckets_max: 0,
-        settings: UserSettings { owner: ids(1001), ..UserSettings::default() }.into(),
-        home: None.into(),
+        settings: UserSettings { owner: ids(1001), ..UserSettings::default() },
+        home: None,
     };
     PreparationFacts {
         source: source.to_vec(),
@@ -128,7 +128,7 @@ fn a_prepared_user_who_left_is_disabled_unless_it_has_other_rights() {
 fn a_source_enables_no_user_that_the_target_disabled() {
     let mut facts = facts(&[user("bob", 1001)]);
     facts.outside.clear();
-    facts.users.get_mut("bob").unwrap().settings.0.is_disabled = true;
+    facts.users.get_mut("bob").unwrap().settings.is_disabled = true;
     facts.prepared = vec![user("bob", 1001)];
     assert_eq!(steps(&facts), []);
 
@@ -184,7 +184,7 @@ fn a_restored_home_gets_its_prepared_settings_back_on_request() {
 
     let mut facts = facts(&[]);
     facts.outside.clear();
-    facts.users.get_mut("bob").unwrap().home = Some(directory).into();
+    facts.users.get_mut("bob").unwrap().home = Some(directory);
     facts.deleted.insert(ROOT, deleted);
     facts.prepared = vec![
         user("bob", 1001),
@@ -337,7 +337,7 @@ fn a_prepared_home_is_withdrawn_once_the_source_no_longer_has_it() {
     let home = SetupItem::Home { user: "bob".to_owned(), directory: ROOT };
     let mut facts = facts(&[user("bob", 1001)]);
     facts.outside.clear();
-    facts.users.get_mut("bob").unwrap().home = Some(ROOT).into();
+    facts.users.get_mut("bob").unwrap().home = Some(ROOT);
     facts.target = vec![home.clone()];
     assert_eq!(steps(&facts), []);
 

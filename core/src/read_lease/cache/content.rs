@@ -24,6 +24,15 @@ const INODE_OVERHEAD_BYTES: usize = 88;
 /// The estimated memory of a typical file with its name.
 const TYPICAL_FILE_BYTES: u64 = 288;
 
+/// Why an item enters the cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fetch {
+    /// The leader sent it ahead of any request.
+    Prefetched,
+    /// A program asked for it.
+    Requested,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct CacheContent {
     leases: BTreeMap<InodeId, CachedLease>,
@@ -68,7 +77,7 @@ impl CachedLease {
 
     fn reply(&self, entry: Option<ListEntry>) -> FoundEntry {
         let CachedLease { rights, is_sealed, is_read_only, .. } = *self;
-        FoundEntry { entry, rights, is_sealed, is_read_only: is_read_only.into() }
+        FoundEntry { entry, rights, is_sealed, is_read_only }
     }
 }
 
@@ -292,7 +301,8 @@ impl CacheContent {
                 && query.is_some_and(|query| !matches!(query, LeaseQuery::Page { directory, .. } if *directory == id));
             self.insert_subject(facts.subject, stale_items);
             for name in facts.names {
-                self.insert_name(id, name, stale_items, is_prefetched);
+                let fetch = if is_prefetched { Fetch::Prefetched } else { Fetch::Requested };
+                self.insert_name(id, name, stale_items, fetch);
             }
 
             let is_own_name = |item: &CachedItem| matches!(item, CachedItem::Name(directory, _) if *directory == id);
@@ -322,7 +332,7 @@ impl CacheContent {
             CachedLease {
                 rights: subject.rights,
                 is_sealed: subject.is_sealed,
-                is_read_only: *subject.is_read_only,
+                is_read_only: subject.is_read_only,
                 names: CachedNames::new(),
                 parent: None,
                 entry_count: 0,
@@ -338,8 +348,7 @@ impl CacheContent {
         }
 
         if !stale_items.contains(&CachedItem::Inode(id)) {
-            let is_prefetched = false;
-            self.insert_inode(id, &entry, is_prefetched);
+            self.insert_inode(id, &entry, Fetch::Requested);
         }
     }
 
@@ -348,7 +357,7 @@ impl CacheContent {
         directory: InodeId,
         fact: LeasedName,
         stale_items: &BTreeSet<CachedItem>,
-        is_prefetched: bool,
+        fetch: Fetch,
     ) {
         let (name, state) = match &fact {
             LeasedName::File(file) => (&file.name, NameState::File(file.inode)),
@@ -364,17 +373,18 @@ impl CacheContent {
         if let LeasedName::File(file) = fact
             && !stale_items.contains(&CachedItem::Inode(file.inode))
         {
-            self.insert_inode(directory, &ListEntry::File(*file), is_prefetched);
+            self.insert_inode(directory, &ListEntry::File(*file), fetch);
         }
     }
 
-    fn insert_inode(&mut self, lease: InodeId, entry: &ListEntry, is_prefetched: bool) {
-        if is_prefetched {
+    fn insert_inode(&mut self, lease: InodeId, entry: &ListEntry, fetch: Fetch) {
+        if fetch == Fetch::Prefetched {
             self.credit.handle_prefetched();
         }
 
         let encoded_entry = encoding::encode(entry).as_slice().into();
-        let inode = CachedInode { lease, entry: encoded_entry, is_unused: is_prefetched };
+        let inode =
+            CachedInode { lease, entry: encoded_entry, is_unused: fetch == Fetch::Prefetched };
         self.bytes += inode.bytes();
         self.bytes -= self.inodes.insert(entry.inode(), inode).map_or(0, |old| old.bytes());
     }

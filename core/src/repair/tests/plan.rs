@@ -175,7 +175,7 @@ fn chunks_that_must_wait_have_a_reason() {
     for (why, third, others, expected) in [
         ("nobody else is there", dead, vec![], WaitReason::NoTarget),
         ("the other is full", dead, vec![full], WaitReason::NoTarget),
-        ("the other has too little room", dead, vec![small], WaitReason::NoTarget),
+        ("the other has too little space", dead, vec![small], WaitReason::NoTarget),
         ("the other is silent", dead, vec![suspect], WaitReason::NoTarget),
     ] {
         let nodes = nodes(&[&[alive(), alive(), third][..], &others].concat());

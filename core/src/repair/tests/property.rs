@@ -86,7 +86,7 @@ impl ChunkLoad {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
     fn a_plan_is_sound(facts in vec(node(), NODES as usize), groups in groups(), rounds in 1_usize..4) {

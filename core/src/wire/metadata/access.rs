@@ -1,7 +1,6 @@
 //! Requests that show users and grants.
 
 use super::{FileTarget, Principal, Rights};
-use crate::format::Added;
 use crate::id::InodeId;
 use crate::name::NameBytes;
 use serde::{Deserialize, Serialize};
@@ -43,9 +42,9 @@ pub struct UserInfo {
     /// The number of buckets that the user may own.
     pub buckets_max: u32,
     /// The settings of the user.
-    pub settings: Added<2, super::UserSettings>,
+    pub settings: super::UserSettings,
     /// The user's home directory, which counts against the user's quota.
-    pub home: Added<2, Option<crate::id::InodeId>>,
+    pub home: Option<crate::id::InodeId>,
 }
 
 /// Lists a page of the grants of a user or group. An empty page ends the list.

@@ -30,11 +30,10 @@ pub struct BackupPosition {
 impl BackupPosition {
     /// Returns the position that asks for all applied log entries from the index `next` on.
     ///
-    /// `next` must not be zero. The position ends before it begins, so a leader of 0.2.0 refuses it
-    /// with `BackupGone`, and the requester falls back to a whole backup.
+    /// `next` must not be zero. The position ends before it begins, unlike that of a whole backup.
     #[must_use]
     pub fn increment(next: u64) -> BackupPosition {
-        BackupPosition { snapshot: None, offset: 0, next, end: 0, level: FormatLevel::FIRST }
+        BackupPosition { snapshot: None, offset: 0, next, end: 0, level: FormatLevel::OLDEST }
     }
 
     /// Returns true for a position from [`BackupPosition::increment`].

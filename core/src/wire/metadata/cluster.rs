@@ -4,7 +4,6 @@ use super::NodeDescription;
 use super::{Health, NodeMode};
 use crate::build::Build;
 use crate::capacity::UsableSpace;
-use crate::format::Added;
 use crate::format::FormatLevel;
 use crate::health::Problem;
 use crate::host::HostDisk;
@@ -22,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use strum::IntoStaticStr;
 
 /// Asks a metadata node who the leader is. Any metadata node can answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +89,7 @@ pub struct NodePage {
     /// True if there are more storage nodes after this page.
     pub more: bool,
     /// The gateways that machines run. Only the first page has them.
-    pub gateways: Added<2, Vec<GatewayInfo>>,
+    pub gateways: Vec<GatewayInfo>,
 }
 
 /// An S3 gateway, as the service of its machine reports it.
@@ -145,21 +145,25 @@ pub struct MetadataNodeInfo {
     /// The node's fault, if it has one other than not responding.
     pub fault: Option<MemberFault>,
     /// The name of the node's machine, if that machine's service has reported it.
-    pub host: Added<2, Option<String>>,
+    pub host: Option<String>,
 }
 
 /// A fault of a running metadata node.
 ///
 /// The `Display` form continues a sentence that starts with the node's name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum MemberFault {
     /// An fsync of the node's Raft log hangs.
+    #[strum(to_string = "disk hangs")]
     DiskHangs,
     /// The node responds to the leader, but its durable log does not grow.
     Stalled,
     /// The node holds committed log entries that the leader lacks, and refuses to drop them.
+    #[strum(to_string = "has lost entries")]
     HasLostEntries,
     /// A second process with the same node number runs at this address, without a vote.
+    #[strum(to_string = "runs twice")]
     RunsTwice(SocketAddr),
 }
 
@@ -167,12 +171,7 @@ impl MemberFault {
     /// Returns the name of the fault in tables and in JSON.
     #[must_use]
     pub fn word(self) -> &'static str {
-        match self {
-            MemberFault::DiskHangs => "disk hangs",
-            MemberFault::Stalled => "stalled",
-            MemberFault::HasLostEntries => "has lost entries",
-            MemberFault::RunsTwice(_) => "runs twice",
-        }
+        self.into()
     }
 }
 
@@ -250,7 +249,7 @@ pub struct StorageNodeInfo {
     /// The node's zone, rack and host.
     pub location: Location,
     /// The node's disk, if its machine's service has reported it.
-    pub disk: Added<2, Option<HostDisk>>,
+    pub disk: Option<HostDisk>,
 }
 
 impl StorageNodeInfo {
@@ -451,23 +450,23 @@ pub struct ClusterSummary {
     /// The transfers of all storage nodes under this leader.
     pub traffic: TrafficSample,
     /// The disks of the storage nodes that this summary mentions, where known.
-    pub disks: Added<2, BTreeMap<NodeId, HostDisk>>,
+    pub disks: BTreeMap<NodeId, HostDisk>,
     /// The gateways that machines run.
-    pub gateways: Added<2, Vec<GatewayInfo>>,
+    pub gateways: Vec<GatewayInfo>,
     /// The metadata nodes that are in maintenance.
-    pub excused_members: Added<2, Vec<NodeId>>,
+    pub excused_members: Vec<NodeId>,
     /// Total size of the data that only snapshots still use, in bytes and before replication.
-    pub snapshot_bytes: Added<2, u64>,
+    pub snapshot_bytes: u64,
     /// The directories that take part in a mirror, least healthy first.
     ///
     /// There are at most [`LISTED_MIRRORS_MAX`](crate::limit::LISTED_MIRRORS_MAX).
-    pub mirrors: Added<2, Vec<super::MirrorStatus>>,
+    pub mirrors: Vec<super::MirrorStatus>,
     /// The amount of erasure-coded data. Absent if erasure coding is off and no group has parity.
-    pub coding: Added<2, Option<crate::erasure::CodingTotals>>,
+    pub coding: Option<crate::erasure::CodingTotals>,
     /// The failures that the chunks survive, besides the nodes that are offline or in maintenance.
-    pub survival: Added<3, crate::survival::DataSurvival>,
+    pub survival: crate::survival::DataSurvival,
     /// The part of the usable free space that deleted data still occupies, in bytes.
-    pub reclaimable_bytes: Added<3, u64>,
+    pub reclaimable_bytes: u64,
 }
 
 impl ClusterSummary {
@@ -519,7 +518,7 @@ pub struct UnhealthyNode {
     /// Present if the node is alive, but other storage nodes cannot reach it.
     pub unreachable: Option<Unreachable>,
     /// True if a problem of its host or its disk explains the state of the node.
-    pub is_explained: Added<2, bool>,
+    pub is_explained: bool,
 }
 
 impl UnhealthyNode {

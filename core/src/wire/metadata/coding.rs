@@ -1,11 +1,9 @@
 //! The request that shows the state of erasure coding.
 
 use crate::erasure::{CodingTotals, Unsuitable};
-use crate::format::Added;
 use crate::id::BlobNumber;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// Asks how much space erasure coding has saved and could save, for a page of blobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,9 +17,6 @@ pub struct SurveyCoding {
 pub struct CodingSurvey {
     /// The amount of erasure-coded data in the whole cluster.
     pub totals: CodingTotals,
-    /// The clients seen in the last week that cannot read coded data, each with the age of its
-    /// record.
-    pub old_clients: Vec<(String, Duration)>,
     /// The size of the data that qualifies for parity, but has none yet.
     pub waiting_bytes: u64,
     /// The size of the data that would qualify for parity if it were not deleted.
@@ -36,9 +31,9 @@ pub struct CodingSurvey {
     /// Where the next page begins, if there is one.
     pub next: Option<BlobNumber>,
     /// The number of groups in `waiting_bytes`.
-    pub waiting_groups: Added<3, u64>,
+    pub waiting_groups: u64,
     /// The size of the parity that these groups will get.
-    pub waiting_parity_bytes: Added<3, u64>,
+    pub waiting_parity_bytes: u64,
 }
 
 impl CodingSurvey {
@@ -49,8 +44,8 @@ impl CodingSurvey {
     #[must_use]
     pub fn with(self, mut page: CodingSurvey) -> CodingSurvey {
         page.waiting_bytes += self.waiting_bytes;
-        *page.waiting_groups += *self.waiting_groups;
-        *page.waiting_parity_bytes += *self.waiting_parity_bytes;
+        page.waiting_groups += self.waiting_groups;
+        page.waiting_parity_bytes += self.waiting_parity_bytes;
         page.deleted_bytes += self.deleted_bytes;
         page.saved_bytes += self.saved_bytes;
         page.saving_bytes += self.saving_bytes;

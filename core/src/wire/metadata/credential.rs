@@ -1,7 +1,6 @@
 //! The list of all credentials: everything that gives access to the cluster. See ADR 0054.
 
 use super::Grant;
-use crate::format::Added;
 use crate::id::{KeyId, NodeId, Role};
 use crate::model::{
     AccessKeyInfo, CredentialId, GroupMembership, InvitationInfo, KeyHolder, Maker, Principal,
@@ -9,6 +8,7 @@ use crate::model::{
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use strum::IntoStaticStr;
 
 /// A key, invitation, grant or membership that gives access to the cluster.
 ///
@@ -35,7 +35,7 @@ pub enum Credential {
     AccessKey(AccessKeyInfo),
     /// A set of rights on a directory, granted to a user or group in one step.
     Grant(Grant),
-    /// A user's membership of a group. Added in format level 3.
+    /// A user's membership of a group.
     Membership(GroupMembership),
 }
 
@@ -121,21 +121,22 @@ impl fmt::Display for Credential {
 }
 
 /// Whether the cluster accepts a credential.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum CredentialState {
     /// The cluster accepts the credential.
     Valid,
     /// The recovered metadata has no record of the key, so it is refused until an administrator
     /// admits it.
     Waiting,
-    /// The key of a metadata node that was replaced before format level 2. It is accepted until it
-    /// is revoked.
+    /// The key of a metadata node that its host no longer lists. It is accepted until it is revoked.
     Replaced,
     /// The credential was revoked, either directly or together with its creator or its user.
     Revoked,
     /// The invitation has no uses left.
+    #[strum(to_string = "used")]
     UsedUp,
-    /// The credential is refused while its user is disabled. Added in format level 3.
+    /// The credential is refused while its user is disabled.
     Disabled,
 }
 
@@ -155,14 +156,7 @@ impl CredentialState {
     /// Returns the state in one word, such as `valid`.
     #[must_use]
     pub fn word(self) -> &'static str {
-        match self {
-            CredentialState::Valid => "valid",
-            CredentialState::Waiting => "waiting",
-            CredentialState::Replaced => "replaced",
-            CredentialState::Revoked => "revoked",
-            CredentialState::UsedUp => "used",
-            CredentialState::Disabled => "disabled",
-        }
+        self.into()
     }
 }
 
@@ -175,12 +169,12 @@ pub struct CredentialInfo {
     pub state: CredentialState,
     /// Who created the credential. For a grant, this is whoever last added rights to it.
     pub maker: Maker,
-    /// When the credential was created or first used. Absent if that was before format level 2.
+    /// When the credential was created or first used, if known.
     pub made: Option<WallTime>,
     /// The host on which the credential was created, if known.
     pub host: Option<String>,
     /// When a key's certificate or an invitation expires, if known.
-    pub expiry: Added<3, Option<KeyExpiry>>,
+    pub expiry: Option<KeyExpiry>,
 }
 
 /// When the newest known certificate of a key expires.
@@ -188,7 +182,7 @@ pub struct CredentialInfo {
 pub struct KeyExpiry {
     /// The end of the certificate's validity.
     pub time: WallTime,
-    /// True if the key may have a later certificate, from before format level 3.
+    /// True if the key may have a later certificate, because no expiry is recorded for it.
     pub is_estimate: bool,
     /// True if `time` has passed, by the leader's clock.
     pub has_passed: bool,

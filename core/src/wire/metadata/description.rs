@@ -2,7 +2,6 @@
 
 use super::MemberFault;
 use crate::build::Build;
-use crate::format::Added;
 use crate::id::{ClusterIdentity, KeyId, NodeId, Role};
 use crate::scan::ScanStatus;
 use crate::time::WallTime;
@@ -54,7 +53,7 @@ pub struct NodeDescription {
     /// The requests that the node has finished, by kind.
     pub requests: Vec<RequestCount>,
     /// The progress of the node's scans.
-    pub scans: Added<3, Vec<ScanStatus>>,
+    pub scans: Vec<ScanStatus>,
 }
 
 /// The requests of one kind that a node has finished since its start.

@@ -147,7 +147,7 @@ pub struct GroupLocations {
     /// The storage nodes that have replicas of these chunks.
     pub holders: Vec<GroupHolder>,
     /// The parity of these chunks, if they have any.
-    pub parity: crate::format::Added<2, Option<ParityLocations>>,
+    pub parity: Option<ParityLocations>,
 }
 
 /// The storage nodes that have the parity chunks of one group.
@@ -169,14 +169,14 @@ impl GroupLocations {
     /// Returns the locations of this group's parity chunks as a separate group, if it has parity.
     #[must_use]
     pub fn parity_group(&self) -> Option<GroupLocations> {
-        let ParityLocations { epoch, chunks, holders, .. } = self.parity.0.clone()?;
+        let ParityLocations { epoch, chunks, holders, .. } = self.parity.clone()?;
         Some(GroupLocations {
             blob: self.blob,
             group: self.group.parity(),
             epoch,
             chunks,
             holders,
-            parity: None.into(),
+            parity: None,
         })
     }
 
@@ -285,7 +285,7 @@ pub struct OpenedEntry {
     /// True if the name is in a bucket with versioning, where files cannot be edited or moved.
     pub is_sealed: bool,
     /// True if the name is in a mirror's read-only directory.
-    pub is_read_only: crate::format::Added<2, bool>,
+    pub is_read_only: bool,
     /// The locations of all chunks of the file.
     ///
     /// Empty if the file has extents or more than one group, or if the caller may not read it.

@@ -1,7 +1,6 @@
 //! Requests that list files, directories, or open uploads.
 
 use super::{FileTarget, ListEntry, RemovalReason, Rights, TrashParent};
-use crate::format::Added;
 use crate::id::{BlobNumber, InodeId, OperationId};
 use crate::name::{FileName, NameBytes};
 use crate::unit::ChunkSize;
@@ -62,7 +61,7 @@ pub struct FoundEntry {
     /// True if the name is in a mirror's read-only directory, whether or not it exists.
     ///
     /// `rights` then lacks `write`.
-    pub is_read_only: crate::format::Added<2, bool>,
+    pub is_read_only: bool,
 }
 
 /// One page of files and directories, in the bytewise order of [`ListEntry::text`].
@@ -73,7 +72,7 @@ pub struct EntryPage {
     /// True if there may be more entries after this page.
     pub more: bool,
     /// The name after which the listing continues. Present only on an empty page from a snapshot.
-    pub passed: Added<2, Option<PassedName>>,
+    pub passed: Option<PassedName>,
 }
 
 /// The skipped name at which a page of a snapshot listing ended, and why it was skipped.
@@ -129,9 +128,9 @@ pub struct DeletedFile {
     pub left_ms: u64,
     /// Time since the file's contents last changed, in milliseconds of cluster time. Absent for a
     /// directory.
-    pub written_ms: Added<2, Option<u64>>,
+    pub written_ms: Option<u64>,
     /// The directories that were on the item's path, from the top down. Empty if they are unknown.
-    pub parents: Added<3, Vec<TrashParent>>,
+    pub parents: Vec<TrashParent>,
 }
 
 /// Lists open uploads, ordered by file name. Uploads of the same name are listed newest first.

@@ -1,7 +1,6 @@
 //! Mirror requests that do not write to the Raft log.
 
 use super::{Digests, FileTarget, Mirror, MirrorCopy, MirrorSource};
-use crate::format::Added;
 use crate::id::{CommitNumber, InodeId, Revision};
 use crate::name::NameBytes;
 use crate::time::{ClusterTime, WallTime};
@@ -31,9 +30,9 @@ pub struct MirrorStatus {
     /// The latest report from the process that updates this mirror target, if it is recent.
     pub activity: Option<MirrorActivity>,
     /// The time of this status by the leader's clock.
-    pub wall_time: Added<3, Option<WallTime>>,
+    pub wall_time: Option<WallTime>,
     /// For a source, the copy of each user's target.
-    pub copies: Added<3, BTreeMap<String, MirrorCopy>>,
+    pub copies: BTreeMap<String, MirrorCopy>,
 }
 
 /// Reports the activity of a *runner*, a process that updates a mirror target.

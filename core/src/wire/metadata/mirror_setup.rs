@@ -49,8 +49,7 @@ pub struct OutsideRight {
 /// The reply to [`DescribeSetup`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetupPage {
-    /// Changes whenever the setup may have changed. Absent if that happened after the snapshot, or
-    /// if the cluster's format level has no stamps.
+    /// Changes whenever the setup may have changed. Absent if that happened after the snapshot.
     pub stamp: Option<CommitNumber>,
     /// The entries. An item may occur more than once.
     pub entries: Vec<SetupEntry>,
@@ -64,7 +63,7 @@ pub struct SetupPage {
 
 /// Reads a page of what a current or former target has stored about the setup.
 ///
-/// Only the mirror's user and administrators can send it. It needs format level 3.
+/// Only the mirror's user and administrators can send it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowRecordedSetup {
     /// The target.

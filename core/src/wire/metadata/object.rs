@@ -8,7 +8,6 @@ use super::{
     ChecksumKind, CorsRule, Digests, ExtendedAttributes, FileInfo, ForwardRequest, GroupPage,
     Multipart, MultipartId, ObjectKey, ObjectLock, ObjectVersion, PartInfo, Rights, Signer,
 };
-use crate::format::Added;
 use crate::id::InodeId;
 use crate::limit::AWAITED_CHANGE_AGE_MAX_MS;
 use crate::position::LeadershipId;
@@ -24,22 +23,15 @@ use serde::{Deserialize, Serialize};
 pub struct ServeSigned {
     /// The signer of the S3 request, whose rights apply.
     pub signer: Signer,
+    /// For a change that must be refused if it arrives late: the latest leader time that the gateway
+    /// received in a [`Refusal::Late`], or the default if none.
+    ///
+    /// The gateway confirms that its S3 client was still waiting at that time. A client that timed
+    /// out may have written a newer value through another gateway, and a delayed change must not
+    /// overwrite that value.
+    pub seen: Option<LeaderTime>,
     /// The inner request.
     pub request: ForwardRequest,
-}
-
-/// A change that a gateway sends for an S3 user, and that is refused if it arrives late.
-///
-/// The gateway confirms that its S3 client was still waiting at the leader's time `seen`. A client
-/// that timed out may have written a newer value through another gateway, and a delayed change must
-/// not overwrite that value.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServeAwaited {
-    /// The latest leader time that the gateway received in a [`Refusal::Late`], or the default if
-    /// none.
-    pub seen: LeaderTime,
-    /// The change.
-    pub signed: ServeSigned,
 }
 
 /// A reading of the clock of one leader.
@@ -136,7 +128,7 @@ pub struct FoundBucket {
     /// an access key.
     pub cors: Vec<CorsRule>,
     /// True if the caller may not list the bucket, but has a grant on a directory in it.
-    pub has_grant_below: Added<2, bool>,
+    pub has_grant_below: bool,
 }
 
 /// Requests all settings of a bucket. Needs the `manage` right on it.
@@ -275,7 +267,7 @@ pub struct KeyPage<T> {
     /// This happens when the page skipped many files that are not objects.
     pub passed: Option<String>,
     /// The first file that the page skipped because it is not an object. See [`ListObjects`].
-    pub hidden: Added<2, Option<crate::name::NameBytes>>,
+    pub hidden: Option<crate::name::NameBytes>,
 }
 
 /// Lists the current objects.

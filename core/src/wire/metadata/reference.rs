@@ -76,7 +76,7 @@ pub struct ListedReference {
     /// True if the caller may locate the reference's chunks.
     pub may_read: bool,
     /// True if an administrator has written this item off as lost.
-    pub is_given_up: bool,
+    pub is_abandoned: bool,
 }
 
 /// A blob that a file, version or upload keeps from being freed.

@@ -1,7 +1,6 @@
 //! Requests about sessions and locks that change no metadata.
 
 use super::{FileInfo, Lock};
-use crate::format::Added;
 use crate::id::{InodeId, Revision, SessionId};
 use crate::name::FileName;
 use crate::time::FileTime;
@@ -97,5 +96,5 @@ pub struct ClaimInfo {
     /// The session's locks on the file. Empty if the session only holds the file open.
     pub locks: Vec<Lock>,
     /// True if the mount keeps these locks between their uses, so programs may hold fewer.
-    pub is_cached: Added<3, bool>,
+    pub is_cached: bool,
 }

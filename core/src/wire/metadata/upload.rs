@@ -157,21 +157,14 @@ pub struct PrepareBlob {
     pub replication: Option<u8>,
     /// The size of the chunk in bytes.
     pub size: u32,
+    /// The number of spare blobs to prepare for the next small files.
+    ///
+    /// A spare blob can be used for any target with the same replication. The reply has at least
+    /// one blob, but may have fewer spares than requested.
+    pub spares: u16,
 }
 
-/// Requests an id and storage nodes for a small blob, plus spares for the next small files.
-///
-/// A spare blob can be used for any target with the same replication. The reply has at least one
-/// blob, but may have fewer than requested.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PrepareBlobs {
-    /// The request for the first file.
-    pub first: PrepareBlob,
-    /// The number of spare blobs.
-    pub more: u16,
-}
-
-/// The reply to [`PrepareBlob`].
+/// One blob of the reply to [`PrepareBlob`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedBlob {
     /// The number of replicas that the chunk should have.
@@ -189,14 +182,14 @@ pub enum UploadedBytes {
     Open(FinishedUpload),
     /// A small blob that was prepared with [`PrepareBlob`].
     Small(Box<SmallUpload>),
-    /// A spare small blob that [`PrepareBlobs`] prepared along with another file.
+    /// A spare small blob that [`PrepareBlob`] prepared along with another file.
     ///
     /// The commit is refused if its target needs a different number of replicas.
     Ahead(Box<SmallUpload>),
 }
 
 impl UploadedBytes {
-    /// Returns true if the blob was allocated in advance, as a spare from [`PrepareBlobs`].
+    /// Returns true if the blob was allocated in advance, as a spare from [`PrepareBlob`].
     #[must_use]
     pub fn is_ahead(&self) -> bool {
         matches!(self, UploadedBytes::Ahead(_))

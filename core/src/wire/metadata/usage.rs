@@ -2,7 +2,6 @@
 //! [`CheckUsage`].
 
 use super::{FileTarget, Quota, QuotaChange, QuotaExcess, QuotaKind};
-use crate::format::Added;
 use crate::id::InodeId;
 use crate::limit::{BLOCK_BYTES, QUOTA_NEARLY_FULL_PERCENT};
 use crate::name::NameBytes;
@@ -23,8 +22,8 @@ pub struct TargetUsage {
     pub usage: Usage,
     /// The quotas of the target and its ancestors, nearest first, as many as fit on a page.
     pub quotas: Vec<QuotaInfo>,
-    /// The trash that a quota on the target bounds. Absent if the leader does not report it.
-    pub trash: Added<3, Option<QuotaAmount>>,
+    /// The trash that a quota on the target bounds.
+    pub trash: QuotaAmount,
 }
 
 /// The usage of a directory tree or a single file. The sums saturate at [`u64::MAX`].
@@ -45,7 +44,7 @@ pub struct Usage {
     /// The data that belongs to the directory, but has no name in its tree.
     ///
     /// Tracked only for buckets, and for directories with a quota or grants.
-    pub unnamed: Added<2, Option<UnnamedUsage>>,
+    pub unnamed: Option<UnnamedUsage>,
 }
 
 /// The stored bytes that belong to a directory, but not to a named file in it.
@@ -111,10 +110,10 @@ pub struct QuotaInfo {
     pub trash: QuotaAmount,
     /// The user, if this is a user's quota. Limits and usage then cover the user's other
     /// directories too.
-    pub user: Added<2, Option<String>>,
+    pub user: Option<String>,
     /// Overwritten bytes that remain stored because edited files still use other parts of their
     /// blobs. They may reach twice the quota.
-    pub unused_bytes: Added<2, u64>,
+    pub unused_bytes: u64,
 }
 
 /// A number of bytes and of files, the two resources that quotas limit.
@@ -150,12 +149,12 @@ pub struct Space {
     pub free_files: Option<u64>,
     /// True if so many storage nodes are full that writes fail, even after the trash is freed.
     pub are_nodes_full: bool,
-    /// The space without any quota. Absent if it is unknown, or if the leader is of 0.2.0.
-    pub nodes: Added<3, Option<NodesSpace>>,
+    /// The space without any quota. Absent if it is unknown.
+    pub nodes: Option<NodesSpace>,
     /// True if a new leader does not know all storage nodes yet.
     ///
     /// The sizes then follow only the quotas, and are `u64::MAX` without one.
-    pub is_partial: Added<3, bool>,
+    pub is_partial: bool,
 }
 
 /// The usable space of all storage nodes.
@@ -210,17 +209,11 @@ impl TargetUsage {
         let old_quotas = || self.quotas.iter().filter(|info| info.inode == self.usage.inode);
         let new_limits = Quota::default().changed(change);
 
-        // Without the exact amount, use the totals of level 2. They can include purged items.
-        let trash = self.trash.unwrap_or_else(|| QuotaAmount {
-            bytes: self.usage.unnamed.map_or(0, |unnamed| unnamed.trash_bytes),
-            files: old_quotas().map(|info| info.trash.files).min().unwrap_or(0),
-        });
-
         let excess = |kind| {
             let old_limit = old_quotas().filter_map(|info| info.quota.limit(kind)).min();
             let lower_limit =
                 new_limits.limit(kind).filter(|limit| old_limit.is_none_or(|old| *limit < old));
-            lower_limit.map_or(0, |limit| trash.of(kind).saturating_sub(limit))
+            lower_limit.map_or(0, |limit| self.trash.of(kind).saturating_sub(limit))
         };
         QuotaAmount { bytes: excess(QuotaKind::Bytes), files: excess(QuotaKind::Files) }
     }
@@ -246,7 +239,7 @@ impl QuotaInfo {
 
     /// Returns the amount that is still free, or `None` if there is no limit of this kind.
     #[must_use]
-    pub fn room(&self, kind: QuotaKind) -> Option<u64> {
+    pub fn remaining(&self, kind: QuotaKind) -> Option<u64> {
         Some(self.quota.limit(kind)?.saturating_sub(self.taken(kind)))
     }
 
@@ -305,7 +298,7 @@ impl QuotaInfo {
     pub fn is_wasteful(&self) -> bool {
         let Some(limit) = self.quota.bytes else { return false };
         let allowance = u128::from(limit) * u128::from(crate::limit::UNUSED_QUOTAS_MAX);
-        4 * u128::from(*self.unused_bytes) > 3 * allowance
+        4 * u128::from(self.unused_bytes) > 3 * allowance
     }
 }
 
@@ -319,8 +312,8 @@ impl Space {
             files,
             free_files: None,
             are_nodes_full: false,
-            nodes: Added(None),
-            is_partial: Added(true),
+            nodes: None,
+            is_partial: true,
         }
     }
 
@@ -335,18 +328,18 @@ impl Space {
             Space { total_bytes: nodes.total_bytes, free_bytes, ..self }
         };
 
-        Space { nodes: Added(Some(nodes)), is_partial: Added(false), ..space }
+        Space { nodes: Some(nodes), is_partial: false, ..space }
     }
 
     /// Returns this space, reduced to what `quotas` allow. The nearest quota must come first.
     #[must_use]
     pub fn within(self, quotas: &[QuotaInfo]) -> Space {
-        let least_free = |kind| quotas.iter().filter_map(|quota| quota.room(kind)).min();
+        let least_free = |kind| quotas.iter().filter_map(|quota| quota.remaining(kind)).min();
         let nearest_file_quota = quotas.iter().find(|info| info.quota.files.is_some());
         let nearest_byte_quota = quotas.iter().find_map(|info| {
             Some(Space {
                 total_bytes: info.quota.bytes?,
-                free_bytes: info.room(QuotaKind::Bytes)?,
+                free_bytes: info.remaining(QuotaKind::Bytes)?,
                 ..self
             })
         });

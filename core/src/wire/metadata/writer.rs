@@ -32,7 +32,7 @@ pub struct SourceWriters {
     pub named: Vec<SourceWriter>,
     /// Whether there are writers.
     ///
-    /// Absent if none is known, but an earlier leader demoted the source, or clients of 0.2.0 use it.
+    /// Absent if none is known, but an earlier leader demoted the source.
     pub has_writers: Option<bool>,
 }
 

@@ -35,7 +35,7 @@ async fn store() -> (World, Arc<dyn Disk>, ChunkStore) {
 
 /// Flips one bit at `offset` in the first segment.
 fn flip(disk: &dyn Disk, offset: u64) {
-    let file = disk.open(&segment_path(0), false).unwrap();
+    let file = disk.open(&segment_path(0)).unwrap();
     let mut byte = [0];
     file.read_at(offset, &mut byte).unwrap();
     file.write_at(offset, &[IoSlice::new(&[byte[0] ^ 1])]).unwrap();
@@ -136,7 +136,7 @@ async fn a_record_that_was_taken_away_is_dead() {
     let record = records(&*disk).unwrap()[1];
 
     // Mark the second record as dead in its header.
-    let file = disk.open(&segment_path(0), false).unwrap();
+    let file = disk.open(&segment_path(0)).unwrap();
     let mut bytes = [0; HEADER_BYTES];
     file.read_at(record.position.offset, &mut bytes).unwrap();
     let owner = owner(&*disk).unwrap().unwrap().owner;

@@ -35,7 +35,7 @@ async fn a_cleanly_stopped_store_takes_no_chunk_before_its_node_has_registered()
 async fn a_clean_stop_does_not_count_with_an_older_copy_of_the_last_segment() {
     let world = World::production("test");
     let machine = stopped_machine(&world).await;
-    let file = machine.disk().open(&path(0), false).unwrap();
+    let file = machine.disk().open(&path(0)).unwrap();
     file.write_at(0, &[IoSlice::new(&[0; 8192])]).unwrap();
 
     assert_eq!(open(machine.place(&world)).await.take_clean_stop(), None);

@@ -164,7 +164,7 @@ async fn a_start_finds_the_records_of_a_missing_or_shortened_segment() {
         // Restore the segment.
         machine
             .disk()
-            .open(&path(0), true)
+            .open_or_create(&path(0))
             .unwrap()
             .write_at(0, &[IoSlice::new(&original_segment)])
             .unwrap();

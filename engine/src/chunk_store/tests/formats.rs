@@ -1,4 +1,4 @@
-//! Checks that a storage node's on-disk formats match every release.
+//! Checks that a storage node's on-disk formats match the recorded ones.
 //!
 //! This covers records, the index and the small files. See `support/formats/README.md`.
 
@@ -6,12 +6,12 @@ use super::machine::Machine;
 use crate::chunk_store::identity::{Identity, StoreMembership};
 use crate::chunk_store::index::{ChunkIndex, IndexedRecord, Location, StopRecord, Totals};
 use crate::chunk_store::record::{Header, Layout, Owner, Position, RecordKey, State, Trailer};
-use crate::directory_level::DirectoryLevel;
+use crate::directory_level;
 use crate::key_value::KeyValueStores;
 use crate::key_value::memory::MemoryStores;
 use crate::revocation_file;
 use dfs_core::checksum::{ChunkSums, Digest};
-use dfs_core::format::{FormatLevel, LevelRange};
+use dfs_core::format::FormatLevel;
 use dfs_core::id::StoreId;
 use dfs_core::scan::ScanKind;
 use dfs_formats::Catalog;
@@ -20,9 +20,9 @@ use std::ops::Bound::Unbounded;
 const OWNER: Owner = Owner { store: StoreId(1), mark: 2 };
 const POSITION: Position = Position { segment: 3, offset: 4096 };
 
-/// Compares a storage node's on-disk encodings with the golden files of each release.
+/// Compares a storage node's on-disk encodings with the recorded ones.
 #[test]
-fn encodings_are_those_of_the_releases() {
+fn encodings_are_as_recorded() {
     let mut catalog = Catalog::default();
     let (chunk, epoch) = catalog.sample().value;
     add_records(&mut catalog, RecordKey { chunk, epoch });
@@ -65,7 +65,6 @@ fn add_index(catalog: &mut Catalog, key: RecordKey) {
     index.commit([(key, location)], &[], &Totals { chunks: 6, bytes: 7, next_segment: 8 }).unwrap();
     index.add_holes(&[IndexedRecord { key, location }]).unwrap();
     index.save_freed(9).unwrap();
-    index.save_scrubbed(Some(key)).unwrap();
     index.save_log_position(catalog.sample().value).unwrap();
     index.save_scan_record(ScanKind::Scrub, &catalog.sample().value).unwrap();
     index
@@ -95,10 +94,9 @@ fn add_files(catalog: &mut Catalog) {
 
     // Write a very high level: every release must be able to read it in order to refuse the
     // directory.
-    let levels = LevelRange { oldest: FormatLevel::FIRST, newest: FormatLevel(300) };
-    DirectoryLevel::open(machine.disk(), levels).unwrap().raise(levels.newest).unwrap();
+    directory_level::write(&*machine.disk(), FormatLevel(300)).unwrap();
 
-    for path in ["STORE", "STORE.copy", "revocations", "FORMAT"] {
+    for path in ["STORE", "STORE.copy", "revocations", "FORMAT", "FORMAT.copy"] {
         machine.with_file(path, |bytes| catalog.bytes(format!("file {path}"), bytes));
     }
 }

@@ -68,7 +68,10 @@ fn chunk_records_survive_fuzzing() {
         if input.one_in(4) {
             input.mutate(&mut bytes);
         }
-        disk.open(&segment::path(0), true).unwrap().write_at(0, &[IoSlice::new(&bytes)]).unwrap();
+        disk.open_or_create(&segment::path(0))
+            .unwrap()
+            .write_at(0, &[IoSlice::new(&bytes)])
+            .unwrap();
 
         let records = match inspect::records(&*disk, &mut Default::default()) {
             Err(error) if error.kind() == ErrorKind::Unsupported => return false,
@@ -102,7 +105,7 @@ fn a_record_of_an_unknown_version_keeps_the_store_from_starting_and_is_not_chang
 
     let mut bytes = header.to_vec();
     bytes.resize(layout.record_length as usize, 7);
-    disk.open(&segment::path(0), true).unwrap().write_at(0, &[IoSlice::new(&bytes)]).unwrap();
+    disk.open_or_create(&segment::path(0)).unwrap().write_at(0, &[IoSlice::new(&bytes)]).unwrap();
 
     assert!(recover(&scope, &disk, index, OWNER, ReportOutbox::default()).is_err());
     machine.with_file(&segment::path(0), |stored_bytes| assert_eq!(stored_bytes[..], bytes[..]));

@@ -33,7 +33,7 @@ async fn idle_readers_hold_no_turn_and_long_reads_return_no_damaged_bytes() {
     assert!(piece == bytes[BLOCK_BYTES as usize..][..DISK_PIECE_BYTES]);
 
     // Damage the second piece. The first stays readable.
-    let file = machine.disk().open(&path(0), false).unwrap();
+    let file = machine.disk().open(&path(0)).unwrap();
     file.write_at(600_000, &[IoSlice::new(b"damage")]).unwrap();
     let reader = store.read_range(key, 0..u32::MAX).await.unwrap();
     assert!(reader.read(0, u32::MAX).await.unwrap() == bytes[..DISK_PIECE_BYTES]);

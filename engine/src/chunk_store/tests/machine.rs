@@ -8,7 +8,7 @@ mod defect;
 mod index;
 
 use crate::chunk_store::conformance::Place;
-use crate::disk::{Disk, DiskFile, DiskLock, DiskSpace};
+use crate::disk::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
 use crate::key_value::Batch;
 use defect::Defects;
 use dfs_transport::lock::Mutex;
@@ -384,14 +384,14 @@ impl MachineDisk {
 }
 
 impl Disk for MachineDisk {
-    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+    fn open_with(&self, path: &str, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
         self.machine.0.lock().visited_paths.insert(path.to_owned());
 
         let existing_inode =
             self.machine.with(self.incarnation, |state| Ok(state.names.get(path).copied()))?;
         let inode = match existing_inode {
             Some(inode) => inode,
-            None if !create => return Err(io::ErrorKind::NotFound.into()),
+            None if if_missing == IfMissing::Fail => return Err(io::ErrorKind::NotFound.into()),
             None => self.machine.change(self.incarnation, |state| {
                 let inode = state.files.len();
                 state.files.push(Inode::default());

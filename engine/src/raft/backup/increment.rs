@@ -4,7 +4,6 @@ use super::{BackupCursor, ENTRIES, entries_frame};
 use crate::raft::codec;
 use crate::raft::snapshot::decode_frame;
 use dfs_core::checksum::crc32c_append;
-use dfs_core::format::FormatLevel;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition};
 
 /// The leader's log does not contain the entries with which a backup ends.
@@ -24,8 +23,6 @@ pub struct Increment {
     overlap_checksum: u32,
     /// The frames with the new entries.
     pub(super) frames: Vec<u8>,
-    /// The cluster's format level, which no entry exceeds.
-    pub(super) level: FormatLevel,
 }
 
 impl Increment {
@@ -49,7 +46,6 @@ impl Increment {
             next_index: position.next,
             overlap_checksum: 0,
             frames: Vec::new(),
-            level: position.level,
         }
     }
 
@@ -72,10 +68,9 @@ impl Increment {
     pub fn add_page(&mut self, page: &BackupPage) -> Result<(), LogMismatch> {
         // A page without a successor contains only a footer.
         let mut entries: Vec<Vec<u8>> = Vec::new();
-        if let Some(position) = page.next {
+        if page.next.is_some() {
             let payload = decode_frame(ENTRIES, &page.bytes).ok_or(LogMismatch)?;
             entries = codec::decode(payload).map_err(|_| LogMismatch)?;
-            self.level = position.level;
         }
         self.next_page = page.next.filter(|position| position.next < position.end);
 

@@ -96,6 +96,12 @@ pub(in crate::raft) async fn read_page(
         (None, None) => up_to_applied(None, 0),
     };
 
+    // A backup has one format level. After a rise, it must begin with a snapshot of the new one.
+    let raised_at = local.network.machine.raised_at();
+    if raised_at.is_some_and(|index| (position.next..position.end).contains(&index)) {
+        return Err(Refusal::BackupGone);
+    }
+
     let mut snapshot_bytes = 0;
     if let Some(index) = position.snapshot {
         let file = match current_snapshot {

@@ -127,17 +127,26 @@ impl BackupSource {
         BackupSource { file, named_last: None, until: None, progress: Arc::new(|_| ()) }
     }
 
+    /// Checks the format level in the footer, and returns it unless the footer is damaged.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::Unsupported`] if the level is not among `levels`.
+    pub fn check_level(&self, levels: LevelRange) -> io::Result<Option<FormatLevel>> {
+        let level = unless_damaged(read_level(&frames(&self.file, self.file.length()?)))?;
+        if let Some(level) = level {
+            levels.check(level).map_err(directory_level::into_io)?;
+        }
+        Ok(level)
+    }
+
     /// Reads the whole file, and returns what a recovery would restore. Blocks the thread.
     ///
     /// # Errors
-    /// [`io::ErrorKind::Unsupported`] if the backup is too new for a build with these `levels`.
+    /// [`io::ErrorKind::Unsupported`] if a build with these `levels` does not support the backup.
     /// Damage is a [`BackupDefect`], and not an error.
     pub fn check(&self, levels: LevelRange) -> io::Result<Result<BackupContent, BackupDefect>> {
         let file = frames(&self.file, self.file.length()?);
-        let level = unless_damaged(read_level(&file))?;
-        if let Some(level) = level {
-            levels.check_readable(level).map_err(directory_level::into_io)?;
-        }
+        let level = self.check_level(levels)?;
 
         let (cursor, mut content) = self.read_intact_frames(&file, level)?;
         let intact_until = cursor.last_index();
@@ -188,7 +197,7 @@ impl BackupSource {
                     for entry in entries {
                         let is_restored = self.until.is_none_or(|last| entry.log_id.index <= last);
                         match entry.payload {
-                            Payload::Normal(command) => time = *command.wall_time,
+                            Payload::Normal(command) => time = Some(command.wall_time),
                             Payload::Membership(members) if is_restored => {
                                 content.members =
                                     StoredMembership::new(Some(entry.log_id), members);

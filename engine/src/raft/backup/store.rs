@@ -43,6 +43,7 @@ pub struct Chain {
     pub history: History,
     /// The position after the last frame.
     pub tip: BackupCursor,
+    /// The format level of the snapshot and of all entries.
     level: FormatLevel,
 }
 
@@ -145,7 +146,7 @@ impl Chain {
 
     /// Opens a file, and checks that it has this chain's last frame.
     fn open(&self, disk: &dyn Disk, path: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let file = disk.open(path, false)?;
+        let file = disk.open(path)?;
         if self.tip.offset > 0 {
             self.tip.check_last_frame(&frames(&file, file.length()?))?;
         }
@@ -156,7 +157,7 @@ impl Chain {
 impl BackupStore {
     /// Opens the backups on a disk, and repairs the effects of a crash. Reads only a few frames.
     pub fn open(disk: Arc<dyn Disk>) -> io::Result<BackupStore> {
-        let record = match disk.open(STATE, false).and_then(|file| read_record(&file)) {
+        let record = match disk.open(STATE).and_then(|file| read_record(&file)) {
             Err(error) if is_lost(&error) => StoreRecord::default(),
             record => record?,
         };
@@ -201,7 +202,6 @@ impl BackupStore {
             self.check_frames(BackupCursor::default(), u64::MAX)?.ok_or(CodecError::Damaged)?;
         }
 
-        chain.level = chain.level.max(increment.level);
         chain.append(&file, &[&separator()?[..], &increment.frames].concat())?;
         if let Some(base) = &mut self.record.base {
             base.required_end = base.required_end.max(chain.tip.next_index);
@@ -220,7 +220,7 @@ impl BackupStore {
         self.disk.create_directory(DIRECTORY)?;
         // Sync the parent, so that a power failure cannot lose the backup directory.
         self.disk.sync_directory("")?;
-        self.disk.open(UNFINISHED, true)?.set_length(0)?;
+        self.disk.open_or_create(UNFINISHED)?.set_length(0)?;
 
         let chain = Chain { history, tip: BackupCursor::default(), level: plan.level };
         self.record.base = Some(PartialBase { chain, plan, required_end: plan.end });
@@ -237,9 +237,6 @@ impl BackupStore {
 
     /// Adds log entries to the base.
     pub fn extend_base(&mut self, increment: &Increment) -> io::Result<()> {
-        if let Some(base) = &mut self.record.base {
-            base.chain.level = base.chain.level.max(increment.level);
-        }
         self.add_to_base(&increment.frames)
     }
 
@@ -264,7 +261,7 @@ impl BackupStore {
 
     /// Checks that the chain's file exists and ends as it should. Drops a damaged chain.
     pub fn check_end(&mut self) -> io::Result<()> {
-        self.inspect_chain(|disk, chain| chain.seal(&disk.open(&chain.path(), false)?)).map(drop)
+        self.inspect_chain(|disk, chain| chain.seal(&disk.open(&chain.path())?)).map(drop)
     }
 
     /// Checks about `bytes` bytes of the chain, and returns the position after them.
@@ -276,7 +273,7 @@ impl BackupStore {
         bytes: u64,
     ) -> io::Result<Option<BackupCursor>> {
         self.inspect_chain(|disk, chain| {
-            let file = frames(&disk.open(&chain.path(), false)?, chain.tip.offset);
+            let file = frames(&disk.open(&chain.path())?, chain.tip.offset);
             cursor.advance_to(&file, chain.tip.offset.min(cursor.offset.saturating_add(bytes)))?;
 
             let is_consistent = cursor.offset < chain.tip.offset || cursor == chain.tip;
@@ -375,7 +372,7 @@ impl BackupStore {
     /// Replaces the file `state` atomically and durably.
     fn save(&self) -> io::Result<()> {
         let bytes = encode_frame(STATE_FRAME, &codec::encode(&self.record))?;
-        let file = self.disk.open(NEW_STATE, true)?;
+        let file = self.disk.open_or_create(NEW_STATE)?;
         file.set_length(0)?;
         file.write_at(0, &[IoSlice::new(&bytes)])?;
         file.sync_data()?;

@@ -44,7 +44,7 @@ fn fetch_in_pages(
 }
 
 fn check(bytes: &[u8], named_last: Option<u64>, until: Option<u64>) -> Result<u64, BackupDefect> {
-    let file = Machine::new().disk().open("copy", true).unwrap();
+    let file = Machine::new().disk().open_or_create("copy").unwrap();
     file.write_at(0, &[IoSlice::new(bytes)]).unwrap();
     let source = BackupSource { named_last, until, ..BackupSource::new(file) };
     source.check(LevelRange::default()).unwrap().map(|content| content.last)
@@ -107,7 +107,7 @@ impl Holder {
 
     /// Returns the log index in the name of the backup that a recovery would choose.
     fn newest(&self) -> Result<u64, NoNewestBackup> {
-        let state = self.disk.open("backups/state", false).ok();
+        let state = self.disk.open("backups/state").ok();
         let names = self.disk.list("backups").unwrap();
         choose_newest(&names, state.as_ref()).map(|name| last_entry_in_name(name).unwrap())
     }
@@ -121,7 +121,7 @@ impl Holder {
     }
 
     fn overwrite(&self, offset: u64) {
-        let file = self.disk.open(&self.path(), false).unwrap();
+        let file = self.disk.open(&self.path()).unwrap();
         file.write_at(offset, &[IoSlice::new(&[0xEE; 40])]).unwrap();
     }
 }
@@ -257,7 +257,6 @@ fn three_restore_points_stay_and_the_last_one_before_a_recovery() {
 
 #[test]
 fn a_repeated_base_displaces_no_restore_point() {
-    // A leader of 0.2.0 sends only bases, even if nothing changed.
     let mut holder = Holder::new();
     for last in [11, 12, 12] {
         holder.begin_base(History(0), 8);

@@ -76,13 +76,6 @@ impl RaftHandle {
             self.check_still_awaited()?;
         }
 
-        let level = self.local.states.borrow().level;
-        if proposal.needs_name_guard(level) {
-            let caller = caller.clone();
-            let proposal = proposal.clone();
-            Box::pin(self.look_up(move |view| proposal.guard_names(view, &caller, level))).await?;
-        }
-
         let mount = self.mount().map(|origin| origin.mount);
         if !self.policy.awaits_leases() {
             return self

@@ -225,9 +225,8 @@ struct GroupReader {
 
 impl GroupReader {
     fn open(disk: &dyn Disk, run: &Run) -> io::Result<GroupReader> {
-        let create = false;
         Ok(GroupReader {
-            file: disk.open(&path(run.segment), create)?,
+            file: disk.open(&path(run.segment))?,
             segment: run.segment,
             rest: run.groups.clone(),
             buffer: Vec::new(),

@@ -34,8 +34,7 @@ const READ_FAILED: &str = "read-failed.marker";
 
 /// Makes the next start read the whole log.
 pub(super) fn mark_read_failure(disk: &dyn Disk) -> io::Result<()> {
-    let create = true;
-    disk.open(&format!("{DIRECTORY}/{READ_FAILED}"), create)?;
+    disk.open_or_create(&format!("{DIRECTORY}/{READ_FAILED}"))?;
     disk.sync_directory(DIRECTORY)
 }
 
@@ -90,8 +89,7 @@ struct SegmentStart {
 impl SegmentStart {
     /// Returns `None` after any failure. Reading the whole segment then finds the cause.
     fn read(disk: &dyn Disk, number: u64) -> Option<SegmentStart> {
-        let create = false;
-        let file = disk.open(&path(number), create).ok()?;
+        let file = disk.open(&path(number)).ok()?;
         let mut bytes = [0; HEAD_BYTES as usize];
         file.read_at(0, &mut bytes).ok()?;
 
@@ -319,8 +317,7 @@ fn read_segment(
     is_last: bool,
     replay: &mut Option<Replay>,
 ) -> Result<LoadedSegment, LogOpenError> {
-    let create = false;
-    let file = disk.open(&path(number), create)?;
+    let file = disk.open(&path(number))?;
     let bytes = read_all(&*file)?;
     let segment = Segment { number, file, length: bytes.len() as u64 };
 

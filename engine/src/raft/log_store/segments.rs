@@ -51,8 +51,7 @@ pub(super) struct Segment {
 impl Segment {
     /// Creates a file of zeros under a temporary name.
     fn create(disk: &dyn Disk, number: u64, length: u64) -> io::Result<Segment> {
-        let create = true;
-        let file = disk.open(&temporary_path(number), create)?;
+        let file = disk.open_or_create(&temporary_path(number))?;
         file.set_length(0)?;
         fill_with_zeros(&*file, 0..length)?;
         Ok(Segment { number, file, length })

@@ -16,8 +16,7 @@ const KEPT_PREFIX: &str = "diverged-";
 
 /// Returns true if the data directory marks its state as diverged.
 pub(super) fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
-    let create = false;
-    match disk.open(MARKER, create) {
+    match disk.open(MARKER) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         file => file.map(|_| true),
     }
@@ -40,11 +39,10 @@ impl StateMachine {
         self.set_diverged(true);
 
         // On disk, the mark is an empty file.
-        let create = true;
         let disk = self.0.disk.clone();
         self.0
             .worker
-            .run(move || disk.open(MARKER, create).and_then(|_| disk.sync_directory(DIRECTORY)))
+            .run(move || disk.open_or_create(MARKER).and_then(|_| disk.sync_directory(DIRECTORY)))
             .await?
     }
 

@@ -86,7 +86,6 @@ impl StateMachine {
                 requests: Default::default(),
                 checkpoints: Mutex::default(),
                 has_diverged,
-                census_changes: Mutex::new(None),
                 leases: Default::default(),
                 files: AtomicU64::new(0),
                 summary: watch::Sender::new(summary),
@@ -106,6 +105,11 @@ impl StateMachine {
     pub(in crate::raft) fn applied_level(&self) -> (u64, FormatLevel) {
         let summary = self.0.summary.borrow();
         (summary.applied.unwrap_or(0), summary.level)
+    }
+
+    /// Returns the index of the log entry that last raised the format level, if any.
+    pub(in crate::raft) fn raised_at(&self) -> Option<u64> {
+        self.0.summary.borrow().raised_at
     }
 
     /// Replaces the metadata state by a snapshot. Runs on the thread that applies log entries.
@@ -147,7 +151,7 @@ impl StateMachine {
         write_pointer(&*self.0.disk, number)?;
         let applied = summary.applied;
         *self.0.state.lock() = Some(Arc::new(StateStore::new(number, store, self.0.disk.clone())));
-        self.publish(summary, None);
+        self.publish(summary);
         // Drop the digests that were kept for comparison with other nodes. They belong to the
         // replaced state.
         self.0.checkpoints.lock().clear();
@@ -273,8 +277,7 @@ fn current_snapshot(disk: &dyn Disk) -> io::Result<Option<CurrentSnapshot>> {
 /// Reads the pointer file: the number of the key-value store with the current state, or 0 if the
 /// file is missing.
 pub(in crate::raft) fn read_pointer(disk: &dyn Disk) -> io::Result<u64> {
-    let create = false;
-    let file = match disk.open(POINTER, create) {
+    let file = match disk.open(POINTER) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         file => file?,
     };
@@ -296,8 +299,7 @@ fn write_pointer(disk: &dyn Disk, number: u64) -> io::Result<()> {
     let content = codec::encode(&number);
     let checksum = crc32c(&content).to_le_bytes();
 
-    let create = true;
-    let file = disk.open(NEW_POINTER, create)?;
+    let file = disk.open_or_create(NEW_POINTER)?;
     file.set_length(0)?;
     file.write_at(0, &[IoSlice::new(&checksum), IoSlice::new(&content)])?;
     file.sync_data()?;

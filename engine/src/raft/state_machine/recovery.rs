@@ -7,7 +7,6 @@ use crate::raft::codec::{self, CodecError, LogIdForm, StoredMembershipForm};
 use crate::raft::snapshot::{SnapshotFile, StatePosition};
 use crate::raft::types::{LogEntry, LogId, Membership, StoredMembership};
 use crate::raft::view::StoreView;
-use dfs_core::format::FormatLevel;
 use dfs_core::id::History;
 use dfs_core::meta::{Changes, recovery};
 use dfs_core::model::RecoveryAdmin;
@@ -51,21 +50,6 @@ impl StateMachine {
         let state = self.current()?;
         let result = self.0.worker.run(move || store::position(&*state.store)).await?;
         Ok(result.map_err(io::Error::other)?.unwrap_or_default())
-    }
-
-    /// Raises the format level of the data directory, and then that of the state.
-    pub(in crate::raft) async fn raise_level(&self, level: FormatLevel) -> io::Result<()> {
-        let state = self.current()?;
-        let directory = self.level().clone();
-
-        let job = self.0.worker.run(move || -> io::Result<()> {
-            directory.raise(level)?;
-            let store = &*state.store;
-            let changes =
-                recovery::raise_level(&StoreView(store), level).map_err(io::Error::other)?;
-            write(store, changes)
-        });
-        job.await?
     }
 
     /// Starts a new history (generation) of the metadata after a disaster recovery.

@@ -128,8 +128,7 @@ impl StateMachine {
         let job = self.0.scope.blocking(move || -> io::Result<_> {
             // Check that the path still exists. The open handle can read a deleted file, but the
             // next start cannot.
-            let create = false;
-            disk.open(SNAPSHOT, create)?;
+            disk.open(SNAPSHOT)?;
 
             let mut reader = snapshot.reader()?;
             reader.position = page.unwrap_or(reader.position);
@@ -166,9 +165,8 @@ impl StateMachine {
 
 /// Returns the stored record, unless it is missing or damaged.
 fn read_record(disk: &dyn Disk) -> Option<ScanRecord> {
-    let create = false;
     let mut bytes = [0; 512];
-    let length = disk.open(RECORD, create).ok()?.read_at(0, &mut bytes).ok()?;
+    let length = disk.open(RECORD).ok()?.read_at(0, &mut bytes).ok()?;
 
     let (checksum, content) = bytes[..length].split_first_chunk()?;
     encoding::decode(content).ok().filter(|_| crc32c(content) == u32::from_le_bytes(*checksum))
@@ -178,8 +176,7 @@ fn write_record(disk: &dyn Disk, record: &ScanRecord) -> io::Result<()> {
     let content = encoding::encode(record);
     let checksum = crc32c(&content).to_le_bytes();
 
-    let create = true;
-    let file = disk.open(RECORD, create)?;
+    let file = disk.open_or_create(RECORD)?;
     file.write_at(0, &[IoSlice::new(&checksum), IoSlice::new(&content)])?;
     file.set_length((checksum.len() + content.len()) as u64)
 }

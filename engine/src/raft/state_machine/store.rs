@@ -6,8 +6,8 @@
 
 use super::install::store_name;
 use super::{
-    APPLIED_KEY, CurrentSnapshot, DIGEST_KEY, LOG_BYTES_KEY, MEMBERSHIP_KEY, StateStore,
-    StateSummary, codec, summarise,
+    APPLIED_KEY, CurrentSnapshot, DIGEST_KEY, LOG_BYTES_KEY, MEMBERSHIP_KEY, RAISED_AT_KEY,
+    StateStore, StateSummary, codec, summarise,
 };
 use crate::disk::Disk;
 use crate::key_value::cached::CachedStore;
@@ -49,9 +49,8 @@ impl StoreFailure {
 
     /// Returns the worst failure that an earlier process recorded in a marker file.
     fn read_marker(disk: &dyn Disk) -> io::Result<Option<StoreFailure>> {
-        let create = false;
         for failure in [StoreFailure::Damaged, StoreFailure::Unknown] {
-            match disk.open(failure.path(), create) {
+            match disk.open(failure.path()) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 file => return file.map(|_| Some(failure)),
             }
@@ -205,6 +204,9 @@ pub(super) fn fill(
     if let Some(last) = position.last {
         batch.put(APPLIED_KEY, codec::encode(&LogIdForm::from(last)));
     }
+    if let Some(index) = position.raised_at {
+        batch.put(RAISED_AT_KEY, codec::encode(&index));
+    }
     batch.put(DIGEST_KEY, codec::encode(&position.digest));
     batch.put(LOG_BYTES_KEY, codec::encode(&position.log_bytes));
     store.commit(batch, Durability::Synced).map_err(io::Error::other)?;
@@ -231,20 +233,22 @@ pub(super) fn position(view: &dyn KeyValueView) -> Result<Option<StatePosition>,
         None => StoredMembership::default(),
     };
     let log_bytes = codec::decode(&log_bytes).map_err(damaged)?;
-    let digest =
-        view.get(&DIGEST_KEY)?.map(|bytes| codec::decode(&bytes)).transpose().map_err(damaged)?;
+    let read_number = |key: &[u8]| -> Result<Option<u64>, KeyValueError> {
+        view.get(key)?.map(|bytes| codec::decode(&bytes)).transpose().map_err(damaged)
+    };
 
     Ok(Some(StatePosition {
         last: last.map(LogId::from),
         membership,
         log_bytes,
-        digest: digest.unwrap_or(0),
+        digest: read_number(&DIGEST_KEY)?.unwrap_or(0),
+        raised_at: read_number(&RAISED_AT_KEY)?,
     }))
 }
 
 /// Reads the summary of the state in a store. Returns `None` if the store is incomplete.
 fn summary(store: &dyn KeyValue) -> Result<Option<StateSummary>, KeyValueError> {
-    let Some(StatePosition { last, log_bytes, digest, .. }) = position(store)? else {
+    let Some(StatePosition { last, log_bytes, digest, raised_at, .. }) = position(store)? else {
         return Ok(None);
     };
 
@@ -258,7 +262,8 @@ fn summary(store: &dyn KeyValue) -> Result<Option<StateSummary>, KeyValueError> 
         }
     })?;
 
-    Ok(Some(StateSummary { applied: last.map(|last| last.index), log_bytes, digest, ..state }))
+    let applied = last.map(|last| last.index);
+    Ok(Some(StateSummary { applied, log_bytes, digest, raised_at, ..state }))
 }
 
 impl StateStore {
@@ -300,10 +305,9 @@ impl FailureRecorder {
         *worst = Some(failure);
         tracing::error!(%error, "the metadata store failed");
 
-        let create = true;
         let result = self
             .disk
-            .open(failure.path(), create)
+            .open_or_create(failure.path())
             .and_then(|_| self.disk.sync_directory(DIRECTORY));
         if let Err(error) = result {
             tracing::error!(

@@ -39,8 +39,13 @@ fn members() -> Membership {
 /// Returns the frames of a valid snapshot file. The first frame holds the secret.
 fn snapshot_frames() -> Vec<Frame> {
     let membership = StoredMembership::new(Some(log_id(1, 1)), members());
-    let position =
-        StatePosition { last: Some(log_id(2, APPLIED)), membership, log_bytes: 100, digest: 9 };
+    let position = StatePosition {
+        last: Some(log_id(2, APPLIED)),
+        membership,
+        log_bytes: 100,
+        digest: 9,
+        raised_at: None,
+    };
     let mut writer =
         SnapshotWriter::create(&*Machine::new().disk(), "snapshot", &position, Some(vec![3; 4]))
             .unwrap();
@@ -101,7 +106,7 @@ fn file_of(mut bytes: Vec<u8>, input: &mut Input<'_>) -> Arc<dyn DiskFile> {
         input.mutate(&mut bytes);
     }
 
-    let file = Machine::new().disk().open("file", true).unwrap();
+    let file = Machine::new().disk().open_or_create("file").unwrap();
     file.write_at(0, &[IoSlice::new(&bytes)]).unwrap();
     file
 }

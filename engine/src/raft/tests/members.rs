@@ -58,7 +58,8 @@ async fn all_disks_can_be_replaced_one_after_the_other() {
 #[tokio::test]
 async fn a_new_leader_gives_no_vote_before_its_second_check() {
     let cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
+    let leader = cluster.pinned_leader().await;
+    confirm(&cluster.nodes[&leader].raft).await;
     for (id, node) in &cluster.nodes {
         let ReplicationView { members, last_index: last } = node.raft.local.replication();
         assert_eq!(
@@ -78,7 +79,7 @@ async fn a_lost_log_is_reported_as_soon_as_its_node_is_back() {
     // Retry if the restart was too slow. After two seconds of silence the leader probes the node
     // anyway, so such an attempt proves nothing.
     for _ in 0..5 {
-        let leader = cluster.leader().await;
+        let leader = cluster.pinned_leader().await;
         let wiped_node = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
         let address = cluster.kill(wiped_node).await;
         cluster.wipe(wiped_node);
@@ -144,7 +145,7 @@ async fn nodes_that_move_to_other_addresses_stay_members() {
 
     let moved_node = cluster.leader().await;
     cluster.kill(moved_node).await;
-    cluster.start_node(moved_node, ([127, 0, 0, 1], 0).into()).await;
+    cluster.start_node(moved_node, restartable_address()).await;
     let address = cluster.nodes[&moved_node].address;
 
     cluster.write(register(2)).await;
@@ -167,7 +168,7 @@ async fn a_node_that_has_moved_names_its_new_address_before_the_log_has_it() {
     for node in &nodes {
         cluster.kill(*node).await;
     }
-    cluster.start_node(nodes[0], ([127, 0, 0, 1], 0).into()).await;
+    cluster.start_node(nodes[0], restartable_address()).await;
 
     let moved_node = &cluster.nodes[&nodes[0]];
     wait_until("the node knows the members", || moved_node.raft.state().members.len() == 3).await;
@@ -216,9 +217,9 @@ async fn a_node_with_a_damaged_log_joins_again_and_keeps_the_old_log() {
 async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
     let mut cluster = Cluster::start(3).await;
     cluster.directories.insert(NodeId(4), NodeData::empty());
-    cluster.start_node(NodeId(4), ([127, 0, 0, 1], 0).into()).await;
+    cluster.start_node(NodeId(4), restartable_address()).await;
 
-    let raft = cluster.nodes[&cluster.leader().await].raft.clone();
+    let raft = cluster.nodes[&cluster.pinned_leader().await].raft.clone();
     let new_voter = cluster.node(4).local.member();
     let address = cluster.nodes[&NodeId(4)].address;
     let engine = &raft.local.raft();
@@ -258,7 +259,7 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
 
     for id in (2..=5).map(NodeId) {
         cluster.directories.insert(id, NodeData::empty());
-        cluster.start_node(id, ([127, 0, 0, 1], 0).into()).await;
+        cluster.start_node(id, restartable_address()).await;
         let node = NodeAddress { node: id, address: cluster.nodes[&id].address };
         for tries in 1.. {
             let leader = cluster.leader().await;
@@ -274,8 +275,14 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
 
     // A node that does not respond cannot be added.
     let silent_node = NodeAddress { node: NodeId(6), address: ([127, 0, 0, 1], 1).into() };
-    let leader = cluster.leader().await;
-    assert_eq!(cluster.nodes[&leader].raft.add_member(silent_node).await, Err(Refusal::NodeSilent));
+    for tries in 1.. {
+        let leader = cluster.leader().await;
+        match cluster.nodes[&leader].raft.add_member(silent_node).await.unwrap_err() {
+            Refusal::NodeSilent => break,
+            refusal => assert!(refusal.is_retryable() && tries < 100, "{refusal}"),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 
     for id in (1..=4).map(NodeId) {
         loop {

@@ -22,7 +22,7 @@ async fn lose_entries(cluster: &mut Cluster) -> (NodeId, SocketAddr) {
     cluster.write(register(1)).await;
     cluster.wait_for_equal_states().await;
 
-    let old_leader = cluster.leader().await;
+    let old_leader = cluster.pinned_leader().await;
     let followers: Vec<NodeId> =
         cluster.nodes.keys().copied().filter(|node| *node != old_leader).collect();
     let copy = tempfile::tempdir().unwrap();
@@ -56,7 +56,7 @@ async fn expect_kept_entries(cluster: &Cluster, old_leader: NodeId) {
     })
     .await;
 
-    let leader = &cluster.nodes[&cluster.leader().await].raft;
+    let leader = &cluster.nodes[&cluster.pinned_leader().await].raft;
     wait_until("the metadata is stopped", || {
         leader.history().outdated_by == Some(NodeName::metadata(old_leader))
     })

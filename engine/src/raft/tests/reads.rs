@@ -7,22 +7,12 @@ use dfs_core::limit::METADATA_SCANS_MAX;
 use dfs_core::task::TaskName;
 use std::sync::atomic::AtomicU64;
 
-/// Waits until a leader serves reads, and returns it with the ids of its followers.
+/// Pins a leader, waits until it serves reads, and returns it with the ids of its followers.
 async fn leader_and_followers(cluster: &Cluster) -> (RaftHandle, Vec<NodeId>) {
-    within(async {
-        loop {
-            let leader = cluster.leader().await;
-            let raft = cluster.nodes[&leader].raft.clone();
-            if raft.read_index().await.is_ok() {
-                return (
-                    raft,
-                    cluster.nodes.keys().copied().filter(|node| *node != leader).collect(),
-                );
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await
+    let leader = cluster.pinned_leader().await;
+    let raft = cluster.nodes[&leader].raft.clone();
+    confirm(&raft).await;
+    (raft, cluster.nodes.keys().copied().filter(|node| *node != leader).collect())
 }
 
 /// A fake member that answers only [`ShowTerm`], so that no other reply reveals its term.

@@ -46,7 +46,8 @@ impl Cluster {
 
     /// Reads a backup from the leader, and writes it to a file.
     async fn back_up(&self, directory: &Path) -> RecoverySource {
-        let leader = self.leader().await;
+        let leader = self.pinned_leader().await;
+        confirm(&self.nodes[&leader].raft).await;
         let mut file = std::fs::File::create(directory.join("backup")).unwrap();
 
         let mut position = None;
@@ -198,8 +199,7 @@ async fn a_node_whose_recovery_was_interrupted_does_not_start() {
     let disk = DirectoryDisk::open(&directory).unwrap();
 
     // Create the marker file that an interrupted recovery leaves behind.
-    let create = true;
-    disk.open("raft/recovering", create).unwrap();
+    disk.open_or_create("raft/recovering").unwrap();
 
     let world = World::production("interrupted");
     let endpoint = cluster.endpoint(&world, Role::Metadata, "1", addresses[0]);
@@ -211,7 +211,7 @@ async fn a_node_whose_recovery_was_interrupted_does_not_start() {
 
     // After a complete recovery, the node starts.
     cluster.recover(1, RecoverySource::Own).await.unwrap();
-    cluster.start_node(NodeId(1), ([127, 0, 0, 1], 0).into()).await;
+    cluster.start_node(NodeId(1), restartable_address()).await;
     cluster.write(register(6)).await;
 }
 

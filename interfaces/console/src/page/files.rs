@@ -10,7 +10,7 @@ use crate::route::Route;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{
-    DeletedFile, DeletedPage, EntryPage, FileKind, ListEntry, RemovalReason,
+    DeletedFile, DeletedPage, EntryPage, ListEntry, ReferenceKind, RemovalReason,
 };
 use maud::{Markup, html};
 use std::time::Duration;
@@ -163,18 +163,16 @@ pub fn at_risk(context: Context<'_>) -> Markup {
 
     let rows = html! {
         @for file in &degraded.files {
-            @let label = name(&file.name);
+            @let label = name(&file.reference.name);
             @let live_replicas = file.lacking.fewest_live().unwrap_or(file.copies.into());
             tr {
                 td.wide {
-                    @let has_no_page = file.reference.as_ref().is_some_and(|reference| reference.name != file.name);
-                    @match file.kind {
-                        // Do not link older versions, multipart upload parts or deleted open files:
-                        // they have no page.
-                        _ if has_no_page => span.entry { (Icon::FILE) span { (label) } },
-                        FileKind::Named => a.entry href=(Route::file(file.name.clone())) { (Icon::FILE) (label) },
-                        FileKind::Upload => span.entry { (Icon::FILE) span { (label) " " small { "being uploaded" } } },
-                        FileKind::Removed => span.entry { (Icon::FILE) span { (label) " " small { "in the trash" } } },
+                    @match file.reference.role.kind() {
+                        ReferenceKind::File | ReferenceKind::Snapshot => a.entry href=(Route::file(file.reference.name.clone())) { (Icon::FILE) (label) },
+                        ReferenceKind::Upload => span.entry { (Icon::FILE) span { (label) " " small { "being uploaded" } } },
+                        ReferenceKind::Trash | ReferenceKind::Displaced => span.entry { (Icon::FILE) span { (label) " " small { "in the trash" } } },
+                        // These have no page to link to.
+                        ReferenceKind::OlderVersion | ReferenceKind::Part | ReferenceKind::Held => span.entry { (Icon::FILE) span { (label) (file.reference.role.suffix()) } },
                     }
                 }
                 td { (Tone::of_copies(live_replicas, file.copies).badge(format_args!("{live_replicas} of {}", file.copies))) }

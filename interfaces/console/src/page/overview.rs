@@ -123,8 +123,8 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
     let files_note = html! {
         (ByteCount(summary.file_bytes)) " in files" br;
         a href=(Route::TRASH) { (ByteCount(summary.restorable_bytes)) " in the trash" }
-        @if *summary.snapshot_bytes > 0 {
-            br; a href=(Route::SnapshotRoots) { (ByteCount(*summary.snapshot_bytes)) " in snapshots" }
+        @if summary.snapshot_bytes > 0 {
+            br; a href=(Route::SnapshotRoots) { (ByteCount(summary.snapshot_bytes)) " in snapshots" }
         }
     };
 

@@ -46,7 +46,7 @@ pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Markup {
         }
     };
     let total =
-        context.observation.report.as_ref().map(|report| ByteCount(*report.summary.snapshot_bytes));
+        context.observation.report.as_ref().map(|report| ByteCount(report.summary.snapshot_bytes));
     card(
         "Directories with snapshots",
         html! { @if let Some(total) = total { "Snapshots keep " (total) } },

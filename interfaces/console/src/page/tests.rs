@@ -7,7 +7,7 @@ use crate::usage_map::UsageMap;
 use dfs_client::ClusterNodes;
 use dfs_client::diagnosis::Diagnosis;
 use dfs_client::sample::{
-    directory_info, file_info, metadata_node, no_report, report, storage_node, summary,
+    RaftRole, directory_info, file_info, metadata_node, no_report, report, storage_node, summary,
 };
 use dfs_core::host::HostDisk;
 use dfs_core::id::{BlobNumber, ChunkIndex, NodeId, OperationId};
@@ -18,9 +18,9 @@ use dfs_core::name::FileName;
 use dfs_core::traffic::TrafficSample;
 use dfs_core::wire::metadata::GatewayInfo;
 use dfs_core::wire::metadata::{
-    Decision, DegradedFile, DegradedFiles, DeletedFile, DeletedPage, EntryPage, Event, FileKind,
-    Health, LackingChunks, ListEntry, NodeMode, Quota, QuotaAmount, QuotaInfo, RemovalReason,
-    StartKind, StorageLoad, StorageNodeInfo, Usage,
+    BlobReference, Decision, DegradedFile, DegradedFiles, DeletedFile, DeletedPage, EntryPage,
+    Event, Health, LackingChunks, ListEntry, NodeMode, Quota, QuotaAmount, QuotaInfo, ReferenceId,
+    ReferenceRole, RemovalReason, StartKind, StorageLoad, StorageNodeInfo, Usage,
 };
 use dfs_core::wire::metadata::{RootInfo, SnapshotAuthor, SnapshotInfo};
 use rustix::time::{ClockId, clock_gettime};
@@ -42,8 +42,7 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
                 device: name.to_owned(),
                 fault: (node == 2).then(|| DiskFault::Fails(name.to_owned())),
             },
-        })
-        .into(),
+        }),
         health: if node % 2 == 0 { Health::Dead } else { Health::Alive },
         mode: if node == 3 { NodeMode::Draining } else { NodeMode::Active },
         load: Some(StorageLoad {
@@ -53,16 +52,16 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
         }),
         ..storage_node(node)
     });
-    let metadata = vec![metadata_node(1, true, None), metadata_node(2, false, None)];
+    let metadata =
+        vec![metadata_node(1, RaftRole::Leader, None), metadata_node(2, RaftRole::Follower, None)];
 
     let lacking = LackingChunks([1; 8]);
-    let file = DegradedFile {
+    let reference = BlobReference {
         name: FileName::new(name).unwrap(),
-        kind: FileKind::Named,
-        copies: 3,
-        lacking,
-        reference: None.into(),
+        role: ReferenceRole::File,
+        id: ReferenceId::Version(InodeId(2), CommitNumber(1)),
     };
+    let file = DegradedFile { reference, copies: 3, lacking };
 
     let address = storage_node(1).address.address;
     let start_event = |number| {
@@ -158,7 +157,7 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
         |name: &str| (Route::Node(name.parse().unwrap()), PageData::Node(Box::new(report(name))));
 
     let usage = |stored_bytes| Usage {
-        unnamed: None.into(),
+        unnamed: None,
         inode: file_info("a", 0).inode,
         files: 1,
         directories: 1,
@@ -204,9 +203,9 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
         is_held: true,
         files: 1,
         bytes: 1,
-        data_bytes: None.into(),
-        exceeds_limits: false.into(),
-        reads: None.into(),
+        data_bytes: 0,
+        exceeds_limits: false,
+        reads: None,
     };
 
     let file_pages = [

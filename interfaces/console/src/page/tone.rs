@@ -5,9 +5,11 @@ use dfs_client::diagnosis::Verdict;
 use dfs_core::health::Severity;
 use maud::{Markup, Render, html};
 use std::fmt::Display;
+use strum::IntoStaticStr;
 
 /// How much attention a state needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Tone {
     Good,
     Notice,
@@ -29,13 +31,7 @@ impl Tone {
 
     /// Returns the CSS class that sets the colours.
     pub fn class(self) -> &'static str {
-        match self {
-            Tone::Good => "good",
-            Tone::Notice => "notice",
-            Tone::Muted => "muted",
-            Tone::Warning => "warning",
-            Tone::Critical => "critical",
-        }
+        self.into()
     }
 
     pub fn icon(self) -> Icon {

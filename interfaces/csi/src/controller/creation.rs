@@ -8,7 +8,7 @@ use super::{Controller, delete_snapshot, delete_tree, signed, size_in, take_snap
 use crate::adoption::adopt;
 use crate::binding::MountOptions;
 use crate::grpc::{Code, Status};
-use crate::label::{self, LABEL_ATTRIBUTE, Label, SOURCE_ATTRIBUTE};
+use crate::label::{self, LABEL_ATTRIBUTE, SOURCE_ATTRIBUTE};
 use crate::message::{ContentSource, CreateVolume, CreatedVolume, Volume};
 use crate::volume_id::{Origin, SnapshotId, VolumeId, digest, plain_name};
 use dfs_client::{
@@ -93,9 +93,9 @@ impl Controller {
         volume.delete_drafts(&client).await?;
         volume.delete_temporary_snapshot(&client).await?;
 
-        let id = match Label::read(&info.extended) {
-            Some(label) if label.id().directory == volume.directory => label.id().clone(),
-            _ => volume.id(&client, info.inode).await?,
+        let id = match label::recorded_id(&volume.directory, &info.extended) {
+            Some(id) => id,
+            None => volume.id(&client, info.inode).await?,
         };
         tracing::info!(volume = %id, "created a volume");
         let content_source = request.volume_content_source;
@@ -236,8 +236,8 @@ impl NewVolume {
         // Record the source, so that a retried call can recognise the volume as its own.
         label::set_attribute(client, inode, SOURCE_ATTRIBUTE, self.source_id.clone().into())
             .await?;
-        let label = Label::Created(self.id(client, inode).await?);
-        label::set_attribute(client, inode, LABEL_ATTRIBUTE, label.encode()).await?;
+        let id = self.id(client, inode).await?;
+        label::set_attribute(client, inode, LABEL_ATTRIBUTE, id.to_string().into()).await?;
         label::record_quota(client, inode, self.quota).await?;
 
         tree.set_quota(draft.clone(), self.quota).await?;
@@ -279,10 +279,8 @@ impl NewVolume {
             source.find(client).await?.ok_or_else(snapshot_missing)?
         };
 
-        if let Some(quota_bytes) = self.quota.bytes.filter(|bytes| *bytes < info.bytes)
-            && let data_bytes = source.volume.snapshots(client).data_bytes(&info).await?
-            && quota_bytes < data_bytes
-        {
+        let data_bytes = info.data_bytes;
+        if self.quota.bytes.is_some_and(|quota_bytes| quota_bytes < data_bytes.min(info.bytes)) {
             let message = format_args!(
                 "the source has {} of files, so the new volume needs at least that size",
                 ByteCount(data_bytes)

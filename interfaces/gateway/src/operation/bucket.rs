@@ -4,6 +4,7 @@ use super::Operations;
 use super::acl::{AclHeaders, owner};
 use crate::context::Context;
 use crate::error;
+use dfs_client::BucketDirectory;
 use dfs_core::wire::metadata::{
     BucketChange, BucketDetails, BucketRefusal, CreateBucket, Principal, Right, Rights, Versioning,
 };
@@ -82,8 +83,8 @@ impl Operations {
         let name = &request.input.bucket;
         let bucket = context.find_bucket(name).await?.info.directory;
 
-        let keeps_directory = false;
-        if let Err(cause) = context.client().buckets().remove(bucket, keeps_directory).await {
+        if let Err(cause) = context.client().buckets().remove(bucket, BucketDirectory::Remove).await
+        {
             return Err(match context.client().buckets().explain_not_empty(bucket, &cause).await {
                 Some(explanation) => s3_error!(BucketNotEmpty, "{explanation}"),
                 None => error::of_client(cause),
@@ -101,7 +102,7 @@ impl Operations {
     ) -> S3Result<S3Response<dto::HeadBucketOutput>> {
         let context = Context::of(&request)?;
         let bucket = context.find_bucket(&request.input.bucket).await?;
-        if !bucket.rights.has(Right::List) && !*bucket.has_grant_below {
+        if !bucket.rights.has(Right::List) && !bucket.has_grant_below {
             return Err(error::of_bucket(BucketRefusal::Denied));
         }
 

@@ -4,6 +4,7 @@ use super::{Operations, condition, key};
 use crate::context::Context;
 use crate::error;
 use dfs_client::InodeId;
+use dfs_core::model::Governance;
 use dfs_core::wire::metadata::{DeleteObject, ObjectCondition, ObjectVersion};
 use s3s::dto::{self, ETagCondition, ObjectIdentifier, Timestamp};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
@@ -119,8 +120,9 @@ async fn delete_all(
     bypasses_governance: Option<bool>,
 ) -> S3Result<Vec<Deletion>> {
     let valid_objects: Vec<DeleteObject> = objects.iter().flatten().cloned().collect();
-    let results =
-        context.client().objects().delete(&valid_objects, bypasses_governance == Some(true)).await;
+    let governance =
+        if bypasses_governance == Some(true) { Governance::Bypass } else { Governance::Enforce };
+    let results = context.client().objects().delete(&valid_objects, governance).await;
     let mut results = results.map_err(error::of_client)?.into_iter();
 
     // An invalid object keeps its parse error. Each valid one takes the leader's next result.

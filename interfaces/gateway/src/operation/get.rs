@@ -26,8 +26,7 @@ impl Operations {
         let input = &request.input;
         let overrides = verbatim_overrides(&request)?;
 
-        let needs_chunk_locations = true;
-        let version = open(&context, input, needs_chunk_locations).await?;
+        let version = open(&context, input, Needs::Locations).await?;
         let selection = select(&version, input, &request.headers)?;
         let mut output = describe(&version, &selection, input);
         output.body = stream_body(&context, &input.bucket, &version, selection.span).await?;
@@ -47,7 +46,8 @@ impl Operations {
         let input = input_of_head(request.input);
 
         let needs_md5 = s3cmd::is_sender(&context, &request.headers);
-        let version = open(&context, &input, needs_md5).await?;
+        let needs = if needs_md5 { Needs::Locations } else { Needs::MetadataOnly };
+        let version = open(&context, &input, needs).await?;
         let selection = select(&version, &input, &request.headers)?;
 
         let mut output = describe(&version, &selection, &input);
@@ -111,19 +111,24 @@ fn check_overrides(context: &Context, input: &GetObjectInput) -> S3Result<()> {
     Ok(())
 }
 
+/// What a request needs to know about an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Needs {
+    /// Also the chunk locations, to read the bytes.
+    Locations,
+    /// Only the metadata.
+    MetadataOnly,
+}
+
 /// Opens the version that a request reads, and evaluates the request's conditions.
 ///
-/// If `needs_locations` is true, this also fetches the chunk locations for reading the bytes. "304
-/// Not Modified" is returned as an error.
-async fn open(
-    context: &Context,
-    input: &GetObjectInput,
-    needs_locations: bool,
-) -> S3Result<OpenedVersion> {
+/// If `needs` is `Locations`, this also fetches the chunk locations for reading the bytes. "304 Not
+/// Modified" is returned as an error.
+async fn open(context: &Context, input: &GetObjectInput, needs: Needs) -> S3Result<OpenedVersion> {
     check_overrides(context, input)?;
 
     let mut lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
-    lookup.locates = needs_locations;
+    lookup.locates = needs == Needs::Locations;
     if let Some(number) = input.part_number {
         if input.range.is_some() {
             return Err(s3_error!(

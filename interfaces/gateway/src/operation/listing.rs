@@ -38,14 +38,13 @@ impl Operations {
             .run(&context, &input.bucket, &marker, |keys| context.client().objects().list(keys))
             .await?;
 
-        let includes_owner = true;
         Ok(S3Response::new(dto::ListObjectsOutput {
             name: Some(input.bucket),
             prefix: query.prefix()?,
             marker: Some(query.encode(&marker)?),
             max_keys: Some(query.max_keys),
             is_truncated: Some(page.more),
-            contents: Some(query.objects(&page, includes_owner)?),
+            contents: Some(query.objects(&page, Owners::Included)?),
             common_prefixes: query.common_prefixes(&page)?,
             delimiter: query.delimiter()?,
             next_marker: query.encode_optional(next_page_marker(&page, |object| &object.key))?,
@@ -77,6 +76,8 @@ impl Operations {
             .run(&context, &input.bucket, &after, |keys| context.client().objects().list(keys))
             .await?;
 
+        let owners =
+            if input.fetch_owner == Some(true) { Owners::Included } else { Owners::Omitted };
         Ok(S3Response::new(dto::ListObjectsV2Output {
             name: Some(input.bucket),
             prefix: query.prefix()?,
@@ -86,7 +87,7 @@ impl Operations {
             is_truncated: Some(page.more),
             next_continuation_token: next_page_marker(&page, |object| &object.key)
                 .map(|key| URL_SAFE_NO_PAD.encode(key)),
-            contents: Some(query.objects(&page, input.fetch_owner == Some(true))?),
+            contents: Some(query.objects(&page, owners)?),
             common_prefixes: query.common_prefixes(&page)?,
             delimiter: query.delimiter()?,
             start_after: query.encode_optional(input.start_after.as_deref())?,
@@ -225,6 +226,13 @@ pub(crate) fn order_versions(response: &mut HttpResponse) {
     }
 }
 
+/// Whether a listing names each object's owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Owners {
+    Included,
+    Omitted,
+}
+
 /// The parameters that all listings have.
 struct KeyQuery {
     prefix: String,
@@ -329,12 +337,8 @@ impl KeyQuery {
     }
 
     /// Converts a page's objects into the entries of an S3 listing.
-    fn objects(
-        &self,
-        page: &KeyPage<ObjectSummary>,
-        includes_owner: bool,
-    ) -> S3Result<Vec<dto::Object>> {
-        let owner = includes_owner.then_some(page.owner.as_str());
+    fn objects(&self, page: &KeyPage<ObjectSummary>, owners: Owners) -> S3Result<Vec<dto::Object>> {
+        let owner = (owners == Owners::Included).then_some(page.owner.as_str());
         items(page).map(|summary| self.object(summary, owner)).collect()
     }
 

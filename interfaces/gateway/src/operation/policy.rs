@@ -7,6 +7,7 @@ mod document;
 
 use super::Operations;
 use crate::context::Context;
+use crate::operation::policy::document::BucketKind;
 use dfs_core::wire::metadata::{
     ANONYMOUS, BucketChange, BucketPolicy, EVERYONE, Principal, Versioning,
 };
@@ -22,8 +23,12 @@ impl Operations {
         let bucket = context.bucket_details(&request.input.bucket).await?.info;
 
         let text = request.input.policy.clone();
-        let has_versions = bucket.versioning != Versioning::Off;
-        let grants = document::parse(&text, bucket.name.as_str(), has_versions)?;
+        let kind = if bucket.versioning != Versioning::Off {
+            BucketKind::Versioned
+        } else {
+            BucketKind::Unversioned
+        };
+        let grants = document::parse(&text, bucket.name.as_str(), kind)?;
         context
             .change_setting_of(&bucket, BucketChange::Policy(Some(BucketPolicy { text, grants })))
             .await
@@ -63,11 +68,10 @@ impl Operations {
 
         // Parse the stored policy again to get its grants. Skip the stricter validation for
         // versioned buckets, because the policy was already accepted.
-        let has_versions = false;
         let grants = details
             .settings
             .policy
-            .map(|text| document::parse(&text, bucket, has_versions))
+            .map(|text| document::parse(&text, bucket, BucketKind::Unversioned))
             .transpose()?;
         let mut principals =
             details.acl.keys().chain(grants.iter().flatten().map(|grant| &grant.principal));

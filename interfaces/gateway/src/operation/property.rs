@@ -7,7 +7,7 @@ use super::acl::AclHeaders;
 use super::{acl, lock, tagging};
 use crate::context::Context;
 use crate::guard::lenient::VerbatimHeaders;
-use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
+use dfs_core::limit::OBJECT_PROPERTIES_BYTES_MAX;
 use dfs_core::wire::metadata::{
     ExtendedAttributes, HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, ObjectProperties,
 };
@@ -145,10 +145,10 @@ fn add_verbatim_headers(headers: &VerbatimHeaders, extended: &mut ExtendedAttrib
     }
 }
 
-/// Fails if the attributes exceed a file's size limit for extended attributes.
+/// Fails if the attributes exceed the size limit for an object's properties.
 pub(super) fn check_size(extended: &ExtendedAttributes) -> S3Result<()> {
-    if extended.bytes() > EXTENDED_ATTRIBUTES_BYTES_MAX {
-        let limit = EXTENDED_ATTRIBUTES_BYTES_MAX;
+    if extended.bytes() > OBJECT_PROPERTIES_BYTES_MAX {
+        let limit = OBJECT_PROPERTIES_BYTES_MAX;
         return Err(s3_error!(
             MetadataTooLarge,
             "headers, metadata and tags together must not exceed {limit} bytes"

@@ -10,13 +10,20 @@ use std::ops::RangeInclusive;
 /// The range of an `flock`, with an inclusive end as in the kernel's requests.
 pub const WHOLE_FILE: RangeInclusive<u64> = 0..=Lock::WHOLE_FILE.end - 1;
 
+/// What a lock request does if another owner holds the lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfLocked {
+    Wait,
+    Fail,
+}
+
 /// Converts the kernel's lock request. `mode` is `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
 pub fn request(
     kind: LockKind,
     owner: LockOwner,
     offsets: RangeInclusive<u64>,
     mode: i32,
-    waits: bool,
+    if_locked: IfLocked,
 ) -> LockRequest {
     let mode = match mode {
         libc::F_RDLCK => Some(LockMode::Shared),
@@ -29,7 +36,7 @@ pub fn request(
         owner: owner.0,
         mode,
         range: *offsets.start()..offsets.end().saturating_add(1),
-        waits,
+        waits: if_locked == IfLocked::Wait,
     }
 }
 

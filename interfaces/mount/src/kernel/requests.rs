@@ -3,14 +3,16 @@
 use super::reply::XattrValue;
 use super::tasks::{KernelRequests, caller_of};
 use super::{lock, set_id};
+use crate::kernel::lock::IfLocked;
+use crate::kernel::tasks::SetId;
 use crate::limit::REQUEST_BYTES_MAX;
-use crate::mount_point::{
-    FAILED_STATUS, SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE, TASKS_ATTRIBUTE, describe_tasks,
-};
+use crate::mount_point::{TASKS_ATTRIBUTE, describe_tasks};
 use crate::{
     AttributeRequest, Caller, FileSystem, HandleNumber, InodeNumber, NewTime, WriteOrigin,
 };
 use dfs_client::SpanKind;
+use dfs_client::mount_point::{FAILED_STATUS, SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE};
+use dfs_core::model::{EntryKind, IfExists};
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::ACCESS_ACL;
 use dfs_core::wire::metadata::{ExtendedChange, FileOwner, LockKind};
@@ -138,7 +140,8 @@ impl Filesystem for KernelRequests {
         let is_empty =
             mode.or(user).or(group).is_none() && size.is_none() && accessed.or(modified).is_none();
 
-        self.serve_with_process(request, clears_set_id || is_empty, reply, async move |files| {
+        let set_id = if clears_set_id || is_empty { SetId::Clear } else { SetId::Keep };
+        self.serve_with_process(request, set_id, reply, async move |files| {
             set_id::before_change(&files, inode(number)).await?;
 
             let accessed = accessed.map(new_time);
@@ -196,19 +199,15 @@ impl Filesystem for KernelRequests {
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
-        let clears_set_id = false;
-        let is_directory = false;
-        self.serve_with_process(request, clears_set_id, reply, async move |files| {
-            files.remove(inode(parent), name, is_directory).await
+        self.serve_with_process(request, SetId::Keep, reply, async move |files| {
+            files.remove(inode(parent), name, EntryKind::File).await
         });
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
-        let clears_set_id = false;
-        let is_directory = true;
-        self.serve_with_process(request, clears_set_id, reply, async move |files| {
-            files.remove(inode(parent), name, is_directory).await
+        self.serve_with_process(request, SetId::Keep, reply, async move |files| {
+            files.remove(inode(parent), name, EntryKind::Directory).await
         });
     }
 
@@ -223,8 +222,7 @@ impl Filesystem for KernelRequests {
     ) {
         let name = name.to_owned();
         let target = target.as_os_str().as_encoded_bytes().to_vec();
-        let clears_set_id = false;
-        self.serve_with_process(request, clears_set_id, reply, async move |files| {
+        self.serve_with_process(request, SetId::Keep, reply, async move |files| {
             files.make_link(inode(parent), &name, target, file_owner(owner)).await
         });
     }
@@ -238,8 +236,7 @@ impl Filesystem for KernelRequests {
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        let clears_set_id = false;
-        self.serve_with_process(request, clears_set_id, reply, async move |files| {
+        self.serve_with_process(request, SetId::Keep, reply, async move |files| {
             files.link(inode(number), inode(parent), &name).await
         });
     }
@@ -259,13 +256,13 @@ impl Filesystem for KernelRequests {
         let new_name = new_name.to_owned();
         let replaces = flags.is_empty();
 
-        let clears_set_id = false;
-        self.serve_with_process(request, clears_set_id, reply, async move |files| {
+        self.serve_with_process(request, SetId::Keep, reply, async move |files| {
             if flags == RenameFlags::RENAME_EXCHANGE {
                 files.exchange(inode(old_parent), old_name, inode(new_parent), new_name).await
             } else if replaces || flags == RenameFlags::RENAME_NOREPLACE {
+                let if_exists = if replaces { IfExists::Replace } else { IfExists::Fail };
                 files
-                    .rename(inode(old_parent), old_name, inode(new_parent), new_name, replaces)
+                    .rename(inode(old_parent), old_name, inode(new_parent), new_name, if_exists)
                     .await
             } else {
                 Err(Errno::INVAL)
@@ -324,7 +321,8 @@ impl Filesystem for KernelRequests {
         if flags.0 & libc::O_TRUNC == 0 {
             self.serve(request, reply, open);
         } else {
-            self.serve_with_process(request, clears_set_id, reply, open);
+            let set_id = if clears_set_id { SetId::Clear } else { SetId::Keep };
+            self.serve_with_process(request, set_id, reply, open);
         }
     }
 
@@ -393,8 +391,8 @@ impl Filesystem for KernelRequests {
         const PUNCH_HOLE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
 
         // The kernel has asked to clear the bits that it knows. Another machine may have set more.
-        let clears_set_id = request.uid() != Some(0);
-        self.serve_with_process(request, clears_set_id, reply, async move |files| match mode {
+        let set_id = if request.uid() == Some(0) { SetId::Keep } else { SetId::Clear };
+        self.serve_with_process(request, set_id, reply, async move |files| match mode {
             // Extend the file, although this reserves no space. If we returned an error, the C
             // library would fall back to writing a byte into each block.
             0 => files.extend(handle_number(handle), offset + length).await,
@@ -416,8 +414,8 @@ impl Filesystem for KernelRequests {
         _: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
-        let clears_set_id = request.uid() != Some(0);
-        self.serve_with_process(request, clears_set_id, reply, async move |files| {
+        let set_id = if request.uid() == Some(0) { SetId::Keep } else { SetId::Clear };
+        self.serve_with_process(request, set_id, reply, async move |files| {
             files
                 .copy_range(
                     handle_number(source),
@@ -479,11 +477,9 @@ impl Filesystem for KernelRequests {
     }
 
     fn opendir(&self, request: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        let clears_set_id = false;
-
         // Opening a directory needs the caller's process id, because a listing can start a new
         // group of removals for `undelete`.
-        self.serve_with_process(request, clears_set_id, reply, async move |files| {
+        self.serve_with_process(request, SetId::Keep, reply, async move |files| {
             files.open_directory(inode(number)).await
         });
     }
@@ -551,8 +547,7 @@ impl Filesystem for KernelRequests {
         // file's group, as chmod(2) does. The kernel leaves that to the file system.
         let sets_acl = name == ACCESS_ACL;
 
-        let clears_set_id = false;
-        self.serve_with_process(request, clears_set_id, reply, async move |files| {
+        self.serve_with_process(request, SetId::Keep, reply, async move |files| {
             if sets_acl {
                 set_id::clear_foreign_bit(&files, inode(number)).await?;
             }
@@ -565,9 +560,8 @@ impl Filesystem for KernelRequests {
         // A change without a value removes the attribute.
         let change = attribute_name(name).map(|name| ExtendedChange { name, value: None });
         let must_exist = Some(true);
-        let clears_set_id = false;
 
-        self.serve_with_process(request, clears_set_id, reply, async move |files| {
+        self.serve_with_process(request, SetId::Keep, reply, async move |files| {
             files.set_extended(inode(number), change?, must_exist).await
         });
     }
@@ -635,8 +629,7 @@ impl Filesystem for KernelRequests {
         _: u32,
         reply: ReplyLock,
     ) {
-        let waits = false;
-        let lock = lock::request(LockKind::Record, owner, first..=last, mode, waits);
+        let lock = lock::request(LockKind::Record, owner, first..=last, mode, IfLocked::Fail);
         self.serve(request, reply, async move |files| {
             files.find_conflict(handle_number(handle), lock).await
         });
@@ -655,7 +648,8 @@ impl Filesystem for KernelRequests {
         waits: bool,
         reply: ReplyEmpty,
     ) {
-        let lock = lock::request(LockKind::Record, owner, first..=last, mode, waits);
+        let if_locked = if waits { IfLocked::Wait } else { IfLocked::Fail };
+        let lock = lock::request(LockKind::Record, owner, first..=last, mode, if_locked);
         self.serve_lock(request, handle_number(handle), lock, reply);
     }
 
@@ -670,7 +664,8 @@ impl Filesystem for KernelRequests {
         waits: bool,
         reply: ReplyEmpty,
     ) {
-        let lock = lock::request(LockKind::Flock, owner, lock::WHOLE_FILE, mode, waits);
+        let if_locked = if waits { IfLocked::Wait } else { IfLocked::Fail };
+        let lock = lock::request(LockKind::Flock, owner, lock::WHOLE_FILE, mode, if_locked);
         self.serve_lock(request, handle_number(handle), lock, reply);
     }
 

@@ -1,8 +1,9 @@
 //! Mounts and unmounts a directory.
 
 use super::tasks::KernelRequests;
-use crate::mount_point::{self, MountPoint, MountStatus};
+use crate::mount_point;
 use crate::{FileSystem, InodeNumber, KernelCache, MountError, MountSettings, rescue};
+use dfs_client::mount_point::{MountPoint, MountStatus};
 use dfs_client::{Client, World};
 use dfs_core::range::FileSpan;
 use dfs_core::task::TaskName;
@@ -61,7 +62,7 @@ impl Mount {
         files.connect(cache.clone());
         let mount_point = MountPoint::find(&path);
         if let Some(mount_point) = &mount_point {
-            mount_point.raise_read_ahead();
+            mount_point::raise_read_ahead(mount_point);
         }
 
         let unmounted = Arc::new(Notify::new());

@@ -29,6 +29,13 @@ pub(super) fn caller_of(request: &Request) -> Caller {
     }
 }
 
+/// What an operation does to a file's set-user-ID and set-group-ID bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SetId {
+    Clear,
+    Keep,
+}
+
 /// Dispatches FUSE requests to the [`FileSystem`].
 pub struct KernelRequests {
     pub(super) files: FileSystem,
@@ -83,7 +90,7 @@ impl KernelRequests {
     pub(super) fn serve_with_process<T: Send, F>(
         &self,
         request: &Request,
-        clears_set_id: bool,
+        set_id: SetId,
         reply: impl Reply<T>,
         operation: impl FnOnce(FileSystem) -> F,
     ) where
@@ -93,7 +100,8 @@ impl KernelRequests {
         else {
             return;
         };
-        let caller = Caller { process, clears_set_id, ..caller_of(request) };
+        let caller =
+            Caller { process, clears_set_id: set_id == SetId::Clear, ..caller_of(request) };
 
         self.serve(request, reply, |files| operation(files.called_by(caller)));
     }
@@ -109,8 +117,7 @@ impl KernelRequests {
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
-        let clears_set_id = false;
-        self.serve_with_process(request, clears_set_id, reply, |files| {
+        self.serve_with_process(request, SetId::Keep, reply, |files| {
             operation(files.called_by(Caller { umask, ..files.caller() }))
         });
     }
@@ -129,8 +136,7 @@ impl KernelRequests {
         }
 
         let interrupt = self.interrupts.watch(request.request_id());
-        let clears_set_id = false;
-        self.serve_with_process(request, clears_set_id, reply, async move |files| {
+        self.serve_with_process(request, SetId::Keep, reply, async move |files| {
             let waits = lock.waits && lock.mode.is_some();
             tokio::select! {
                 biased;

@@ -52,7 +52,7 @@ impl InodeState {
 
         self.access = Access {
             rights: reply.rights,
-            is_read_only: *reply.is_read_only,
+            is_read_only: reply.is_read_only,
             is_sealed: reply.is_sealed || stays_sealed,
         };
     }

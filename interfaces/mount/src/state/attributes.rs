@@ -4,12 +4,12 @@ use super::InodeState;
 use crate::interface::{Attributes, FileKind, InodeNumber};
 use crate::limit::CACHE_TIME;
 use crate::ownership::Ownership;
-use dfs_client::{FileTarget, InodeId};
-use dfs_core::limit::LARGE_ATTRIBUTES_BYTES_MAX;
+use dfs_client::InodeId;
+use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, ChangeOwner, DEFAULT_ACL,
-    ExtendedAttributes, ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, ListEntry,
+    ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedAttributes,
+    ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, ListEntry, OwnerChange,
     posix_mode,
 };
 use rustix::io::Errno;
@@ -34,13 +34,13 @@ pub struct AttributeUpdate {
 }
 
 impl AttributeUpdate {
-    /// Returns the request that changes the owner, or `None` if the update needs none.
+    /// Returns the change of the owner, or `None` if the update needs none.
     ///
     /// `default` applies if the file has no owner yet.
-    pub fn owner_change(self, target: FileTarget, default: FileOwner) -> Option<ChangeOwner> {
-        let AttributeUpdate { change, user, group, needs_owner } = self;
+    pub fn owner_change(self, default: FileOwner) -> Option<OwnerChange> {
+        let AttributeUpdate { user, group, needs_owner, .. } = self;
         let changes_owner = user.or(group).is_some() || needs_owner;
-        changes_owner.then_some(ChangeOwner { target, user, group, default, change })
+        changes_owner.then_some(OwnerChange { user, group, default })
     }
 }
 
@@ -318,8 +318,8 @@ impl InodeState {
         let update =
             AttributeUpdate { needs_owner: update.needs_owner && owner.is_none(), ..update };
 
-        match update.owner_change(FileTarget::Inode(self.id), default_owner) {
-            Some(request) => request.completed(owner),
+        match update.owner_change(default_owner) {
+            Some(change) => AttributeChange { owner: Some(change.apply(owner)), ..update.change },
             None => update.change,
         }
     }
@@ -338,7 +338,7 @@ impl InodeState {
         let mut extended = self.attributes.extended.clone();
         if let Some(change) = extended_change {
             change.apply(&mut attributes, &mut extended).map_err(|_| Errno::INVAL)?;
-            if extended.bytes() > LARGE_ATTRIBUTES_BYTES_MAX {
+            if extended.bytes() > EXTENDED_ATTRIBUTES_BYTES_MAX {
                 return Err(Errno::NOSPC);
             }
         }

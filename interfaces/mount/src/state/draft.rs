@@ -13,6 +13,13 @@ use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, NewInode, posix_mod
 use rustix::io::Errno;
 use tokio::time::Instant;
 
+/// Whether another client has created a draft's name in the meantime.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DraftName {
+    Taken,
+    Free,
+}
+
 impl InodeState {
     /// Prepares a file in a versioned bucket for writing its next version, the *draft*.
     ///
@@ -42,13 +49,14 @@ impl InodeState {
     }
 
     /// Records a chmod or chown of a new, unpublished file in a versioned bucket.
-    ///
-    /// `is_name_taken` is true if another client has created the same name in the meantime.
-    pub fn handle_draft_adjusted(&mut self, is_name_taken: bool) {
+    pub fn handle_draft_adjusted(&mut self, name: DraftName) {
         // With `Changed`, the commit inherits the mode and owner of the version that it replaces.
         // With `CreatedAndAdjusted`, it keeps the ones that the program has set.
-        let origin =
-            if is_name_taken { DraftOrigin::Changed } else { DraftOrigin::CreatedAndAdjusted };
+        let origin = if name == DraftName::Taken {
+            DraftOrigin::Changed
+        } else {
+            DraftOrigin::CreatedAndAdjusted
+        };
         self.lifecycle.set_draft_origin(origin);
     }
 

@@ -135,6 +135,15 @@ impl PendingChanges {
     }
 }
 
+/// Where a write puts its bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WritePosition {
+    /// At the end of the file, as with `O_APPEND`.
+    End,
+    /// At a given offset.
+    Offset,
+}
+
 impl InodeState {
     /// Ties the pending changes to a lock session, so that the cluster refuses them if it ends.
     ///
@@ -184,9 +193,10 @@ impl InodeState {
     /// That is the case if a failed commit must be retried unchanged. Also, if other machines can
     /// change the file, appends cannot share a commit with changes at fixed offsets, because the
     /// cluster chooses an append's offset at commit time.
-    pub fn conflicts_with(&self, is_append: bool) -> bool {
+    pub fn conflicts_with(&self, position: WritePosition) -> bool {
         let has_only_appends = !self.pending.has_offsets;
-        let mixes_appends_and_offsets = self.has_new_bytes() && has_only_appends != is_append;
+        let mixes_appends_and_offsets =
+            self.has_new_bytes() && has_only_appends != (position == WritePosition::End);
         self.has_unfinished_commit() || (self.lifecycle.is_shared() && mixes_appends_and_offsets)
     }
 
@@ -266,7 +276,8 @@ impl InodeState {
         let may_be_split = fills_request || (!is_direct && range.end % PAGE_BYTES == 0);
         self.pending.store.expect_rest_of_append(is_append && may_be_split);
 
-        self.handle_write(range, bytes, is_append, time);
+        let position = if is_append { WritePosition::End } else { WritePosition::Offset };
+        self.handle_write(range, bytes, position, time);
         self.handle_author(author);
     }
 
@@ -298,13 +309,13 @@ impl InodeState {
         &mut self,
         range: Range<u64>,
         bytes: DirtyBytes,
-        is_append: bool,
+        position: WritePosition,
         now: FileTime,
     ) {
         self.pending.store.count_write(range.end - range.start);
         self.pending.dirty.write(range, bytes);
         // Unlike an append, an ordinary write must be committed at its exact offset.
-        self.pending.has_offsets |= !is_append;
+        self.pending.has_offsets |= position == WritePosition::Offset;
         self.modify(now);
     }
 

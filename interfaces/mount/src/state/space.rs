@@ -332,6 +332,8 @@ impl InodeState {
 mod tests {
     use super::*;
     use crate::dirty::DirtyBytes;
+    use crate::state::WritePosition;
+    use crate::state::tests::Creation;
     use crate::state::tests::{created, stored_file};
 
     /// Gives a file an estimate in which its quota allows this many more bytes and files.
@@ -355,8 +357,7 @@ mod tests {
         // Two stored files share a quota with 100 free bytes, and the first buffers 60 bytes.
         let mut first = with_free_space(stored_file().0, 100, 0, &ledger);
         let second = with_free_space(stored_file().0, 100, 0, &ledger);
-        let is_append = false;
-        first.handle_write(0..60, DirtyBytes::Spilled, is_append, FileTime(2));
+        first.handle_write(0..60, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
         first.reserve_space(&ledger);
 
         // Checks whether 40 and 41 more bytes fit. Both files see exactly 40 bytes left.
@@ -378,12 +379,11 @@ mod tests {
     #[test]
     fn a_new_file_needs_space_for_a_file() {
         let ledger = SpaceLedger::default();
-        let is_exclusive = false;
         let written_bytes = 0;
 
         // The quota has 100 free bytes, and allows either zero or one more file.
         assert_eq!(
-            [0, 1].map(|files| with_free_space(created(is_exclusive), 100, files, &ledger)
+            [0, 1].map(|files| with_free_space(created(Creation::Plain), 100, files, &ledger)
                 .has_space(written_bytes, &ledger)),
             [false, true]
         );

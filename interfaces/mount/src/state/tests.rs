@@ -4,6 +4,7 @@ use crate::dirty::DirtyBytes;
 use crate::interface::Caller;
 use crate::limit::{CACHE_TIME, STREAM_BYTES_MIN};
 use crate::permissions::Credentials;
+use crate::state::WritePosition;
 use dfs_client::{ChunkSize, FileName, FilePath, Revision};
 use dfs_core::id::CommitNumber;
 use dfs_core::wire::metadata::CommitMode::{Append, InPlace, Replace};
@@ -51,10 +52,17 @@ pub(super) fn stored_file() -> (InodeState, Instant) {
     (InodeState::found(&file(10, 100), now), now)
 }
 
+/// Whether a file was created with `O_EXCL`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Creation {
+    Exclusive,
+    Plain,
+}
+
 /// Returns the state of a new file, inode 9, that is not committed yet.
-pub(super) fn created(is_exclusive: bool) -> InodeState {
+pub(super) fn created(creation: Creation) -> InodeState {
     let path = FilePath::in_directory(InodeId::ROOT, name());
-    let lifecycle = Lifecycle::New(NewFile { path, is_exclusive });
+    let lifecycle = Lifecycle::New(NewFile { path, is_exclusive: creation == Creation::Exclusive });
     InodeState::new(
         InodeId(9),
         lifecycle,
@@ -116,8 +124,7 @@ fn open_asks_again_unless_its_lookup_was_taken_over() {
     assert!(state.is_confirmed(now) && !state.is_confirmed(now + CACHE_TIME));
 
     // With a pending write, the mount adopts a reply's link count, but keeps its own size of 100.
-    let is_append = false;
-    state.handle_write(0..1, DirtyBytes::Spilled, is_append, FileTime(2));
+    state.handle_write(0..1, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
     let linked = ListEntry::File(FileInfo { links: 2, ..info(11, 102) });
     assert_eq!(state.handle_found(Some(&linked), now + MOMENT), Undecided);
     assert_eq!(
@@ -141,11 +148,14 @@ fn each_kind_of_change_has_its_commit() {
 
     // Append ten bytes to a 100-byte file. Only further appends can share this commit.
     let (mut state, now) = stored_file();
-    let is_append = true;
-    state.handle_write(100..110, DirtyBytes::Spilled, is_append, FileTime(2));
+    state.handle_write(100..110, DirtyBytes::Spilled, WritePosition::End, FileTime(2));
     assert_eq!(plan(&state), Some((Some(FILE), Append, Expect::Any)));
     assert_eq!(
-        (state.plan_commit().size, state.conflicts_with(false), state.conflicts_with(true)),
+        (
+            state.plan_commit().size,
+            state.conflicts_with(WritePosition::Offset),
+            state.conflicts_with(WritePosition::End)
+        ),
         (10, true, false)
     );
 
@@ -160,8 +170,7 @@ fn each_kind_of_change_has_its_commit() {
     assert_eq!(plan(&state), Some((Some(FILE), Replace, Expect::Any)));
 
     // An empty new file must not replace what another mount has created meanwhile.
-    let is_exclusive = false;
-    let mut state = created(is_exclusive);
+    let mut state = created(Creation::Plain);
     assert_eq!(plan(&state), Some((Some(InodeId(9)), Replace, Expect::Absent)));
 
     // If the cluster refuses the reserved inode id, the commit names none.
@@ -186,7 +195,7 @@ fn every_opener_of_a_new_file_needs_permission_for_its_substitute() {
     let mut private_file = info(10, 100);
     private_file.attributes.mode = Some(0o600.into());
 
-    let mut state = created(false);
+    let mut state = created(Creation::Plain);
     state.record_opener(caller(1000), libc::O_WRONLY);
     state.record_opener(caller(1001), libc::O_RDONLY);
     assert_eq!(state.admit_substitute(&private_file, USER, credentials), Err(Errno::ACCESS));
@@ -199,13 +208,13 @@ fn every_opener_of_a_new_file_needs_permission_for_its_substitute() {
 fn a_new_file_is_redirected_to_the_one_that_has_its_name_if_its_opener_may_write_that() {
     // The opener has user and group 1000. `user`, `group` and `mode` describe the existing file.
     let conflict_with = |is_exclusive, user, group, mode: u32| {
-        let mut state = created(is_exclusive);
+        let creation = if is_exclusive { Creation::Exclusive } else { Creation::Plain };
+        let mut state = created(creation);
         let mut existing_file = info(10, 100);
         existing_file.attributes.owner = Some(FileOwner { user, group });
         existing_file.attributes.mode = Some(mode.into());
 
-        let is_append = true;
-        state.handle_write(0..10, DirtyBytes::Spilled, is_append, FileTime(2));
+        state.handle_write(0..10, DirtyBytes::Spilled, WritePosition::End, FileTime(2));
         state.record_opener(caller(1000), libc::O_WRONLY);
         state.handle_unexpected_file()?;
         state.admit_substitute(&existing_file, USER, credentials)?;
@@ -232,8 +241,7 @@ fn an_append_after_changes_of_others_drops_the_cache() {
     // between, and the kernel's pages are stale (generation 1).
     let generations = [10, 11].map(|previous| {
         let (mut state, now) = stored_file();
-        let is_append = true;
-        state.handle_write(100..110, DirtyBytes::Spilled, is_append, FileTime(2));
+        state.handle_write(100..110, DirtyBytes::Spilled, WritePosition::End, FileTime(2));
         let previous = Some(Revision { inode: FILE, commit: CommitNumber(previous) });
         state.handle_stored(
             Committed { file: info(12, 110), previous, crowded: Vec::new(), object: None },
@@ -249,8 +257,7 @@ fn an_append_after_changes_of_others_drops_the_cache() {
 fn a_write_raises_the_ctime_although_the_clock_is_behind() {
     // The file's ctime is 10, and the write happens at time 2.
     let (mut state, _) = stored_file();
-    let is_append = false;
-    state.handle_write(0..1, DirtyBytes::Spilled, is_append, FileTime(2));
+    state.handle_write(0..1, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
     assert_eq!(
         (state.shown_attributes().modified, state.shown_changed()),
         (FileTime(2), FileTime(11))
@@ -300,12 +307,11 @@ fn a_directory_shows_the_time_of_its_last_new_file() {
 #[test]
 fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     // Writes enough bytes for a streaming upload at `start`. Returns whether one would begin.
-    let is_append = false;
     let write = |state: &mut InodeState, start| {
         state.handle_write(
             start..start + STREAM_BYTES_MIN,
             DirtyBytes::Spilled,
-            is_append,
+            WritePosition::Offset,
             FileTime(2),
         );
         state.plan_stream(start + STREAM_BYTES_MIN).is_some()
@@ -350,7 +356,7 @@ fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
 
     // Writes a byte, simulates its write-back, and returns the commit's target.
     let store = |state: &mut InodeState, publishes| {
-        state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
+        state.handle_write(0..1, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
         if publishes {
             state.request_publication();
         }

@@ -8,7 +8,7 @@ use crate::error::stale_errno;
 use crate::inode::{Inode, WriteLock};
 use crate::interface::Attributes;
 use crate::permissions::ROOT_USER;
-use crate::state::{AttributeUpdate, Author, Draft, DraftOrigin, Lifecycle};
+use crate::state::{AttributeUpdate, Author, Draft, DraftName, DraftOrigin, Lifecycle};
 use dfs_client::{ClientError, FileTarget, Right, Tree};
 use dfs_core::wire::metadata::{
     ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, Change, ChangeResult, ExtendedChange,
@@ -102,16 +102,15 @@ impl Volume {
         update: AttributeUpdate,
         extended: Option<ExtendedChange>,
     ) -> Change<()> {
-        let change = match update.owner_change(target.clone(), self.ownership.stored()) {
-            // With both user and group given, the old owner is irrelevant, so a plain update is
-            // enough.
-            Some(request) if update.user.is_some() && update.group.is_some() => {
-                request.completed(None)
+        let mut request = SetAttributes { target, change: update.change, owner: None, extended };
+        match update.owner_change(self.ownership.stored()) {
+            // With both user and group given, the old owner is irrelevant.
+            Some(owner) if update.user.is_some() && update.group.is_some() => {
+                request.change.owner = Some(owner.apply(None));
             }
-            Some(request) => return Change::ChangeOwner(request),
-            None => update.change,
-        };
-        Change::SetAttributes(SetAttributes { target, change, extended })
+            owner => request.owner = owner,
+        }
+        Change::SetAttributes(request)
     }
 
     /// Applies a chmod or chown of a draft (unpublished version) to the version that it replaces.
@@ -143,8 +142,7 @@ impl Volume {
         let entry = self.client.tree().find(path).await.map_err(stale_errno)?;
         let Some(ListEntry::File(version)) = entry else {
             if origin != DraftOrigin::Changed {
-                let is_name_taken = false;
-                inode.state.lock().handle_draft_adjusted(is_name_taken);
+                inode.state.lock().handle_draft_adjusted(DraftName::Free);
             }
             return Ok(None);
         };
@@ -154,8 +152,7 @@ impl Volume {
         if user.is_some_and(|user| user != ROOT_USER && user != owner.user) {
             return Err(Errno::PERM);
         }
-        let is_name_taken = true;
-        inode.state.lock().handle_draft_adjusted(is_name_taken);
+        inode.state.lock().handle_draft_adjusted(DraftName::Taken);
 
         let target = FileTarget::Inode(version.inode);
         let change = AttributeChange { mode, clears_set_id, ..AttributeChange::default() };
@@ -240,7 +237,7 @@ impl Volume {
         let requester =
             Requester { subqueue: self.subqueue_for(inode, requester.subqueue), ..requester };
         let entry = match self.defer(change.clone(), vec![Arc::clone(inode)], requester).await {
-            Some(ChangeResult::SetAttributes(entry) | ChangeResult::ChangeOwner(entry)) => entry,
+            Some(ChangeResult::SetAttributes(entry)) => entry,
             _ => send_update(&self.tree_for(requester)?, change).await.map_err(stale_errno)?,
         };
         inode.state.lock().handle_updated(update, &entry, Instant::now());
@@ -251,10 +248,7 @@ impl Volume {
 /// Sends a change from [`Volume::plan_update`] to the cluster.
 async fn send_update(tree: &Tree, change: Change<()>) -> Result<ListEntry, ClientError> {
     match change {
-        Change::SetAttributes(SetAttributes { target, change, extended }) => {
-            tree.set_attributes(target, change, extended).await
-        }
-        Change::ChangeOwner(request) => tree.change_owner(request).await,
+        Change::SetAttributes(request) => tree.update(request).await,
         _ => unreachable!("an update changes only attributes"),
     }
 }

@@ -269,7 +269,7 @@ impl Volume {
         let OpenedEntry { entry, rights, is_sealed, is_read_only, locations } =
             self.request_name(name).await?;
         if let Some(ListEntry::File(file)) = &entry {
-            self.read_cache.add_locations(&self.client, file, locations);
+            self.client.cache_locations(&self.read_cache, file, locations);
         }
 
         Ok(FoundEntry { entry, rights, is_sealed, is_read_only })

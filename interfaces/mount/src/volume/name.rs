@@ -5,6 +5,7 @@ use crate::error::{errno, stale_errno};
 use crate::inode::{Inode, WriteLock};
 use crate::names::EntryName;
 use dfs_client::{ClientError, FileTarget};
+use dfs_core::model::{EntryKind, IfExists, IfNotEmpty};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     BucketRefusal, Change, ChangeResult, DeleteFile, ExchangeNames, FileAttributes, ListEntry,
@@ -70,9 +71,8 @@ impl Volume {
             inode.state.lock().check_losses(known_losses)?;
         }
 
-        let replaces = false;
         let tree = self.tree_for(requester)?;
-        let outcome = tree.link(id, name.path()?, replaces).await;
+        let outcome = tree.link(id, name.path()?, IfExists::Fail).await;
         self.handle_relinked(inode);
 
         let entry = outcome.map_err(stale_errno)?;
@@ -112,7 +112,7 @@ impl Volume {
         self: &Arc<Self>,
         parent: &Inode,
         name: &OsStr,
-        is_directory: bool,
+        kind: EntryKind,
         requester: Requester,
     ) -> Result<(), Errno> {
         let name = EntryName::new(parent.id, name);
@@ -126,7 +126,7 @@ impl Volume {
             self.remove_draft(&inode, parent, name, &self.tree_for(requester)?).await?;
         } else if inode.is_local() {
             self.live.unlink_new_file(&inode, parent, &name, self.now());
-        } else if !is_directory {
+        } else if kind == EntryKind::File {
             self.remove_file(&inode, name, requester).await?;
         } else if self.live.new_files(inode.id).is_empty() {
             self.remove_directory(&inode, name, requester).await?;
@@ -170,14 +170,12 @@ impl Volume {
     ) -> Result<(), Errno> {
         let path = name.path()?;
         let expected = Some(inode.cluster_id());
-        // Remove the directory now, instead of marking it to vanish once it is empty.
-        let when_empty = false;
 
-        let change =
-            Change::RemoveDirectory(RemoveDirectory { path: path.clone(), when_empty, expected });
+        let removal = RemoveDirectory { path: path.clone(), when_empty: false, expected };
+        let change = Change::RemoveDirectory(removal);
         if self.defer(change, vec![Arc::clone(inode)], requester).await.is_none() {
             let tree = self.tree_for(requester)?;
-            tree.remove_directory(path, when_empty, expected).await.map_err(stale_errno)?;
+            tree.remove_directory(path, IfNotEmpty::Fail, expected).await.map_err(stale_errno)?;
         }
 
         inode.state.lock().handle_unlinked(Instant::now());

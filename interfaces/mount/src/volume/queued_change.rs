@@ -245,7 +245,7 @@ impl Volume {
             Change::MoveName(request) => {
                 format!("rename {} -> {}", show(&request.from), show(&request.to))
             }
-            Change::SetAttributes(_) | Change::ChangeOwner(_) => {
+            Change::SetAttributes(_) => {
                 format!("set the attributes of {}", file?)
             }
         })
@@ -327,6 +327,6 @@ fn changed_directories(change: &Change<()>) -> Vec<InodeId> {
         Change::DeleteFile(request) => vec![request.path.start],
         Change::RemoveDirectory(request) => vec![request.path.start],
         Change::MoveName(request) => vec![request.from.start, request.to.start],
-        Change::SetAttributes(_) | Change::ChangeOwner(_) => Vec::new(),
+        Change::SetAttributes(_) => Vec::new(),
     }
 }

@@ -298,7 +298,7 @@ impl Volume {
         } else {
             span.end()
         };
-        let bytes = cache.read(&self.client, &base, (span.offset..end).into()).await?;
+        let bytes = self.client.read_cached(cache, &base, (span.offset..end).into()).await?;
         Ok(bytes.slice(..span.length as usize))
     }
 

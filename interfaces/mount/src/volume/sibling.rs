@@ -23,7 +23,7 @@ impl Volume {
         let name = name.as_bytes();
 
         let siblings = || self.without_read_files(self.window_after(directory, name));
-        self.read_cache.locate_with_siblings(&self.client, file, siblings).await?;
+        self.client.locate_with_siblings(&self.read_cache, file, siblings).await?;
 
         let previous_name = self.directory_reads.lock().handle_read(directory, name);
         if let Some(previous_name) = previous_name
@@ -34,7 +34,7 @@ impl Volume {
             if window.iter().any(|sibling| sibling.inode == file.inode) {
                 // `ls -l` reads symbolic links, but not the files beside them.
                 window.retain(|sibling| sibling.attributes.file_type == file.attributes.file_type);
-                self.read_cache.prefetch(&self.client, self.without_read_files(window));
+                self.client.prefetch(&self.read_cache, self.without_read_files(window));
             }
         }
         Ok(())

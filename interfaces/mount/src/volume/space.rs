@@ -208,7 +208,7 @@ impl Volume {
         };
 
         let free_amount = |kind| {
-            usage.quotas.iter().filter_map(|quota| quota.room(kind)).min().unwrap_or(u64::MAX)
+            usage.quotas.iter().filter_map(|quota| quota.remaining(kind)).min().unwrap_or(u64::MAX)
         };
         Ok(QuotaAmount {
             bytes: free_amount(QuotaKind::Bytes),

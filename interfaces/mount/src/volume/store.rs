@@ -255,7 +255,7 @@ impl Volume {
         let request = StageRequest {
             parallel: Some(parallel),
             chunk_size,
-            cache: Some(&self.read_cache),
+            cache: Some(&*self.read_cache),
             ..StageRequest::new(target)
         };
         self.unless_full(inode, Box::pin(self.client.stage(source, request))).await

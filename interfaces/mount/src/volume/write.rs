@@ -9,7 +9,7 @@ use crate::dirty::DirtyBytes;
 use crate::error::{WriteBackError, errno};
 use crate::inode::{Inode, WriteLock};
 use crate::interface::WriteOrigin;
-use crate::state::{AcceptedWrite, Author, OnFailure, Reshaping};
+use crate::state::{AcceptedWrite, Author, OnFailure, Reshaping, WritePosition};
 use crate::written_bytes::WrittenBytes;
 use dfs_core::limit::EDITED_FILE_BYTES_MAX;
 use dfs_core::wire::metadata::AttributeChange;
@@ -75,7 +75,8 @@ impl Volume {
             let start = start();
             inode.state.lock().pending().dirty().continues_at(start)
         };
-        let mut lock = self.prepare_change(inode, lock, is_append, is_in_order).await?;
+        let position = if is_append { WritePosition::End } else { WritePosition::Offset };
+        let mut lock = self.prepare_change(inode, lock, position, is_in_order).await?;
 
         // A stream must not build on a queued change, whose loss could not cancel it.
         let stream_offset = start();
@@ -177,7 +178,7 @@ impl Volume {
         self: &Arc<Self>,
         inode: &Arc<Inode>,
         lock: WriteLock,
-        is_append: bool,
+        position: WritePosition,
         is_in_order: bool,
     ) -> Result<WriteLock, Errno> {
         let is_full = inode.state.lock().pending().is_full(self.buffer.has_too_many_ranges());
@@ -186,7 +187,7 @@ impl Volume {
         let breaks_stream = lock.is_some() && !is_in_order;
         if self.is_stopping() {
             Err(self.stopping_error())
-        } else if inode.state.lock().conflicts_with(is_append) {
+        } else if inode.state.lock().conflicts_with(position) {
             self.store_early(inode, lock).await
         } else if is_full || breaks_stream {
             self.store_early(inode, lock).await.inspect(|_| self.count_dirty_ranges())
@@ -269,8 +270,7 @@ impl Volume {
                 Reshaping::Extend(_) => true,
                 Reshaping::Hole(_) => false,
             };
-            let is_append = false;
-            lock = self.prepare_change(inode, lock, is_append, keeps_all_bytes).await?;
+            lock = self.prepare_change(inode, lock, WritePosition::Offset, keeps_all_bytes).await?;
         }
 
         // Check again, because `prepare_change` may have committed the file, so that other machines

@@ -19,8 +19,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(WRITE_REPORT_INTERVAL_MS)
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failed report, and between reports to a cluster without mirrors.
 const QUIET_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause after a report to a leader of 0.2.0.
-const UPGRADE_INTERVAL: Duration = Duration::from_secs(600);
 
 impl Volume {
     /// Reports the files that are being written, once two checks in a row have found some.
@@ -53,7 +51,6 @@ impl Volume {
                         sleep(QUIET_INTERVAL).await;
                     }
                 }
-                Err(error) if error.needs_upgrade() => sleep(UPGRADE_INTERVAL).await,
                 // A new leader waits only briefly for the report.
                 Err(_) if is_listed => sleep(REPEAT_INTERVAL).await,
                 Err(_) => sleep(QUIET_INTERVAL).await,

@@ -4,7 +4,7 @@ use super::*;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::wire::chunk::{CheckCopies, CheckedCopies, CopyState, RecordedCopy};
 use dfs_core::wire::metadata::ChangeSettings;
-use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace};
+use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace, IfMissing};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -22,8 +22,8 @@ struct UnreadableFile {
 }
 
 impl Disk for UnreadableDisk {
-    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.disk.open(path, create)?;
+    fn open_with(&self, path: &str, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.disk.open_with(path, if_missing)?;
         // Reads before the offset `unreadable` fail. It is zero for all files but segments.
         let unreadable =
             if path.starts_with("segments/") { self.unreadable.clone() } else { Arc::default() };

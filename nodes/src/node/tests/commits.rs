@@ -1,7 +1,7 @@
 //! Tests the checks that the leader makes before it writes a commit to the log.
 
 use super::*;
-use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace};
+use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace, IfMissing};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,8 +12,8 @@ struct FillingDisk {
 }
 
 impl Disk for FillingDisk {
-    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        self.disk.open(path, create)
+    fn open_with(&self, path: &str, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
+        self.disk.open_with(path, if_missing)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -92,7 +92,8 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     // A forwarded request of a gateway has only a gateway's rights, and the leader checks the S3
     // access key that signed it.
     let for_gateway = |request| {
-        let signed = ServeSigned { signer: Signer::Key("unknown".parse().unwrap(), 1), request };
+        let signed =
+            ServeSigned { signer: Signer::Key("unknown".parse().unwrap(), 1), seen: None, request };
         ServeForwarded { role: Role::Gateway, key: KeyId([9; 16]), ..for_client(&signed) }
     };
     assert_eq!(

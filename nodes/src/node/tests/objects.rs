@@ -1,7 +1,10 @@
 //! Tests buckets, objects and access keys with the client library, as a gateway uses it.
 
 use super::*;
-use dfs_client::{Client, ClientError, ClientSettings, DownloadRequest, StageRequest};
+use dfs_client::{
+    BucketDirectory, Client, ClientError, ClientSettings, DownloadRequest, StageRequest,
+};
+use dfs_core::model::Governance;
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::*;
 use std::collections::BTreeSet;
@@ -232,7 +235,7 @@ async fn listings_and_deletions_span_several_requests() {
 
     let deletion = |key| DeleteObject { key, version: None, condition: ObjectCondition::default() };
     let deletions: Vec<_> = keys.into_iter().map(deletion).collect();
-    assert_eq!(objects.delete(&deletions, false).await.unwrap(), vec![Ok(None); 100]);
+    assert_eq!(objects.delete(&deletions, Governance::Enforce).await.unwrap(), vec![Ok(None); 100]);
     assert_eq!(objects.list(selection).await.unwrap().items, []);
 }
 
@@ -266,6 +269,7 @@ async fn a_refused_request_without_a_key_writes_no_log_entry() {
 }
 
 #[tokio::test]
+#[ignore = "waits half a minute; .ci/nightly runs it"]
 async fn the_leader_deletes_the_objects_that_a_lifecycle_rule_selects() {
     let mut cluster = TestCluster::new();
     let metadata = cluster.metadata_node().await;
@@ -410,7 +414,7 @@ async fn events_name_the_user_of_an_access_key() {
 
     let acl = BucketAcl::from([(Principal::Group(ANONYMOUS.to_owned()), Right::Read.into())]);
     tenant.signed.buckets().change(tenant.bucket, BucketChange::Acl(acl)).await.unwrap();
-    tenant.signed.buckets().remove(tenant.bucket, false).await.unwrap();
+    tenant.signed.buckets().remove(tenant.bucket, BucketDirectory::Remove).await.unwrap();
     tenant.admin.access_keys().export_secret().await.unwrap();
     tenant.admin.access_keys().revoke(&tenant.key.info.id).await.unwrap();
 

@@ -16,6 +16,13 @@ use tokio::time::{sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// How clients reach the gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scheme {
+    Https,
+    Http,
+}
+
 /// A gateway with one thread, whose cluster does not respond.
 struct TestGateway {
     cluster: TestCluster,
@@ -23,7 +30,7 @@ struct TestGateway {
 }
 
 impl TestGateway {
-    async fn start(uses_https: bool) -> TestGateway {
+    async fn start(scheme: Scheme) -> TestGateway {
         let cluster = TestCluster::new();
         let day = Duration::from_secs(86_400);
         let credentials = cluster
@@ -46,7 +53,7 @@ impl TestGateway {
             // No other test uses this address, so none can take the port while the server restarts.
             listen: SocketAddr::from(([127, 72, 0, 1], 0)),
             ca: write("ca.pem", cluster.authority.certificate_pem()),
-            tls: uses_https
+            tls: (scheme == Scheme::Https)
                 .then(|| TlsFiles { certificate: certificate.clone(), key: key.clone() }),
             certificate,
             key,
@@ -102,8 +109,7 @@ async fn wait_for_response(address: SocketAddr, line: &str, text: &str) {
 #[tokio::test]
 async fn a_gateway_serves_again_after_a_panic_of_its_server_or_its_client() {
     for task in [TaskName::S3Listener, TaskName::QuicEndpoint, TaskName::NameLookup] {
-        let uses_https = false;
-        let gateway = TestGateway::start(uses_https).await;
+        let gateway = TestGateway::start(Scheme::Http).await;
 
         gateway.inject_panic(task);
         if task == TaskName::NameLookup {
@@ -122,8 +128,7 @@ async fn a_gateway_serves_again_after_a_panic_of_its_server_or_its_client() {
 /// A panic in an auxiliary task restarts only that task, and not the S3 server.
 #[tokio::test]
 async fn a_gateway_restarts_its_other_tasks_without_its_server() {
-    let uses_https = true;
-    let gateway = TestGateway::start(uses_https).await;
+    let gateway = TestGateway::start(Scheme::Https).await;
 
     for (task, actor) in [
         (TaskName::HttpsReload, "CertificateReloader"),
@@ -143,8 +148,7 @@ async fn a_gateway_restarts_its_other_tasks_without_its_server() {
 
 #[tokio::test]
 async fn a_gateway_whose_server_keeps_panicking_fails_with_the_reason() {
-    let uses_https = false;
-    let gateway = TestGateway::start(uses_https).await;
+    let gateway = TestGateway::start(Scheme::Http).await;
 
     for restarts in 0..=Intensity::DEFAULT.restarts {
         gateway.wait_for_restarts("S3Server-1", restarts).await;

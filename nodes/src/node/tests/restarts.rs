@@ -3,13 +3,12 @@
 use super::*;
 use dfs_core::wire::metadata::{ActorInfo, DescribeNode};
 use dfs_engine::disk::directory::DirectoryDisk;
-use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace};
+use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace, IfMissing};
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Creating a store takes three renames: for its format level, its identity file, and that file's
-/// copy.
-const CREATION_RENAMES: u32 = 3;
+/// Creating a store takes four renames: for its format level, its identity file, and their copies.
+const CREATION_RENAMES: u32 = 4;
 
 /// A disk on which the renames that create a store succeed, and the next `failures` renames fail.
 struct FailingDisk {
@@ -26,8 +25,8 @@ impl FailingDisk {
 }
 
 impl Disk for FailingDisk {
-    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        self.directory.open(path, create)
+    fn open_with(&self, path: &str, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
+        self.directory.open_with(path, if_missing)
     }
 
     /// Lets the renames that create the store succeed, and then fails the next `self.failures`.
@@ -146,8 +145,8 @@ fn an_index_that_was_found_damaged_is_built_again() {
     assert!(open().get(&[1]).unwrap().is_some());
 
     // With this marker file, opening replaces the index by an empty one and removes the marker.
-    disk.open("INDEX-DAMAGED", true).unwrap();
+    disk.open_or_create("INDEX-DAMAGED").unwrap();
     assert!(open().get(&[1]).unwrap().is_none());
     assert_eq!(stores.names().unwrap(), ["chunks"]);
-    assert!(disk.open("INDEX-DAMAGED", false).is_err());
+    assert!(disk.open("INDEX-DAMAGED").is_err());
 }

@@ -13,6 +13,7 @@ use crate::workload::checked_user::{CHUNK_BYTES, CheckedUser, UploadMode};
 use crate::world::random::Random;
 use dfs_client::report::SpaceReport;
 use dfs_client::{ClientError, FileName};
+use dfs_core::model::NameMatch;
 use dfs_core::settings::SettingKey::{ErasureAfterMs, HostRepairDelayMs, RebalanceMibPerS};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -115,8 +116,7 @@ pub async fn write_what_fits(
     // Remove the files, so that the rest of the run need not repair and read them.
     for name in names.iter().chain(&large_files) {
         judge.delete(name).await?;
-        let whole_name = true;
-        judge.user.client().tree().purge(name, whole_name).await?;
+        judge.user.client().tree().purge(name, NameMatch::Whole).await?;
     }
     cluster.lift_space_limits();
     settings.restore().await?;

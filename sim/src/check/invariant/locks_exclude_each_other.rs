@@ -1,14 +1,11 @@
-//! No two sessions have conflicting locks, and the tables of sessions and claims agree.
+//! No two sessions have conflicting locks, and no session returns after it has ended.
 //!
-//! A claim is a session's lock or hold on a file. If a session did not list one of its claims, the
-//! claim would outlast it and block the file forever. A held file without a claim would never be
-//! freed. The check detects conflicts without using the production code.
+//! The rules for a single state are in [`claims`], which the unit tests of `dfs-core` share.
 
 use super::{Evidence, Invariant};
+use crate::check::consistency::claims;
 use crate::cluster::inspect::StateTables;
-use dfs_core::id::{InodeId, SessionId};
-use dfs_core::meta::inspect::InodePlace;
-use dfs_core::wire::metadata::{Lock, LockMode};
+use dfs_core::id::SessionId;
 use std::collections::BTreeSet;
 
 #[derive(Default)]
@@ -19,105 +16,21 @@ pub(super) struct LocksExcludeEachOther {
     next_session: Option<SessionId>,
 }
 
-fn conflict(one: &Lock, other: &Lock) -> bool {
-    let overlaps = one.range.start.max(other.range.start) < one.range.end.min(other.range.end);
-    let are_both_shared = one.mode == LockMode::Shared && other.mode == LockMode::Shared;
-    overlaps && one.kind == other.kind && !are_both_shared
-}
-
-/// Checks that no two sessions have conflicting locks. Returns the number of locks.
-fn check_locks(tables: &StateTables) -> Result<u64, String> {
-    let mut count = 0;
-    for (inode, claims) in &tables.claims {
-        let locks = || {
-            claims
-                .0
-                .iter()
-                .flat_map(|(session, locks)| locks.iter().map(move |lock| (session, lock)))
-        };
-        for (session, lock) in locks() {
-            // Compare only with lower session ids, so that each pair is checked once.
-            let rival = locks().find(|&(other_session, other_lock)| {
-                other_session < session && conflict(lock, other_lock)
-            });
-            if let Some(other) = rival {
-                return Err(format!("file {inode} has both {other:?} and {:?}", (session, lock)));
-            }
-            count += 1;
-        }
-    }
-
-    Ok(count)
-}
-
-/// Checks that files and sessions list the same claims. Returns the number of claims.
-///
-/// A claim is a session's lock or hold on a file. A *held* file has lost its last name while it was
-/// open, and must have a claim.
-fn check_claims(tables: &StateTables) -> Result<u64, String> {
-    let mut claims = BTreeSet::new();
-    for (inode, file_claims) in &tables.claims {
-        let has_unknown_session =
-            file_claims.0.keys().any(|session| !tables.sessions.contains_key(session));
-        if file_claims.0.is_empty() || has_unknown_session {
-            return Err(format!(
-                "file {inode} has {file_claims:?}, and the sessions are {:?}",
-                tables.sessions.keys()
-            ));
-        }
-        claims.extend(file_claims.0.keys().map(|session| (*session, *inode)));
-    }
-
-    if let Some((session, inode)) = claims.symmetric_difference(&tables.claimed_by).next() {
-        return Err(format!("only one of session {session} and file {inode} lists their claim"));
-    }
-
-    for (session, record) in &tables.sessions {
-        let files = claims.range((*session, InodeId(0))..=(*session, InodeId(u64::MAX))).count();
-        if files != record.files as usize {
-            return Err(format!(
-                "session {session} claims {files} files, and counts {}",
-                record.files
-            ));
-        }
-    }
-
-    let mut held_files =
-        tables.inodes.iter().filter(|(_, record)| matches!(record.place, InodePlace::Held(_)));
-    match held_files.find(|(inode, _)| !tables.claims.contains_key(inode)) {
-        Some((inode, _)) => Err(format!("file {inode} is held, and no session claims it")),
-        None => Ok(claims.len() as u64),
-    }
-}
-
 impl LocksExcludeEachOther {
-    /// Checks the session counter, and that no ended session reappears.
+    /// Checks that no ended session reappears.
     ///
     /// Returns the number of sessions.
     fn check_sessions(&mut self, tables: &StateTables) -> Result<u64, String> {
-        let count = tables.sessions.len() as u64;
-        if count != tables.counters.sessions {
-            return Err(format!(
-                "there are {count} sessions, and {} are counted",
-                tables.counters.sessions
-            ));
-        }
-
-        if let Some(session) =
-            tables.expired_sessions.iter().find(|session| tables.sessions.contains_key(session))
-        {
-            return Err(format!("session {session} is both active and expired"));
-        }
-
         // A session that is new since the last check must have an id that was assigned since then.
         let next_id = tables.counters.next_session;
         let new_ids = self.next_session.replace(next_id).unwrap_or(SessionId(0))..next_id;
-        let sessions = tables.sessions.keys().chain(&tables.expired_sessions).copied().collect();
+        let sessions =
+            tables.sessions.keys().chain(tables.expired_sessions.keys()).copied().collect();
         let old_sessions = std::mem::replace(&mut self.sessions, sessions);
 
         match self.sessions.difference(&old_sessions).find(|session| !new_ids.contains(session)) {
             Some(session) => Err(format!("session {session} is new, but new ids are {new_ids:?}")),
-            None => Ok(count),
+            None => Ok(tables.sessions.len() as u64),
         }
     }
 }
@@ -129,9 +42,7 @@ impl Invariant for LocksExcludeEachOther {
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
-        Ok(self.check_sessions(&state.tables)?
-            + check_claims(&state.tables)?
-            + check_locks(&state.tables)?)
+        Ok(self.check_sessions(&state.tables)? + claims::check(&state.tables)?)
     }
 }
 
@@ -141,10 +52,11 @@ mod tests {
     use super::super::tests::state::{DELETED, FILE};
     use super::*;
     use dfs_core::limit::SESSION_SLOTS;
-    use dfs_core::meta::inspect::SessionRecord;
+    use dfs_core::meta::inspect::{InodePlace, SessionRecord};
     use dfs_core::time::FileTime;
     use dfs_core::wire::metadata::LockKind::{self, Flock, Record};
     use dfs_core::wire::metadata::LockMode::{Exclusive, Shared};
+    use dfs_core::wire::metadata::{Lock, LockMode};
     use std::ops::Range;
 
     /// Opens a session that has one lock on [`FILE`].
@@ -198,6 +110,8 @@ mod tests {
         // inconsistent.
         assert!(fails(|state| state.claims.clear()) && fails(|state| state.claimed_by.clear()));
         assert!(fails(|state| state.sessions.values_mut().for_each(|session| session.files = 0)));
+        assert!(fails(|state| state.sessions.values_mut().for_each(|session| session.locks = 2)));
+        assert!(fails(|state| state.lost_claims.insert((SessionId(2), FILE))));
         assert!(fails(|state| state.counters.sessions = 2));
         assert!(fails(|state| (state.sessions.clear(), state.counters.sessions = 0)));
         assert!(fails(|state| open(state, 1, Record, Shared, 0..10)), "an ended session returns");

@@ -44,7 +44,7 @@ impl Invariant for ParityIsBackedUp {
 
         let mut comparisons = 0;
         for (&(blob, index), group) in &state.tables.groups {
-            let Some(coding) = *group.coding else { continue };
+            let Some(coding) = group.coding else { continue };
             let absent_at =
                 self.absent_at.entry((blob, index, coding.epoch)).or_insert(self.applied);
             let Some(entry) = absent_at.take_if(|_| coding.stage == CodingStage::Coded) else {

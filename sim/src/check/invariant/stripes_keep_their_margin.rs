@@ -45,7 +45,7 @@ pub fn check_stripes(
 
     let mut comparisons = 0;
     for (&(blob, index), group) in &state.tables.groups {
-        let Some(coding) = *group.coding else { continue };
+        let Some(coding) = group.coding else { continue };
         let Some(record) = state.tables.blobs.get(&blob) else { continue };
         // Visit only the data groups of stored blobs. Parity is checked together with its data.
         if index.0 >= FIRST_PARITY_GROUP || record.length().is_none() {

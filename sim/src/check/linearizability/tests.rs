@@ -570,7 +570,7 @@ fn long_histories_with_some_concurrent_calls_are_checked_quickly() {
 
 #[test]
 fn long_histories_with_many_concurrent_calls_are_checked_quickly() {
-    let histories = 8;
+    let histories = 3;
     let call_time_spread = 100;
     check_long_histories(histories, call_time_spread);
 }

@@ -1,7 +1,7 @@
 //! Reads the Raft log and the state of a metadata node.
 
-use super::state_tables::{StateTables, TableReader};
-use super::{InspectedNode, MetadataNodeView};
+use super::state_tables::TableReader;
+use super::{InspectedNode, MetadataNodeView, StateTables};
 use crate::check::claims::QUICK_CHECKS_MISS_NOTHING;
 use crate::check::verdict::Failure;
 use dfs_core::id::ChunkId;
@@ -97,7 +97,7 @@ pub(super) fn read_state(
 
     check_delegations(&StoreView(&*store)).map_err(|error| node.unreadable(error))?;
 
-    let census_error = find_census_error(&StoreView(&*store), &StoreView(&*store));
+    let census_error = find_census_error(&StoreView(&*store));
     if let Some(detail) = census_error.map_err(|error| node.unreadable(error))? {
         return Err(Failure::correctness(QUICK_CHECKS_MISS_NOTHING, detail));
     }

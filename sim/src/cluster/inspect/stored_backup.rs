@@ -33,7 +33,7 @@ impl StoredBackup {
 
     /// Opens the backup's durable bytes, as `meta recover` would after a power cut.
     pub fn open(self, disk: &SimDisk) -> io::Result<BackupSource> {
-        let file = disk.durable_copy().mount().open(&self.path(), false)?;
+        let file = disk.durable_copy().mount().open(&self.path())?;
         Ok(BackupSource { named_last: Some(self.last), ..BackupSource::new(file) })
     }
 

@@ -170,7 +170,7 @@ async fn injected_bit_flips_are_ignored_and_other_damage_is_seen() {
     assert_eq!(read_intact_records(&fixture.node.disk.durable()).unwrap(), before);
 
     // The inspector sees damage from an ordinary write.
-    let file = fixture.node.disk.mount().open("segments/00000000.seg", false).unwrap();
+    let file = fixture.node.disk.mount().open("segments/00000000.seg").unwrap();
     file.write_at(position.offset + 6000, &[std::io::IoSlice::new(&[0; 10])]).unwrap();
     file.sync_data().unwrap();
     let view = fixture.inspect();

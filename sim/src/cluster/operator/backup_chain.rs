@@ -80,7 +80,7 @@ pub(super) async fn damage_chain(
 ) -> Verdict {
     let disk = cluster.machine(node)?.disk();
     let directory = disk.mount();
-    let file = directory.open(&backup.path(), false)?;
+    let file = directory.open(&backup.path())?;
     let offset = random.within(0..=file.length()? - FOOTER_BYTES - 1);
 
     let fault = match random.index(4) {

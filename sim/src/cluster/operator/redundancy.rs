@@ -128,7 +128,7 @@ pub async fn until_coded(
                 let status = admin.status().await?;
                 let detail = format!(
                     "{name} is not coded after {DONE_WITHIN:?}: {:?}; {:?}; {:?}",
-                    status.problems, *status.coding, status.repair.held_back
+                    status.problems, status.coding, status.repair.held_back
                 );
                 return Err(Failure::liveness(FILES_GET_CODED, detail).into());
             }

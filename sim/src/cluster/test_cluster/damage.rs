@@ -115,7 +115,7 @@ impl TestCluster {
         let mount = disk_copy.mount();
         match length {
             Some(length) => {
-                let file = mount.open(&path, false)?;
+                let file = mount.open(&path)?;
                 file.set_length(length)?;
                 file.sync_data()?;
             }

@@ -135,7 +135,7 @@ impl TestCluster {
     /// Flips a bit in the snapshot file of a metadata node, if it has one.
     pub(super) fn rot_snapshot(&mut self, node: NodeName) -> Verdict {
         let disk = self.machine(node)?.disk().clone();
-        let Ok(file) = disk.mount().open(SNAPSHOT_FILE, false) else { return Ok(()) };
+        let Ok(file) = disk.mount().open(SNAPSHOT_FILE) else { return Ok(()) };
 
         // Skip the first quarter of the file. It starts with the cluster's secret, which backups do
         // not read.

@@ -7,6 +7,7 @@ use super::stored_files::StoredFiles;
 use super::{CLONES_CHANGE_NOTHING, COMMANDS_CAN_BE_REPEATED};
 use crate::check::verdict::{AnyError, Failure, Tally, Verdict};
 use crate::cluster::{Cluster, User};
+use crate::scenario::machines::operator::command::MountPoint;
 use crate::world::SimWorld;
 use crate::world::disk::Crash;
 use crate::world::random::Random;
@@ -171,8 +172,7 @@ impl<'o> Operator<'o> {
         let disk = self.add(host).await?;
         self.pause(Duration::from_millis(1500)).await;
         if self.chance(300_000) {
-            let is_in_place = false;
-            self.replace(&disk, is_in_place).await.map(drop)
+            self.replace(&disk, MountPoint::New).await.map(drop)
         } else {
             self.retire(&disk).await
         }
@@ -184,8 +184,8 @@ impl<'o> Operator<'o> {
         disk.set_broken(true);
         self.pause(DEAD_AFTER).await;
 
-        let is_in_place = self.chance(500_000);
-        let was_replaced = self.replace(disk, is_in_place).await?;
+        let mount_point = if self.chance(500_000) { MountPoint::Same } else { MountPoint::New };
+        let was_replaced = self.replace(disk, mount_point).await?;
         if !was_replaced {
             disk.set_broken(false);
         }
@@ -293,8 +293,7 @@ impl<'o> Operator<'o> {
 
         disk.set_broken(self.chance(500_000));
         if self.chance(300_000) {
-            let is_in_place = false;
-            self.replace(&disk, is_in_place).await.map(drop)
+            self.replace(&disk, MountPoint::New).await.map(drop)
         } else {
             self.remove(&disk).await
         }

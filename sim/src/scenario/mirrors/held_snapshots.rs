@@ -5,7 +5,7 @@ use super::{CATCHES_UP, run_round, tree};
 use crate::check::verdict::{Failure, Verdict};
 use crate::scenario::alive_tasks;
 use crate::world::SimWorld;
-use dfs_client::{RoundLimits, TargetOptions};
+use dfs_client::{RoundLimits, SourceVersions, TargetOptions};
 use dfs_core::limit::HELD_MIRROR_SNAPSHOTS_MAX;
 use dfs_core::wire::metadata::{MirrorRefusal, SnapshotAction};
 
@@ -42,8 +42,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 
     // A resync needs one more snapshot, which the source must refuse.
     let new_source = None;
-    let accepts_versions = false;
-    target.mirrors().resync(new_source, accepts_versions).await?;
+    target.mirrors().resync(new_source, SourceVersions::Refuse).await?;
     let outcome = round().await.map_err(|error| error.to_string());
     if !outcome
         .as_ref()

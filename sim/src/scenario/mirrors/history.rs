@@ -9,7 +9,7 @@ use super::{EQUALS_SOURCE, MirrorOperator, rights, run_round};
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::world::random::Random;
 use bytes::Bytes;
-use dfs_client::{FileName, Replace, TargetOptions, UploadRequest};
+use dfs_client::{FileName, Promotion, Replace, TargetOptions, UploadRequest};
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
     BucketChange, CreateBucket, KeyItem, KeySelection, Locking, MirrorChange, RetentionMode,
@@ -88,8 +88,7 @@ impl MirrorOperator<'_> {
         Box::pin(self.move_bucket(&second, &first, prepares)).await?;
 
         // End the role of the demoted site.
-        let is_forced = true;
-        second.mirrors().promote(is_forced).await?;
+        second.mirrors().promote(Promotion::Forced).await?;
         for site in [first, second] {
             if site.mirrors().show().await?.mirror.is_some() {
                 site.mirrors().remove().await?;
@@ -137,7 +136,7 @@ impl MirrorOperator<'_> {
 async fn create_bucket(site: &Site, name: &str, has_locking: bool) -> Verdict {
     let client = site.admin();
     let settings = UserSettings { lock_days: 1, ..UserSettings::default() };
-    client.users().set_up(name, None, settings).await?;
+    client.users().add_with_settings(name, None, settings).await?;
 
     let request = CreateBucket {
         name: name.parse()?,

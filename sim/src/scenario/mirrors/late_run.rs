@@ -9,7 +9,8 @@ use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::scenario::alive_tasks;
 use crate::world::SimWorld;
 use dfs_client::{
-    Client, MirrorError, MirrorRunner, Mirrors, RoundLimits, RoundProgress, TargetOptions,
+    Client, MirrorError, MirrorJob, MirrorRunner, Mirrors, RoundLimits, RoundProgress,
+    TargetOptions,
 };
 use std::future::poll_fn;
 use std::task::Poll;
@@ -83,8 +84,7 @@ async fn overtake_promotion(direction: &Direction<'_>, steps: u32) -> Result<boo
     let last_round = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
         mirrors.run_last_round(source, RoundLimits::default(), progress).await
     };
-    let is_verification = false;
-    let mut promotion = Box::pin(runner.take_over(is_verification, &|_progress| (), last_round));
+    let mut promotion = Box::pin(runner.take_over(MirrorJob::Update, &|_progress| (), last_round));
 
     // Poll the promotion at most `steps` times. `None` means that it has not finished.
     let mut steps_left = steps;

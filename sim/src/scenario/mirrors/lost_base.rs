@@ -8,7 +8,7 @@ use super::{SHOWS_FAULTS, run_round, tree};
 use crate::check::verdict::{Failure, Verdict};
 use crate::scenario::alive_tasks;
 use crate::world::SimWorld;
-use dfs_client::{MirrorError, RoundLimits, TargetOptions};
+use dfs_client::{MirrorError, RoundLimits, SourceVersions, TargetOptions};
 use dfs_core::wire::metadata::SnapshotAction;
 
 /// Checks that a mirror stops if the source loses the last common snapshot, until a resync.
@@ -51,8 +51,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 
     // A resync compares the full trees, so it needs no common snapshot.
     let new_source = None;
-    let accepts_versions = false;
-    target.mirrors().resync(new_source, accepts_versions).await?;
+    target.mirrors().resync(new_source, SourceVersions::Refuse).await?;
     round().await?;
     world.tally().checked(SHOWS_FAULTS, 1);
 

@@ -4,7 +4,7 @@ use super::site::{Direction, ROOT, Site};
 use super::tree::{self, name};
 use super::{EQUALS_SOURCE, run_round};
 use crate::check::verdict::{Failure, Verdict};
-use dfs_client::RoundLimits;
+use dfs_client::{Promotion, RoundLimits, SourceVersions};
 use dfs_core::wire::metadata::{MoveName, Principal, Quota, Right};
 
 /// The quota of the directory whose file is called `marked`.
@@ -33,8 +33,7 @@ pub async fn check(direction: &Direction<'_>) -> Verdict {
     require_marked(target, "two/team").await?;
 
     swap(source).await?;
-    let accepts_versions = false;
-    target.mirrors().resync(None, accepts_versions).await?;
+    target.mirrors().resync(None, SourceVersions::Refuse).await?;
     round().await?;
     require_marked(target, "one/team").await?;
 
@@ -46,8 +45,7 @@ pub async fn check(direction: &Direction<'_>) -> Verdict {
         return Err(format!("the round in {ROOT} did not stop at its end").into());
     }
 
-    let is_forced = true;
-    target.mirrors().promote(is_forced).await?;
+    target.mirrors().promote(Promotion::Forced).await?;
     require_marked(target, "one/team").await?;
     require_marked(target, "gone").await
 }

@@ -11,8 +11,8 @@ use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::operator::{read_backup, replace_metadata};
 use crate::workload::checked_user::CheckedUser;
 use dfs_client::{
-    Client, ClientError, ComparedBytes, FileName, MirrorError, Mirrors, RoundProgress,
-    TargetOptions,
+    Client, ClientError, ComparedBytes, FileName, MirrorError, MirrorJob, Mirrors, Promotion,
+    RoundProgress, TargetOptions,
 };
 use dfs_core::health::ProblemKind;
 use dfs_core::id::Revision;
@@ -32,6 +32,13 @@ pub const ONE_SITE_WRITES: &str = "one-site-writes";
 enum Side {
     Source,
     Target,
+}
+
+/// Whether the sites may have diverged before a failback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sites {
+    MayDiffer,
+    MustAgree,
 }
 
 impl MirrorOperator<'_> {
@@ -120,8 +127,7 @@ impl MirrorOperator<'_> {
     /// Switches the sites as planned, and lets the old source follow the new one.
     async fn reverse(&mut self) -> Verdict {
         Box::pin(self.switch()).await?;
-        let may_differ = false;
-        Box::pin(self.fail_back(may_differ)).await
+        Box::pin(self.fail_back(Sites::MustAgree)).await
     }
 
     /// Makes a random number of random changes at `site`.
@@ -172,8 +178,7 @@ impl MirrorOperator<'_> {
         let delay = self.link.delay * self.random.within(0..=40) as u32;
         let promote = async {
             sleep(delay).await;
-            let is_forced = true;
-            Box::pin(target.mirrors().promote(is_forced)).await
+            Box::pin(target.mirrors().promote(Promotion::Forced)).await
         };
         let (promotion, _) =
             tokio::join!(biased; promote, run_round(&self.direction, 2, self.limits));
@@ -187,16 +192,15 @@ impl MirrorOperator<'_> {
 
         self.write_some(target).await;
         self.write_some(source).await;
-        let may_differ = true;
-        self.fail_back(may_differ).await
+        self.fail_back(Sites::MayDiffer).await
     }
 
     /// Reverses the mirror, so that the old source becomes the target.
     ///
     /// If the old source has changes that the other site lacks, this must be refused until the
-    /// option `keep` saves them in a snapshot. Such a refusal is an error unless `may_differ` is
-    /// set.
-    async fn fail_back(&mut self, may_differ: bool) -> Verdict {
+    /// option `keep` saves them in a snapshot. Such a refusal is an error unless `sites` is
+    /// `MayDiffer`.
+    async fn fail_back(&mut self, sites: Sites) -> Verdict {
         let new_source = self.direction.target;
         let new_target = self.direction.source;
         let old_contents = Contents::of(new_target, None).await?;
@@ -232,7 +236,7 @@ impl MirrorOperator<'_> {
                     | MirrorError::Local(ClientError::Refused(Refusal::Mirror(_)))
             )
         );
-        if !may_differ || !is_refusal {
+        if sites == Sites::MustAgree || !is_refusal {
             return Err(error);
         }
 
@@ -403,8 +407,7 @@ impl MirrorOperator<'_> {
         self.write_some(self.direction.target).await;
 
         // Reverse the mirror. The recovered site's tree may differ from the last common snapshot.
-        let may_differ = true;
-        self.fail_back(may_differ).await
+        self.fail_back(Sites::MayDiffer).await
     }
 
     /// Tests verification on an intact mirror, and then on a corrupted one.
@@ -421,8 +424,8 @@ impl MirrorOperator<'_> {
         };
         let runner =
             dfs_client::MirrorRunner::new(target.admin(), target.root, "administrator", &connect);
-        let is_verification = true;
-        let report = Box::pin(runner.take_over(is_verification, &|_progress| (), verify)).await?;
+        let report =
+            Box::pin(runner.take_over(MirrorJob::Verification, &|_progress| (), verify)).await?;
         if report.differences > 0 {
             return Err(Failure::correctness(EQUALS_SOURCE, format!("{report:?}")).into());
         }

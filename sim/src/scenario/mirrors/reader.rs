@@ -29,7 +29,7 @@ pub async fn check(direction: &Direction<'_>) -> Verdict {
     replace_file(2).await?;
     sleep(Duration::from_millis(2 * SNAPSHOT_KEEP_ALIVE_MS)).await;
     let snapshots = target.snapshots().list().await?;
-    let reads = snapshots.iter().find(|info| info.number == number).and_then(|info| *info.reads);
+    let reads = snapshots.iter().find(|info| info.number == number).and_then(|info| info.reads);
     if reads.is_none_or(|reads| Some(reads.read_at) <= reads.replaced_at) {
         return Err(format!("an open file does not keep its checkpoint: {reads:?}").into());
     }

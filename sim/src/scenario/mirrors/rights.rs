@@ -34,8 +34,8 @@ impl TreeRights {
         for user in client.users().list().await? {
             // A user who has left the group stays at the target, but must lose its grants.
             if user.groups.iter().any(|group| group == STAFF) {
-                rights.add(site.root, format!("{} with {:?}", user.name, *user.settings));
-                if let Some(home) = *user.home {
+                rights.add(site.root, format!("{} with {:?}", user.name, user.settings));
+                if let Some(home) = user.home {
                     rights.add(home, format!("the home of {}", user.name));
                 }
             }

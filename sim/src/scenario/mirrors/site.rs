@@ -9,8 +9,8 @@ use crate::world::SimWorld;
 use crate::world::clock::SimWallClock;
 use crate::world::network::Link;
 use dfs_client::{
-    Client, ClientError, ClientSettings, FileName, Identity, InodeId, Mirrors, RoundLimits,
-    RoundProgress, Snapshots, TargetOptions, World,
+    Client, ClientError, ClientSettings, FileName, Identity, InodeId, Mirrors, Promotion,
+    RoundLimits, RoundProgress, Snapshots, TargetOptions, World,
 };
 use dfs_core::id::History;
 use dfs_core::settings::ClusterSettings;
@@ -270,8 +270,7 @@ impl<'s> Direction<'s> {
         let mirrors = self.target.mirrors();
         Box::pin(mirrors.run_last_round(&source_client, limits, &RoundProgress::default())).await?;
 
-        let is_forced = false;
-        mirrors.promote(is_forced).await?;
+        mirrors.promote(Promotion::Checked).await?;
         Ok(())
     }
 

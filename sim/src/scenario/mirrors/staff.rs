@@ -8,7 +8,8 @@ use super::tree::{self, name};
 use crate::check::verdict::Verdict;
 use crate::workload::common_files::COLLEAGUE;
 use crate::world::random::Random;
-use dfs_client::{Client, FileName, Rights};
+use dfs_client::{Client, FileName, MembershipChange, Rights};
+use dfs_core::model::IfNotEmpty;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
     BucketChange, CreateBucket, ExchangeNames, ExtendedChange, FileOwner, Principal, Quota, Right,
@@ -108,8 +109,7 @@ pub async fn change_directory(client: &Client, random: &mut Random) -> Verdict {
 
             // The directory may be empty already.
             drop(client.tree().delete(name(&file), None).await);
-            let when_empty = false;
-            client.tree().remove_directory(name(path), when_empty, None).await?;
+            client.tree().remove_directory(name(path), IfNotEmpty::Fail, None).await?;
         }
         4 if is_volume => drop(snapshots.create(&format!("backup-{}", random.index(2))).await?),
         _ => tree::put(client, &file, random.number().to_string().into()).await?,
@@ -147,10 +147,9 @@ async fn add_user(client: &Client, home: &str, random: &mut Random) -> Verdict {
         quota: ample_quota(random),
         ..UserSettings::default()
     };
-    client.users().set_up(&user, Some(name(home)), settings).await?;
+    client.users().add_with_settings(&user, Some(name(home)), settings).await?;
 
-    let is_member = true;
-    client.users().set_membership(STAFF, &[user], is_member).await?;
+    client.users().set_membership(STAFF, &[user], MembershipChange::Add).await?;
     Ok(())
 }
 

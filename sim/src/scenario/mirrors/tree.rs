@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dfs_client::{Client, ClientError, FileName, Replace, UploadRequest};
 use dfs_core::checksum::Digest;
 use dfs_core::id::{InodeId, Revision};
+use dfs_core::model::{IfExists, IfNotEmpty};
 use dfs_core::name::NameBytes;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
@@ -195,7 +196,7 @@ pub async fn change_at_random(client: &Client, random: &mut Random) -> Result<()
             let change = AttributeChange { mode, owner, ..Default::default() };
             tree.set_attributes(path, change, Some(extended)).await.map(drop)
         }
-        (9 | 10, Ok(file)) => tree.link(file.inode, to, true).await.map(drop),
+        (9 | 10, Ok(file)) => tree.link(file.inode, to, IfExists::Replace).await.map(drop),
         (11..=13, Ok(file))
             if file.attributes.file_type == FileType::Regular && !content.is_empty() =>
         {
@@ -216,6 +217,7 @@ pub async fn change_at_random(client: &Client, random: &mut Random) -> Result<()
                 .await
                 .map(drop)
         }
-        (choice, Err(_)) => tree.remove_directory(path, choice == 14, None).await,
+        (14, Err(_)) => tree.remove_directory(path, IfNotEmpty::Defer, None).await,
+        (_, Err(_)) => tree.remove_directory(path, IfNotEmpty::Fail, None).await,
     }
 }

@@ -14,7 +14,9 @@ use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::test_cluster::TestCluster;
 use crate::cluster::{Member, NodeName};
 use crate::scenario::scripted::space;
-use crate::workload::checked_user::{CHUNK_BYTES, CheckedUser, DetectionWindows, UploadMode};
+use crate::workload::checked_user::{
+    CHUNK_BYTES, CheckedUser, DetectionWindows, OpenBy, UploadMode,
+};
 use crate::workload::sleeper::Sleeper;
 use crate::workload::snapshots;
 use async_trait::async_trait;
@@ -184,8 +186,7 @@ async fn probe(run: &mut Run<'_>) -> Verdict {
         return Err(Failure::liveness(WORKS_AFTER_FAULTS, detail).into());
     }
 
-    let by_id = false;
-    let read = run.judge.read(&name, by_id).await?;
+    let read = run.judge.read(&name, OpenBy::Name).await?;
     if !matches!(read.outcome, Outcome::Found(_)) {
         let detail = format!("{name} cannot be read: {}", read.message);
         return Err(Failure::liveness(WORKS_AFTER_FAULTS, detail).into());

@@ -4,6 +4,7 @@
 
 use super::participant::{FaultsOver, Participant, Run, Workload};
 use crate::check::verdict::{AnyError, Verdict};
+use crate::workload::Faults;
 use crate::workload::mount::{LockHabit, LockedCounters, lock_in_streaks};
 use crate::world::random::Random;
 use async_trait::async_trait;
@@ -17,8 +18,8 @@ pub(super) async fn start<'w>(
     run: &Run<'w>,
     mut random: Random,
 ) -> Result<CachedLocks<'w>, AnyError> {
-    let expects_faults = true;
-    let counters = LockedCounters::start(&run.admins(), LockHabit::Streaks, expects_faults).await?;
+    let counters =
+        LockedCounters::start(&run.admins(), LockHabit::Streaks, Faults::Expected).await?;
 
     Ok(CachedLocks {
         random: random.fork(),

@@ -27,7 +27,7 @@ pub const STRIPES_ARE_SPREAD: &str = "stripes-are-spread";
 /// Name of the guarantee that `status`, `fsck` and `verify` never call a decodable stripe lost.
 pub const JUDGED_BY_MARGIN: &str = "stripes-are-judged-by-margin";
 /// Name of the guarantee that the shards of a lost host are rebuilt on the other hosts.
-pub const GETS_TEMPORARY_REPLICAS: &str = "lost-hosts-get-stand-ins";
+pub const GETS_TEMPORARY_REPLICAS: &str = "lost-hosts-get-temporary-replicas";
 
 /// Maximum time for a cluster without faults to finish all conversions and repairs.
 const SETTLES_WITHIN: Duration = Duration::from_secs(600);

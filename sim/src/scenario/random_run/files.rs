@@ -4,7 +4,9 @@ use super::participant::{Run, Workload};
 use super::plan::RunPlan;
 use crate::check::history::Outcome;
 use crate::check::verdict::Verdict;
-use crate::workload::checked_user::{CHUNK_BYTES, CheckedUser, DetectionWindows, UploadMode};
+use crate::workload::checked_user::{
+    CHUNK_BYTES, CheckedUser, DetectionWindows, OpenBy, UploadMode,
+};
 use crate::workload::common_files::ClientUser;
 use crate::workload::work_gate::WorkGate;
 use crate::world::random::Random;
@@ -131,10 +133,14 @@ async fn run_user(
                 user.read_in_halves(shared_name, Duration::from_millis(random.within(0..=3_000)))
                     .await?,
             ),
-            71..=80 => drop(user.read(shared_name, random.chance(500_000)).await?),
+            71..=80 => {
+                let open_by = if random.chance(500_000) { OpenBy::Id } else { OpenBy::Name };
+                user.read(shared_name, open_by).await?;
+            }
             81..=95 => {
                 if let Some(name) = random.pick(&own_names) {
-                    user.read(name, random.chance(500_000)).await?;
+                    let open_by = if random.chance(500_000) { OpenBy::Id } else { OpenBy::Name };
+                    user.read(name, open_by).await?;
                 }
             }
             96 => drop(user.list_level(&directory, &shared_names).await?),

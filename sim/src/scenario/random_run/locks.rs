@@ -2,6 +2,7 @@
 
 use super::participant::{Run, Workload};
 use crate::check::verdict::AnyError;
+use crate::workload::Faults;
 use crate::workload::common_files::MountUser;
 use crate::workload::mount::{LockHabit, LockedCounters};
 use crate::world::random::Random;
@@ -9,8 +10,7 @@ use crate::world::random::Random;
 pub(super) async fn start<'w>(run: &Run<'w>, mut random: Random) -> Result<Workload<'w>, AnyError> {
     let admins = run.admins();
     let files = run.files;
-    let expects_faults = true;
-    let counters = LockedCounters::start(&admins, LockHabit::Single, expects_faults).await?;
+    let counters = LockedCounters::start(&admins, LockHabit::Single, Faults::Expected).await?;
 
     Ok(Workload::new(async move |gate| {
         let common_work = files.run(MountUser::locking(admins[1]), random.fork(), gate);

@@ -3,6 +3,7 @@
 use super::feature::Feature;
 use super::participant::{Run, Workload};
 use crate::check::verdict::{AnyError, Verdict};
+use crate::workload::Faults;
 use crate::workload::common_files::MountUser;
 use crate::workload::mount::SharedTree;
 use crate::workload::work_gate::WorkGate;
@@ -16,8 +17,7 @@ const SNAPSHOT_STEP_PPM: u32 = 200_000;
 pub(super) async fn start<'w>(run: &Run<'w>, mut random: Random) -> Result<Workload<'w>, AnyError> {
     let admins = run.admins();
     let files = run.files;
-    let expects_faults = true;
-    let mut tree = SharedTree::start(&admins, expects_faults).await?;
+    let mut tree = SharedTree::start(&admins, Faults::Expected).await?;
     let snapshot_steps = run.has(Feature::Snapshots).then(|| random.fork());
 
     Ok(Workload::new(async move |gate| {

@@ -3,6 +3,7 @@
 use super::participant::{FaultsOver, Participant, Run, Workload};
 use crate::check::references;
 use crate::check::verdict::{AnyError, Verdict};
+use crate::workload::Faults;
 use crate::workload::common_files::ObjectUser;
 use crate::workload::objects::ObjectUsers;
 use crate::world::random::Random;
@@ -30,8 +31,7 @@ pub(super) async fn start<'w>(run: &Run<'w>, mut random: Random) -> Result<Objec
     let files = run.files;
     let working_users = Rc::clone(&users);
     let workload = Workload::new(async move |gate| {
-        let expects_faults = true;
-        let own_work = working_users.run(random.fork(), gate, PAUSE, expects_faults);
+        let own_work = working_users.run(random.fork(), gate, PAUSE, Faults::Expected);
         tokio::try_join!(biased; files.run(common_user, random, gate), own_work).map(drop)
     });
     Ok(Objects { users, workload })

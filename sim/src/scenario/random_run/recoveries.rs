@@ -6,7 +6,7 @@ use super::coding;
 use super::feature::Feature;
 use super::participant::{Participant, Run};
 use crate::check::verdict::Verdict;
-use crate::cluster::operator::{self, ChainMishap};
+use crate::cluster::operator::{self, ChainMishap, RecoverFrom};
 use async_trait::async_trait;
 use std::time::Duration;
 
@@ -59,7 +59,8 @@ async fn recover(run: &mut Run<'_>) -> Verdict {
             run.record_action("recovery");
             let from_backup = run.plan.shape.metadata == 1 || run.random.chance(500_000);
             let Run { cluster, judge, round, .. } = run;
-            operator::recover_older_metadata(cluster, *judge, survivor, from_backup, *round).await
+            let source = if from_backup { RecoverFrom::Backup } else { RecoverFrom::Survivor };
+            operator::recover_older_metadata(cluster, *judge, survivor, source, *round).await
         }
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("budget-full-write-back", 1, 1, full_write_back)
             .shows("With write-back, programs write 2,000 files with at most 300 log entries."),
         scripted("budget-turns", 3, 1, turns)
-            .shows("Two mounts that replace a file in turn need no more calls than in 0.2.0."),
+            .shows("Two mounts that replace a file in turn stay within a budget of calls."),
         scripted("budget-long-turns", 3, 1, long_turns)
             .shows("Delegations do not slow down two mounts whose turns are short bursts."),
         scripted("budget-hundred-readers", 3, 1, hundred_readers)

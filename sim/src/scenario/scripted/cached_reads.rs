@@ -4,6 +4,7 @@ use super::space::minutes;
 use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, PowerCut};
 use crate::scenario::stage::Nodes::{AllStorage, Leader, Storage};
+use crate::scenario::stage::Requests;
 use crate::workload::mount::Access;
 use crate::workload::mount::Call::{
     Close, List, MakeDirectory, Open, Read, ReadFile, Sync, Write, WriteFile,
@@ -39,9 +40,8 @@ async fn scattered_reads(stage: &Stage<'_>) {
     stage.wait(minutes(16)).await;
     stage.call(&mut tree, MountB, (6..12).map(read).chain([Close(2)])).await;
 
-    let is_done = true;
-    stage.expect_requests("locate_blobs", is_done, 1..=2).await;
-    stage.expect_requests("locate_groups", is_done, 0..=2).await;
+    stage.expect_requests("locate_blobs", Requests::Successful, 1..=2).await;
+    stage.expect_requests("locate_groups", Requests::Successful, 0..=2).await;
     stage.unmount(tree).await;
 }
 

@@ -60,8 +60,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("A move across grants and versioning apply at once to cached files."),
         scripted("leases-after-recovery", 1, 3, after_recovery)
             .shows("Mounts drop cached changes that a recovery has undone."),
-        scripted("leases-switched", 1, 3, switched).at_previous_level().shows(
-            "Running mounts get leases after an upgrade, and lose them when leases are turned off.",
+        scripted("leases-switched", 1, 3, switched).shows(
+            "Running mounts lose their leases when leases are turned off, and get them back.",
         ),
         scripted("lease-clock-stopped", 1, 3, clock_stopped).shows(
             "A virtual machine that was paused reads nothing stale once it has taken a lock.",
@@ -340,14 +340,10 @@ async fn after_recovery(stage: &Stage<'_>) {
     stage.change_subject(&tree, Writer::Client, &subject, PROMPTLY).await;
 }
 
-/// Leases need format level 3 and the setting. Those that exist still count after it is turned off.
+/// Leases that exist still count after the setting is turned off.
 async fn switched(stage: &Stage<'_>) {
     let tree = stage.create_hot_tree().await;
     let [subject] = stage.add_subjects(&tree, [Rename]).await;
-    stage.change_subject(&tree, Writer::Mount(Holder), &subject, PROMPTLY).await;
-    stage.expect_uncached(&tree, &subject).await;
-
-    stage.upgrade_from_previous_level().await;
     stage.warm_up(&tree, &subject).await;
 
     stage.inject(Unplug, User(1)).await;

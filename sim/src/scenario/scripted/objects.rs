@@ -9,7 +9,7 @@ const SIXTY_DAYS_MS: i64 = 60 * 24 * 3600 * 1000;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("every-door", 3, 3, every_interface)
+        scripted("every-interface", 3, 3, every_interface)
             .shows(
                 "Gateways, a mount and a client agree on each key, even if gateways or the leader \
                  crash (151, 153).",

@@ -2,6 +2,7 @@
 
 use super::{ScriptedScenario, Stage, mib, milliseconds, scripted, seconds};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, User};
+use crate::scenario::stage::Packets;
 use crate::world::network::Link;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -67,8 +68,7 @@ async fn large_packets(stage: &Stage<'_>) {
     {
         stage.set_link(AllStorage, link).await;
         let rounds = 1;
-        let expects_large = true;
-        stage.compare_packets(name, mib(64), rounds, expects_large).await;
+        stage.compare_packets(name, mib(64), rounds, Packets::Large).await;
     }
 }
 
@@ -86,8 +86,7 @@ async fn large_packets_on_bad_links(stage: &Stage<'_>) {
         ("a firewall", firewall(), 1),
     ] {
         stage.set_link(AllStorage, link).await;
-        let expects_large = false;
-        stage.compare_packets(name, mib(32), rounds, expects_large).await;
+        stage.compare_packets(name, mib(32), rounds, Packets::Small).await;
     }
 }
 

@@ -3,6 +3,7 @@
 use super::space::minutes;
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk};
+use crate::scenario::stage::BucketKind;
 use crate::scenario::stage::Nodes::{AllStorage, Storage};
 use dfs_core::health::Problem;
 use dfs_core::settings::SettingKey;
@@ -19,19 +20,19 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             "Snapshots survive full disks. Refusals report the space that they use, and they can \
              be deleted.",
         ),
-        scripted("every-keeper-damaged", 1, 3, every_reference_damaged).shows(
+        scripted("every-reference-damaged", 1, 3, every_reference_damaged).shows(
             "`verify` and `fsck` name every kind of reference to lost data, and each can be \
              abandoned (87, 171).",
         ),
-        scripted("keepers-follow-replication", 1, 4, references_follow_replication).shows(
+        scripted("references-follow-replication", 1, 4, references_follow_replication).shows(
             "Older versions, parts and the trash follow `replication`, so they block no drain \
              (88, 96).",
         ),
-        scripted("lost-version-given-up", 1, 4, lost_version_given_up).shows(
+        scripted("lost-version-abandoned", 1, 4, lost_version_abandoned).shows(
             "A lost, locked version blocks a drain until it is abandoned. Returning replicas \
              count again (171).",
         ),
-        scripted("copies-fall-with-keeper", 1, 4, copies_fall_with_reference).shows(
+        scripted("copies-fall-with-reference", 1, 4, copies_fall_with_reference).shows(
             "Shared chunks lose their extra replicas when the file that needed them is gone (96).",
         ),
     ]
@@ -47,14 +48,14 @@ const LONG_LEASE: &[(SettingKey, u64)] = &[(SettingKey::SessionLeaseMs, 600_000)
 async fn every_reference_damaged(stage: &Stage<'_>) {
     stage.change_settings(LONG_LEASE).await;
     // Both buckets have three replicas, and only `vault` has versioning.
-    let vault = stage.add_bucket("vault", true, 3).await;
-    let plain = stage.add_bucket("plain", false, 3).await;
+    let vault = stage.add_bucket("vault", BucketKind::Versioned, 3).await;
+    let plain = stage.add_bucket("plain", BucketKind::Plain, 3).await;
 
     let mut references = Vec::new();
     for kind in ReferenceKind::ALL {
         let bucket = match kind {
             ReferenceKind::OlderVersion => vault,
-            ReferenceKind::Snapshot => stage.add_bucket("past", false, 3).await,
+            ReferenceKind::Snapshot => stage.add_bucket("past", BucketKind::Plain, 3).await,
             _ => plain,
         };
         references.push(stage.make_reference(kind, bucket, kind.key()).await);
@@ -87,7 +88,7 @@ async fn every_reference_damaged(stage: &Stage<'_>) {
             }
             ReferenceKind::Snapshot => ReferenceFate::InSnapshot,
         };
-        stage.give_up(reference, fate).await;
+        stage.abandon(reference, fate).await;
     }
 
     // Only the bytes that an in-place edit displaced are still reported.
@@ -102,8 +103,8 @@ async fn every_reference_damaged(stage: &Stage<'_>) {
 async fn references_follow_replication(stage: &Stage<'_>) {
     stage.change_settings(LONG_LEASE).await;
     // `thin` has versioning and starts with one replica. `thick` has none, and starts with four.
-    let thin = stage.add_bucket("thin", true, 1).await;
-    let thick = stage.add_bucket("thick", false, 4).await;
+    let thin = stage.add_bucket("thin", BucketKind::Versioned, 1).await;
+    let thick = stage.add_bucket("thick", BucketKind::Plain, 4).await;
 
     let mut references = Vec::new();
     for kind in [ReferenceKind::OlderVersion, ReferenceKind::Part] {
@@ -142,9 +143,8 @@ async fn references_follow_replication(stage: &Stage<'_>) {
 /// Checks that a file that exists only in a snapshot keeps three replicas through disk losses and a
 /// drain.
 async fn snapshot_outlives_disks(stage: &Stage<'_>) {
-    let has_versions = false;
     let replicas = 3;
-    let bucket = stage.add_bucket("past", has_versions, replicas).await;
+    let bucket = stage.add_bucket("past", BucketKind::Plain, replicas).await;
     let file = stage.make_reference(ReferenceKind::Snapshot, bucket, "gone").await;
     stage.wait(minutes(20)).await;
 
@@ -168,9 +168,8 @@ async fn snapshot_outlives_disks(stage: &Stage<'_>) {
 
 /// Checks that full disks leave snapshots intact, and that refusals mention the space they use.
 async fn disks_full_of_snapshots(stage: &Stage<'_>) {
-    let has_versions = false;
     let replicas = 3;
-    let bucket = stage.add_bucket("past", has_versions, replicas).await;
+    let bucket = stage.add_bucket("past", BucketKind::Plain, replicas).await;
     let file = stage.make_reference(ReferenceKind::Snapshot, bucket, "gone").await;
 
     stage.inject(FullDisk, AllStorage).await;
@@ -192,9 +191,9 @@ async fn disks_full_of_snapshots(stage: &Stage<'_>) {
 
 /// Checks that a locked object version whose only replica is lost blocks a drain until it is
 /// abandoned.
-async fn lost_version_given_up(stage: &Stage<'_>) {
+async fn lost_version_abandoned(stage: &Stage<'_>) {
     // The bucket has versioning and one replica. The version has three chunks.
-    let vault = stage.add_bucket("vault", true, 1).await;
+    let vault = stage.add_bucket("vault", BucketKind::Versioned, 1).await;
     let version = stage.make_reference(ReferenceKind::OlderVersion, vault, "db").await;
     stage.lock_version(&version).await;
 
@@ -205,7 +204,7 @@ async fn lost_version_given_up(stage: &Stage<'_>) {
     // The version does not count as lost while its node is only suspect.
     let node = stage.inject(Crash, stage.holder_of(&version).await).await;
     stage.expect_health(node, Health::Suspect).await;
-    stage.give_up(&version, ReferenceFate::NotLost).await;
+    stage.abandon(&version, ReferenceFate::NotLost).await;
 
     stage.expect_health(node, Health::Dead).await;
     stage.set_mode(node, Draining).await;
@@ -218,7 +217,7 @@ async fn lost_version_given_up(stage: &Stage<'_>) {
         .await;
 
     // Abandon the version. Its lock prevents its deletion, but the drain stops waiting for it.
-    stage.give_up(&version, ReferenceFate::Locked).await;
+    stage.abandon(&version, ReferenceFate::Locked).await;
     stage.within(seconds(30)).until_drained(node).await;
     stage.expect_status("the alarm ends", |status| status.repair.chunks_unavailable == 0).await;
 

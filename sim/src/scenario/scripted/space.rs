@@ -28,7 +28,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         ),
         scripted("left-over-chunks", 1, 3, left_over_chunks)
             .shows("A disk that returns after its files were freed loses their chunks (51)."),
-        scripted("room-returns", 1, 3, space_is_reused).shows(
+        scripted("space-is-reused", 1, 3, space_is_reused).shows(
             "A cluster that stores and deletes many times its capacity does not stay full (51).",
         ),
         scripted("freed-early", 1, 3, freed_early).shows(
@@ -37,7 +37,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("write-waits-for-trash", 3, 3, write_waits_for_trash).shows(
             "The space of a deleted file is available at once, and a write waits for it (51).",
         ),
-        scripted("room-returns-without-holes", 1, 3, space_returns_without_holes)
+        scripted("space-returns-without-holes", 1, 3, space_returns_without_holes)
             .shows("Space is also reclaimed on file systems that cannot punch holes (51)."),
         scripted("surplus-copies", 1, 4, surplus_copies).shows(
             "A storage node that returns after its replicas were replaced deletes its own (41).",

@@ -31,7 +31,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             "Completely full disks still store the backup that freeing waits for, and then free \
              space (51).",
         ),
-        scripted("no-room-for-backups", 1, 3, no_space_for_backups)
+        scripted("no-space-for-backups", 1, 3, no_space_for_backups)
             .shows("If backups do not fit, `status` says that freeing waits for one (51)."),
         scripted("hung-storage-disk", 1, 4, hung_storage_disk).shows(
             "A storage node whose fsync never returns is reported, and uploads continue on the \

@@ -25,10 +25,6 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
                  nodes (120, 142).",
             )
             .with_tenants(),
-        scripted("recovered-before-finalize", 1, 3, rights_recovered)
-            .shows("A cluster at the format level of the last release serves and recovers (101).")
-            .at_previous_level()
-            .with_tenants(),
         scripted("key-revoked", 3, 3, key_revoked)
             .shows(
                 "A revoked key is refused by a new leader that has not yet applied the revocation \

@@ -3,6 +3,7 @@
 use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, Pause, PowerCut, SlowDisk};
 use crate::scenario::stage::Nodes::{AllStorage, Holder, Leader, Storage};
+use crate::scenario::stage::{BucketKind, Requests};
 use dfs_core::wire::metadata::NodeMode;
 use std::time::Duration;
 
@@ -323,29 +324,26 @@ async fn replica_stands_still(stage: &Stage<'_>) {
 
 /// Checks uploads of small files into blobs that the client has allocated in advance.
 async fn blobs_ahead(stage: &Stage<'_>) {
-    let has_versions = false;
     let replicas = 2;
-    stage.add_bucket("few", has_versions, replicas).await;
+    stage.add_bucket("few", BucketKind::Plain, replicas).await;
 
     // `expect_requests` counts either the leader's successful requests or its failed ones.
-    let successful = true;
-    let failed = false;
 
     // At most half of the files may need an allocation request of their own.
     stage.upload_many("run", 200, kib(1)).await;
-    stage.expect_requests("prepare_blob", successful, 1..=100).await;
+    stage.expect_requests("prepare_blob", Requests::Successful, 1..=100).await;
 
     // Neither a snapshot nor a drain may make the commit of a preallocated blob fail.
     let uploads = stage.upload_many("run/later", 200, kib(1)).spawn();
     stage.take_snapshot("run", "during").await;
     let draining_node = stage.set_mode(Storage(2), NodeMode::Draining).await;
     uploads.await;
-    stage.expect_requests("commit", failed, 0..=0).await;
+    stage.expect_requests("commit", Requests::Unsuccessful, 0..=0).await;
 
     // This bucket has another replication, so the leader refuses commits with the preallocated
     // blobs.
     stage.upload_many("few", 20, kib(1)).await;
-    stage.expect_requests("commit", failed, 1..=20).await;
+    stage.expect_requests("commit", Requests::Unsuccessful, 1..=20).await;
     for number in 0..20 {
         stage.expect_redundancy(&format!("few/{number}"), 2).await;
     }

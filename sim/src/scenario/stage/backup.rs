@@ -14,8 +14,7 @@ impl Stage<'_> {
         let check = async |cluster: &mut TestCluster, node| {
             let disk = cluster.machine(node)?.disk().durable_copy();
             let path = StoredBackup::newest(&disk).ok_or("there is no backup")?.path();
-            let points =
-                backup::verify(disk.mount().open(&path, false)?, Default::default())?.points;
+            let points = backup::verify(disk.mount().open(&path)?, Default::default())?.points;
             require(points.len() >= count, || format!("its restore points are {points:?}"))
         };
 
@@ -27,7 +26,7 @@ impl Stage<'_> {
         let damage = async |cluster: &mut TestCluster, node| {
             let machine = cluster.machine(node)?;
             let path = StoredBackup::newest(machine.disk()).ok_or("there is no backup")?.path();
-            let file = machine.disk().mount().open(&path, false)?;
+            let file = machine.disk().mount().open(&path)?;
             file.write_at(file.length()? / 2, &[IoSlice::new(b"damage")])?;
             Ok(file.sync_data()?)
         };

@@ -30,7 +30,7 @@ impl Stage<'_> {
             self.change_settings(&[(ErasureAfterMs, 0)]).await;
             let start = Instant::now();
             let has_all_data = async |bytes: fn(CodingTotals) -> u64| {
-                let totals = (*self.summary().await.ok()?.coding)?;
+                let totals = (self.summary().await.ok()?.coding)?;
                 (bytes(totals) >= report.waiting_bytes).then(|| start.elapsed())
             };
 

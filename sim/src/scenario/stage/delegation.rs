@@ -41,6 +41,13 @@ pub fn return_time(mode: DelegationMode) -> Duration {
     }
 }
 
+/// Whether `umount` reports lost changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Losses {
+    Reported,
+    None,
+}
+
 impl<'s> Stage<'s> {
     /// Creates the directory to mount, and lets [`HOLDER_USER`] write in it.
     pub async fn admit_holder(&self) {
@@ -209,13 +216,13 @@ impl<'s> Stage<'s> {
     }
 
     /// Stops a mount as `umount` does. That must fail if, and only if, it has lost changes.
-    pub async fn stop_mount(&self, program: Program<'s>, has_losses: bool) {
+    pub async fn stop_mount(&self, program: Program<'s>, losses: Losses) {
         let check = async {
             let result = program.files().stop().await;
-            require(result.is_err() == has_losses, || format!("{result:?}"))
+            require(result.is_err() == (losses == Losses::Reported), || format!("{result:?}"))
         };
 
-        self.step(format_args!("umount reports losses: {has_losses}"), check).await;
+        self.step(format_args!("umount reports losses: {losses:?}"), check).await;
     }
 
     /// Returns the delegations that are not revoked.

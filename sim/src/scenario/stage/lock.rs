@@ -2,6 +2,7 @@
 
 use super::{Nodes, Stage, require};
 use crate::check::verdict::AnyError;
+use crate::workload::Faults;
 use crate::workload::mount::{
     Call, Descriptor, LockCall, LockHabit, LockedCounters, Program, Reply,
 };
@@ -257,9 +258,8 @@ impl<'s> Stage<'s> {
         let finish_random = self.cluster().fork_random();
 
         let workload = async {
-            let expects_faults = false;
             let counters =
-                LockedCounters::start(self.users, LockHabit::Single, expects_faults).await?;
+                LockedCounters::start(self.users, LockHabit::Single, Faults::None).await?;
             let gate = WorkGate::default();
             let timer = async {
                 sleep(time).await;

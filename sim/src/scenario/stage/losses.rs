@@ -91,8 +91,7 @@ impl Stage<'_> {
                 .await?
                 .unavailable;
             files.retain(|file| file.totals.unavailable > 0);
-            let are_named =
-                files.iter().map(|file| file.name.to_string()).eq(names.iter().copied());
+            let are_named = files.iter().map(ToString::to_string).eq(names.iter().copied());
             require(fsck_count == chunks && are_named, || {
                 format!("fsck counts {fsck_count} in {files:?}")
             })

@@ -26,6 +26,13 @@ pub(super) const SUMMARY_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of rounds of 240 log entries that [`Stage::cut_log`] writes.
 const CUT_ROUNDS_MAX: u32 = 80;
 
+/// Which requests to count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Requests {
+    Successful,
+    Unsuccessful,
+}
+
 impl Stage<'_> {
     /// Counts the client requests that a metadata node has served, according to its metrics.
     ///
@@ -49,11 +56,18 @@ impl Stage<'_> {
 
     /// Requires that the number of `method` requests that the leader has served is in `range`.
     ///
-    /// Counts the successful requests if `is_done` is true, and the unsuccessful ones otherwise.
-    pub async fn expect_requests(&self, method: &str, is_done: bool, range: RangeInclusive<u64>) {
+    /// Counts the successful requests if `counted` is `Successful`, and the unsuccessful ones
+    /// otherwise.
+    pub async fn expect_requests(
+        &self,
+        method: &str,
+        counted: Requests,
+        range: RangeInclusive<u64>,
+    ) {
         let check = async {
             let is_included = |line: &str| {
-                line.contains(&format!("=\"{method}\"")) && line.contains("=\"done\"") == is_done
+                line.contains(&format!("=\"{method}\""))
+                    && line.contains("=\"done\"") == (counted == Requests::Successful)
             };
             let requests =
                 self.count_requests(self.find(Nodes::Leader).await?[0], is_included).await?;

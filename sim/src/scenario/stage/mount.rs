@@ -1,6 +1,7 @@
 //! Steps of programs that use two mounts and the plain client on one tree.
 
 use super::{Stage, require};
+use crate::workload::Faults;
 use crate::workload::mount::{
     Call, Descriptor, Interface, Program, Reply, SharedTree, change_one_file,
 };
@@ -12,8 +13,7 @@ impl<'s> Stage<'s> {
     /// Mounts a directory for users 1 and 2. Any unexpected error in it fails the scenario, even
     /// during a fault.
     pub async fn mount(&self) -> SharedTree<'s> {
-        let expects_faults = false;
-        self.step("mount a directory twice", SharedTree::start(self.users, expects_faults)).await
+        self.step("mount a directory twice", SharedTree::start(self.users, Faults::None)).await
     }
 
     /// Makes calls one after the other, and checks each result against the model.

@@ -3,6 +3,7 @@
 use super::{Nodes, Stage, require};
 use crate::check::verdict::Verdict;
 use crate::cluster::fault::FaultKind;
+use crate::workload::Faults;
 use crate::workload::matrix::{self, Place, SimulatedInterfaces};
 use crate::workload::objects::ObjectUsers;
 use crate::workload::work_gate::WorkGate;
@@ -32,8 +33,7 @@ impl<'s> Stage<'s> {
             gate.is_over.set(true);
         };
 
-        let expects_faults = false;
-        let work = async { tokio::join!(users.run(random, &gate, PAUSE, expects_faults), timer).0 };
+        let work = async { tokio::join!(users.run(random, &gate, PAUSE, Faults::None), timer).0 };
         self.step(format_args!("S3 users work for {time:?}"), work).await;
     }
 
@@ -52,7 +52,7 @@ impl<'s> Stage<'s> {
             };
 
             self.step(
-                format_args!("all doors agree in {}", place.directory()),
+                format_args!("all interfaces agree in {}", place.directory()),
                 admin.process().run(Box::pin(run)),
             )
             .await;

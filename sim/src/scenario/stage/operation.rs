@@ -3,7 +3,8 @@
 use super::{Stage, require};
 use crate::check::history::Outcome;
 use crate::check::verdict::{AnyError, Failure};
-use crate::workload::checked_user::{CheckedUser, OperationResult, UploadMode};
+use crate::workload::checked_user::{CheckedUser, OpenBy, OperationResult, UploadMode};
+use dfs_core::model::NameMatch;
 use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
 use dfs_core::settings::{SettingChange, SettingKey};
@@ -166,8 +167,7 @@ impl<'s> Stage<'s> {
     /// Purges a deleted file from the trash, so that it is freed before its grace period ends.
     pub async fn purge(&self, name: &str) {
         let purge = async {
-            let matches_whole_name = true;
-            let report = self.observer().tree().purge(name, matches_whole_name).await?;
+            let report = self.observer().tree().purge(name, NameMatch::Whole).await?;
             require(report.files == 1, || format!("{report:?}"))
         };
 
@@ -186,18 +186,15 @@ impl<'s> Stage<'s> {
 
     /// Downloads a file by its name.
     pub fn read(&self, name: &str) -> UserOperation<'s> {
-        self.operation("read", name, async |user, name| {
-            let by_id = false;
-            user.read(&name, by_id).await
-        })
+        self.operation("read", name, async |user, name| user.read(&name, OpenBy::Name).await)
     }
 
     /// Downloads a file twice, by its name and by its id, and compares every byte.
     pub fn read_back(&self, name: &str) -> UserOperation<'s> {
         self.operation("read back", name, async |user, name| {
             // The flag says whether to open the file by its id.
-            let result = user.read(&name, false).await?;
-            if succeeded(&result) { user.read(&name, true).await } else { Ok(result) }
+            let result = user.read(&name, OpenBy::Name).await?;
+            if succeeded(&result) { user.read(&name, OpenBy::Id).await } else { Ok(result) }
         })
     }
 
@@ -289,8 +286,7 @@ impl<'s> Stage<'s> {
     /// Runs `count` concurrent downloads of a file. Retries while the cluster is busy.
     pub fn read_flood(&self, name: &str, count: u64) -> UserOperation<'s> {
         self.operation("read flood", name, async move |user, name| {
-            let by_id = true;
-            let read = |_| retry_while_busy(async || user.read(&name, by_id).await);
+            let read = |_| retry_while_busy(async || user.read(&name, OpenBy::Id).await);
             future::try_join_all((0..count).map(read)).await?;
             Ok(done())
         })

@@ -2,6 +2,7 @@
 
 use super::{Nodes, Stage, eventually, require};
 use crate::cluster::operator;
+use crate::cluster::operator::RecoverFrom;
 use bytes::Bytes;
 use dfs_client::report::{DiskLabels, EventReport};
 use dfs_client::{ClientSettings, Deletion, FileName, Replace, UploadRequest};
@@ -70,7 +71,7 @@ impl Stage<'_> {
             // `count_copies` calls the closure for each file that lacks replicas.
             self.observer()
                 .admin()
-                .count_copies(None, |file| listed_names.push(file.name.to_string()))
+                .count_copies(None, |file| listed_names.push(file.to_string()))
                 .await
                 .ok()?;
             (listed_names == names).then_some(())
@@ -82,10 +83,15 @@ impl Stage<'_> {
     /// Wipes all metadata disks, and recovers from a backup that lacks one file.
     pub async fn recover_older_backup(&self, node: Nodes) {
         let recover = async |cluster: &mut _, node| {
-            let from_backup = true;
             let call_number = 1;
-            operator::recover_older_metadata(cluster, self.users[1], node, from_backup, call_number)
-                .await
+            operator::recover_older_metadata(
+                cluster,
+                self.users[1],
+                node,
+                RecoverFrom::Backup,
+                call_number,
+            )
+            .await
         };
         self.change("recover an older backup on", node, recover).await;
     }

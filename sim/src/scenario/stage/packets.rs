@@ -108,11 +108,18 @@ fn ordinary_bytes(client: &Client) -> u64 {
         .sum()
 }
 
+/// The size of the packets that a connection uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Packets {
+    Large,
+    Small,
+}
+
 impl Stage<'_> {
     /// Returns a new client on the user's machine.
-    fn client_with(&self, large_packets: bool, threads: usize) -> Result<Client, AnyError> {
+    fn client_with(&self, packets: Packets, threads: usize) -> Result<Client, AnyError> {
         self.user.user.new_client(ClientSettings {
-            large_packets,
+            large_packets: packets == Packets::Large,
             threads: Some(threads),
             ..ClientSettings::default()
         })
@@ -126,9 +133,9 @@ impl Stage<'_> {
 
     /// Requires that allowing large packets slows down uploads and downloads by at most 10 %.
     ///
-    /// Large packets must carry over 40 % of the bytes if `expects_large` is true, and under 10 %
+    /// Large packets must carry over 40 % of the bytes if `expected` is `Large`, and under 10 %
     /// otherwise. Each transfer runs `rounds` times, with a new client.
-    pub async fn compare_packets(&self, link: &str, bytes: u64, rounds: u32, expects_large: bool) {
+    pub async fn compare_packets(&self, link: &str, bytes: u64, rounds: u32, expected: Packets) {
         let compare = async {
             let file = TimedFile::new("timed", bytes)?;
             let mut ordinary_times = TransferTimes::default();
@@ -137,8 +144,9 @@ impl Stage<'_> {
 
             for allows_large in [false, true].repeat(rounds as usize) {
                 let threads = 1;
-                let writer = self.client_with(allows_large, threads)?;
-                let reader = self.client_with(allows_large, threads)?;
+                let packets = if allows_large { Packets::Large } else { Packets::Small };
+                let writer = self.client_with(packets, threads)?;
+                let reader = self.client_with(packets, threads)?;
 
                 let times = if allows_large { &mut large_times } else { &mut ordinary_times };
                 times.upload += file.upload(&writer, &Timeline::default()).await?;
@@ -159,7 +167,8 @@ impl Stage<'_> {
             self.user.shared.trace.record("measured", format_args!("{figures}"));
 
             let is_fast_enough = up_ratio <= 1.1 && down_ratio <= 1.1;
-            let has_expected_share = if expects_large { share > 0.4 } else { share < 0.1 };
+            let has_expected_share =
+                if expected == Packets::Large { share > 0.4 } else { share < 0.1 };
             require(is_fast_enough && has_expected_share, || figures)
         };
 
@@ -185,9 +194,8 @@ impl Stage<'_> {
                 |link| nodes.iter().try_for_each(|node| self.cluster().set_link(*node, link));
 
             for is_upload in [true, false] {
-                let allows_large = true;
                 let threads = 1;
-                let client = self.client_with(allows_large, threads)?;
+                let client = self.client_with(Packets::Large, threads)?;
                 let progress = Timeline::default();
                 set_links(good_link)?;
 
@@ -239,8 +247,8 @@ impl Stage<'_> {
     pub async fn expect_fair_shares(&self, bytes: u64, time: Duration) {
         let check = async {
             // Both clients have one thread, and only the first may use large packets.
-            let large_client = self.client_with(true, 1)?;
-            let ordinary_client = self.by_user(2).client_with(false, 1)?;
+            let large_client = self.client_with(Packets::Large, 1)?;
+            let ordinary_client = self.by_user(2).client_with(Packets::Small, 1)?;
             let first_file = TimedFile::new("a", bytes)?;
             let second_file =
                 TimedFile { name: FileName::new("b")?, content: first_file.content.clone() };
@@ -298,10 +306,9 @@ impl Stage<'_> {
             let file = TimedFile::new("timed", bytes)?;
             let upload_progress = Timeline::default();
             let download_progress = Timeline::default();
-            let allows_large = true;
             let thread_count = 2;
-            let writer = self.client_with(allows_large, thread_count)?;
-            let reader = self.client_with(allows_large, thread_count)?;
+            let writer = self.client_with(Packets::Large, thread_count)?;
+            let reader = self.client_with(Packets::Large, thread_count)?;
 
             let times = [
                 file.upload(&writer, &upload_progress).await?,

@@ -1,6 +1,7 @@
 //! Steps that move the directories that a bucket policy names.
 
 use super::{Stage, require};
+use crate::scenario::stage::BucketKind;
 use dfs_client::FileName;
 use dfs_core::wire::metadata::{
     ANONYMOUS, BucketChange, BucketPolicy, PolicyGrant, Principal, Right,
@@ -9,8 +10,7 @@ use dfs_core::wire::metadata::{
 impl Stage<'_> {
     /// Publishes `site/web`, and checks that the directory is public only while it has that path.
     pub async fn move_published_directory(&self) {
-        let has_versions = false;
-        let bucket = self.add_bucket("site", has_versions, 3).await;
+        let bucket = self.add_bucket("site", BucketKind::Plain, 3).await;
 
         let moves = async {
             let client = self.observer();

@@ -12,6 +12,7 @@ use crate::workload::content::Content;
 use bytes::Bytes;
 use dfs_client::{ChunkSize, FileInfo, FileName, StageRequest, Verification};
 use dfs_core::id::{BlobNumber, ChunkIndex, InodeId, NodeId, NodeName};
+use dfs_core::model::NameMatch;
 use dfs_core::wire::metadata::{
     BucketChange, ChangeObject, CommitTarget, CreateBucket, CreateMultipart, Multipart, NewObject,
     NewPart, ObjectChange, ObjectKey, ObjectVersion, OpenObject, ReferenceFate, ReferenceKind,
@@ -63,14 +64,17 @@ fn holders(state: &NewestState, blob: BlobNumber) -> Vec<Vec<NodeId>> {
     chunks.map(|chunk| chunk.holders.clone()).collect()
 }
 
+/// Whether a bucket has versioning and object lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BucketKind {
+    Versioned,
+    Plain,
+}
+
 impl Stage<'_> {
-    /// Creates a bucket with this replication. `has_versions` enables versioning and object lock.
-    pub async fn add_bucket(
-        &self,
-        name: &'static str,
-        has_versions: bool,
-        copies: u8,
-    ) -> TestBucket {
+    /// Creates a bucket with this replication. `BucketKind::Versioned` enables versioning and
+    /// object lock.
+    pub async fn add_bucket(&self, name: &'static str, kind: BucketKind, copies: u8) -> TestBucket {
         let add = async {
             let client = self.observer();
             // Each bucket gets its own owner, who may have one bucket.
@@ -84,12 +88,12 @@ impl Stage<'_> {
                 name: name.parse()?,
                 owner,
                 adopts: false,
-                has_locking: has_versions,
+                has_locking: kind == BucketKind::Versioned,
                 acl,
             };
             let bucket = client.buckets().create(&request).await?.directory;
 
-            if has_versions {
+            if kind == BucketKind::Versioned {
                 client
                     .buckets()
                     .change(bucket, BucketChange::Versioning(Versioning::Enabled))
@@ -147,13 +151,13 @@ impl Stage<'_> {
                 }
                 ReferenceKind::Held => {
                     let (_, file) = self.put_object(&key).await?;
-                    let session = client.sessions().open("story").await?;
+                    let session = client.sessions().open("scenario").await?;
                     // A claim without locks keeps the file alive after it is unlinked.
                     session.claim(file.inode, Some(Vec::new())).await?;
 
                     // Purge the file, so that only the session refers to its blob.
                     client.tree().delete(path.clone(), None).await?;
-                    client.tree().purge(&path, true).await?;
+                    client.tree().purge(&path, NameMatch::Whole).await?;
                     (ReferenceRole::Held(session.id()), file.blob)
                 }
                 ReferenceKind::Trash => {
@@ -175,7 +179,7 @@ impl Stage<'_> {
 
                     // Purge the file, so that only the snapshot refers to its blob.
                     client.tree().delete(path.clone(), None).await?;
-                    client.tree().purge(&path, true).await?;
+                    client.tree().purge(&path, NameMatch::Whole).await?;
                     text = format!("{name}/.snapshots/s/{}", key.name);
                     (ReferenceRole::Snapshot, file.blob)
                 }
@@ -189,7 +193,7 @@ impl Stage<'_> {
             Ok(MadeReference { text, role, blob: blob.ok_or("the file is not one blob")?, key })
         };
 
-        self.step(format_args!("make a keeper of the kind {kind:?}"), Box::pin(make)).await
+        self.step(format_args!("make a reference of the kind {kind:?}"), Box::pin(make)).await
     }
 
     /// Uploads the standard content and commits it to `target`. Returns the new version, if any.
@@ -383,7 +387,7 @@ impl Stage<'_> {
             )
         };
 
-        self.step(format_args!("verify names {} keepers", lost.len()), check).await;
+        self.step(format_args!("verify names {} references", lost.len()), check).await;
     }
 
     /// Waits until `fsck` lists exactly these references as lost, not counting abandoned ones.
@@ -398,7 +402,8 @@ impl Stage<'_> {
             .ok()
         };
 
-        self.step(format_args!("fsck names {} keepers", lost.len()), eventually(are_named)).await;
+        self.step(format_args!("fsck names {} references", lost.len()), eventually(are_named))
+            .await;
     }
 
     /// Requires that a drain is unfinished, and that its progress report names this reference.
@@ -418,18 +423,18 @@ impl Stage<'_> {
 
     /// Tells the cluster to abandon a reference whose data is lost, and requires the outcome
     /// `fate`.
-    pub async fn give_up(&self, reference: &MadeReference, fate: ReferenceFate) {
+    pub async fn abandon(&self, reference: &MadeReference, fate: ReferenceFate) {
         let abandon = async {
             let admin = self.observer().admin();
             // Find the reference by its name among the losses that `fsck` lists.
             let matches = admin
                 .lost_references(1, |candidate| candidate.to_string() == reference.text)
                 .await?;
-            let result = admin.give_up(matches.first().ok_or("fsck does not list it")?).await?;
+            let result = admin.abandon(matches.first().ok_or("fsck does not list it")?).await?;
             require(result == Some(fate), || format!("the result is {result:?}"))
         };
 
-        self.step(format_args!("give up {}", reference.text), abandon).await;
+        self.step(format_args!("abandon {}", reference.text), abandon).await;
     }
 
     /// Changes a bucket's replication, and checks that its older versions and parts follow, and

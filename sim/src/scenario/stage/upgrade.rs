@@ -3,7 +3,7 @@
 use super::{Nodes, Stage};
 use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::test_cluster::TestCluster;
-use crate::cluster::upgrade::{Upgrade, replace_build};
+use crate::cluster::upgrade::Upgrade;
 use dfs_core::format::{FormatLevel, LevelRange};
 
 impl Stage<'_> {
@@ -23,22 +23,6 @@ impl Stage<'_> {
         };
 
         self.step("upgrade all nodes", upgrade).await;
-    }
-
-    /// Upgrades a cluster from the format level of the last release to this build's.
-    pub async fn upgrade_from_previous_level(&self) {
-        let upgrade = async {
-            let mut cluster = self.cluster();
-            for node in cluster.cluster.names() {
-                replace_build(&mut cluster, node, LevelRange::default()).await?;
-            }
-
-            cluster.until_healthy(self.users[1].user).await?;
-            self.observer().admin().raise_level(FormatLevel::NEWEST).await?;
-            Ok(())
-        };
-
-        self.step("upgrade all nodes to this build, and finalize", upgrade).await;
     }
 
     /// Requires that the old build refuses to run on a node after the upgrade is finalized.

@@ -9,6 +9,7 @@ use crate::workload::mount::Thread;
 use crate::world::random::Seed;
 use bytes::Bytes;
 use dfs_client::{Client, FileName, UploadRequest};
+use dfs_core::model::EntryKind;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileType};
 use dfs_mount::Errno;
@@ -179,7 +180,9 @@ impl<'t> CheckedThread<'t> {
     }
 
     pub async fn remove(&self, path: &str) -> Verdict {
-        Ok(self.thread.remove(self.relative(path), self.tree.is_directory(path)).await?)
+        let kind =
+            if self.tree.is_directory(path) { EntryKind::Directory } else { EntryKind::File };
+        Ok(self.thread.remove(self.relative(path), kind).await?)
     }
 
     fn relative<'p>(&self, path: &'p str) -> &'p str {

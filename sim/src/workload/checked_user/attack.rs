@@ -179,8 +179,10 @@ impl CheckedUser<'_> {
             chunk_size,
             replication: None,
             size: length,
+            spares: 0,
         };
-        let Ok(prepared) = self.user.call_at(&destination, &prepare).await else { return Ok(()) };
+        let Ok(mut blobs) = self.user.call_at(&destination, &prepare).await else { return Ok(()) };
+        let prepared = blobs.pop().ok_or("the leader prepared no blob")?;
         let Ok(first_tried) = self.user.call_at(&destination, &ShowTime {}).await else {
             return Ok(());
         };

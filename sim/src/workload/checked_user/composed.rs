@@ -15,6 +15,7 @@ use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::workload::content::Content;
 use crate::world::random::Random;
 use dfs_client::{ClientError, DownloadRequest, Replace, UploadRequest};
+use dfs_core::model::{IfExists, NameMatch};
 use dfs_core::name::FileName;
 use dfs_core::time::WallTime;
 use dfs_core::unit::ChunkSize;
@@ -117,6 +118,13 @@ fn check_log(
     Ok(())
 }
 
+/// Whether a read error fails the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReadErrors {
+    Fail,
+    Tolerate,
+}
+
 impl CheckedUser<'_> {
     /// Runs one random operation on a log, a document or a copy.
     ///
@@ -127,10 +135,7 @@ impl CheckedUser<'_> {
             (0..=4, _) => {
                 self.append(&log, random.within(BLOCK_BYTES_MIN..=2 * u64::from(CHUNK_BYTES))).await
             }
-            (5, _) => {
-                let must_succeed = false;
-                self.read_log(&log, must_succeed).await
-            }
+            (5, _) => self.read_log(&log, ReadErrors::Tolerate).await,
             (6..=7, Some(own_file)) => self.copy(own_file).await,
             (8, _) => self.restore(random).await,
             _ => self.edit(&FileName::new(format!("documents/{}", self.number))?, random).await,
@@ -181,12 +186,12 @@ impl CheckedUser<'_> {
         })
     }
 
-    /// Reads a whole file. A read error fails the run if `must_succeed`, and otherwise yields
+    /// Reads a whole file. A read error fails the run if `errors` is `Fail`, and otherwise yields
     /// `None`.
     async fn read_composed(
         &self,
         name: &FileName,
-        must_succeed: bool,
+        errors: ReadErrors,
     ) -> Result<Option<(FileInfo, Vec<u8>)>, AnyError> {
         let client = self.user.client();
         let download = async {
@@ -197,18 +202,20 @@ impl CheckedUser<'_> {
 
         match self.run_with_timeout("read", name, download).await? {
             Ok(read) => Ok(Some(read)),
-            Err(error) if must_succeed => Err(content_failure(name, error).into()),
+            Err(error) if errors == ReadErrors::Fail => Err(content_failure(name, error).into()),
             Err(_) => Ok(None),
         }
     }
 
     /// Reads an append-only file, and checks it against the recorded appends.
-    async fn read_log(&self, log: &FileName, must_succeed: bool) -> Verdict {
+    async fn read_log(&self, log: &FileName, errors: ReadErrors) -> Verdict {
         let blocks = || self.shared.composed.logs.borrow().get(log).cloned().unwrap_or_default();
         let before_read = blocks();
         // The log may be missing until its first append is acknowledged.
         let must_exist = before_read.iter().any(|block| block.end.is_some());
-        let Some((_, bytes)) = self.read_composed(log, must_succeed && must_exist).await? else {
+        let Some((_, bytes)) =
+            self.read_composed(log, if must_exist { errors } else { ReadErrors::Tolerate }).await?
+        else {
             return Ok(());
         };
 
@@ -271,7 +278,7 @@ impl CheckedUser<'_> {
 
         if random.chance(200_000) {
             let (outcome, message) = match self
-                .run_with_timeout("purge", &copy, tree.purge(copy.as_bytes(), true))
+                .run_with_timeout("purge", &copy, tree.purge(copy.as_bytes(), NameMatch::Whole))
                 .await?
             {
                 Ok(purged) => (Outcome::Done, format!("{} files", purged.files)),
@@ -315,7 +322,7 @@ impl CheckedUser<'_> {
             FileName::new(format!("links/{}", composed.draw_content(0).seed - FIRST_SEED))?;
 
         let request = async {
-            tree.link(tree.stat(copy.clone()).await?.inode, new_name.clone(), false).await
+            tree.link(tree.stat(copy.clone()).await?.inode, new_name.clone(), IfExists::Fail).await
         };
         let (outcome, message) = match self.run_with_timeout("link", copy, request).await? {
             Ok(_) => {
@@ -336,24 +343,29 @@ impl CheckedUser<'_> {
     /// Reads and checks all logs, documents, copies and links at the end of a run.
     pub async fn check_composed(&self) -> Verdict {
         let composed = &self.shared.composed;
-        let must_succeed = true;
 
         let logs: Vec<FileName> = composed.logs.borrow().keys().cloned().collect();
         for log in logs {
-            self.read_log(&log, must_succeed).await?;
+            self.read_log(&log, ReadErrors::Fail).await?;
         }
 
         let documents: Vec<FileName> = composed.documents.borrow().keys().cloned().collect();
         for document in documents {
             let must_exist = composed.existing.borrow().contains(&document);
-            if let Some((_, bytes)) = self.read_composed(&document, must_exist).await? {
+            if let Some((_, bytes)) = self
+                .read_composed(
+                    &document,
+                    if must_exist { ReadErrors::Fail } else { ReadErrors::Tolerate },
+                )
+                .await?
+            {
                 self.check_document(&document, &bytes)?;
             }
         }
 
         let copies = [&composed.copies, &composed.links].map(|names| names.borrow().clone());
         for (copy, content) in copies.into_iter().flatten() {
-            if let Some((_, bytes)) = self.read_composed(&copy, must_succeed).await?
+            if let Some((_, bytes)) = self.read_composed(&copy, ReadErrors::Fail).await?
                 && bytes != bytes_of(content)
             {
                 return Err(content_failure(&copy, "it differs from what was copied").into());

@@ -67,7 +67,7 @@ impl Place {
 
     /// Returns the name of the test directory of this kind.
     pub fn directory(self) -> String {
-        format!("doors-{self:?}").to_lowercase()
+        format!("interfaces-{self:?}").to_lowercase()
     }
 }
 

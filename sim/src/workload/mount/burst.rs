@@ -18,7 +18,7 @@ use crate::workload::checked_user::{CheckedUser, OPERATION_TIMEOUT, OPERATIONS_E
 use crate::workload::common_files;
 use crate::world::random::Random;
 use dfs_client::{ClientError, FileName};
-use dfs_core::model::DelegationMode;
+use dfs_core::model::{DelegationMode, IfNotEmpty};
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, Quota};
 use dfs_mount::MountSettings;
@@ -236,10 +236,9 @@ impl<'w> Burst<'w> {
 
     async fn remove_directory(&self) -> Verdict {
         let tree = self.plan.visitor.user.client().tree();
-        let is_recursive = true;
         let removal = async {
             tree.set_quota(self.root.clone(), Quota { bytes: None, files: None }).await?;
-            tree.remove_directory(self.root.clone(), is_recursive, None).await
+            tree.remove_directory(self.root.clone(), IfNotEmpty::Defer, None).await
         };
 
         match removal.await {

@@ -42,7 +42,7 @@ pub enum HotMount {
     Holder,
     /// A holder on the administrator's machine.
     Peer,
-    /// A mount without leases, like one of release 0.2.0, on the administrator's machine.
+    /// A mount without leases, on the administrator's machine.
     Plain,
     /// A holder whose user may list the tree, and read only where it has a grant.
     Guest,

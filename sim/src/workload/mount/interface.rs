@@ -6,6 +6,7 @@ use crate::check::verdict::AnyError;
 use crate::cluster::User;
 use dfs_client::{ClientError, FileName, ReaderSource, Replace, UploadRequest};
 use dfs_core::id::InodeId;
+use dfs_core::model::{IfExists, IfNotEmpty};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{ExchangeNames, FileAttributes, ListEntry, ListLevel, MoveName};
@@ -99,7 +100,9 @@ pub(super) async fn execute_with_client(
 
     match call {
         Call::MakeDirectory(path) => drop(tree.make_new_directory(name(path)?, attributes).await?),
-        Call::RemoveDirectory(path) => tree.remove_directory(name(path)?, false, None).await?,
+        Call::RemoveDirectory(path) => {
+            tree.remove_directory(name(path)?, IfNotEmpty::Fail, None).await?
+        }
         Call::Unlink(path) => drop(tree.delete(name(path)?, None).await?),
         Call::Rename(from, to) => {
             let from = name(from)?.into();
@@ -111,7 +114,7 @@ pub(super) async fn execute_with_client(
             tree.exchange(ExchangeNames { paths, expected: None }).await?;
         }
         Call::Link(from, to) => {
-            drop(tree.link(tree.stat(name(from)?).await?.inode, name(to)?, false).await?)
+            drop(tree.link(tree.stat(name(from)?).await?.inode, name(to)?, IfExists::Fail).await?)
         }
         Call::Identify(path) => return Ok(Reply::Inode(tree.stat(name(path)?).await?.inode.0)),
         Call::ReadFile(path) => {

@@ -16,6 +16,7 @@ pub use thread::Thread;
 use super::cache::{Caches, PAGE_BYTES, SharedCaches, pages_of};
 use super::call::{Access, Call, Descriptor, Reply, components, split};
 use bytes::Bytes;
+use dfs_core::model::{EntryKind, IfExists};
 use dfs_core::wire::metadata::FileOwner;
 use dfs_mount::{
     AttributeRequest, Errno, FileSystem, HandleNumber, InodeNumber, Opened, WriteOrigin,
@@ -96,12 +97,11 @@ impl Kernel {
                 self.retry(async |lookup| self.make_directory(path, lookup).await).await?
             }
             Call::RemoveDirectory(path) => {
-                let is_directory = true;
-                self.retry(async |lookup| self.remove(path, is_directory, lookup).await).await?
+                self.retry(async |lookup| self.remove(path, EntryKind::Directory, lookup).await)
+                    .await?
             }
             Call::Unlink(path) => {
-                let is_directory = false;
-                self.retry(async |lookup| self.remove(path, is_directory, lookup).await).await?
+                self.retry(async |lookup| self.remove(path, EntryKind::File, lookup).await).await?
             }
             Call::Rename(from, to) => {
                 self.retry(async |lookup| self.rename(from, to, lookup).await).await?
@@ -271,12 +271,12 @@ impl Kernel {
         Ok(())
     }
 
-    async fn remove(&self, path: &str, is_directory: bool, lookup: Lookup) -> Result<(), Errno> {
+    async fn remove(&self, path: &str, kind: EntryKind, lookup: Lookup) -> Result<(), Errno> {
         let (parent, name) = split(path);
         let directory = self.walk(parent, lookup).await?;
         self.find(directory, name, lookup).await?.ok_or(Errno::NOENT)?;
 
-        self.files.remove(directory, name.into(), is_directory).await?;
+        self.files.remove(directory, name.into(), kind).await?;
         self.caches().names.remove(&(directory, name.to_owned()));
         Ok(())
     }
@@ -294,8 +294,9 @@ impl Kernel {
             return Ok(());
         }
 
-        let replaces = true;
-        self.files.rename(old.0, (&old.1).into(), new.0, (&new.1).into(), replaces).await?;
+        self.files
+            .rename(old.0, (&old.1).into(), new.0, (&new.1).into(), IfExists::Replace)
+            .await?;
 
         let names = &mut self.caches().names;
         names.remove(&new);

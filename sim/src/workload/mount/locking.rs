@@ -12,6 +12,7 @@ mod unlinked;
 use super::call::{Access, Call, Descriptor, Reply};
 use super::kernel::{LockCall, Program};
 use crate::check::verdict::{AnyError, Failure, Verdict};
+use crate::workload::Faults;
 use crate::workload::checked_user::{CheckedUser, OPERATION_TIMEOUT};
 use crate::workload::work_gate::WorkGate;
 use crate::world::random::Random;
@@ -146,7 +147,7 @@ impl<'w> LockedCounters<'w> {
     pub async fn start(
         users: &[CheckedUser<'w>],
         habit: LockHabit,
-        expects_faults: bool,
+        faults: Faults,
     ) -> Result<LockedCounters<'w>, AnyError> {
         let root = habit.root();
         let mounts = Program::mount_twice(users, root).await?;
@@ -156,7 +157,12 @@ impl<'w> LockedCounters<'w> {
             users[1].user.client().put(&format!("{root}/{name}"), &content[..]).await?;
         }
 
-        Ok(LockedCounters { mounts, habit, oracles: Default::default(), expects_faults })
+        Ok(LockedCounters {
+            mounts,
+            habit,
+            oracles: Default::default(),
+            expects_faults: faults == Faults::Expected,
+        })
     }
 
     /// Runs two workers per mount and the program with unlinked files until `gate` stops them.

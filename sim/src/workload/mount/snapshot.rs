@@ -13,6 +13,7 @@ use crate::workload::snapshots::{
 };
 use crate::world::random::Random;
 use dfs_client::{Client, ClientError, ErrorKind, FileName, RollbackRequest, Snapshots};
+use dfs_core::model::NameMatch;
 use dfs_core::wire::metadata::{Difference, DifferenceKind, SnapshotAction};
 use dfs_mount::{CACHE_TIME, Errno};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,13 @@ impl TakenSnapshot {
     fn full_name(&self) -> Result<FileName, AnyError> {
         Ok(FileName::new(format!("{}{}", root(self.tree)?, self.path()))?)
     }
+}
+
+/// Whether a tree is a snapshot, or was restored from one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TreeKind {
+    Restored,
+    Snapshot,
 }
 
 impl<'w> SharedTree<'w> {
@@ -156,9 +164,8 @@ impl<'w> SharedTree<'w> {
     /// Empties the trash, so that only snapshots keep the bytes of deleted and replaced files.
     async fn purge(&mut self) -> Verdict {
         self.close_all().await?;
-        let matches_whole_name = false;
         match self
-            .run(self.client().tree().purge(root(self.current_tree)?.prefix(), matches_whole_name))
+            .run(self.client().tree().purge(root(self.current_tree)?.prefix(), NameMatch::Prefix))
             .await
         {
             // Treat the outcome as unknown: the purge could take effect later, and remove a file
@@ -202,8 +209,7 @@ impl<'w> SharedTree<'w> {
         self.model = snapshot.model.clone();
         // Wait until the mounts' caches expire.
         sleep(2 * CACHE_TIME).await;
-        let is_restored = true;
-        self.expect_entries(&root(snapshot.tree)?, snapshot, is_restored).await
+        self.expect_entries(&root(snapshot.tree)?, snapshot, TreeKind::Restored).await
     }
 
     /// Checks that the diff to a later snapshot, or to the live tree, covers every changed path.
@@ -306,8 +312,7 @@ impl<'w> SharedTree<'w> {
     /// Checks that a snapshot still has the names and attributes that the tree had when it was
     /// taken.
     async fn check_entries(&self, snapshot: &TakenSnapshot) -> Verdict {
-        let is_restored = false;
-        self.expect_entries(&snapshot.full_name()?, snapshot, is_restored).await
+        self.expect_entries(&snapshot.full_name()?, snapshot, TreeKind::Snapshot).await
     }
 
     /// Checks that a directory has the same names and attributes as a snapshot.
@@ -315,13 +320,13 @@ impl<'w> SharedTree<'w> {
         &self,
         directory: &FileName,
         snapshot: &TakenSnapshot,
-        is_restored: bool,
+        tree_kind: TreeKind,
     ) -> Verdict {
         let listing = self.run(list_recursively(self.client(), directory)).await;
         let Some(mut entries) = self.tolerate_fault("list", listing)? else { return Ok(()) };
 
         // A restore cannot unset an owner or a mode, so ignore them where the snapshot has none.
-        if is_restored {
+        if tree_kind == TreeKind::Restored {
             for (name, original) in &snapshot.entries {
                 if let Some(entry) = entries.get_mut(name) {
                     entry.attributes.owner = original.attributes.owner.and(entry.attributes.owner);

@@ -13,6 +13,7 @@ use crate::workload::checked_user::{BYTES_ARE_CORRECT, CHUNK_BYTES};
 use crate::workload::mount::{Access, Call, Reply, mount};
 use crate::world::random::Random;
 use dfs_client::{Client, ClientError, DownloadRequest, Replace, StageRequest, UploadRequest};
+use dfs_core::model::Governance;
 use dfs_core::name::FileName;
 use dfs_core::time::FileTime;
 use dfs_core::unit::ChunkSize;
@@ -265,9 +266,8 @@ impl ObjectUsers<'_> {
     /// Deletes a key through a gateway. The history records this as a write of `NO_OBJECT`.
     pub(super) async fn delete(&self, client: &Client, key: &Key) -> Verdict {
         let delete = async {
-            let bypasses_governance = false;
             let mut results =
-                client.objects().delete(&[key.deletion(None)], bypasses_governance).await?;
+                client.objects().delete(&[key.deletion(None)], Governance::Enforce).await?;
             results.remove(0).map_err(|refusal| ClientError::Refused(refusal.into()))
         };
         self.write("s3-delete", key, NO_OBJECT, delete).await.map(drop)

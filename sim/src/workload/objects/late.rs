@@ -7,6 +7,7 @@ use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::S3Client;
 use crate::world::network::SimNetwork;
 use crate::world::random::Random;
+use dfs_core::model::Governance;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -41,8 +42,7 @@ impl ObjectUsers<'_> {
             sleep(OUTAGE).await;
             Verdict::Ok(())
         };
-        let bypasses_governance = false;
-        tokio::join!(client.objects().delete(&deletion, bypasses_governance), overtake).1?;
+        tokio::join!(client.objects().delete(&deletion, Governance::Enforce), overtake).1?;
 
         if self.get(&other_client, key).await?.is_some_and(|latest| latest.object.is_none()) {
             let detail = format!("an abandoned delete removed a later content of {}", key.name);

@@ -12,7 +12,8 @@ use crate::check::oracle::{AcknowledgedFile, ContentId};
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::workload::planned_commit::PlannedCommit;
 use crate::world::random::Random;
-use dfs_client::{Client, ClientError, FileInfo, FileName, FileTarget};
+use dfs_client::{BucketDirectory, Client, ClientError, FileInfo, FileName, FileTarget};
+use dfs_core::model::{Governance, IfExists, NameMatch};
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{
     BucketChange, ChangeObject, Commit, CommitTarget, Expect, LifecycleRule, Locking, MoveName,
@@ -271,13 +272,12 @@ impl ObjectUsers<'_> {
             tree.rename(request).await.map(drop)
         };
 
-        let bypasses_governance = true;
         match attack {
             Attack::DeleteVersion => {
-                objects.delete(&[key.deletion(version)], bypasses_governance).await.map(drop)
+                objects.delete(&[key.deletion(version)], Governance::Bypass).await.map(drop)
             }
             Attack::DeleteKey => {
-                objects.delete(&[key.deletion(None)], bypasses_governance).await.map(drop)
+                objects.delete(&[key.deletion(None)], Governance::Bypass).await.map(drop)
             }
             Attack::RemoveRetention => change_retention(|_| None).await,
             Attack::ShortenRetention => {
@@ -296,7 +296,9 @@ impl ObjectUsers<'_> {
                 let change = BucketChange::Versioning(Versioning::Suspended);
                 client.buckets().change(self.vault.directory, change).await.map(drop)
             }
-            Attack::RemoveBucket => client.buckets().remove(self.vault.directory, true).await,
+            Attack::RemoveBucket => {
+                client.buckets().remove(self.vault.directory, BucketDirectory::Keep).await
+            }
             Attack::Empty => {
                 // Replace the content with zero bytes.
                 let commit = Commit::whole(CommitTarget::Inode(file.inode), Expect::Any, 0);
@@ -305,14 +307,16 @@ impl ObjectUsers<'_> {
             Attack::Append => client.append(&key.name.to_string(), &b"more"[..]).await.map(drop),
             Attack::MoveOut => move_out(key.name.clone()).await,
             Attack::MoveBucket => move_out(self.vault.name.directory()).await,
-            Attack::LinkOut => tree.link(file.inode, outside_name.clone(), true).await.map(drop),
+            Attack::LinkOut => {
+                tree.link(file.inode, outside_name.clone(), IfExists::Replace).await.map(drop)
+            }
             Attack::LowerRedundancy => {
                 tree.set_replication(FileTarget::Inode(file.inode), Some(1)).await.map(drop)
             }
             Attack::UnlinkAndPurge => {
                 // Purge the bucket's trash even if the delete is refused.
                 let delete_result = tree.delete(key.name.clone(), None).await;
-                tree.purge(self.vault.name.directory().prefix(), false)
+                tree.purge(self.vault.name.directory().prefix(), NameMatch::Prefix)
                     .await
                     .and(delete_result)
                     .map(drop)

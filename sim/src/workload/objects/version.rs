@@ -9,6 +9,7 @@ use crate::check::oracle::ContentId;
 use crate::check::verdict::{Failure, Verdict};
 use crate::world::random::Random;
 use dfs_client::{Client, ClientError};
+use dfs_core::model::Governance;
 use dfs_core::wire::metadata::{BucketRefusal, ObjectVersion};
 use std::collections::BTreeMap;
 
@@ -95,9 +96,8 @@ impl ObjectUsers<'_> {
         let Some(version) = self.versions.borrow().pick(random) else { return Ok(()) };
         let Some(key) = self.versions.borrow_mut().take_older(version) else { return Ok(()) };
 
-        let bypasses_governance = false;
         let result =
-            client.objects().delete(&[key.deletion(Some(version))], bypasses_governance).await;
+            client.objects().delete(&[key.deletion(Some(version))], Governance::Enforce).await;
         let result = result.and_then(|mut results| {
             results.remove(0).map_err(|refusal| ClientError::Refused(refusal.into()))
         });

@@ -45,7 +45,7 @@ impl Tenants<'_> {
     /// initial quotas and grants.
     pub(super) async fn set_up(&mut self, random: &mut Random) -> Verdict {
         for name in TENANTS {
-            self.execute(AddUser { name: name.to_owned(), home: None }).await?;
+            self.execute(AddUser { name: name.to_owned(), ..AddUser::default() }).await?;
         }
 
         for area in 0..AREAS {

@@ -58,6 +58,13 @@ pub fn number_of(info: &FileInfo) -> Option<usize> {
     usize::try_from(info.attributes.modified.0.checked_sub(FIRST_MODIFIED)?).ok()
 }
 
+/// Which files to choose from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pick {
+    Live,
+    Deleted,
+}
+
 impl Tenant<'_> {
     /// Uploads a file to a random test subdirectory (room), and checks that the tenant was allowed
     /// to.
@@ -151,8 +158,7 @@ impl Tenant<'_> {
 
     /// Moves a random live file to a different test subdirectory (room).
     pub async fn move_file(self, random: &mut Random) -> Verdict {
-        let is_linked = true;
-        let Some((file, from)) = self.pick_located_file(random, is_linked) else { return Ok(()) };
+        let Some((file, from)) = self.pick_located_file(random, Pick::Live) else { return Ok(()) };
         let to = (from + 1 + random.index(ROOMS - 1)) % ROOMS;
 
         let old = self.path(from, file.number);
@@ -168,8 +174,7 @@ impl Tenant<'_> {
 
     /// Deletes a random live file, which needs the write right on its directory (room).
     pub async fn delete(self, random: &mut Random) -> Verdict {
-        let is_linked = true;
-        let Some((file, room)) = self.pick_located_file(random, is_linked) else { return Ok(()) };
+        let Some((file, room)) = self.pick_located_file(random, Pick::Live) else { return Ok(()) };
         let request = DeleteFile { path: self.path(room, file.number), expected: None };
         self.relocate(&file, Place::unlinked(room), request, &[Subject::Room(room).with(Write)])
             .await
@@ -177,8 +182,7 @@ impl Tenant<'_> {
 
     /// Restores a file from the trash into a random test subdirectory (room).
     pub async fn restore(self, random: &mut Random) -> Verdict {
-        let is_linked = false;
-        let Some((file, _)) = self.pick_located_file(random, is_linked) else { return Ok(()) };
+        let Some((file, _)) = self.pick_located_file(random, Pick::Deleted) else { return Ok(()) };
         let room = random.index(ROOMS);
 
         let request = MakeLink {
@@ -201,9 +205,8 @@ impl Tenant<'_> {
 
     /// Picks a random file, preferring files that are not deleted.
     pub fn any_file(self, random: &mut Random) -> Option<StoredFile> {
-        let is_linked = true;
         if random.chance(500_000)
-            && let Some((file, _)) = self.pick_located_file(random, is_linked)
+            && let Some((file, _)) = self.pick_located_file(random, Pick::Live)
         {
             return Some(file);
         }
@@ -211,20 +214,14 @@ impl Tenant<'_> {
     }
 
     /// Picks a random file whose location is certain, and returns it with its directory's index.
-    ///
-    /// `is_linked` selects between live and deleted files.
-    pub fn pick_located_file(
-        self,
-        random: &mut Random,
-        is_linked: bool,
-    ) -> Option<(StoredFile, usize)> {
+    pub fn pick_located_file(self, random: &mut Random, pick: Pick) -> Option<(StoredFile, usize)> {
         let model = self.all.model.borrow();
         let files = self.all.files.borrow();
 
         let mut candidates = Vec::new();
         for file in files.iter() {
             if let Some(place) = model.places[file.number].settled()
-                && place.is_linked() == is_linked
+                && place.is_linked() == (pick == Pick::Live)
             {
                 candidates.push((file, place.room));
             }

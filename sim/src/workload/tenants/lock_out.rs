@@ -5,6 +5,7 @@ use super::probe::touch;
 use super::tenant::Tenant;
 use super::{GUEST, REVOKED_USERS_STAY_OUT, Tenants};
 use crate::check::verdict::Verdict;
+use crate::workload::tenants::file::Pick;
 use crate::world::random::Random;
 use dfs_core::wire::metadata::{
     FileTarget, GroupPage, ListEntry, Once, OpenEntry, Principal, RemoveUser, RevokeKey, Rights,
@@ -44,8 +45,7 @@ impl Tenants<'_> {
 
         // First let the guest collect tokens and prepare a request, to try them after the lock-out.
         let guest = self.tenant(GUEST);
-        let is_linked = true;
-        if let Some((file, room)) = guest.pick_located_file(random, is_linked) {
+        if let Some((file, room)) = guest.pick_located_file(random, Pick::Live) {
             self.set_grant(Directory::Room(room), Principal::User(GUEST.to_owned()), Rights::ALL)
                 .await?;
             let opened = guest.ask(&OpenEntry { target: file.target() }, &[]).await?;

@@ -8,6 +8,7 @@ use super::model::{AREAS, Need, ROOMS, Subject, area_of_slot};
 use super::secret::SecretName;
 use super::tenant::Tenant;
 use crate::check::verdict::{Failure, Verdict};
+use crate::workload::tenants::file::Pick;
 use crate::world::random::Random;
 use dfs_core::id::{GroupIndex, InodeId};
 use dfs_core::name::NameBytes;
@@ -39,8 +40,7 @@ impl Tenant<'_> {
 
         // Use a file that is in this directory, or else file 0, which probably is not.
         let room = self.all.model.borrow().policy.current().slots[slot];
-        let is_linked = true;
-        let file = match self.pick_located_file(random, is_linked) {
+        let file = match self.pick_located_file(random, Pick::Live) {
             Some((file, file_room)) if file_room == room => file.number,
             _ => 0,
         };
@@ -327,5 +327,5 @@ impl Tenant<'_> {
 /// Returns a request that sets the access time of a file.
 pub fn touch(target: FileTarget) -> SetAttributes {
     let change = AttributeChange { accessed: Some(FileTime(1)), ..AttributeChange::default() };
-    SetAttributes { target, change, extended: None }
+    SetAttributes { target, change, owner: None, extended: None }
 }

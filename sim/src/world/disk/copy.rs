@@ -43,7 +43,7 @@ mod tests {
     /// `nameless` and `new` are not synced.
     fn prepared_disk() -> (SimDisk, Arc<dyn Disk>) {
         let (disk, mount) = disk();
-        let file = mount.open("file", true).unwrap();
+        let file = mount.open_or_create("file").unwrap();
         write(&file, 0, &[1; 8192]);
         file.sync_data().unwrap();
         mount.sync_directory("").unwrap();
@@ -51,7 +51,7 @@ mod tests {
         write(&file, 4096, &[2; 8192]);
         mount.create_directory("new").unwrap();
         for path in ["nameless", "new/file"] {
-            mount.open(path, true).unwrap().sync_data().unwrap();
+            mount.open_or_create(path).unwrap().sync_data().unwrap();
         }
         mount.sync_directory("new").unwrap();
         (disk, mount)
@@ -68,9 +68,9 @@ mod tests {
         assert_eq!(copy.mount().list("").unwrap(), ["file"]);
 
         // Neither disk sees writes to the other.
-        write(&copy.mount().open("file", false).unwrap(), 0, &[9; 9]);
+        write(&copy.mount().open("file").unwrap(), 0, &[9; 9]);
         assert_eq!(content(&mount, "file").unwrap(), [vec![1; 4096], vec![2; 8192]].concat());
-        write(&mount.open("file", false).unwrap(), 0, &[8; 10]);
+        write(&mount.open("file").unwrap(), 0, &[8; 10]);
         assert_eq!(content(&copy.mount(), "file").unwrap()[..10], [9, 9, 9, 9, 9, 9, 9, 9, 9, 1]);
     }
 
@@ -111,8 +111,8 @@ mod tests {
         let (disk, mount) = prepared_disk();
         let snapshot = disk.durable_copy();
 
-        write(&mount.open("file", false).unwrap(), 0, &[7; 4096]);
-        mount.open("file", false).unwrap().sync_data().unwrap();
+        write(&mount.open("file").unwrap(), 0, &[7; 4096]);
+        mount.open("file").unwrap().sync_data().unwrap();
         mount.sync_directory("").unwrap();
         disk.crash(Crash::Power, &mut Seed::new(1).random());
 
@@ -124,7 +124,7 @@ mod tests {
             assert_eq!(content(&mount, "file").unwrap(), [1; 8192]);
             assert_eq!(files(&disk).len(), 1);
 
-            let file = mount.open("file", false).unwrap();
+            let file = mount.open("file").unwrap();
             write(&file, 0, &[5; 5]);
             file.sync_data().unwrap();
             guards.push(mount.lock().expect("a restored disk is not locked"));
@@ -134,7 +134,7 @@ mod tests {
         let mount = disk.mount();
         let capacity = mount.space().unwrap().capacity_bytes;
         disk.restore(&SimDisk::new(Seed::new(0)));
-        assert!(mount.open("file", true).is_err(), "older handles fail");
+        assert!(mount.open_or_create("file").is_err(), "older handles fail");
         assert!(files(&disk).is_empty());
         let space = disk.mount().space().unwrap();
         assert_eq!((space.capacity_bytes, space.available_bytes), (capacity, capacity));

@@ -64,13 +64,13 @@ mod tests {
     use crate::world::random::Seed;
 
     fn can_read(disk: &SimDisk, offset: u64, length: usize) -> bool {
-        disk.mount().open("file", false).unwrap().read_at(offset, &mut vec![0; length]).is_ok()
+        disk.mount().open("file").unwrap().read_at(offset, &mut vec![0; length]).is_ok()
     }
 
     /// Creates a synced file with four pages, of which the third is zero.
     fn prepared_disk() -> SimDisk {
         let (disk, mount) = disk();
-        let file = mount.open("file", true).unwrap();
+        let file = mount.open_or_create("file").unwrap();
         write(&file, 0, &[1; 8192]);
         write(&file, 12_288, &[1; 4096]);
         file.sync_data().unwrap();
@@ -93,7 +93,7 @@ mod tests {
         assert!(!can_read(&disk.durable_copy(), 4096, 1) && !can_read(&disk.live_copy(), 4096, 1));
 
         // Overwriting the page repairs it, and so does punching it out.
-        let file = disk.mount().open("file", false).unwrap();
+        let file = disk.mount().open("file").unwrap();
         write(&file, 4096, &[2; 4096]);
         assert!(can_read(&disk, 0, 16_384));
 

@@ -6,7 +6,7 @@
 use super::SimDisk;
 use super::file_content::FileContent;
 use super::page::PAGE_BYTES;
-use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
+use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
 use parking_lot::Mutex;
 use std::io;
 use std::ops::Range;
@@ -93,7 +93,7 @@ impl DiskFile for DurableFile {
 }
 
 impl Disk for DurableDisk {
-    fn open(&self, path: &str, _: bool) -> io::Result<Arc<dyn DiskFile>> {
+    fn open_with(&self, path: &str, _: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
         Ok(Arc::new(self.file(path)?))
     }
 
@@ -142,7 +142,7 @@ mod tests {
     fn unsynced_data_is_not_shown() {
         let (disk, mount) = disk();
         mount.create_directory("a").unwrap();
-        let file = mount.open("a/file", true).unwrap();
+        let file = mount.open_or_create("a/file").unwrap();
         write(&file, 0, &[1; 10]);
         file.sync_data().unwrap();
         mount.sync_directory("a").unwrap();
@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(durable(&disk, "a/file"), [1; 10]);
         assert_eq!(disk.durable().list("a").unwrap(), ["file"]);
 
-        mount.open("a/other", true).unwrap();
+        mount.open_or_create("a/other").unwrap();
         assert_eq!(disk.durable().list("a").unwrap(), ["file"]);
 
         file.sync_data().unwrap();
@@ -167,7 +167,7 @@ mod tests {
         for seed in 0..50 {
             let (disk, mount) = disk();
             let mut random = Seed::new(seed).random();
-            let file = mount.open("file", true).unwrap();
+            let file = mount.open_or_create("file").unwrap();
             mount.sync_directory("").unwrap();
 
             for byte in 1..20 {
@@ -198,7 +198,7 @@ mod tests {
         for crash in [None, Some(Crash::Power)] {
             for seed in 0..50 {
                 let (disk, mount) = disk();
-                let file = mount.open("file", true).unwrap();
+                let file = mount.open_or_create("file").unwrap();
                 write(&file, 0, &[1; 50_000]);
                 file.sync_data().unwrap();
                 mount.sync_directory("").unwrap();
@@ -230,7 +230,7 @@ mod tests {
 
         // A restore replaces the file, so an old view no longer follows it.
         let (disk, mount) = disk();
-        mount.open("file", true).unwrap();
+        mount.open_or_create("file").unwrap();
         mount.sync_directory("").unwrap();
         let view = disk.durable().file("file").unwrap();
 
@@ -244,7 +244,7 @@ mod tests {
     #[test]
     fn allocated_space_does_not_count_as_written() {
         let (disk, mount) = disk();
-        let file = mount.open("file", true).unwrap();
+        let file = mount.open_or_create("file").unwrap();
         file.allocate(0, 512 * 1024).unwrap();
         write(&file, 5000, &[1]);
         file.sync_data().unwrap();

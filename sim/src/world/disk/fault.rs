@@ -152,7 +152,7 @@ mod tests {
     fn short_reads_are_repeated_until_the_buffer_is_full() {
         let (disk, mount) = disk();
         let bytes: Vec<u8> = (0..20_000_u32).map(|number| (number / 7) as u8).collect();
-        write(&mount.open("file", true).unwrap(), 0, &bytes);
+        write(&mount.open_or_create("file").unwrap(), 0, &bytes);
 
         // Make every single read short (the rate is in parts per million).
         disk.set_short_reads(1_000_000);
@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(content(&mount, "file").unwrap(), bytes);
 
         let mut buffer = vec![0; 100];
-        let file = mount.open("file", false).unwrap();
+        let file = mount.open("file").unwrap();
         assert_eq!(file.read_at(19_950, &mut buffer).unwrap(), 50);
         assert_eq!(buffer[..50], bytes[19_950..]);
 
@@ -173,7 +173,7 @@ mod tests {
         // `read_outcomes` makes 1000 reads, of which about 10% must fail.
         let read_outcomes = |seed| {
             let disk = SimDisk::new(Seed::new(seed));
-            let file = disk.mount().open("file", true).unwrap();
+            let file = disk.mount().open_or_create("file").unwrap();
             write(&file, 0, b"bytes");
 
             disk.fail_reads(100_000);
@@ -198,7 +198,7 @@ mod tests {
         let mut torn_pages = 0;
         for seed in 0..100 {
             let (disk, mount) = disk();
-            let file = mount.open("file", true).unwrap();
+            let file = mount.open_or_create("file").unwrap();
             write(&file, 0, &[1; 32 * 4096]);
             file.sync_data().unwrap();
             mount.sync_directory("").unwrap();
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn a_disk_that_stops_in_an_fsync_leaves_the_data_unsynced() {
         let (disk, mount) = disk();
-        let file = mount.open("file", true).unwrap();
+        let file = mount.open_or_create("file").unwrap();
         mount.sync_directory("").unwrap();
         // Request a stop and drop the future, which cancels the request.
         assert!(disk.stop_in_next_sync().now_or_never().is_none());
@@ -249,7 +249,7 @@ mod tests {
         // it.
         let outcomes = |quiet_reads: usize| {
             let (disk, mount) = disk();
-            let file = mount.open("file", true).unwrap();
+            let file = mount.open_or_create("file").unwrap();
             write(&file, 0, &[1; 100]);
 
             let read = |count: usize| {

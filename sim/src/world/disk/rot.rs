@@ -165,7 +165,7 @@ mod tests {
         }
 
         for path in ["segments/1", "other/1", "segments/2", "segments/3"] {
-            let file = mount.open(path, true).unwrap();
+            let file = mount.open_or_create(path).unwrap();
             write(&file, 0, &[0xff; 4096]);
             write(&file, 4096, &[0; 4096]);
             write(&file, 8192, &[0xff; 10]);
@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn a_flipped_bit_is_gone_once_its_byte_is_written_and_synced_or_its_file_removed() {
         let (disk, mount) = prepared_disk();
-        let file = mount.open("segments/1", false).unwrap();
+        let file = mount.open("segments/1").unwrap();
         // Flip bits in two synced files: at offsets 5 and 8193 of one, and offset 7 of the other.
         for offset in [5, 8193] {
             disk.flip_bit("segments/1", offset, 3).unwrap();
@@ -258,7 +258,7 @@ mod tests {
                 // The file starts with synced 0xff bytes. Overwrite the flipped one without a sync.
                 let (disk, mount) = prepared_disk();
                 disk.flip_bit("segments/1", 5, 3).unwrap();
-                write(&mount.open("segments/1", false).unwrap(), 0, &[0xff; 10]);
+                write(&mount.open("segments/1").unwrap(), 0, &[0xff; 10]);
 
                 disk.crash(Crash::Power, &mut Seed::new(seed).random());
                 let bytes = content(&disk.mount(), "segments/1").unwrap();
@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn flipping_ends_when_every_bit_is_flipped() {
         let (disk, mount) = disk();
-        let file = mount.open("file", true).unwrap();
+        let file = mount.open_or_create("file").unwrap();
         write(&file, 0, &[1]);
         file.sync_data().unwrap();
 

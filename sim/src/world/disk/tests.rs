@@ -16,7 +16,7 @@ pub(super) fn write(file: &Arc<dyn DiskFile>, offset: u64, bytes: &[u8]) {
 
 /// Reads a whole file. Returns `None` if the file cannot be opened.
 pub(super) fn content(disk: &Arc<dyn Disk>, path: &str) -> Option<Vec<u8>> {
-    let file = disk.open(path, false).ok()?;
+    let file = disk.open(path).ok()?;
     let mut bytes = vec![0; file.length().unwrap() as usize];
     assert_eq!(file.read_at(0, &mut bytes).unwrap(), bytes.len());
     Some(bytes)
@@ -47,7 +47,7 @@ fn outcomes(prepare: impl Fn(&Arc<dyn Disk>)) -> BTreeSet<Option<Vec<u8>>> {
 fn synced_data_survives_a_power_cut() {
     // `outcomes` cuts the power after these steps, and collects the file's content for many seeds.
     let contents = outcomes(|disk| {
-        let file = disk.open("file", true).unwrap();
+        let file = disk.open_or_create("file").unwrap();
         write(&file, 0, b"durable");
         file.sync_data().unwrap();
         disk.sync_directory("").unwrap();
@@ -62,7 +62,7 @@ fn unsynced_data_may_be_lost_kept_or_torn() {
     let new = vec![2; 8192];
     // `outcomes` cuts the power after these steps, and collects the file's content for many seeds.
     let contents = outcomes(|disk| {
-        let file = disk.open("file", true).unwrap();
+        let file = disk.open_or_create("file").unwrap();
         write(&file, 0, &[1; 8192]);
         file.sync_data().unwrap();
         disk.sync_directory("").unwrap();
@@ -91,7 +91,7 @@ fn unsynced_data_may_be_lost_kept_or_torn() {
 #[test]
 fn an_unsynced_length_may_be_lost() {
     let contents = outcomes(|disk| {
-        let file = disk.open("file", true).unwrap();
+        let file = disk.open_or_create("file").unwrap();
         disk.sync_directory("").unwrap();
         write(&file, 0, b"new");
     });
@@ -105,7 +105,7 @@ fn an_unsynced_length_may_be_lost() {
 #[test]
 fn a_name_is_durable_only_with_its_directory() {
     let contents = outcomes(|disk| {
-        let file = disk.open("file", true).unwrap();
+        let file = disk.open_or_create("file").unwrap();
         write(&file, 0, b"x");
         file.sync_data().unwrap();
     });
@@ -118,7 +118,7 @@ fn a_name_is_durable_only_with_its_directory() {
 fn a_rename_shows_the_old_or_the_new_file() {
     let contents = outcomes(|disk| {
         for (path, bytes) in [("file", b"old"), ("temporary", b"new")] {
-            let file = disk.open(path, true).unwrap();
+            let file = disk.open_or_create(path).unwrap();
             write(&file, 0, bytes);
             file.sync_data().unwrap();
         }
@@ -135,12 +135,12 @@ fn a_killed_process_loses_only_its_handles() {
     let (disk, mount) = disk();
     let guard = mount.lock().unwrap();
     assert_eq!(mount.lock().err().unwrap().kind(), io::ErrorKind::WouldBlock);
-    let file = mount.open("file", true).unwrap();
+    let file = mount.open_or_create("file").unwrap();
     write(&file, 5, b"kept");
 
     disk.crash(Crash::Process, &mut Seed::new(1).random());
     assert!(file.write_at(0, &[io::IoSlice::new(b"from the grave")]).is_err());
-    assert!(mount.open("late", true).is_err());
+    assert!(mount.open_or_create("late").is_err());
 
     let new_mount = disk.mount();
     let _second = new_mount.lock().unwrap();
@@ -151,7 +151,7 @@ fn a_killed_process_loses_only_its_handles() {
     // The file was never synced, so a later power cut may still lose it.
     let is_ever_lost = (0..50).any(|seed| {
         let (disk, mount) = super::tests::disk();
-        mount.open("file", true).unwrap();
+        mount.open_or_create("file").unwrap();
         disk.crash(Crash::Process, &mut Seed::new(seed).random());
         disk.crash(Crash::Power, &mut Seed::new(seed).random());
         content(&disk.mount(), "file").is_none()
@@ -162,7 +162,7 @@ fn a_killed_process_loses_only_its_handles() {
 #[test]
 fn a_failed_fsync_loses_its_pages_even_if_the_next_succeeds() {
     let (disk, mount) = disk();
-    let file = mount.open("file", true).unwrap();
+    let file = mount.open_or_create("file").unwrap();
     mount.sync_directory("").unwrap();
     write(&file, 0, b"lost");
 
@@ -179,7 +179,7 @@ fn a_failed_fsync_loses_its_pages_even_if_the_next_succeeds() {
 #[test]
 fn pages_of_a_failed_fsync_become_durable_only_if_written_again() {
     let (disk, mount) = disk();
-    let file = mount.open("file", true).unwrap();
+    let file = mount.open_or_create("file").unwrap();
     mount.sync_directory("").unwrap();
     write(&file, 0, &[1; 8192]);
     disk.fail_syncs(1);
@@ -199,7 +199,7 @@ fn pages_of_a_failed_fsync_become_durable_only_if_written_again() {
     );
 
     // Even another sync does not write the first page.
-    disk.mount().open("file", false).unwrap().sync_data().unwrap();
+    disk.mount().open("file").unwrap().sync_data().unwrap();
     for seed in 0..20 {
         let durable_bytes = [vec![0; 4096], vec![2; 8192]].concat();
         assert_eq!(content(&disk.durable_copy().mount(), "file").unwrap(), durable_bytes);
@@ -211,7 +211,7 @@ fn pages_of_a_failed_fsync_become_durable_only_if_written_again() {
 #[test]
 fn a_length_lost_by_a_failed_fsync_becomes_durable_with_a_rewrite() {
     let (disk, mount) = disk();
-    let file = mount.open("file", true).unwrap();
+    let file = mount.open_or_create("file").unwrap();
     mount.sync_directory("").unwrap();
     write(&file, 0, b"bytes");
 
@@ -230,7 +230,7 @@ fn a_length_lost_by_a_failed_fsync_becomes_durable_with_a_rewrite() {
 fn writes_and_reservations_allocate_space_once() {
     let (disk, mount) = disk();
     let available = || mount.space().unwrap().available_bytes;
-    let file = mount.open("file", true).unwrap();
+    let file = mount.open_or_create("file").unwrap();
 
     file.allocate(0, 512 * 1024).unwrap();
     assert_eq!((available(), file.length().unwrap()), (512 * 1024, 512 * 1024));
@@ -242,7 +242,7 @@ fn writes_and_reservations_allocate_space_once() {
     write(&file, 512 * 1024, &[1]);
     assert_eq!(available(), 508 * 1024);
 
-    let other = mount.open("other", true).unwrap();
+    let other = mount.open_or_create("other").unwrap();
     assert_eq!(other.allocate(0, 509 * 1024).unwrap_err().kind(), io::ErrorKind::StorageFull);
     assert_eq!(other.length().unwrap(), 0);
 
@@ -258,7 +258,7 @@ fn writes_and_reservations_allocate_space_once() {
 #[test]
 fn a_truncated_file_grows_again_with_zeroes() {
     let (_, mount) = disk();
-    let file = mount.open("file", true).unwrap();
+    let file = mount.open_or_create("file").unwrap();
     write(&file, 0, &[7; 10_000]);
 
     file.set_length(5).unwrap();
@@ -274,12 +274,12 @@ fn directories_list_sorted_names() {
     mount.create_directory("a/b").unwrap();
     mount.create_directory("a/b").unwrap();
     for path in ["a/z", "a/c", "top"] {
-        mount.open(path, true).unwrap();
+        mount.open_or_create(path).unwrap();
     }
 
     assert_eq!(mount.list("").unwrap(), ["a", "top"]);
     assert_eq!(mount.list("a").unwrap(), ["b", "c", "z"]);
-    assert_eq!(mount.open("missing/file", true).err().unwrap().kind(), io::ErrorKind::NotFound);
+    assert_eq!(mount.open_or_create("missing/file").err().unwrap().kind(), io::ErrorKind::NotFound);
     assert_eq!(mount.list("missing").unwrap_err().kind(), io::ErrorKind::NotFound);
 
     mount.rename("a/z", "a/b/z").unwrap();
@@ -289,7 +289,7 @@ fn directories_list_sorted_names() {
 #[test]
 fn a_flipped_bit_is_read_and_survives_a_power_cut() {
     let (disk, mount) = disk();
-    let file = mount.open("file", true).unwrap();
+    let file = mount.open_or_create("file").unwrap();
     write(&file, 0, &[0; 10]);
     file.sync_data().unwrap();
     mount.sync_directory("").unwrap();

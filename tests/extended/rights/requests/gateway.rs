@@ -42,7 +42,7 @@ fn is_expected(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool 
             is_denied || is_hidden
         }
         // A signed upload must start its path at a bucket, and not at the root.
-        (_, "create_blob" | "prepare_blob" | "prepare_blobs", _) if by == By::Name => {
+        (_, "create_blob" | "prepare_blob", _) if by == By::Name => {
             refusal == Some(&BucketRefusal::NoSuchBucket.into())
         }
         (_, _, Requirement::Manage) => is_denied,
@@ -116,7 +116,7 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     // A signed request cannot wrap a request that is reserved for other roles, or for the gateway
     // itself.
     let fetch = FetchAccessKey { id: writer_key.id.clone() };
-    let signed = |request| ServeSigned { signer: writer_key.signer(), request };
+    let signed = |request| ServeSigned { signer: writer_key.signer(), seen: None, request };
     for row in NAMESPACE.rows.iter().filter(|row| !row.roles.contains(&Role::Gateway)) {
         let request =
             signed(ForwardRequest { method: row.method, version: 1, message: wire::encode(&()) });
@@ -138,7 +138,7 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
 
     // The leader runs a change only if it carries a recent reading of the leader's clock. Retry
     // with the reading from the refusal.
-    let awaited = |seen, inner| ServeAwaited { seen, signed: signed(inner) };
+    let awaited = |seen, inner| ServeSigned { seen: Some(seen), ..signed(inner) };
     let remove = ForwardRequest::new(
         &fixture.once(RemoveBucket { bucket: dfs_core::id::InodeId::ROOT, keeps_files: false }),
     );
@@ -151,12 +151,6 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     }
     assert!(answers.len() > 1, "{answers:?}");
     assert_eq!(answers.pop(), Some(Err(Refusal::from(BucketRefusal::NoSuchBucket).into())));
-
-    let nested_request = ForwardRequest::new(&awaited(LeaderTime::default(), remove));
-    assert_eq!(
-        gateway.call(&metadata, &signed(nested_request)).await,
-        Err(Refusal::Malformed.into())
-    );
 
     // The gateway can fetch the secret of a valid key, but not of a revoked one.
     let AccessKey { info, secret } = gateway.call(&metadata, &fetch).await.unwrap();

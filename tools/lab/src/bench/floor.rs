@@ -31,6 +31,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use strum::{IntoStaticStr, VariantArray};
 use tokio::time::Instant;
 
 /// Maximum duration of each measurement.
@@ -47,36 +48,35 @@ const CALLS: u16 = 32;
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
 /// A part of an operation that is measured in isolation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "lowercase")]
 pub enum Part {
     /// Send data over QUIC between two endpoints in this process, with a node's settings.
+    #[strum(to_string = "QUIC, one hop")]
     Hop,
+    #[strum(to_string = "SHA-256")]
     Sha256,
     /// Encrypt data, as a part of `Hop`.
+    #[strum(to_string = "AES-128-GCM")]
     AesGcm,
+    #[strum(to_string = "CRC32C")]
     Crc32c,
     /// Write chunks to a file, with an fsync after each.
+    #[strum(to_string = "write and fsync 4 MiB")]
     Write,
     /// Write 4 KiB to a file, with an fsync.
+    #[strum(to_string = "write and fsync 4 KiB")]
     Flush,
     /// Send a request without data and wait for the reply, many times at once.
+    #[strum(to_string = "request, 32 at once")]
     Call,
 }
 
 impl Part {
-    const ALL: [Part; 7] =
-        [Part::Hop, Part::Sha256, Part::AesGcm, Part::Crc32c, Part::Write, Part::Flush, Part::Call];
+    const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 
     fn name(self) -> &'static str {
-        match self {
-            Part::Hop => "QUIC, one hop",
-            Part::Sha256 => "SHA-256",
-            Part::AesGcm => "AES-128-GCM",
-            Part::Crc32c => "CRC32C",
-            Part::Write => "write and fsync 4 MiB",
-            Part::Flush => "write and fsync 4 KiB",
-            Part::Call => "request, 32 at once",
-        }
+        self.into()
     }
 
     /// Returns true if costs are per GiB, not per operation.
@@ -135,9 +135,7 @@ impl Parts {
             // One request to the metadata leader, and one for each replica that is written or read.
             Task::SmallWrite => &[(Part::Call, replicas + 1.0)],
             Task::FirstByte | Task::SmallRead => &[(Part::Call, 2.0)],
-            Task::Create | Task::Stat | Task::List | Task::Delete | Task::Snapshot(_) => {
-                &[(Part::Call, 1.0)]
-            }
+            Task::Create | Task::Stat | Task::List | Task::Delete => &[(Part::Call, 1.0)],
         };
 
         part_counts.iter().map(|(part, count)| self.cost(*part).cpu_seconds * count).sum()
@@ -274,8 +272,7 @@ impl PartsBench {
         let name = format!(".dfs-bench-{:016x}", world.entropy.number());
         let open = || {
             let disk = DirectoryDisk::open(directory)?;
-            let should_create = true;
-            let file = disk.open(&name, should_create)?;
+            let file = disk.open_or_create(&name)?;
             disk.remove(&name)?;
             Ok(file)
         };

@@ -21,7 +21,7 @@ pub struct BenchReport {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct WorkReport {
     /// `upload`, `download`, `first byte`, `small write`, `small read`, `create`, `stat`, `list` or
-    /// `delete`. `bench snapshots` adds more.
+    /// `delete`.
     pub work: &'static str,
     /// Number of operations in all rounds.
     pub operations: u64,

@@ -9,7 +9,7 @@ mod work;
 use super::work::{SIZE_MAX, delete_all};
 use crate::launcher::{DEV_USER, Launcher};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{ClientSettings, World};
+use dfs_client::{BucketDirectory, ClientSettings, World};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{BucketAcl, BucketName, CreateBucket};
 use dfs_machine::interrupt::Interrupt;
@@ -75,8 +75,7 @@ impl S3Benchmark {
 
         // Clean up even after an interruption. A second interruption abandons the cleanup.
         let clean_up = async {
-            let keeps_files = true;
-            client.buckets().remove(bucket.directory, keeps_files).await?;
+            client.buckets().remove(bucket.directory, BucketDirectory::Keep).await?;
             delete_all(&client, format!("{name}/")).await
         };
         let cleanup_outcome = tokio::select! {

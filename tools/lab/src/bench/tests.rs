@@ -44,7 +44,7 @@ fn a_kind_of_work_is_done_once_however_often_it_is_named() {
     let upload = Kind::Upload;
     let download = Kind::Download;
     assert_eq!(unique(&[upload, download, upload]), [upload, download]);
-    assert_eq!(unique(&[]), Kind::USUAL);
+    assert_eq!(unique(&[]), Kind::ALL);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,5 @@
 //! The operations that the benchmark measures, and the loop that repeats them in parallel.
 
-mod snapshots;
-
 use super::Kind;
 use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
@@ -13,7 +11,6 @@ use dfs_transport::world::World;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hdrhistogram::Histogram;
-use snapshots::SnapshotTask;
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -55,7 +52,6 @@ pub enum Task {
     List,
     /// Delete the empty files that [`Create`](Task::Create) has created.
     Delete,
-    Snapshot(SnapshotTask),
 }
 
 /// Returns the operations to measure for a kind of work.
@@ -67,7 +63,6 @@ pub fn tasks(kind: Kind) -> &'static [Task] {
         Kind::Download => &[Task::Download, Task::FirstByte],
         Kind::Small => &[Task::SmallWrite, Task::SmallRead],
         Kind::Metadata => &[Task::Create, Task::Stat, Task::List, Task::Delete],
-        Kind::Snapshots => snapshots::TASKS,
     }
 }
 
@@ -88,7 +83,6 @@ impl Task {
             Task::Stat => "stat",
             Task::List => "list",
             Task::Delete => "delete",
-            Task::Snapshot(task) => task.name(),
         }
     }
 }
@@ -168,7 +162,6 @@ pub struct Bench {
     small_files: Cell<u64>,
     /// Number of empty files created in this round.
     empty_files: Cell<u64>,
-    snapshots: snapshots::Progress,
 }
 
 impl Bench {
@@ -184,7 +177,6 @@ impl Bench {
             round: Cell::new(0),
             small_files: Cell::new(0),
             empty_files: Cell::new(0),
-            snapshots: snapshots::Progress::default(),
         }
     }
 
@@ -247,8 +239,6 @@ impl Bench {
         // All rounds download the same file, so upload it only in the first one.
         if task == Task::Download && self.round.get() == 0 {
             self.put(self.download_name()?, self.large.clone()).await?;
-        } else if let Task::Snapshot(task) = task {
-            self.prepare_snapshots(task).await?;
         }
         Ok(())
     }
@@ -332,7 +322,6 @@ impl Bench {
                 };
                 self.repeat(small_parallel, self.empty_files.get(), delete).await
             }
-            Task::Snapshot(task) => self.measure_snapshots(task, small_parallel).await,
         }
     }
 
@@ -346,9 +335,8 @@ impl Bench {
         repeat(parallel, times, self.plan.duration, operation).await
     }
 
-    /// Deletes all files and snapshots of the benchmark. Does not cancel interrupted uploads.
+    /// Deletes all files of the benchmark. Does not cancel interrupted uploads.
     pub async fn clean_up(&self) -> Result<(), Failure> {
-        self.delete_snapshots().await?;
         delete_all(&self.client, self.prefix.clone()).await
     }
 }
@@ -389,7 +377,7 @@ fn file_name(name: String) -> Result<FileName, Failure> {
 ///
 /// Up to `parallel` operations run at once. Each gets its sequence number, and returns the number
 /// of bytes that it transferred. The first failure ends the measurement.
-pub(super) async fn repeat(
+pub async fn repeat(
     parallel: u16,
     times: u64,
     duration: Duration,

@@ -1,8 +1,8 @@
 //! The S3 gateways of a local cluster, and the access key of its user `dev`.
 
 use super::{Launcher, LocalNode};
-use crate::s3::{Credentials, Endpoint};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::s3::{Credentials, Endpoint};
 use dfs_client::{Client, ClientError, ClientSettings, local_file};
 use dfs_core::id::Role;
 use dfs_core::limit::RETENTION_DAYS_MAX;

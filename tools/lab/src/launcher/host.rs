@@ -3,7 +3,6 @@
 
 use super::ready::{self, Starts};
 use super::{ClusterRecord, Launcher, READY_TIMEOUT, Shape};
-use crate::certificate::{CertificateDirectory, DAY, create_private};
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_client::report::moment::remaining;
 use dfs_client::{Client, local_file};
@@ -11,9 +10,9 @@ use dfs_core::health::ProblemKind;
 use dfs_core::id::{NodeName, Role};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::metadata::InvitedRole;
+use dfs_machine::certificate::{CertificateDirectory, DAY, create_private};
 use dfs_machine::directory::{HOST, MachineDirectory};
 use dfs_machine::enrolment::HostOptions;
-use dfs_machine::file::MachineNode;
 use dfs_machine::init::found_local;
 use dfs_machine::join::Joining;
 use dfs_machine::local::{self, LocalPlace};
@@ -34,10 +33,7 @@ pub(super) struct Hosts<'l> {
     launcher: &'l Launcher,
     record: &'l ClusterRecord,
     /// The key of the cluster's root authority.
-    ///
-    /// Absent in a cluster that release 0.1.0 created. Such a cluster has development certificates,
-    /// and uses `certs/` as the directory of its only machine.
-    root: Option<RecoveryKey>,
+    root: RecoveryKey,
 }
 
 impl Launcher {
@@ -66,17 +62,18 @@ impl Launcher {
             certificates.create_root(&self.world)?;
         }
 
-        // `root` is the key of the root CA. It is `None` in a cluster from release 0.1.0.
-        let root = RecoveryKey::of(&certificates.valid_authority(&self.world)?);
+        let root =
+            RecoveryKey::of(&certificates.valid_authority(&self.world)?).ok_or_else(|| {
+                Failure::new(
+                    FailureKind::Refused,
+                    "this cluster's authority is not a root authority",
+                )
+                .hint("start over with `dfs-cli cluster down --purge`")
+            })?;
         let hosts = Hosts { launcher: self, record, root };
 
-        // Nodes get their certificates when they join, except in a cluster from release 0.1.0.
-        let legacy_nodes: Vec<NodeName> =
-            if hosts.root.is_none() { record.shape.names().collect() } else { Vec::new() };
-        certificates.complete(
-            &self.world,
-            legacy_nodes.iter().map(|name| (name.role, name.id.to_string())),
-        )?;
+        // Nodes get their certificates when they join.
+        certificates.complete(&self.world, [])?;
 
         let client_file = format!(
             "# The cluster file for clients: `dfs-cli … --cluster {}`.\naddresses = {:?}\nca = \
@@ -90,23 +87,18 @@ impl Launcher {
             create_file(&self.layout.node(name).join(local::SETTINGS), &text)?;
         }
 
-        // A cluster from release 0.1.0 has no root key. List its nodes in one `machine.toml`.
-        let Some(root) = &hosts.root else {
-            hosts.adopt().await?;
-            return Ok(hosts);
-        };
         for name in record.shape.names() {
             certificates
                 .link(name, &Path::new("..").join(hosts.path(record.shape.host_of(name))))?;
         }
-        hosts.renew_expiring_certificates(root)?;
+        hosts.renew_expiring_certificates()?;
         Ok(hosts)
     }
 }
 
 impl Hosts<'_> {
     /// Renews a machine's certificates if one of them is unreadable or expires within a day.
-    fn renew_expiring_certificates(&self, root: &RecoveryKey) -> Result<(), Failure> {
+    fn renew_expiring_certificates(&self) -> Result<(), Failure> {
         let world = &self.launcher.world;
         for host in 1..=self.record.shape.hosts() {
             let machine = self.machine(host);
@@ -122,7 +114,7 @@ impl Hosts<'_> {
             let mut stems =
                 file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]);
             if !stems.all(is_valid) {
-                root.renew_machine(world, &machine, &file)?;
+                self.root.renew_machine(world, &machine, &file)?;
             }
         }
         Ok(())
@@ -130,13 +122,7 @@ impl Hosts<'_> {
 
     /// Returns the directory of a machine, relative to the cluster directory.
     fn path(&self, host: u16) -> String {
-        // A cluster from release 0.1.0 has no `root` CA key, and uses `certs/` for its only
-        // machine.
-        if self.root.is_some() {
-            format!("hosts/{}", self.record.shape.host_name(host))
-        } else {
-            "certs".to_owned()
-        }
+        format!("hosts/{}", self.record.shape.host_name(host))
     }
 
     fn machine(&self, host: u16) -> MachineDirectory {
@@ -155,13 +141,10 @@ impl Hosts<'_> {
 
     /// Returns a node's role, its port, and the path from its machine's directory to its own.
     fn place(&self, name: NodeName) -> LocalPlace {
-        // A machine's directory is `hosts/NAME`, or `certs` in a cluster from release 0.1.0, which
-        // has no `root` CA key.
-        let cluster_directory = if self.root.is_some() { "../.." } else { ".." };
         LocalPlace {
             role: name.role,
             port: self.record.ports[&name],
-            home: format!("{cluster_directory}/nodes/{name}").into(),
+            home: format!("../../nodes/{name}").into(),
         }
     }
 
@@ -171,34 +154,10 @@ impl Hosts<'_> {
         file.is_ok_and(|file| file.nodes.iter().any(|node| node.name == name))
     }
 
-    /// Writes a `machine.toml` that lists the nodes of a cluster from release 0.1.0.
-    async fn adopt(&self) -> Result<(), Failure> {
-        let cluster = self.record.cluster.ok_or_else(|| {
-            Failure::new(
-                FailureKind::Refused,
-                "this cluster was partly created by an earlier release",
-            )
-            .hint("start over with `dfs-cli cluster down --purge`")
-        })?;
-
-        let only_host = 1;
-        let mut file = self
-            .options(only_host)
-            .describe(&self.launcher.world, cluster, Vec::new(), None)
-            .await?;
-        let node = |name| {
-            MachineNode::new(name, self.record.ports[&name], None, Some(self.place(name).home))
-        };
-        file.nodes = self.record.shape.names().map(node).collect();
-        self.machine(only_host).write(&file)
-    }
-
     /// Enrols all nodes that have not joined the cluster yet.
     ///
     /// Joining needs a leader, so this may start metadata nodes and add them to `starts`.
     pub async fn enrol(&self, client: &Client, starts: &mut Starts) -> Result<(), Failure> {
-        // A cluster from release 0.1.0 has no `root` CA key, and its nodes need no enrolment.
-        let Some(root) = &self.root else { return Ok(()) };
         let world = &self.launcher.world;
         let shape = self.record.shape;
 
@@ -227,7 +186,7 @@ impl Hosts<'_> {
                     ..ClusterSettings::default()
                 };
                 let admin = client.joining().credentials().clone();
-                found_local(world, &machine, root, admin, &options, &local, settings).await?;
+                found_local(world, &machine, &self.root, admin, &options, &local, settings).await?;
                 continue;
             }
 
@@ -344,11 +303,10 @@ impl Hosts<'_> {
     /// this.
     pub async fn restore_issuer(&self) {
         let client = self.launcher.client(ready::client_settings());
-        let Some(root) = &self.root else { return };
         let Ok(client) = client else { return };
 
         if client.admin().status().await.is_ok_and(|summary| summary.has(ProblemKind::IssuerLost))
-            && let Ok(issuer) = root.new_issuer(&self.launcher.world, &client).await
+            && let Ok(issuer) = self.root.new_issuer(&self.launcher.world, &client).await
         {
             // Ignore a failure: `status` then keeps reporting the lost key.
             let _ = client.joining().set_issuer(&issuer).await;

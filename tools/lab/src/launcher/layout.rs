@@ -10,9 +10,9 @@
 //! DIR/lock                     locked by the command that changes the directory
 //! ```
 
-use crate::certificate::create_private;
 use dfs_client::failure::Failure;
 use dfs_core::id::NodeName;
+use dfs_machine::certificate::create_private;
 use dfs_machine::local;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -58,7 +58,8 @@ mod tests {
         let failure = DirectoryLock::acquire(&layout, Duration::ZERO).await.unwrap_err();
         assert!(failure.message.contains("another command"), "{failure}");
 
+        // A child that another test has just forked shares the lock until it runs its program.
         drop(first);
-        DirectoryLock::acquire(&layout, Duration::ZERO).await.unwrap();
+        DirectoryLock::acquire(&layout, Duration::from_secs(60)).await.unwrap();
     }
 }

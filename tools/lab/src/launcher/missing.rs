@@ -5,6 +5,13 @@ use dfs_client::failure::Failure;
 use dfs_core::id::{NodeName, Role};
 use std::collections::BTreeMap;
 
+/// Whether the cluster has run before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    First,
+    Again,
+}
+
 /// Collects the nodes that did not start.
 pub struct MissingNodes {
     shape: Shape,
@@ -14,8 +21,8 @@ pub struct MissingNodes {
 }
 
 impl MissingNodes {
-    pub fn new(shape: Shape, is_new: bool) -> MissingNodes {
-        MissingNodes { shape, is_new, reasons: BTreeMap::new() }
+    pub fn new(shape: Shape, start: Start) -> MissingNodes {
+        MissingNodes { shape, is_new: start == Start::First, reasons: BTreeMap::new() }
     }
 
     /// Records why a node did not start.
@@ -70,8 +77,8 @@ mod tests {
     /// Marks `names` as missing in a cluster with the given numbers of nodes.
     ///
     /// Returns the error's hint, or `None` if the cluster works without them.
-    fn hint(metadata: u16, storage: u16, is_new: bool, names: &[&str]) -> Option<String> {
-        let mut missing = MissingNodes::new(Shape::new(metadata, storage).unwrap(), is_new);
+    fn hint(metadata: u16, storage: u16, start: Start, names: &[&str]) -> Option<String> {
+        let mut missing = MissingNodes::new(Shape::new(metadata, storage).unwrap(), start);
         let reason = |name: &str| {
             Failure::new(FailureKind::Other, format_args!("{name} ended")).hint("see its log")
         };
@@ -87,17 +94,17 @@ mod tests {
     fn a_cluster_works_with_a_majority_of_metadata_nodes_and_a_write_quorum_of_storage_nodes() {
         // `hint` takes the numbers of metadata and storage nodes, whether this is the first start,
         // and the missing nodes. It returns `None` if the cluster works without them.
-        assert_eq!(hint(3, 3, false, &["metadata-1", "storage-2"]), None);
-        assert_eq!(hint(1, 5, false, &["storage-1", "storage-2", "storage-3"]), None);
+        assert_eq!(hint(3, 3, Start::Again, &["metadata-1", "storage-2"]), None);
+        assert_eq!(hint(1, 5, Start::Again, &["storage-1", "storage-2", "storage-3"]), None);
 
         let needs = |text: &str| Some(format!("see its log; {text}"));
-        let two = hint(3, 3, false, &["metadata-1", "metadata-3"]);
+        let two = hint(3, 3, Start::Again, &["metadata-1", "metadata-3"]);
         assert_eq!(two, needs("the cluster needs 2 of 3 metadata nodes"));
         assert_eq!(
-            hint(1, 1, false, &["storage-1"]),
+            hint(1, 1, Start::Again, &["storage-1"]),
             needs("the cluster needs 1 of 1 storage nodes")
         );
-        let storage = hint(3, 3, false, &["metadata-1", "storage-1", "storage-2"]);
+        let storage = hint(3, 3, Start::Again, &["metadata-1", "storage-1", "storage-2"]);
         assert_eq!(storage, needs("the cluster needs 2 of 3 storage nodes"));
     }
 
@@ -105,9 +112,8 @@ mod tests {
     fn the_first_start_needs_all_metadata_nodes() {
         // `hint` returns the error's hint if a cluster of 3 metadata and 3 storage nodes cannot
         // start without the given nodes.
-        let is_first_start = true;
-        assert_eq!(hint(3, 3, is_first_start, &["storage-2"]), None);
-        let metadata = hint(3, 3, is_first_start, &["metadata-3"]);
+        assert_eq!(hint(3, 3, Start::First, &["storage-2"]), None);
+        let metadata = hint(3, 3, Start::First, &["metadata-3"]);
         assert!(metadata.is_some_and(|hint| {
             hint.contains("the first start needs 3 of 3 metadata nodes; `dfs-cli")
         }));

@@ -98,6 +98,7 @@ impl Launcher {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::launcher::Lifetime;
     use dfs_transport::world::{Entropy, EntropySource, World};
     use std::collections::BTreeSet;
     use std::path::Path;
@@ -113,11 +114,10 @@ mod tests {
     /// Returns a launcher that always draws the same port.
     fn launcher(byte: u8) -> Launcher {
         let world = World { entropy: Entropy::new(Constant(byte)), ..World::production("test") };
-        let end_with_parent = false;
         Launcher::new(
             &world,
             Path::new("/cluster"),
-            end_with_parent,
+            Lifetime::Independent,
             dfs_machine::Program { build: Default::default(), notes: dfs_machine::Notes(|_| ()) },
         )
         .unwrap()

@@ -159,7 +159,7 @@ fn not_ready(
 mod tests {
     use super::*;
     use crate::launcher::Shape;
-    use dfs_client::sample::{metadata_node, storage_node};
+    use dfs_client::sample::{RaftRole, metadata_node, storage_node};
     use dfs_core::wire::metadata::{MetadataNodeInfo, StorageNodeInfo};
 
     /// Returns `ready`, or the first node that is not ready and the reason.
@@ -183,9 +183,9 @@ mod tests {
         // Node 2 is the leader, and the other two responded to it 90 ms ago.
         let members = || {
             vec![
-                metadata_node(1, false, Some(90)),
-                metadata_node(2, true, None),
-                metadata_node(3, false, Some(90)),
+                metadata_node(1, RaftRole::Follower, Some(90)),
+                metadata_node(2, RaftRole::Leader, None),
+                metadata_node(3, RaftRole::Follower, Some(90)),
             ]
         };
         let storage = |health, silent_ms| {

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 /// The format version of `cluster.toml`. Files with another version are refused.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 
 const HEADING: &str =
     "# A local cluster of dfs-cli. Written by `dfs-cli cluster up`; do not edit.\n";
@@ -53,6 +53,9 @@ impl ClusterRecord {
         let format = toml::from_str(&text)
             .ok()
             .and_then(|table: toml::Table| table.get("format")?.as_integer());
+        if format.is_some_and(|format| format < i64::from(FORMAT)) {
+            return Err(dfs_machine::format::earlier_release(local_file::directory_of(path)));
+        }
         if let Some(format) = format
             && format != i64::from(FORMAT)
         {
@@ -156,7 +159,7 @@ mod tests {
             failure.message
         };
 
-        assert!(read("format = 3\nnodes = 7").contains("unknown format 3"));
+        assert!(read("format = 4\nnodes = 7").contains("unknown format 4"));
 
         // The last two cases have a gap in the node numbers, and a port 0.
         record().write(&path).unwrap();

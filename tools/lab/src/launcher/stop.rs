@@ -111,11 +111,7 @@ impl Launcher {
             .flatten()
             .flatten()
             .map(|host| host.path());
-        // A cluster from release 0.1.0 uses `certs/` as its machine directory.
-        hosts
-            .chain([self.layout.certificates()])
-            .filter_map(|host| self.process(&host.join(local::PID)))
-            .collect()
+        hosts.filter_map(|host| self.process(&host.join(local::PID))).collect()
     }
 
     /// Kills all running nodes with SIGKILL.

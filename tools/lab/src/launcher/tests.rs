@@ -4,7 +4,7 @@ use std::process::Command;
 
 fn launcher(world: &World, directory: &Path) -> Launcher {
     let program = Program { build: Default::default(), notes: Notes(|_| ()) };
-    Launcher::new(world, &directory.join("cluster"), false, program).unwrap()
+    Launcher::new(world, &directory.join("cluster"), Lifetime::Independent, program).unwrap()
 }
 
 /// Creates a cluster, and starts a `sleep` process in place of its first node.

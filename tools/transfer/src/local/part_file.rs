@@ -10,7 +10,7 @@
 
 use crate::entry::EntryAttributes;
 use crate::local::attribute;
-use crate::preservation::{Direction, Preservation};
+use crate::preservation::{Direction, Fidelity, Preservation};
 use crate::save::SaveOptions;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{Links, directory_of, is_named, sync_directory, umask};
@@ -155,7 +155,6 @@ impl PartFile {
     }
 
     fn new(temporary: PathBuf, target: &Path, file: File, keep: Option<KeepPolicy>) -> PartFile {
-        let is_archive = false;
         PartFile {
             temporary,
             target: target.to_owned(),
@@ -163,7 +162,7 @@ impl PartFile {
             source: EntryAttributes::default(),
             preservation: Preservation::new(
                 Direction::Download(SaveOptions::default()),
-                is_archive,
+                Fidelity::Plain,
             ),
             keep,
         }

@@ -5,6 +5,7 @@ use dfs_client::FileName;
 use dfs_client::failure::Failure;
 use dfs_client::local_file::{is_stdout, is_stream};
 use dfs_client::naming::remote_path::RemotePath;
+use dfs_core::model::EntryKind;
 use std::ffi::OsStr;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -55,22 +56,26 @@ impl<'a> Operands<'a> {
         let Some(target) = target else { return Ok(operands) };
 
         // Whether a source is a directory is not known yet, and matters only for a single source.
-        let is_tree = false;
-        check_target(operands.sources.len(), target.display(), operands.goes_into_target(is_tree))?;
-        let paths = operands.sources.iter().map(|source| operands.target_of(source, is_tree).path);
+        check_target(
+            operands.sources.len(),
+            target.display(),
+            operands.goes_into_target(EntryKind::File),
+        )?;
+        let paths =
+            operands.sources.iter().map(|source| operands.target_of(source, EntryKind::File).path);
         check_distinct(paths, |path| path.display().to_string())?;
         Ok(operands)
     }
 
-    /// Returns the local path for one source. `is_tree` is true if the source is a directory.
-    pub fn target_of(&self, source: &RemotePath, is_tree: bool) -> LocalTarget {
+    /// Returns the local path for one source.
+    pub fn target_of(&self, source: &RemotePath, kind: EntryKind) -> LocalTarget {
         // The last component of a valid name has no slash and is not `..`, so the file stays in the
         // directory.
         let base =
             source.name.as_ref().map_or(OsStr::new("."), |name| OsStr::from_bytes(name.base()));
         match self.target {
             None => LocalTarget { path: base.into(), has_source_name: true },
-            Some(target) if self.goes_into_target(is_tree) => {
+            Some(target) if self.goes_into_target(kind) => {
                 LocalTarget { path: target.join(base), has_source_name: true }
             }
             Some(target) => LocalTarget { path: target.to_owned(), has_source_name: false },
@@ -79,10 +84,10 @@ impl<'a> Operands<'a> {
 
     /// Returns true if the sources go into the target directory under their own names.
     ///
-    /// A single source directory (`is_tree`) does so only if the target ends with `/`, `.` or `..`.
-    /// The target's existence is ignored, so that a rerun picks the same path as the run that
-    /// created it.
-    fn goes_into_target(&self, is_tree: bool) -> bool {
+    /// A single source directory (`EntryKind::Directory`) does so only if the target ends with `/`,
+    /// `.` or `..`. The target's existence is ignored, so that a rerun picks the same path as the
+    /// run that created it.
+    fn goes_into_target(&self, kind: EntryKind) -> bool {
         let Some(target) = self.target else { return true };
         let last_component = target.as_os_str().as_bytes().rsplit(|byte| *byte == b'/').next();
         let has_directory_syntax =
@@ -91,7 +96,10 @@ impl<'a> Operands<'a> {
         match self.sources.len() {
             // A target from `--out`, which is not positional, is the exact path for a single
             // source.
-            1 => self.is_positional && (has_directory_syntax || !is_tree && target.is_dir()),
+            1 => {
+                self.is_positional
+                    && (has_directory_syntax || kind == EntryKind::File && target.is_dir())
+            }
             _ => has_directory_syntax || target.is_dir(),
         }
     }
@@ -131,7 +139,8 @@ mod tests {
                 target: Some(Path::new(target)),
                 is_positional: true,
             };
-            operands.target_of(&path("a/b"), is_tree).path.display().to_string()
+            let kind = if is_tree { EntryKind::Directory } else { EntryKind::File };
+            operands.target_of(&path("a/b"), kind).path.display().to_string()
         };
 
         for is_tree in [false, true] {

@@ -4,6 +4,7 @@ use super::{check_distinct, check_target, split_target};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, FileName};
+use dfs_core::model::EntryKind;
 use std::path::{Path, PathBuf};
 
 /// The sources of an upload, and its target.
@@ -70,8 +71,7 @@ impl<'a> Operands<'a> {
         let operands = Operands { sources, target, is_positional: last.is_some(), recursion };
         if operands.target.is_directory() {
             // The names do not depend on the cluster in this case, so validate them now.
-            let is_directory = true;
-            operands.plan_with(is_directory)?;
+            operands.plan_with(EntryKind::Directory)?;
         }
         Ok(operands)
     }
@@ -103,16 +103,18 @@ impl<'a> Operands<'a> {
         } else {
             self.target.means_directory(client).await?
         };
-        self.plan_with(is_directory)
+        let kind = if is_directory { EntryKind::Directory } else { EntryKind::File };
+        self.plan_with(kind)
     }
 
-    /// Names the uploads. If `is_directory`, each source goes into the target under its name.
-    fn plan_with(&self, is_directory: bool) -> Result<Vec<PlannedUpload<'a>>, Failure> {
-        check_target(self.sources.len(), &self.target, is_directory)?;
+    /// Names the uploads. If `target_kind` is `Directory`, each source goes into the target under
+    /// its name.
+    fn plan_with(&self, target_kind: EntryKind) -> Result<Vec<PlannedUpload<'a>>, Failure> {
+        check_target(self.sources.len(), &self.target, target_kind == EntryKind::Directory)?;
 
         let plan = |source: &'a PathBuf| -> Result<_, Failure> {
             let name = match self.target.file() {
-                Some(name) if !is_directory => name.clone(),
+                Some(name) if target_kind == EntryKind::File => name.clone(),
                 _ => self.target.join(base_name(source)?.as_bytes())?,
             };
             let shown = match &self.target.cluster {

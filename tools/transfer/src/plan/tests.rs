@@ -1,5 +1,6 @@
 use super::*;
 use crate::Direction;
+use crate::preservation::Fidelity;
 use dfs_client::FileInfo;
 use dfs_client::sample::file_info;
 use dfs_core::time::FileTime;
@@ -58,7 +59,8 @@ fn tree(words: &str) -> VecDeque<Entry> {
 
 /// Plans a sync between two trees, given in the notation of [`tree`].
 fn plan(rules: Rules, source: &str, target: &str) -> Plan {
-    let mut planner = Planner::new(rules, Preservation::new(Direction::Upload, false).for_mirror());
+    let mut planner =
+        Planner::new(rules, Preservation::new(Direction::Upload, Fidelity::Plain).for_mirror());
     let mut source = tree(source);
     let mut target = tree(target);
 

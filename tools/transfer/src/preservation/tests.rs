@@ -24,9 +24,10 @@ fn shared_file(user: u32) -> EntryAttributes {
 
 fn download_by(user: u32, is_archive: bool) -> Preservation {
     let ids = FileOwner { user, group: user };
+    let fidelity = if is_archive { Fidelity::Archive } else { Fidelity::Plain };
     Preservation {
         user: LocalUser { ids, supplementary_groups: Vec::new() },
-        ..Preservation::new(Direction::Download(SaveOptions::default()), is_archive)
+        ..Preservation::new(Direction::Download(SaveOptions::default()), fidelity)
     }
 }
 
@@ -37,9 +38,9 @@ fn only_an_archive_changes_an_existing_root() {
 
     for direction in [Direction::Upload, Direction::WithinCluster, Direction::BetweenClusters] {
         for (is_archive, expected) in [(false, &home), (true, &source)] {
-            let rules = Preservation::new(direction, is_archive).for_mirror();
-            let is_new = false;
-            let goal = rules.of_directory(&"".into(), &source, &home, is_new);
+            let fidelity = if is_archive { Fidelity::Archive } else { Fidelity::Plain };
+            let rules = Preservation::new(direction, fidelity).for_mirror();
+            let goal = rules.of_directory(&"".into(), &source, &home, TargetDirectory::Existing);
             assert_eq!(goal.attributes, *expected);
             assert_eq!(goal.omissions.owners, 0);
         }
@@ -48,13 +49,13 @@ fn only_an_archive_changes_an_existing_root() {
 
 #[test]
 fn a_mirror_sets_the_mode_but_makes_no_program_of_another_user() {
-    let rules = Preservation::new(Direction::WithinCluster, false).for_mirror();
+    let rules = Preservation::new(Direction::WithinCluster, Fidelity::Plain).for_mirror();
     assert_eq!(rules.of_existing(&file(ALICE, 0o4755), &file(BOB, 0o700)), file(BOB, 0o755));
 }
 
 #[test]
 fn a_mirror_keeps_an_acl_in_effect_only_if_the_source_has_it_too() {
-    let rules = Preservation::new(Direction::Upload, false).for_mirror();
+    let rules = Preservation::new(Direction::Upload, Fidelity::Plain).for_mirror();
     let target = shared_file(ALICE);
 
     assert_eq!(rules.of_existing(&target, &target), target);
@@ -93,7 +94,7 @@ fn an_archived_program_is_set_user_id_only_for_its_own_user() {
 
 #[test]
 fn an_unfinished_copy_gives_nothing_to_the_users_of_an_inherited_acl() {
-    let rules = Preservation::new(Direction::Upload, true);
+    let rules = Preservation::new(Direction::Upload, Fidelity::Archive);
     assert_eq!(rules.initial(&file(ALICE, 0o660)).mode, Some(0o600.into()));
     assert_eq!(rules.initial(&file(ALICE, 0o644)).mode, Some(0o644.into()));
 }

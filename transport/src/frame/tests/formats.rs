@@ -1,4 +1,4 @@
-//! Checks that hellos, frames and close codes match every release. See `support/formats/README.md`.
+//! Checks that hellos, frames and close codes are as recorded. See `support/formats/README.md`.
 
 use crate::frame::{FrameHeader, FrameKind, RequestHeader};
 use crate::hello::Hello;
@@ -7,9 +7,9 @@ use dfs_core::format::FormatLevel;
 use dfs_core::id::Role;
 use dfs_formats::Catalog;
 
-/// Compares the transport's encodings with the golden files recorded for each release.
+/// Compares the transport's encodings with the recorded ones.
 #[test]
-fn encodings_are_those_of_the_releases() {
+fn encodings_are_as_recorded() {
     let mut catalog = Catalog::default();
     catalog.message::<Hello>("hello");
 

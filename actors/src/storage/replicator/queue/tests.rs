@@ -83,8 +83,7 @@ async fn a_slow_target_leaves_half_of_the_running_copies_to_another() {
     // Only the copies to node 2 finish.
     let mut fast_copy = running.into_iter().rfind(|copy| target_and_chunk(copy).0 == 2).unwrap();
     for index in 2..9 {
-        let has_succeeded = true;
-        queue.finish(&fast_copy, has_succeeded);
+        queue.finish(&fast_copy, CopyResult::Succeeded);
         fast_copy = queue.start_next(now).unwrap();
         assert_eq!(target_and_chunk(&fast_copy), (2, index));
     }
@@ -114,8 +113,7 @@ async fn ordered_copies_start_in_the_order_of_the_leader_whatever_their_targets(
     let mut running = VecDeque::from(start_all(&mut queue, now));
     let mut start_order: Vec<_> = running.iter().map(target_and_chunk).collect();
     while let Some(copy) = running.pop_front() {
-        let has_succeeded = true;
-        queue.finish(&copy, has_succeeded);
+        queue.finish(&copy, CopyResult::Succeeded);
         running.extend(queue.start_next(now));
 
         // Record the copy that has just started, if there is one.
@@ -157,11 +155,11 @@ async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
     assert_eq!(queue.retry(first_to_1, now, |failures| failures * PAUSE), []);
     assert_eq!(queue.retry(second_to_1, now, |_| panic!("they ran together")), []);
 
-    queue.finish(&first_to_2, true);
-    queue.finish(&second_to_2, true);
+    queue.finish(&first_to_2, CopyResult::Succeeded);
+    queue.finish(&second_to_2, CopyResult::Succeeded);
     for copy in start_all(&mut queue, now) {
         assert_eq!(target_and_chunk(&copy).0, 2);
-        queue.finish(&copy, true);
+        queue.finish(&copy, CopyResult::Succeeded);
     }
     assert_eq!((queue.start_next(now), queue.next_due(now)), (None, Some(now + PAUSE)));
 
@@ -175,7 +173,7 @@ async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
     // The second probe succeeds, which ends the back-off.
     let retry_time = retry_time + 2 * PAUSE;
     let probe = queue.start_next(retry_time).unwrap();
-    queue.finish(&probe, true);
+    queue.finish(&probe, CopyResult::Succeeded);
     let running = start_all(&mut queue, retry_time);
     assert_eq!(
         running.iter().map(target_and_chunk).collect::<Vec<_>>(),
@@ -186,7 +184,7 @@ async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
 
 /// After repeated failures of a target, all copies that the leader requested for it are abandoned.
 #[tokio::test(start_paused = true)]
-async fn ordered_copies_are_given_up_together_when_their_target_fails_again_and_again() {
+async fn ordered_copies_are_abandoned_together_when_their_target_fails_again_and_again() {
     let mut now = Instant::now();
     // For node 1, queue six copies that the leader requested, and chunk 9 from an upload.
     let mut queue = queue((0..6).map(|index| ordered(index, 1, now)).chain([pending(9, 1, now)]));
@@ -233,7 +231,7 @@ async fn a_copy_is_dropped_at_its_deadline() {
 
     let [copy] = start_all(&mut queue, deadline).try_into().unwrap();
     assert_eq!(target_and_chunk(&copy), (1, 9));
-    queue.finish(&copy, true);
+    queue.finish(&copy, CopyResult::Succeeded);
     assert_eq!((queue.start_next(deadline), queue.pending()), (None, 0));
 }
 
@@ -246,7 +244,7 @@ async fn each_copy_is_queued_once_up_to_a_bound_and_an_idle_target_is_forgotten(
 
     let copy = queue.start_next(now).unwrap();
     assert!(queue.add(copy.clone()), "it is running");
-    queue.finish(&copy, true);
+    queue.finish(&copy, CopyResult::Succeeded);
     assert!(queue.pending() == 0 && queue.targets.is_empty());
 
     // Copies of uploads leave enough capacity for one heartbeat's orders.
@@ -298,7 +296,7 @@ async fn all_ordered_copies_start_before_their_deadline_however_long_they_should
         assert!(!running.is_empty() && now < deadline);
         now += Duration::from_millis(100);
         for copy in running {
-            queue.finish(&copy, true);
+            queue.finish(&copy, CopyResult::Succeeded);
             queue.throttle(now, DEADLINE);
         }
         now = queue.next_due(now).unwrap_or(now);

@@ -93,9 +93,8 @@ impl SettingArgs {
             lock_days: self.object_lock,
             ..ChangeUser::default()
         };
-        // The home directory counts towards the user's quota, so a quota change must name it.
-        if home.is_some() || change.quota != QuotaChange::default() {
-            change.home = client.find_home(name, home).await?;
+        if let Some(home) = home {
+            change.home = Some(client.find_home(home).await?);
         }
 
         if change != ChangeUser::default() {

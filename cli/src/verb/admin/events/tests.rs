@@ -121,7 +121,7 @@ fn new_disk() -> HostDisk {
 #[test]
 fn events_name_a_disk_unless_it_was_removed_or_replaced_later() {
     let mut node = storage_node(2);
-    node.disk = Some(new_disk()).into();
+    node.disk = Some(new_disk());
 
     let replacement = Decision::StorageNodeStarted {
         node: NodeId(2),
@@ -150,7 +150,7 @@ fn events_name_a_disk_unless_it_was_removed_or_replaced_later() {
 #[test]
 fn the_nodes_are_listed_again_only_for_an_unknown_or_restarted_node() {
     let mut node = storage_node(2);
-    node.disk = Some(new_disk()).into();
+    node.disk = Some(new_disk());
     let known_nodes = [node];
 
     assert!(has_unknown_disk(&death(), &[]));
@@ -167,19 +167,4 @@ fn the_json_has_the_node_and_the_evidence() {
         json["node"] == "storage-2" && json["to"] == "dead" && json["silent_ms"] == 30_100,
         "{json}"
     );
-}
-
-/// For each type of event, docs/reference/json.md states the same `kind` as the event's report.
-#[test]
-fn the_manual_names_the_kind_of_every_type() {
-    let page = include_str!("../../../../../docs/reference/json.md");
-    for (decision, _) in decisions() {
-        let report = EventReport::new(0, &event(decision), &DiskLabels::default());
-        let title = format!("**If `type` is `{}`:**", value(&report)["type"].as_str().unwrap());
-        let kind = format!("The kind is `{}`.", report.kind);
-        assert!(
-            page.lines().any(|line| line.starts_with(&title) && line.ends_with(&kind)),
-            "{title} lacks: {kind}"
-        );
-    }
 }

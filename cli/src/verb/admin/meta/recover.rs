@@ -166,12 +166,6 @@ impl RecoverArgs {
                  `dfs-cli verify` checks them",
             );
         }
-        if let Some(level) = outcome.state.raised_level {
-            note(format_args!(
-                "raised the format level to {level}; install this release on all machines and \
-                 clients"
-            ));
-        }
         report_administrator(&outcome);
         report_next_steps(&outcome, self.config.is_none());
         if self.from.is_some() {

@@ -23,7 +23,7 @@ source could control what it contains. The exit code is 6 if any change is refus
 other changes are still made.";
 
 /// Why a target may have no record of its source's setup.
-const NEEDS: &str = "that needs a complete round, a source newer than 0.2.0, and `dfs-cli upgrade finalize` at the target";
+const NEEDS: &str = "that needs a complete round";
 
 /// The number of users that one line names.
 const NAMED_USERS_MAX: usize = 20;
@@ -225,8 +225,8 @@ impl SetupSummary {
         let outcome = client.plan_preparation(directory, PreparationOptions::default()).await;
         let Preparation { facts, plan, .. } = match outcome {
             Ok(Some(preparation)) => preparation,
-            Err(error) if !error.needs_upgrade() => return unknown(format!("unknown: {error}")),
-            Ok(None) | Err(_) => return unknown(format!("not recorded; {NEEDS}")),
+            Err(error) => return unknown(format!("unknown: {error}")),
+            Ok(None) => return unknown(format!("not recorded; {NEEDS}")),
         };
 
         let differences = (plan.steps.len() + plan.refused.len()) as u64;

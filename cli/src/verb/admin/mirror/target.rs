@@ -17,8 +17,8 @@ use dfs_client::rate_limit::RateLimit;
 use dfs_client::report::moment::{parse_span, span, utc};
 use dfs_client::report::{DifferenceReport, MirrorVerifyReport, mirror_name, mirror_progress};
 use dfs_client::{
-    Client, ComparedBytes, FileName, MirrorError, Mirrors, RoundLimits, RoundProgress,
-    TargetOptions, World,
+    Client, ComparedBytes, FileName, MirrorError, MirrorJob, Mirrors, Promotion, RoundLimits,
+    RoundProgress, SourceVersions, TargetOptions, World,
 };
 use dfs_core::wire::metadata::{MirrorChange, MirrorPace, MirrorRefusal, MirrorWork, SnapshotInfo};
 use dfs_machine::mirror::MachineMirror;
@@ -185,8 +185,7 @@ async fn run_round(
     progress: &RoundProgress,
 ) -> Result<MirrorWork, MirrorError> {
     mirrors.run_round(source, RoundLimits::default(), progress).await?;
-    let is_verification = false;
-    Ok(progress.work(is_verification))
+    Ok(progress.work(MirrorJob::Update))
 }
 
 impl PlaceArgs {
@@ -302,14 +301,16 @@ impl VerifyArgs {
     /// Compares the mirror's last snapshot with its source, and fails if they differ.
     pub fn run(&self) -> Result<(), Failure> {
         let bytes = if self.all { ComparedBytes::All } else { ComparedBytes::Sample };
-        let is_verification = true;
         let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
-            Ok((mirrors.verify(source, bytes, progress).await?, progress.work(is_verification)))
+            Ok((
+                mirrors.verify(source, bytes, progress).await?,
+                progress.work(MirrorJob::Verification),
+            ))
         };
 
         // Stop the background service's copying, and verify in this process.
         let (comparison, work) = self.target.run(async |_, machine_mirror, _| {
-            machine_mirror.take_over(is_verification, &show_progress, verify).await
+            machine_mirror.take_over(MirrorJob::Verification, &show_progress, verify).await
         })?;
 
         let lines = || {
@@ -352,15 +353,20 @@ impl ResyncArgs {
                 }
                 None => None,
             };
-            machine_mirror.resync(source, self.current_only).await?;
+            let versions = if self.current_only {
+                SourceVersions::CurrentOnly
+            } else {
+                SourceVersions::Refuse
+            };
+            machine_mirror.resync(source, versions).await?;
             note(
                 "the last snapshot is held; if this command is interrupted, the service \
                  continues the resync",
             );
 
             // Copy in this process instead of the background service, and show the progress.
-            let is_verification = false;
-            let work = machine_mirror.take_over(is_verification, &show_progress, run_round).await?;
+            let work =
+                machine_mirror.take_over(MirrorJob::Update, &show_progress, run_round).await?;
             note(format_args!("the copy follows its source again: {}", mirror_progress(work)));
             Ok(())
         })
@@ -382,7 +388,8 @@ impl PromoteArgs {
                 return Err(super::no_role(&place.directory));
             }
 
-            let snapshot = mirrors.promote(self.force).await?;
+            let promotion = if self.force { Promotion::Forced } else { Promotion::Checked };
+            let snapshot = mirrors.promote(promotion).await?;
             note(format_args!("{} is writable", place.directory));
             if let Some(snapshot) = snapshot {
                 note(format_args!("its contents are from {} UTC; {loss_note}", utc(snapshot.time)));
@@ -425,8 +432,7 @@ impl PromoteArgs {
                         .await
                         .map_err(|failure: Failure| MirrorError::Caller(failure.into()))
                 };
-            let is_verification = false;
-            machine_mirror.take_over(is_verification, &show_progress, copy_and_promote).await
+            machine_mirror.take_over(MirrorJob::Update, &show_progress, copy_and_promote).await
         })
     }
 }

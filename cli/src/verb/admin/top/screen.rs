@@ -37,6 +37,13 @@ pub struct NodeActivity {
     pub syncs: u64,
 }
 
+/// Whether a frame ends with the key bindings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyHelp {
+    Shown,
+    Hidden,
+}
+
 /// The latest reading, and the user's view settings.
 #[derive(Debug, Default)]
 pub struct Screen {
@@ -120,19 +127,19 @@ impl Screen {
 
     /// Returns the text and escape sequences that redraw a terminal of this size.
     ///
-    /// The frame has as many lines as fit, followed by the key bindings if `shows_key_help` is set.
-    pub fn frame(&self, size: TerminalSize, shows_key_help: bool) -> String {
+    /// The frame has as many lines as fit, followed by the key bindings if `key_help` is `Shown`.
+    pub fn frame(&self, size: TerminalSize, key_help: KeyHelp) -> String {
         let text = self.text();
         let keys = if self.is_paused { "paused; p resumes, q quits" } else { KEYS };
 
         // Leave the last row for the cursor, so that the terminal does not scroll.
-        let rows = size.rows.saturating_sub(1 + usize::from(shows_key_help));
+        let rows = size.rows.saturating_sub(1 + usize::from(key_help == KeyHelp::Shown));
         let mut lines: Vec<&str> = text.lines().collect();
         if lines.len() > rows {
             lines.truncate(rows.saturating_sub(1));
             lines.push("(more below)");
         }
-        if shows_key_help {
+        if key_help == KeyHelp::Shown {
             lines.push(keys);
         }
 
@@ -194,8 +201,7 @@ mod tests {
         let mut screen = Screen::default();
         // 50 idle nodes need more than the terminal's 10 rows, of which the last stays empty.
         screen.update(reading(&[0; 50]));
-        let shows_key_help = true;
-        let frame = screen.frame(TerminalSize { columns: 20, rows: 10 }, shows_key_help);
+        let frame = screen.frame(TerminalSize { columns: 20, rows: 10 }, KeyHelp::Shown);
         let frame = console::strip_ansi_codes(&frame);
 
         assert!(

@@ -1,4 +1,4 @@
-//! The table of stored bytes by kind of reference, for `du --keepers` and `df --keepers`.
+//! The table of stored bytes by kind of reference, for `du --references` and `df --references`.
 
 use crate::view::table::Table;
 use dfs_client::report::ReferenceUsageReport;

@@ -3,7 +3,7 @@
 use super::SyncOptions;
 use crate::view::omission::note_omissions;
 use crate::view::output::{JsonLines, note, print};
-use crate::view::progress::SharedProgress;
+use crate::view::progress::{SharedProgress, Verbosity};
 use crate::view::table::count;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::Omissions;
@@ -96,7 +96,7 @@ impl SyncView {
     pub fn new(options: &SyncOptions, target: String) -> SyncView {
         let hides_progress = options.quiet || options.json || options.dry_run || options.verbose;
         SyncView {
-            progress: SharedProgress::new("syncing", &target, hides_progress),
+            progress: SharedProgress::new("syncing", &target, Verbosity::quiet_if(hides_progress)),
             target,
             journal: Journal::new(options).into(),
         }

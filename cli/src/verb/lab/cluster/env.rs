@@ -1,9 +1,9 @@
 //! `cluster env`: prints the endpoint and access key with which S3 clients use a local cluster.
 
-use crate::view::output::show;
+use crate::view::output::{Format, show};
 use dfs_client::failure::Failure;
+use dfs_client::s3::REGION;
 use dfs_lab::launcher::{DEV_USER, LocalS3};
-use dfs_lab::s3::REGION;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -25,7 +25,7 @@ pub struct LocalS3Report {
 }
 
 /// Prints the S3 settings as shell `export` lines, or as JSON.
-pub fn print(s3: &LocalS3, as_json: bool) -> Result<(), Failure> {
+pub fn print(s3: &LocalS3, format: Format) -> Result<(), Failure> {
     let report = || LocalS3Report {
         endpoint: s3.endpoint().to_string(),
         endpoints: s3.endpoints.iter().map(ToString::to_string).collect(),
@@ -34,5 +34,5 @@ pub fn print(s3: &LocalS3, as_json: bool) -> Result<(), Failure> {
         access_key_id: s3.credentials.id.to_string(),
         secret_access_key: s3.credentials.secret.reveal().to_owned(),
     };
-    show(as_json, report, || s3.credentials.exports(&s3.endpoint().to_string()))
+    show(format == Format::Json, report, || s3.credentials.exports(&s3.endpoint().to_string()))
 }

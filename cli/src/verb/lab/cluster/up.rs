@@ -3,7 +3,7 @@
 
 use super::env;
 use crate::command::connect::ClusterChoice;
-use crate::view::output::{failure_text, note};
+use crate::view::output::{Format, failure_text, note};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::cluster_name::ClusterName;
 use dfs_core::id::NodeName;
@@ -67,10 +67,9 @@ pub async fn up(
     }
     if shape.gateways() > 0 {
         note(format_args!("for S3 clients (`dfs-cli cluster env{flag}` prints this again):"));
-        let as_json = false;
         // Print a failure instead of returning it: the cluster is already running and must be
         // watched.
-        if let Err(failure) = launcher.s3().and_then(|s3| env::print(&s3, as_json)) {
+        if let Err(failure) = launcher.s3().and_then(|s3| env::print(&s3, Format::Text)) {
             note(failure_text(&failure).trim_end());
         }
     }

@@ -11,7 +11,7 @@ use dfs_client::failure::Failure;
 use dfs_client::report::CredentialReport;
 use dfs_client::report::moment::utc;
 use dfs_core::wire::metadata::CredentialInfo;
-use dfs_lab::certificate::CertificateDirectory;
+use dfs_machine::certificate::CertificateDirectory;
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 
@@ -121,7 +121,7 @@ pub(super) fn credential_table<'c>(
             (None, _) => "creator unknown".to_owned(),
         };
         let creation_time = info.made.map_or_else(|| "-".to_owned(), utc);
-        let expiry = match info.expiry.0 {
+        let expiry = match info.expiry {
             Some(expiry) if expiry.is_estimate => format!("{} or later", utc(expiry.time)),
             Some(expiry) => utc(expiry.time),
             None => "-".to_owned(),

@@ -11,7 +11,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::utc;
 use dfs_client::report::words::names;
 use dfs_core::wire::metadata::Maker;
-use dfs_lab::certificate::CertificateDirectory;
+use dfs_machine::certificate::CertificateDirectory;
 use dfs_machine::recovery_key::RecoveryKey;
 use dfs_transport::address::HostAddress;
 use dfs_transport::world::World;

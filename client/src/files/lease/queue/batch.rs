@@ -1,8 +1,8 @@
 //! Sends one batch, and applies its reply to the cache, the overlay and the delegation at once.
 
 use super::ChangeQueue;
-use super::state::QueueState;
 use crate::files::error::{ClientError, ErrorKind, Subject};
+use crate::files::lease_state::queue::QueueState;
 use dfs_core::delegation::{ChangeNumber, StepTicket, SubqueueBatch, SubqueueId};
 use dfs_core::id::InodeId;
 use dfs_core::read_lease::{LeaseCache, OwnChange};
@@ -164,12 +164,7 @@ impl<'q> RunningBatch<'q> {
             request: EncodedRequest::new(request).enclosed(),
         };
 
-        let reply = self.queue.client().leader.ask(&envelope, Subject::Cluster).await;
-        if let Err(ClientError::Refused(refusal)) = &reply {
-            holder.end_if_unsupported(header, refusal);
-        }
-
-        let reply = reply?;
+        let reply = self.queue.client().leader.ask(&envelope, Subject::Cluster).await?;
         if let Some(header) = header {
             holder.handle_recalls(header.id, &reply.recalls);
         }

@@ -6,12 +6,12 @@
 
 use super::ChangeQueue;
 use super::batch::{RunningBatch, TrailingChange};
-use super::state::{QueueItem, QueueState, entry_bytes};
 use super::wait::Predecessors;
-use crate::files::context::ClientContext;
+use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::lease::LeaseHolder;
-use crate::files::lease::change::{ChangeDescription, TreeChange};
+use crate::files::lease_state::queue::{QueueItem, QueueState, entry_bytes};
+use crate::files::lease_state::{ChangeDescription, TreeChange};
 use crate::files::tree::Tree;
 use dfs_core::delegation::{BATCH_BYTES_MAX, ChangeScope, DirectId, SubqueueId};
 use dfs_core::id::InodeId;

@@ -1,7 +1,8 @@
 //! Retries the first change of a subqueue after a failure, or drops it.
 
-use super::{ChangeQueue, LostChange};
+use super::ChangeQueue;
 use crate::files::error::{ClientError, ErrorKind, Subject};
+use crate::files::lease_state::LostChange;
 use crate::files::settings::ClientSettings;
 use dfs_core::delegation::ChangeNumber;
 use dfs_core::limit::PEER_BACKOFF;

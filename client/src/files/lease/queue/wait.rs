@@ -1,15 +1,12 @@
 //! Waits for deferred changes. A waiter registers nothing, so it can be cancelled at any time.
 
 use super::ChangeQueue;
-use super::state::{QueueItem, QueueState};
 use crate::files::error::ClientError;
+use crate::files::lease_state::queue::{LossReport, QueueItem, QueueState};
 use dfs_core::delegation::SubqueueBarrier;
 use dfs_core::refusal::Refusal;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
-
-/// Receives the cause if a deferred change is lost.
-pub(super) type LossReport = Arc<OnceLock<Arc<ClientError>>>;
 
 /// The deferred changes that must leave the queue before something else can happen.
 #[derive(Debug, Default)]

@@ -2,9 +2,9 @@
 
 use super::ChangeQueue;
 use super::batch::RunningBatch;
-use super::state::QueueState;
-use crate::files::download::ReadCache;
-use crate::files::upload::{self, StageRequest};
+use crate::files::commit::ContentCache;
+use crate::files::lease_state::queue::QueueState;
+use crate::files::transfer::upload::{self, StageRequest};
 use bytes::Bytes;
 use dfs_core::delegation::UploadTicket;
 use dfs_core::wire::metadata::{Change, CommitTarget, UploadTarget};
@@ -22,7 +22,7 @@ struct DueUpload {
     ticket: UploadTicket,
     target: UploadTarget,
     content: Bytes,
-    cache: Arc<ReadCache>,
+    cache: Arc<dyn ContentCache>,
     needs_open_upload: bool,
 }
 
@@ -53,7 +53,7 @@ impl ChangeQueue {
             let obsolete_uploads =
                 holder.with_queue(|state, _| std::mem::take(&mut state.obsolete_uploads));
             for upload in obsolete_uploads {
-                aborts.push(async move { upload.abort(client).await });
+                aborts.push(async move { client.abort_staged(&upload).await });
             }
 
             let pause = holder.with_queue(|state, now| {
@@ -87,7 +87,7 @@ impl ChangeQueue {
         let DueUpload { ticket, target, content, cache, needs_open_upload } = upload;
         let client = self.client();
         let request =
-            StageRequest { cache: Some(&cache), needs_open_upload, ..StageRequest::new(target) };
+            StageRequest { cache: Some(&*cache), needs_open_upload, ..StageRequest::new(target) };
 
         // Refresh the cluster time meanwhile, so that the batch need not wait for it.
         let started_at = self.holder().now();

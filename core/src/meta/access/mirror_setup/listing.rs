@@ -387,7 +387,7 @@ impl<'v> SetupListing<'v> {
                 user.groups.retain(|other| *other != group);
             }
         }
-        if let Some(directory) = *user.home {
+        if let Some(directory) = user.home {
             if let Some(place) = locate(self.view, self.tree, directory)? {
                 self.add(place.entry(SetupItem::Home { user: user.name.clone(), directory }));
                 uses_tree = true;

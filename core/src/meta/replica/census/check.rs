@@ -11,16 +11,13 @@ use crate::meta::table::{StateError, StateReader};
 use crate::survival::ChunkClass;
 use std::collections::BTreeMap;
 
-/// Describes how the census in `rows` differs from `state`. Returns `None` if it is right.
+/// Describes how the census differs from the groups. Returns `None` if it is right.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn find_census_error(
-    rows: &dyn StateReader,
-    state: &dyn StateReader,
-) -> Result<Option<String>, StateError> {
-    let record = CensusView::open(rows, state)?.record;
-    let stores = BTreeMap::from_iter(STORE_CENSUS.range(..).rows(rows, usize::MAX)?);
+pub fn find_census_error(state: &dyn StateReader) -> Result<Option<String>, StateError> {
+    let record = CensusView::open(state)?.record;
+    let stores = BTreeMap::from_iter(STORE_CENSUS.range(..).rows(state, usize::MAX)?);
     let domains_of = |holder: &NodeCopies| {
         stores.get(&(holder.node, holder.generation)).map(|store| store.domains)
     };
@@ -48,7 +45,7 @@ pub fn find_census_error(
 
         let Some(group) = CountedGroup::read(state, id, blob.as_ref())? else { continue };
         let classes = group.classes(domains_of);
-        let listed_as = listing(rows, id, &classes)?;
+        let listed_as = listing(state, id, &classes)?;
         true_record.groups += 1;
         if let Some(weakness) = listed_as {
             true_record.weak_groups[weakness as usize] += 1;
@@ -71,7 +68,7 @@ pub fn find_census_error(
         }
     }
 
-    let index = WEAK_GROUPS.range(..).keys(rows, usize::MAX)?;
+    let index = WEAK_GROUPS.range(..).keys(state, usize::MAX)?;
     let listed_count = index.iter().filter(|(_, id)| record.covers(*id)).count() as u64;
     Ok(if record != true_record {
         Some(format!("the census is {record:?} instead of {true_record:?}"))

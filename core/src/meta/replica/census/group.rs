@@ -37,7 +37,7 @@ impl CountedGroup {
         };
 
         let (number, index) = id;
-        let parity = match *data.coding {
+        let parity = match data.coding {
             Some(_) => GROUPS.get(view, (number, index.parity()))?,
             None => None,
         };
@@ -62,7 +62,7 @@ impl CountedGroup {
         };
 
         let (_, index) = self.id;
-        let Some(coding) = *self.data.coding else {
+        let Some(coding) = self.data.coding else {
             let holders = self.data.known().slots().map(|slot| holders_of(index.chunk(slot)));
             return holders.map(|nodes| ChunkClass::of_replicas(nodes, self.replication)).collect();
         };

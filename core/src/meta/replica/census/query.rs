@@ -20,7 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A census, together with the metadata that it describes.
 pub struct CensusView<'v> {
-    rows: &'v dyn StateReader,
     state: &'v dyn StateReader,
     pub(in crate::meta) record: CensusRecord,
 }
@@ -37,15 +36,12 @@ pub struct CountedStore {
 pub type CountedStores = BTreeMap<(NodeId, u32), CountedStore>;
 
 impl<'v> CensusView<'v> {
-    /// Opens the census in `rows`, which is `state` itself or a census in memory.
+    /// Opens the census.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
-    pub fn open(
-        rows: &'v dyn StateReader,
-        state: &'v dyn StateReader,
-    ) -> Result<CensusView<'v>, StateError> {
-        let record = match CENSUS.get(rows, ())? {
+    pub fn open(state: &'v dyn StateReader) -> Result<CensusView<'v>, StateError> {
+        let record = match CENSUS.get(state, ())? {
             Some(record) => record,
             None => CensusRecord {
                 uncounted: Some(FIRST),
@@ -53,7 +49,7 @@ impl<'v> CensusView<'v> {
                 ..CensusRecord::default()
             },
         };
-        Ok(CensusView { rows, state, record })
+        Ok(CensusView { state, record })
     }
 
     /// Returns false while a recount runs. The census then proves nothing.
@@ -80,7 +76,7 @@ impl<'v> CensusView<'v> {
         let mut stores = CountedStores::new();
         for node in query::all_nodes(self.state)? {
             for generation in 0..=node.generation {
-                if let Some(counts) = STORE_CENSUS.get(self.rows, (node.node, generation))? {
+                if let Some(counts) = STORE_CENSUS.get(self.state, (node.node, generation))? {
                     let is_current = generation == node.generation;
                     stores.insert((node.node, generation), CountedStore { is_current, counts });
                 }
@@ -103,7 +99,7 @@ impl<'v> CensusView<'v> {
             if row_count > 0 {
                 let range = WEAK_GROUPS.range((weakness, FIRST)..=(weakness, LAST));
                 let keys = range.after_key(after.map(|id| (weakness, id)));
-                ids.extend(keys.keys(self.rows, row_count)?.into_iter().map(|(_, id)| id));
+                ids.extend(keys.keys(self.state, row_count)?.into_iter().map(|(_, id)| id));
             }
         }
         Ok(ids.into_iter().take(limit).collect())
@@ -169,7 +165,7 @@ impl<'v> CensusView<'v> {
             let Some(group) = CountedGroup::read(self.state, id, Some(&blob))? else { continue };
 
             let counted_classes = group.classes(|holder| Some(store_of(holder)?.counts.domains));
-            let listed_as = listing(self.rows, id, &counted_classes)?;
+            let listed_as = listing(self.state, id, &counted_classes)?;
             for class in counted_classes {
                 Sign::Subtract.apply_in(&mut chunks, ChunkClass { listed_as, ..class }, 1);
             }

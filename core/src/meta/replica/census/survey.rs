@@ -32,15 +32,15 @@ pub fn share_of(
         for first in (0..blob.groups()).step_by(range_length as usize) {
             let end = blob.groups().min(first.saturating_add(range_length));
             let last_group = GROUPS.get(view, (number, GroupIndex(end - 1)))?;
-            let stage = last_group.and_then(|group| *group.coding).map(|coding| coding.stage);
+            let stage = last_group.and_then(|group| group.coding).map(|coding| coding.stage);
             survey_groups(&mut survey, blob, first..end, stage, is_visible);
         }
     }
 
     let mut share = vec![
-        (CodingSum::WaitingGroups, *survey.waiting_groups),
+        (CodingSum::WaitingGroups, survey.waiting_groups),
         (CodingSum::WaitingBytes, survey.waiting_bytes),
-        (CodingSum::WaitingParityBytes, *survey.waiting_parity_bytes),
+        (CodingSum::WaitingParityBytes, survey.waiting_parity_bytes),
         (CodingSum::DeletedBytes, survey.deleted_bytes),
         (CodingSum::SavedBytes, survey.saved_bytes),
         (CodingSum::SavingBytes, survey.saving_bytes),
@@ -57,9 +57,9 @@ pub fn from_sums(sums: &BTreeMap<CodingSum, u64>) -> CodingSurvey {
     let mut survey = CodingSurvey::default();
     for (sum, amount) in sums {
         let field = match sum {
-            CodingSum::WaitingGroups => &mut *survey.waiting_groups,
+            CodingSum::WaitingGroups => &mut survey.waiting_groups,
             CodingSum::WaitingBytes => &mut survey.waiting_bytes,
-            CodingSum::WaitingParityBytes => &mut *survey.waiting_parity_bytes,
+            CodingSum::WaitingParityBytes => &mut survey.waiting_parity_bytes,
             CodingSum::DeletedBytes => &mut survey.deleted_bytes,
             CodingSum::SavedBytes => &mut survey.saved_bytes,
             CodingSum::SavingBytes => &mut survey.saving_bytes,

@@ -2,7 +2,6 @@
 
 use super::group::{CountedGroup, counted_replication};
 use super::{CensusChanges, survey};
-use crate::format::Behaviour;
 use crate::id::{BlobNumber, GroupIndex, NodeId};
 use crate::limit::CENSUS_PAGE_GROUPS;
 use crate::location::Domains;
@@ -57,27 +56,20 @@ pub struct CensusUpdate<'v> {
     record: CensusRecord,
     /// The stores that were needed so far, by node and generation.
     stores: BTreeMap<(NodeId, u32), CachedStore>,
-    /// The index takes no further groups of a weakness once it has this many.
-    weak_groups_max: usize,
 }
 
 impl<'v> CensusUpdate<'v> {
-    /// Starts an update of the census in `rows`. If there is none, a recount begins.
-    pub fn open(
-        rows: &'v dyn StateReader,
-        state: &'v dyn StateReader,
-        weak_groups_max: usize,
-    ) -> Result<CensusUpdate<'v>, StateError> {
-        let old_record = CENSUS.get(rows, ())?;
+    /// Starts an update of the census. If there is none, a recount begins.
+    pub fn open(state: &'v StateOverlay<'_>) -> Result<CensusUpdate<'v>, StateError> {
+        let old_record = CENSUS.get(state, ())?;
         let mut update = CensusUpdate {
             state,
-            rows: StateOverlay::new(rows),
+            rows: StateOverlay::new(state),
             record: old_record.clone().unwrap_or_default(),
             old_record,
             stores: BTreeMap::new(),
-            weak_groups_max,
         };
-        update.rows.level = Behaviour::KeepsCensus.level();
+        update.rows.level = state.level;
 
         if update.old_record.is_none() {
             update.restart()?;
@@ -105,7 +97,7 @@ impl<'v> CensusUpdate<'v> {
     }
 
     /// Accounts for the changes since the state `before`, which the census has described so far.
-    pub fn follow(
+    pub(super) fn follow(
         &mut self,
         before: &dyn StateReader,
         changes: CensusChanges,
@@ -135,8 +127,8 @@ impl<'v> CensusUpdate<'v> {
             for id in ids {
                 let old_group = CountedGroup::read(before, id, old_blob.as_ref())?;
                 let new_group = CountedGroup::read(self.state, id, new_blob.as_ref())?;
-                affects_coding |= old_group.as_ref().and_then(|group| *group.data.coding)
-                    != new_group.as_ref().and_then(|group| *group.data.coding);
+                affects_coding |= old_group.as_ref().and_then(|group| group.data.coding)
+                    != new_group.as_ref().and_then(|group| group.data.coding);
                 self.replace_group(id, old_group.as_ref(), new_group.as_ref())?;
             }
 
@@ -233,9 +225,7 @@ impl<'v> CensusUpdate<'v> {
         let weakness = possible_weakness(classes)?;
         let is_weak = weakness != Weakness::Misplaced
             || classes.iter().any(|class| !class.meets(&self.record.goal));
-        let has_space = self.record.weak_groups[weakness as usize] < self.weak_groups_max as u64;
-
-        (is_weak && has_space).then_some(weakness)
+        is_weak.then_some(weakness)
     }
 
     fn relist(&mut self, id: GroupId, old: Option<Weakness>, new: Option<Weakness>) {

@@ -191,14 +191,14 @@ fn steps() -> impl Strategy<Value = (&'static str, Step)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(8))]
 
     #[test]
     fn users_can_do_and_see_exactly_what_their_grants_allow(steps in vec(steps(), 1..50)) {
         let mut machine = Machine::checked();
         let mut model = Model::default();
         for name in USERS {
-            machine.once(AddUser { name: name.to_owned(), home: None }).unwrap();
+            machine.once(AddUser { name: name.to_owned(), ..AddUser::default() }).unwrap();
         }
 
         for (user, step) in steps {

@@ -5,6 +5,7 @@
 use super::super::small_file::small;
 use super::*;
 use crate::limit::PURGE_PASSED_MAX;
+use crate::model::IfNotEmpty;
 
 /// Attack 1: a user guesses the inode id of another user's file.
 ///
@@ -143,6 +144,7 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
 
 /// A purge is refused if it would have to skip too many trash items that the user may not manage.
 #[test]
+#[ignore = "slow; .ci/nightly runs it"]
 fn a_purge_passes_over_a_limited_number_of_foreign_items() {
     let mut machine = Machine::with_nodes(3);
     for _ in 0..=PURGE_PASSED_MAX {
@@ -272,12 +274,12 @@ fn only_a_manager_of_the_parents_moves_replaces_or_removes_a_marked_directory() 
                 .map(drop),
             denial
         );
-        assert_eq!(machine.remove_directory(4, marked, false), denial);
+        assert_eq!(machine.remove_directory(4, marked, IfNotEmpty::Fail), denial);
     }
 
     // Restoring the directory from the trash needs the same right.
     let marked_inode = machine.inode("home/mallory/outer/door");
-    machine.remove_directory(5, "home/mallory/outer/door", false).unwrap();
+    machine.remove_directory(5, "home/mallory/outer/door", IfNotEmpty::Fail).unwrap();
     assert_eq!(machine.link(marked_inode, "team/door").map(drop), denial);
     machine.link(marked_inode, "home/mallory/door").unwrap();
     machine.once(move_of("home/mallory/plain", "team/plain")).unwrap();

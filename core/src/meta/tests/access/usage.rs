@@ -64,7 +64,13 @@ fn a_full_quota_does_not_name_a_directory_that_the_writer_may_not_list() {
     let directory_in_refusal = |machine: &mut Machine, request: CreateBlob| {
         let target = request.target.clone();
         let size = request.size_hint.unwrap() as u32;
-        let small = PrepareBlob { target, chunk_size: request.chunk_size, replication: None, size };
+        let small = PrepareBlob {
+            target,
+            chunk_size: request.chunk_size,
+            replication: None,
+            size,
+            spares: 0,
+        };
         let early_excess = assert_over_quota(
             machine.query_as("mallory", |access| access.preparation_state(&small)),
         );

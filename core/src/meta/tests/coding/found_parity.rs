@@ -1,9 +1,7 @@
 //! Tests recoveries from a backup that does not know the parity on the disks.
 
 use super::*;
-use crate::format::FormatLevel;
 use crate::id::Epoch;
-use crate::meta::tests::domains::at_level_on_hosts;
 use crate::meta::tests::recovery::recover;
 
 impl Leader {
@@ -120,7 +118,7 @@ fn found_parity_permits_no_deletion() {
     assert_eq!((leader.replica_count(), leader.margin()), (30, HEALTHY_MARGIN));
     assert!(leader.groups().iter().all(|group| assess(group, &leader.nodes()).chunks_below > 0));
 
-    leader.copy(&shards[0], leader.holders(&shards[1])[0], false);
+    leader.copy(&shards[0], leader.holders(&shards[1])[0], Source::Kept);
     leader.advance(CodingStep::Complete);
     leader.delete_all();
     assert_eq!(leader.replica_count(), 31);
@@ -177,34 +175,31 @@ fn found_parity_cannot_overrule_an_agreed_checksum() {
     assert_eq!(leader.chunks(), chunks_before);
 }
 
-/// Format level 2 cannot adopt parity, so it stays unrecorded.
+/// Parity of another conversion cannot be adopted once its slot has a recorded replica.
 #[test]
-fn discarded_parity_stays_until_the_replicas_are_verified() {
-    let mut leader = Leader::on(at_level_on_hosts(FormatLevel::SECOND, &THREE_HOSTS));
-    leader.set("erasure=0");
-    let shards = leader.forget_conversion();
-    let parity = &shards[4];
-    let holder = leader.holders(parity)[0];
+fn discarded_parity_stays_while_the_replicas_are_not_verified() {
+    let mut leader = Leader::on(on_hosts(&THREE_HOSTS));
+    let parity = leader.forget_conversion().remove(4);
+    let holder = leader.holders(&parity)[0];
+    leader.report_found(&parity);
 
-    leader.report_found(parity);
-    assert_eq!(leader.inventory(holder, parity).unknown, [0]);
+    let earlier_parity = ChunkFacts { epoch: Epoch(parity.epoch.0 - 1), ..parity };
+    assert_eq!(leader.inventory(holder, &earlier_parity).unknown, [0]);
 
     // The backup lists three replicas of each chunk, of which at most one exists.
     leader.discard_unknown();
-    let reply = leader.inventory(holder, parity);
+    let reply = leader.inventory(holder, &earlier_parity);
     assert!(reply.garbage.is_empty() && reply.is_partial);
     assert_eq!(reply.unknown, [0], "drains wait only for chunks that count as unknown");
-    leader.take_inventories(&shards);
-
-    leader.run();
-    assert_eq!(leader.inventory(holder, parity).garbage, [0]);
 }
 
 #[test]
 fn needed_parity_stays_if_the_lost_history_was_ahead_in_time() {
-    let mut leader = Leader::on(at_level_on_hosts(FormatLevel::SECOND, &THREE_HOSTS));
+    let mut leader = Leader::on(on_hosts(&THREE_HOSTS));
     let mut parity = leader.forget_conversion().remove(4);
     let holder = leader.holders(&parity)[0];
+
+    leader.report_found(&parity);
 
     // Date the parity after the recovery.
     parity.epoch = crate::erasure::parity_epoch(counters(&leader.machine.state).unwrap().time);

@@ -8,9 +8,8 @@ fn the_key_of_a_mirror_creates_no_access_keys_buckets_or_leases() {
     let mut machine = founded();
 
     for name in ["site-b", "mirror-7-1"] {
-        let user = AddUser { name: name.into(), home: None };
         let settings = UserSettings { is_mirror: true, ..Default::default() };
-        machine.once(SetUpUser { user, settings }).unwrap();
+        machine.once(AddUser { name: name.into(), home: None, settings }).unwrap();
         let may_send = |user: &str, method| check_mirror_key(&machine.state, user, method).is_ok();
 
         for method in [
@@ -37,13 +36,12 @@ fn the_key_of_a_mirror_creates_no_access_keys_buckets_or_leases() {
 }
 
 #[test]
-fn an_access_key_that_a_mirror_created_with_an_earlier_release_is_refused() {
+fn an_access_key_of_a_mirror_is_refused() {
     let mut machine = founded();
-    let user = AddUser { name: "site-b".into(), home: None };
     let settings = UserSettings { is_mirror: true, ..Default::default() };
-    machine.once(SetUpUser { user, settings }).unwrap();
+    machine.once(AddUser { name: "site-b".into(), home: None, settings }).unwrap();
 
-    // Apply the command that a leader of 0.2.0 would have proposed.
+    // Bypass the leader's check.
     let id = "MIRRORKEY00000000000".parse().unwrap();
     let request = CreateAccessKey { id, user: Some("alice".into()), imported: None };
     let mut command = query(machine.access().seal_access_key(request, 1)).unwrap();

@@ -56,7 +56,7 @@ fn a_recovery_keeps_only_the_privileges_that_both_the_backup_and_the_lost_state_
 fn a_disabled_administrator_is_refused_even_if_the_backup_lacks_the_user() {
     let backup = with_stolen_key();
     let mut machine = backup.clone();
-    machine.once(AddUser { name: "carol".into(), home: None }).unwrap();
+    machine.once(AddUser { name: "carol".into(), ..AddUser::default() }).unwrap();
     assert_eq!(machine.once_with_key(2, set_disabled("carol", true)), Err(Refusal::OwnAccess));
     machine.once(set_disabled("carol", true)).unwrap();
 
@@ -67,21 +67,4 @@ fn a_disabled_administrator_is_refused_even_if_the_backup_lacks_the_user() {
         );
         assert_eq!(machine.state_of(2), Some(CredentialState::Disabled));
     }
-}
-
-#[test]
-fn a_client_of_level_2_gets_no_newer_variant() {
-    let mut machine = with_stolen_key();
-    machine.once(set_disabled("alice", true)).unwrap();
-    let level = FormatLevel::SECOND;
-
-    let request = ListCredentials { after: None };
-    for info in query(machine.access().list_credentials(&request, START, level)).unwrap() {
-        assert_ne!(info.state, CredentialState::Disabled);
-        assert!(!matches!(info.credential, Credential::Membership(_)));
-    }
-
-    let entry = revocations(&machine.state, 0).unwrap().pop().unwrap();
-    assert_eq!(entry.level(), FormatLevel::THIRD);
-    assert_eq!(entry.limited_to(level).level(), level);
 }

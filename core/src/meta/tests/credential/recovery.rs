@@ -73,7 +73,7 @@ fn an_unknown_key_of_a_metadata_node_waits_until_the_node_is_a_member() {
 /// After a recovery, only the recovering administrator (key 7) is served, until each storage node
 /// has sent back its revocation list, or was removed or skipped.
 #[test]
-fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_given_up() {
+fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_abandoned() {
     let mut machine = founded();
     machine.register(3, 3, 3).unwrap();
     machine.register(4, 4, 4).unwrap();
@@ -185,7 +185,7 @@ fn the_authority_lets_a_key_in_only_with_a_certificate_from_after_the_recovery()
 fn returned_revocations_end_access_keys_rights_and_users_again() {
     let mut machine = founded();
     machine.invite_and_enrol(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
-    machine.once(AddUser { name: "bob".into(), home: None }).unwrap();
+    machine.once(AddUser { name: "bob".into(), ..AddUser::default() }).unwrap();
     let signers = [(ROOT, "revoked"), (2, "made"), (ROOT, "kept")]
         .map(|(by, id)| machine.access_key_with(by, id));
     machine.change_rights(ROOT, "list,read,write", "");
@@ -253,26 +253,12 @@ fn the_lost_key_of_a_metadata_node_is_revoked_and_its_signatures_count_until_all
     assert!(!is_replaced_signer(&machine.state, key(14)).unwrap());
 }
 
-/// After an upgrade from format level 1, old keys are listed without a creator. Key 34 replaced
-/// key 14.
 #[test]
-fn credentials_from_level_1_have_no_maker_and_a_key_that_was_replaced_then_is_shown() {
-    let mut machine = Machine::at_level(FormatLevel::FIRST, 0);
-    for id in [14, 34] {
-        let holder = KeyHolder { role: Role::Metadata, name: "1".into(), host: Some("oak".into()) };
-        machine.apply(RecordHolder { key: key(id), holder }).unwrap();
-    }
-    machine.once(RaiseLevel { level: FormatLevel::SECOND }).unwrap();
+fn a_key_of_a_metadata_node_that_its_host_does_not_list_is_shown_as_replaced() {
+    let mut machine = Machine::with_nodes(0);
+    let holder = KeyHolder { role: Role::Metadata, name: "1".into(), host: Some("oak".into()) };
+    machine.tamper(|state| crate::meta::state::HOLDERS.put(state, key(14), &holder));
 
-    let credentials = Vec::from_iter(
-        machine.credentials().into_iter().map(|info| (info.state, info.maker, info.made)),
-    );
-    assert_eq!(
-        credentials,
-        [CredentialState::Replaced, CredentialState::Valid].map(|state| (
-            state,
-            Maker::Unknown,
-            None
-        ))
-    );
+    let states = Vec::from_iter(machine.credentials().into_iter().map(|info| info.state));
+    assert_eq!(states, [CredentialState::Replaced]);
 }

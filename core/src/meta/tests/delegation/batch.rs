@@ -125,7 +125,7 @@ fn a_deferred_ctime_lies_between_the_grant_and_now() {
 
     let mut entry = machine.mount_entry(ALICE, batch);
     let digest = entry.request_digest();
-    entry.set_wall_time(WallTime(START.0 + 2000), FormatLevel::NEWEST);
+    entry.set_wall_time(WallTime(START.0 + 2000));
     assert_eq!(entry.request_digest(), digest);
 
     machine.execute(entry).unwrap();

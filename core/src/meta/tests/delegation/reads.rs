@@ -1,6 +1,7 @@
 //! Which reads recall a delegation, and how delegations and read leases affect each other.
 
 use super::*;
+use crate::meta::Offering;
 
 impl Machine {
     /// Returns true if a mount's read must wait for a delegation.
@@ -134,8 +135,7 @@ fn offers_skip_the_directories_of_other_mounts() {
 
     for (mount, is_offered) in [(ALICE, true), (BOB, false)] {
         let recalls = machine.read_recalls(mount, |access| {
-            let wants_offers = true;
-            let read = access.read_leased(&lookup, wants_offers).unwrap();
+            let read = access.read_leased(&lookup, Offering::Collect).unwrap();
             for offers in [read.offers, access.describe_items(&items).unwrap()] {
                 assert_eq!(offers.iter().any(|offer| offer.path.inode == directory), is_offered);
             }

@@ -1,6 +1,7 @@
 //! Tests targets that are buckets, or that have older versions and nested snapshots.
 
 use super::*;
+use crate::model::IfNotEmpty;
 
 impl Machine {
     /// Makes `r` the bucket `pics`, and returns a selection of all its keys.
@@ -182,7 +183,7 @@ fn the_schedule_of_a_nested_root_pauses_while_it_is_deleted() {
     machine.wait(2 * HOUR_MS);
     let delete = |machine: &mut Machine| {
         machine.remove("r/d/a");
-        machine.remove_directory(21, "r/d", false).unwrap();
+        machine.remove_directory(21, "r/d", IfNotEmpty::Fail).unwrap();
     };
     machine.run_round(goal(3), delete).unwrap();
     assert_eq!(machine.snapshot_names(&kept_path).len(), 2);
@@ -204,7 +205,7 @@ fn a_setting_that_is_withdrawn_from_a_kept_directory_is_not_offered_to_its_succe
 
     let replace = |machine: &mut Machine| {
         machine.remove("r/d/a");
-        machine.remove_directory(21, "r/d", false).unwrap();
+        machine.remove_directory(21, "r/d", IfNotEmpty::Fail).unwrap();
         machine.make_directory(22, "r/d").unwrap();
     };
     machine.run_round(goal(2), replace).unwrap();

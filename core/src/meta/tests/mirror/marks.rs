@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::limit::DELETED_SETTINGS_MAX;
+use crate::model::IfNotEmpty;
 
 /// Returns a target whose directory `r/empty` has a grant and a quota.
 fn with_marks() -> Machine {
@@ -45,7 +46,7 @@ fn deleted_settings_are_offered_until_they_are_decided_and_never_return_by_thems
     let directory = machine.inode("r/empty");
     let replace = |machine: &mut Machine| {
         machine.rename(9, "r/empty", "r/aside").unwrap();
-        machine.remove_directory(10, "r/aside", false).unwrap();
+        machine.remove_directory(10, "r/aside", IfNotEmpty::Fail).unwrap();
         machine.make_directory(11, "r/empty").unwrap();
     };
     machine.run_round(goal(2), replace).unwrap();
@@ -93,7 +94,9 @@ fn a_mirrored_directory_can_become_a_home_at_both_sites() {
 
     for (mut machine, directory) in [(target, "r/implicit"), (with_source(), "r")] {
         let home = Home { directory: directory.parse().unwrap(), quota: Quota::default() };
-        machine.once(AddUser { name: "bob".to_owned(), home: Some(home) }).unwrap();
+        machine
+            .once(AddUser { name: "bob".to_owned(), home: Some(home), ..AddUser::default() })
+            .unwrap();
         machine.once(RemoveUser { name: "bob".to_owned() }).unwrap();
     }
 }

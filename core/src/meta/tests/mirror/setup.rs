@@ -93,7 +93,7 @@ fn no_cursor_reveals_a_user_without_rights_in_the_tree() {
 
     machine.is_checked = false;
     for number in 0..crate::limit::LIST_PAGE_MAX {
-        machine.once(AddUser { name: format!("outsider-{number}"), home: None }).unwrap();
+        machine.once(AddUser { name: format!("outsider-{number}"), ..AddUser::default() }).unwrap();
     }
 
     let request =
@@ -107,7 +107,7 @@ fn a_home_outside_the_tree_counts_as_a_right_even_without_a_grant() {
     let mut machine = with_target();
     let root = root(&machine);
     let home = Some(machine.make_directory(9, "other").unwrap().inode);
-    machine.once(AddUser { name: "bob".into(), home: None }).unwrap();
+    machine.once(AddUser { name: "bob".into(), ..AddUser::default() }).unwrap();
     machine.once(ChangeUser { name: "bob".into(), home, ..ChangeUser::default() }).unwrap();
 
     let request =
@@ -120,7 +120,7 @@ fn a_home_outside_the_tree_counts_as_a_right_even_without_a_grant() {
 fn a_cleared_home_leaves_its_users_quota() {
     let mut machine = with_target();
     let home = machine.inode("r/d");
-    machine.once(AddUser { name: "bob".into(), home: None }).unwrap();
+    machine.once(AddUser { name: "bob".into(), ..AddUser::default() }).unwrap();
     let change = ChangeUser {
         name: "bob".into(),
         home: Some(home),

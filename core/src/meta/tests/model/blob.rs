@@ -534,7 +534,7 @@ impl Upload {
 
         let (epoch, _) = self.groups[group.0 as usize].current();
         GroupLocations {
-            parity: None.into(),
+            parity: None,
             blob: BlobId { number: blob, random: RANDOM },
             group,
             epoch,

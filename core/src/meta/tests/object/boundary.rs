@@ -126,7 +126,7 @@ fn objects_parts_and_deletions_have_limits() {
         let refusal = |refusal: Refusal| if excess > 0 { Some(refusal) } else { None };
         let mut object = bucket.object("a", 1);
         object.properties.extended.0.insert("user.a".to_owned(), Vec::new());
-        let free_bytes = LARGE_ATTRIBUTES_BYTES_MAX - object.properties.extended.bytes();
+        let free_bytes = EXTENDED_ATTRIBUTES_BYTES_MAX - object.properties.extended.bytes();
         object.properties.extended.0.insert("user.a".to_owned(), vec![0; free_bytes + excess]);
         assert_eq!(bucket.put_with(object).err(), refusal(Refusal::TooLarge));
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::id::History;
+use crate::model::Governance;
 
 impl Bucket {
     /// Creates a versioned bucket with object lock enabled.
@@ -18,9 +19,9 @@ impl Bucket {
 }
 
 /// Returns a change that retains an object until `days` after the cluster's start.
-fn retention(mode: RetentionMode, days: u64, bypasses_governance: bool) -> ObjectChange {
+fn retention(mode: RetentionMode, days: u64, governance: Governance) -> ObjectChange {
     let retention = Some(ObjectRetention { mode, until: file_time(days * DAY_MS).into() });
-    ObjectChange::Retention { retention, bypasses_governance }
+    ObjectChange::Retention { retention, bypasses_governance: governance == Governance::Bypass }
 }
 
 /// Compliance retention withstands the administrator, a wrong client clock and a metadata recovery.
@@ -43,11 +44,11 @@ fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
         refused(BucketRefusal::WrongState)
     );
     assert_eq!(
-        bucket.lock(retention(RetentionMode::Compliance, 1, true)),
+        bucket.lock(retention(RetentionMode::Compliance, 1, Governance::Bypass)),
         refused(BucketRefusal::Locked)
     );
     assert_eq!(
-        bucket.lock(retention(RetentionMode::Governance, 9, true)),
+        bucket.lock(retention(RetentionMode::Governance, 9, Governance::Bypass)),
         refused(BucketRefusal::Locked)
     );
 
@@ -58,7 +59,7 @@ fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
     let same_retention = ChangeObject {
         key: bucket.key("a"),
         version,
-        change: retention(RetentionMode::Compliance, 2, true),
+        change: retention(RetentionMode::Compliance, 2, Governance::Bypass),
     };
     bucket.machine.apply(future_key(&bucket, 1).of(same_retention)).unwrap();
     let objects =
@@ -87,7 +88,7 @@ fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
     while bucket.machine.apply(ReclaimSpace { is_short: true, ..ReclaimSpace::default() }).unwrap()
     {
     }
-    assert_eq!(bucket.delete_with("a", version, true), Err(BucketRefusal::Locked));
+    assert_eq!(bucket.delete_with("a", version, Governance::Bypass), Err(BucketRefusal::Locked));
     let removal = bucket.machine.once(RemoveBucket { bucket: bucket.id, keeps_files: false });
     assert_eq!(removal, refused(BucketRefusal::NotEmpty));
 
@@ -104,13 +105,11 @@ fn only_a_manager_bypasses_governance_or_lifts_a_legal_hold() {
     bucket.change(BucketChange::Acl([(access::user("bob"), Right::Write.into())].into())).unwrap();
 
     // Bob can only write, so he can add locks but not weaken them.
-    let with_bypass = true;
-    let without_bypass = false;
     bucket.machine.signer = bob;
-    bucket.lock(retention(RetentionMode::Governance, 2, without_bypass)).unwrap();
-    assert_eq!(bucket.delete_with("a", version, with_bypass), Err(BucketRefusal::Locked));
+    bucket.lock(retention(RetentionMode::Governance, 2, Governance::Enforce)).unwrap();
+    assert_eq!(bucket.delete_with("a", version, Governance::Bypass), Err(BucketRefusal::Locked));
     assert_eq!(
-        bucket.lock(retention(RetentionMode::Governance, 1, with_bypass)),
+        bucket.lock(retention(RetentionMode::Governance, 1, Governance::Bypass)),
         refused(BucketRefusal::Locked)
     );
     bucket.lock(ObjectChange::LegalHold(true)).unwrap();
@@ -118,10 +117,10 @@ fn only_a_manager_bypasses_governance_or_lifts_a_legal_hold() {
 
     // Alice owns the bucket. She must lift the legal hold before she can bypass governance.
     bucket.machine.signer = alice;
-    assert_eq!(bucket.delete_with("a", version, with_bypass), Err(BucketRefusal::Locked));
+    assert_eq!(bucket.delete_with("a", version, Governance::Bypass), Err(BucketRefusal::Locked));
     bucket.lock(ObjectChange::LegalHold(false)).unwrap();
     assert_eq!(bucket.delete("a", version), Err(BucketRefusal::Locked));
-    assert_eq!(bucket.delete_with("a", version, with_bypass), Ok(None));
+    assert_eq!(bucket.delete_with("a", version, Governance::Bypass), Ok(None));
 }
 
 #[test]
@@ -134,7 +133,7 @@ fn a_lock_covers_the_headers_and_the_metadata_of_a_version_but_not_its_tags() {
         let target = FileTarget::Path(bucket.key("a").path());
         let change = AttributeChange::default();
         let extended = Some(ExtendedChange { name: name.clone(), value });
-        bucket.machine.once(SetAttributes { target, change, extended }).map(drop)
+        bucket.machine.once(SetAttributes { target, change, owner: None, extended }).map(drop)
     };
 
     assert_eq!(
@@ -194,7 +193,7 @@ fn a_bucket_allows_the_retentions_that_its_owner_is_allowed() {
         );
     });
 
-    let compliance = |days| retention(RetentionMode::Compliance, days, false);
+    let compliance = |days| retention(RetentionMode::Compliance, days, Governance::Enforce);
     assert!(bucket.lock(compliance(1)).is_err(), "the former owner has lost her rights");
 
     bucket.machine.signer = bob;

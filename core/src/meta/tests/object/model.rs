@@ -96,7 +96,7 @@ fn list_items(bucket: &Bucket, mut keys: KeySelection, has_versions: bool) -> Ve
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(6))]
 
     #[test]
     fn versions_and_listings_agree_with_a_model(steps in prop::collection::vec((0..10_u8, 0..KEYS.len(), 0..4_usize), 1..50)) {

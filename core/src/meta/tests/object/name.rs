@@ -5,9 +5,9 @@ use super::*;
 use crate::limit::FORMER_BUCKETS_PER_OWNER_MAX;
 use crate::meta::state::FORMER_BUCKET_COUNTS;
 
-/// Returns a cluster at this format level whose requests come from the ordinary S3 user eve.
-fn cluster_with_s3_user_eve(level: FormatLevel) -> Machine {
-    let mut machine = Machine { is_checked: true, ..Machine::at_level(level, 3) };
+/// Returns a cluster whose requests come from the ordinary S3 user eve.
+fn cluster_with_s3_user_eve() -> Machine {
+    let mut machine = Machine::checked();
     machine.signer = machine.add_signer("eve");
     machine
 }
@@ -20,14 +20,14 @@ fn create_and_remove(machine: &mut Machine, name: &str) -> Result<(), Refusal> {
 
 /// Returns a request that adds a user with a home directory.
 fn with_home(user: &str, home: &str) -> AddUser {
-    AddUser { name: user.to_owned(), home: Some(name(home).into()) }
+    AddUser { name: user.to_owned(), home: Some(name(home).into()), ..AddUser::default() }
 }
 
 /// A top-level name stays reserved after it is removed or moved, so users cannot take it for a
 /// bucket.
 #[test]
 fn only_an_administrator_makes_a_bucket_of_a_name_that_was_removed_or_moved_away() {
-    let mut machine = cluster_with_s3_user_eve(FormatLevel::SECOND);
+    let mut machine = cluster_with_s3_user_eve();
     machine.as_admin(|machine| {
         for file in ["emptied/deep/a", "moved/a", "drained/a", "file"] {
             machine.upload(file, 1);
@@ -54,7 +54,7 @@ fn only_an_administrator_makes_a_bucket_of_a_name_that_was_removed_or_moved_away
 
 #[test]
 fn the_name_of_a_removed_bucket_stays_with_its_owner_until_others_use_it() {
-    let mut machine = cluster_with_s3_user_eve(FormatLevel::SECOND);
+    let mut machine = cluster_with_s3_user_eve();
     let eve = machine.signer.clone();
     let bob = machine.add_signer("bob");
     create_and_remove(&mut machine, "hers").unwrap();
@@ -76,7 +76,7 @@ fn the_name_of_a_removed_bucket_stays_with_its_owner_until_others_use_it() {
 /// Names of removed buckets stay reserved for their owner. At her limit, the oldest are released.
 #[test]
 fn a_user_who_removes_many_buckets_frees_only_its_own_oldest_names() {
-    let mut machine = cluster_with_s3_user_eve(FormatLevel::SECOND);
+    let mut machine = cluster_with_s3_user_eve();
     for name in ["oldest", "used-again", "used-again"] {
         create_and_remove(&mut machine, name).unwrap();
     }
@@ -97,7 +97,7 @@ fn a_user_who_removes_many_buckets_frees_only_its_own_oldest_names() {
 
 #[test]
 fn a_home_is_not_put_where_another_user_has_rights() {
-    let mut machine = cluster_with_s3_user_eve(FormatLevel::SECOND);
+    let mut machine = cluster_with_s3_user_eve();
     let acl = [(Principal::Group(EVERYONE.to_owned()), Right::Read.into())].into();
     machine.once(CreateBucket { acl, ..new_bucket("lure") }).unwrap();
 
@@ -125,32 +125,22 @@ fn a_home_is_not_put_where_another_user_has_rights() {
 }
 
 #[test]
-fn an_administrators_grant_above_a_home_prevents_it_only_at_level_2() {
-    for level in [FormatLevel::SECOND, FormatLevel::THIRD] {
-        let mut machine = cluster_with_s3_user_eve(level);
-        machine.once(new_bucket("lure")).unwrap();
-        machine.signer = None;
-        machine.once(with_home("bob", "home/bob")).unwrap();
-        machine.grant("home", user("login"), "all").unwrap();
+fn an_administrators_grant_above_a_home_does_not_prevent_it() {
+    let mut machine = cluster_with_s3_user_eve();
+    machine.once(new_bucket("lure")).unwrap();
+    machine.signer = None;
+    machine.once(with_home("bob", "home/bob")).unwrap();
+    machine.grant("home", user("login"), "all").unwrap();
 
-        for home in ["lure/alice", "home/bob"] {
-            assert!(matches!(machine.once(with_home("alice", home)), Err(Refusal::HomeShared(_))));
-        }
-        let outcome = machine.once(with_home("alice", "home/alice"));
-        assert_eq!(outcome.is_ok(), level == FormatLevel::THIRD);
+    for home in ["lure/alice", "home/bob"] {
+        assert!(matches!(machine.once(with_home("alice", home)), Err(Refusal::HomeShared(_))));
     }
-}
-
-/// Logs of release 0.1.0, which accepted a bucket named `home`, must replay to the same state.
-#[test]
-fn level_1_reserves_no_bucket_names() {
-    let mut machine = cluster_with_s3_user_eve(FormatLevel::FIRST);
-    machine.once(new_bucket("home")).unwrap();
+    machine.once(with_home("alice", "home/alice")).unwrap();
 }
 
 #[test]
 fn a_name_with_an_open_upload_cannot_become_a_users_bucket() {
-    let mut machine = cluster_with_s3_user_eve(FormatLevel::THIRD);
+    let mut machine = cluster_with_s3_user_eve();
     for (nonce, file) in (1..).zip(["backups/db/dump", "image", "free-1/a", "free0"]) {
         machine
             .as_admin(|machine| machine.create(create_request(nonce, file), &[1, 2, 3]))

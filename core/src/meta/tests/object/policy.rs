@@ -2,14 +2,15 @@
 
 use super::super::recovery::recover;
 use super::*;
+use crate::model::IfNotEmpty;
 
 fn anonymous() -> Principal {
     Principal::Group(ANONYMOUS.to_owned())
 }
 
 /// Returns the bucket `pics`, whose policy publishes `site/web/`. The administrator sends requests.
-fn published(level: FormatLevel) -> Bucket {
-    let mut machine = Machine { is_checked: true, ..Machine::at_level(level, 3) };
+fn published() -> Bucket {
+    let mut machine = Machine::checked();
     machine.signer = machine.add_signer("alice");
     let id = machine.once(new_bucket("pics")).unwrap().directory;
     let mut bucket = Bucket { machine, id };
@@ -30,7 +31,7 @@ fn is_public(machine: &Machine, directory: &str) -> bool {
 
 #[test]
 fn a_moved_directory_is_private_and_the_next_one_at_its_path_is_public() {
-    let Bucket { mut machine, .. } = published(FormatLevel::THIRD);
+    let Bucket { mut machine, .. } = published();
     machine.once(move_of("pics/site/web", "pics/old")).unwrap();
     assert!(!is_public(&machine, "pics/old"));
 
@@ -49,9 +50,9 @@ fn a_moved_directory_is_private_and_the_next_one_at_its_path_is_public() {
 
 #[test]
 fn a_restored_directory_does_not_bring_back_a_deleted_policy() {
-    let mut bucket = published(FormatLevel::THIRD);
+    let mut bucket = published();
     let directory = bucket.machine.make_directory(901, "pics/site/web").unwrap().inode;
-    bucket.machine.remove_directory(902, "pics/site/web", false).unwrap();
+    bucket.machine.remove_directory(902, "pics/site/web", IfNotEmpty::Fail).unwrap();
     bucket.change(BucketChange::Policy(None)).unwrap();
 
     let restore = MakeLink { inode: directory, path: path("pics/site/web"), replaces: false };
@@ -61,7 +62,7 @@ fn a_restored_directory_does_not_bring_back_a_deleted_policy() {
 
 #[test]
 fn a_recovery_does_not_bring_back_a_deleted_policy() {
-    let mut bucket = published(FormatLevel::THIRD);
+    let mut bucket = published();
     let mut backup = bucket.machine.clone();
     assert!(is_public(&backup, "pics/site/web"));
     bucket.change(BucketChange::Policy(None)).unwrap();
@@ -74,7 +75,7 @@ fn a_recovery_does_not_bring_back_a_deleted_policy() {
 
 #[test]
 fn a_move_does_not_bring_back_a_revoked_right() {
-    let Bucket { mut machine, .. } = published(FormatLevel::THIRD);
+    let Bucket { mut machine, .. } = published();
     let read_becomes_list = ChangeGrant {
         directory: by_name("pics/site/web"),
         principal: anonymous(),
@@ -86,19 +87,4 @@ fn a_move_does_not_bring_back_a_revoked_right() {
     machine.once(move_of("pics/site/web", "pics/old")).unwrap();
     machine.upload("pics/site/web/page", 1);
     assert!(!is_public(&machine, "pics/site/web"));
-}
-
-#[test]
-fn at_level_2_the_leader_refuses_to_move_what_a_policy_names() {
-    let level = FormatLevel::SECOND;
-    let Bucket { mut machine, .. } = published(level);
-    machine.upload("pics/site/web/inner/page", 1);
-
-    let is_allowed = |from| {
-        let proposal: Proposal = machine.key(901).of(move_of(from, "outside")).into();
-        assert!(proposal.needs_name_guard(level));
-        proposal.guard_names(&machine.state, &machine.caller(), level).is_ok()
-    };
-    let sources = ["pics/site", "pics/site/web", "pics/site/web/inner"];
-    assert_eq!(sources.map(is_allowed), [false, false, true]);
 }

@@ -3,7 +3,7 @@
 
 use super::super::recovery::recover;
 use super::*;
-use crate::limit::{INDEXED_REFERENCES_PER_ENTRY, LIST_PAGE_MAX, PURGE_DELAY_MS};
+use crate::limit::{LIST_PAGE_MAX, PURGE_DELAY_MS};
 use crate::meta::record::{InodePlace, InodeRecord, Retention};
 use crate::meta::state::INODES;
 use crate::repair::FileStatus;
@@ -155,8 +155,8 @@ impl Fixture {
     }
 
     /// Asks to abandon the reference as lost, while only the nodes in `present` are alive.
-    fn give_up(&mut self, present: &[u64]) -> Result<ReferenceFate, Refusal> {
-        let request = GiveUp { reference: self.reference.id, lost: (self.blob, GroupIndex(0)) };
+    fn abandon(&mut self, present: &[u64]) -> Result<ReferenceFate, Refusal> {
+        let request = Abandon { reference: self.reference.id, lost: (self.blob, GroupIndex(0)) };
         Ok(self
             .bucket
             .machine
@@ -226,12 +226,12 @@ fn why_and_fsck_name_every_reference() {
             (totals.unavailable, fixture.need().0 == FileStatus::Visible),
             (raises_alarm.into(), raises_alarm)
         );
-        let list = if raises_alarm { files } else { others.0 };
+        let list = if raises_alarm { files } else { others };
         let [file] = &list[..] else { panic!("{kind:?} is listed once") };
-        assert_eq!(file.reference(), Some(&fixture.reference));
+        assert_eq!(file.reference, fixture.reference);
         assert_eq!(
-            fixture.count(Some(NodeId(1))).files[0].reference(),
-            Some(&fixture.reference),
+            fixture.count(Some(NodeId(1))).files[0].reference,
+            fixture.reference,
             "a drain waits for it"
         );
     }
@@ -321,7 +321,7 @@ fn references_are_listed_read_and_changed_only_with_rights() {
             [may_read; 2]
         );
         assert!(fixture.set_copies(Some(1)).is_err());
-        assert_eq!(fixture.give_up(&[]), Err(Refusal::NotPermitted));
+        assert_eq!(fixture.abandon(&[]), Err(Refusal::NotPermitted));
     }
 }
 
@@ -407,26 +407,22 @@ fn a_locked_version_gets_more_copies_and_never_fewer() {
     assert_eq!(fixture.need().1, 3);
 }
 
-/// From format level 2 on, a shared blob's replication drops once the file that needed more is
-/// freed.
+/// A shared blob's replication drops once the file that needed more is freed.
 #[test]
 fn the_copies_of_a_blob_fall_when_its_most_demanding_reference_goes() {
-    for (level, final_copies) in [(FormatLevel::FIRST, 3), (FormatLevel::SECOND, 1)] {
-        let mut machine = Machine { is_checked: true, ..Machine::at_level(level, 3) };
-        let file = machine.upload("wide", 1);
-        machine.send(copy_of(&file, "thin", Expect::Absent)).unwrap();
-        machine.once(SetReplication { target: by_name("thin"), copies: Some(1) }).unwrap();
-        let copies = |machine: &Machine| {
-            BLOBS.referred(&machine.state, file.blob.unwrap()).unwrap().copies()
-        };
+    let mut machine = Machine::checked();
+    let file = machine.upload("wide", 1);
+    machine.send(copy_of(&file, "thin", Expect::Absent)).unwrap();
+    machine.once(SetReplication { target: by_name("thin"), copies: Some(1) }).unwrap();
+    let copies =
+        |machine: &Machine| BLOBS.referred(&machine.state, file.blob.unwrap()).unwrap().copies();
 
-        machine.remove("wide");
-        assert_eq!(copies(&machine), 3, "it can be restored");
+    machine.remove("wide");
+    assert_eq!(copies(&machine), 3, "it can be restored");
 
-        machine.wait(delete_grace_ms());
-        machine.reclaim_all();
-        assert_eq!(copies(&machine), final_copies);
-    }
+    machine.wait(delete_grace_ms());
+    machine.reclaim_all();
+    assert_eq!(copies(&machine), 1);
 }
 
 /// Counts the deleted files in the trash. Reads the inodes, because a listing of the trash includes
@@ -439,11 +435,11 @@ fn deleted_files(fixture: &Fixture) -> usize {
 
 /// Each kind of blob reference can be abandoned, but only if no live node has a replica.
 #[test]
-fn every_reference_can_be_given_up_if_it_is_lost() {
+fn every_reference_can_be_abandoned_if_it_is_lost() {
     for kind in ReferenceKind::ALL {
         let mut fixture = Fixture::new(kind);
-        // The replicas are on nodes 1 and 2. `give_up` takes the nodes that are still alive.
-        assert_eq!(fixture.give_up(&[2]), Ok(ReferenceFate::NotLost));
+        // The replicas are on nodes 1 and 2. `abandon` takes the nodes that are still alive.
+        assert_eq!(fixture.abandon(&[2]), Ok(ReferenceFate::NotLost));
         assert_eq!(fixture.references(), std::slice::from_ref(&fixture.reference));
 
         let fate = match kind {
@@ -454,7 +450,7 @@ fn every_reference_can_be_given_up_if_it_is_lost() {
             }
             ReferenceKind::Snapshot => ReferenceFate::InSnapshot,
         };
-        assert_eq!(fixture.give_up(&[3]), Ok(fate));
+        assert_eq!(fixture.abandon(&[3]), Ok(fate));
 
         // The chunk no longer counts as unavailable. Only a drain still counts overwritten bytes.
         let unavailable_chunks =
@@ -470,8 +466,8 @@ fn every_reference_can_be_given_up_if_it_is_lost() {
         fixture.bucket.machine.wait(delete_grace_ms());
         fixture.bucket.machine.reclaim_all();
         assert_eq!(
-            fixture.bucket.machine.row_count(GIVEN_UP.number()),
-            (kind == ReferenceKind::Held).into()
+            fixture.bucket.machine.row_count(ABANDONED_VERSIONS.number()),
+            usize::from(kind == ReferenceKind::Held)
         );
     }
 }
@@ -479,10 +475,10 @@ fn every_reference_can_be_given_up_if_it_is_lost() {
 /// Abandoning a lost version under a legal hold keeps it, so that a returning replica can still
 /// repair it.
 #[test]
-fn a_locked_version_that_is_given_up_stays_and_is_repaired() {
+fn a_locked_version_that_is_abandoned_stays_and_is_repaired() {
     let mut fixture = Fixture::new(ReferenceKind::OlderVersion);
     fixture.lock(true);
-    assert_eq!(fixture.give_up(&[]), Ok(ReferenceFate::Locked));
+    assert_eq!(fixture.abandon(&[]), Ok(ReferenceFate::Locked));
 
     fixture.bucket.machine.wait(delete_grace_ms());
     fixture.bucket.machine.reclaim_all();
@@ -490,7 +486,7 @@ fn a_locked_version_that_is_given_up_stays_and_is_repaired() {
         (fixture.references(), fixture.need()),
         (vec![fixture.reference.clone()], (FileStatus::Removed, 3))
     );
-    assert!(fixture.count(None).others[0].is_given_up());
+    assert!(fixture.count(None).others[0].is_abandoned);
 
     // Returns the number of chunks that a drain of node 1 must wait for, given the live nodes.
     let drain = |live: &[u64]| {
@@ -511,7 +507,7 @@ fn a_locked_version_that_is_given_up_stays_and_is_repaired() {
     assert_eq!([drain(&[]), drain(&[1])], [0, 1], "a copy that returns counts again");
 
     fixture.lock(false);
-    assert_eq!(fixture.give_up(&[]), Ok(ReferenceFate::Deleted));
+    assert_eq!(fixture.abandon(&[]), Ok(ReferenceFate::Deleted));
 }
 
 /// Abandoning one name of a lost blob leaves its other links and copies reported as at risk.
@@ -525,31 +521,31 @@ fn giving_up_one_reference_does_not_silence_another() {
         Vec::from_iter(fixture.count(None).files.iter().map(ToString::to_string))
     };
 
-    // `give_up` takes the live nodes, so with none the file is lost. Each call deletes one of its
+    // `abandon` takes the live nodes, so with none the file is lost. Each call deletes one of its
     // hard links: first `pics/d/a`, then `pics/link`. `copy` is another inode, and stays.
-    fixture.give_up(&[]).unwrap();
+    fixture.abandon(&[]).unwrap();
     assert_eq!(names_at_risk(&fixture), ["pics/link", "copy"]);
 
-    fixture.give_up(&[]).unwrap();
+    fixture.abandon(&[]).unwrap();
     assert_eq!(names_at_risk(&fixture), ["copy"]);
 
     fixture.bucket.machine.link(file.inode, "pics/restored").unwrap();
     assert_eq!(names_at_risk(&fixture), ["pics/restored", "copy"]);
 
     fixture.blob = fixture.bucket.machine.upload_blob("other", 1);
-    assert_eq!(fixture.give_up(&[]), Err(Refusal::NotFound), "the lost chunk must be its own");
+    assert_eq!(fixture.abandon(&[]), Err(Refusal::NotFound), "the lost chunk must be its own");
 }
 
 /// Abandoning an object's lost current version leaves a delete marker, so no older version
 /// reappears.
 #[test]
-fn no_older_content_takes_the_place_of_a_current_version_that_is_given_up() {
+fn no_older_content_takes_the_place_of_a_current_version_that_is_abandoned() {
     let mut fixture = Fixture::new(ReferenceKind::OlderVersion);
     let file = fixture.bucket.machine.send(new_file("pics/d/a", Expect::Any, BYTES)).unwrap();
     fixture.reference.id = ReferenceId::Version(file.inode, file.commit);
     fixture.blob = file.blob.unwrap();
 
-    assert_eq!(fixture.give_up(&[]), Ok(ReferenceFate::Deleted));
+    assert_eq!(fixture.abandon(&[]), Ok(ReferenceFate::Deleted));
     // The delete marker (`-`) is now the latest version, above the older content 2.
     assert_eq!(fixture.bucket.versions()[..2], ["d/a=-", "d/a=2"]);
     assert_eq!(deleted_files(&fixture), 1);
@@ -578,18 +574,16 @@ fn a_recovery_keeps_every_reference_that_needs_no_client() {
     }
 }
 
-/// Older versions and parts from format level 1 can be listed at once, and changed after the
-/// upgrade has indexed them.
 #[test]
-fn versions_and_parts_from_level_1_are_listed_in_pages_and_get_their_keys_after_the_upgrade() {
-    let mut machine = Machine::at_level(FormatLevel::FIRST, 3);
+fn versions_and_parts_are_listed_in_pages() {
+    let mut machine = Machine::with_nodes(3);
     machine.signer = machine.add_signer("alice");
     let mut bucket = Bucket { id: machine.once(new_bucket("pics")).unwrap().directory, machine };
     bucket.change(BucketChange::Versioning(Versioning::Enabled)).unwrap();
     bucket.machine.signer = None;
 
-    let many = LIST_PAGE_MAX.max(INDEXED_REFERENCES_PER_ENTRY) + 1;
-    let file = bucket.machine.upload("pics/z", 1);
+    let many = LIST_PAGE_MAX + 1;
+    bucket.machine.upload("pics/z", 1);
     let uploads = [bucket.start("a"), bucket.start("b")];
     for number in 0..many {
         bucket.put(["a", "z"][number % 2], 1);
@@ -605,44 +599,5 @@ fn versions_and_parts_from_level_1_are_listed_in_pages_and_get_their_keys_after_
     });
     assert_eq!(counts, [(many - 1, many - 1), (many + 1, many + 1)]);
 
-    // Changing a reference needs level 2, and the index that is built after the upgrade.
-    let blob = file.blob.unwrap();
-    let id = ReferenceId::Version(file.inode, file.commit);
-    let reference = BlobReference {
-        name: name("pics/z"),
-        role: ReferenceRole::OlderVersion(ObjectVersion::Id(file.commit)),
-        id,
-    };
-    let mut fixture = Fixture { bucket, reference, blob };
-    assert!(matches!(fixture.set_copies(Some(1)), Err(Refusal::LevelTooLow { .. })));
-
-    fixture.bucket.machine.once(RaiseLevel { level: FormatLevel::SECOND }).unwrap();
-    assert_eq!(fixture.set_copies(Some(1)), Err(Refusal::Unavailable));
-
-    fixture.bucket.machine.reclaim_all();
-    consistency::check(&fixture.bucket.machine.state);
-    assert_eq!(fixture.bucket.machine.row_count(KEPT_AS.number()), 2 * many);
-    assert_eq!(
-        (fixture.set_copies(Some(1)), fixture.references()),
-        (Ok(()), vec![fixture.reference.clone()])
-    );
-}
-
-#[test]
-fn a_recovery_raises_level_1_and_indexes_its_older_versions() {
-    let mut machine = Machine::at_level(FormatLevel::FIRST, 3);
-    machine.signer = machine.add_signer("alice");
-    let mut bucket = Bucket { id: machine.once(new_bucket("pics")).unwrap().directory, machine };
-    bucket.change(BucketChange::Versioning(Versioning::Enabled)).unwrap();
-    bucket.machine.signer = None;
-    bucket.put("a", 1);
-    bucket.put("a", 1);
-
-    let mut machine = bucket.machine;
-    let changes = crate::meta::recovery::raise_level(&machine.state, FormatLevel::SECOND).unwrap();
-    machine.state.write(changes);
-    machine.reclaim_all();
-
-    assert_eq!(format_level(&machine.state).unwrap(), FormatLevel::SECOND);
-    assert_eq!(machine.row_count(KEPT_AS.number()), 1);
+    assert_eq!(bucket.machine.row_count(KEPT_AS.number()), 2 * many);
 }

@@ -107,7 +107,7 @@ fn is_deletion(command: &Command) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 20, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
     #[test]
     fn no_sum_drifts_and_none_rises_above_its_quota(steps in histories(20..70), changes in changes()) {

@@ -84,17 +84,15 @@ impl Coverage {
         });
     }
 
-    /// Asserts full coverage for the release in the directory `release`, whose newest format level
-    /// is `level`.
-    pub fn check(&self, release: &Path, level: FormatLevel) {
+    /// Asserts that every command succeeded, and that every refusal occurred.
+    pub fn check(&self) {
         let commands = Catalog::default().variants::<Command>().into_iter();
-        let commands = commands.filter(|command| command.value.level() <= level);
+        let commands = commands.filter(|command| command.value.level() <= FormatLevel::NEWEST);
         let mut required_names: BTreeSet<String> =
             commands.map(|command| format!("Command::{}", command.variant)).collect();
 
-        // Require only the refusals that this release's catalog lists. The logs of earlier releases
-        // cover the others.
-        let catalog = fs::read_to_string(release.join("core.txt")).unwrap();
+        // The source code also has paths that only look like refusals, such as those of methods.
+        let catalog = fs::read_to_string(dfs_formats::directory().join("core.txt")).unwrap();
         let mut refusals = named_refusals();
         refusals.retain(|name| catalog.contains(&format!("type {name} = ")));
         let (exceptions, reachable): (BTreeSet<_>, _) =
@@ -102,7 +100,7 @@ impl Coverage {
         required_names.extend(reachable);
 
         let missing: Vec<_> = required_names.difference(&self.0).collect();
-        assert!(missing.is_empty(), "the logs of {} lack {missing:?}", release.display());
+        assert!(missing.is_empty(), "the logs lack {missing:?}");
 
         let stale_exceptions: Vec<_> = exceptions.intersection(&self.0).collect();
         assert!(

@@ -1,4 +1,4 @@
-//! Compares the constants that `apply` reads with those of each release.
+//! Compares the constants that `apply` reads with the recorded ones.
 //!
 //! Replaying the logs is not enough, because a short log cannot pin down the exact value of a large
 //! limit.
@@ -76,7 +76,7 @@ const NOT_READ_BY_APPLY: &[&str] = &[
 ];
 
 #[test]
-fn the_constants_of_apply_are_those_of_the_releases() {
+fn the_constants_of_apply_are_as_recorded() {
     let code = code_of_apply();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let names: BTreeSet<&str> =
@@ -104,5 +104,5 @@ fn the_constants_of_apply_are_those_of_the_releases() {
         }
     }
 
-    catalog.check_released("limits");
+    catalog.check("limits");
 }

@@ -1,9 +1,9 @@
 //! Records the log of every state machine test, and selects the logs to keep for a release.
 //!
-//! `scripts/record-formats` sets `DFS_RECORD_LOGS` to a directory. Each
+//! `scripts/record-formats --release` sets `DFS_RECORD_LOGS` to a directory. Each
 //! [`Machine`](super::super::Machine) then writes its log there.
 
-use super::coverage::variant_name;
+use super::coverage::{Coverage, variant_name};
 use super::{LOGS, LogDigests, RecordedLog, RecordedStep};
 use crate::checksum::Digest;
 use crate::encoding::{decode, encode, encode_at};
@@ -48,11 +48,10 @@ impl Recording {
         let level = match &entry.command {
             Command::RaiseLevel(raise) if applied.outcome.is_ok() => raise.level,
             Command::Initialise(initialise) => initialise.level,
-            _ => entry.level(),
+            _ => entry.level().max(FormatLevel::NEWEST),
         };
-        // Stop for good once the log is too long, or uses a format level that exists only for
-        // tests.
-        self.has_ended |= level > FormatLevel::NEWEST
+        // Stop for good once the log is too long, or uses a level that the next release lacks.
+        self.has_ended |= level != FormatLevel::NEWEST
             || self.steps.len() >= STEPS_MAX
             || self.bytes >= LOG_BYTES_MAX;
         if self.has_ended || directory().is_none() {
@@ -132,7 +131,7 @@ fn feature(entry: &Entry, applied: &AppliedEntry) -> String {
 
 /// Picks the recorded test logs that are worth keeping, and writes them to the release's archive.
 #[test]
-#[ignore = "scripts/record-formats runs it"]
+#[ignore = "scripts/record-formats --release runs it"]
 fn select_the_logs_of_a_release() {
     let mut by_test = BTreeMap::<String, Vec<RecordedLog>>::new();
     for file in fs::read_dir(directory().unwrap()).unwrap() {
@@ -160,6 +159,12 @@ fn select_the_logs_of_a_release() {
         }
     }
 
+    let mut coverage = Coverage::default();
+    for log in &kept_logs {
+        log.replay(|entry, applied| coverage.add(entry, applied)).unwrap();
+    }
+    coverage.check();
+
     // Drop most digests of long logs.
     for log in &mut kept_logs {
         let last = log.steps.len() - 1;
@@ -172,8 +177,5 @@ fn select_the_logs_of_a_release() {
         }
     }
 
-    dfs_formats::write_compressed(
-        &dfs_formats::directory_to_write().unwrap().join(LOGS),
-        &encode(&kept_logs),
-    );
+    dfs_formats::write_compressed(&dfs_formats::directory().join(LOGS), &encode(&kept_logs));
 }

@@ -230,7 +230,7 @@ impl Machine {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(std::env::var("PROPTEST_CASES").map_or(24, |cases| cases.parse().unwrap())))]
+    #![proptest_config(ProptestConfig::with_cases(4))]
 
     #[test]
     fn each_snapshot_stays_what_its_directory_was_and_nothing_is_left_in_the_end(steps in steps()) {

@@ -3,9 +3,9 @@
 use super::*;
 
 /// Returns a cluster in which the caller is a snapshotter with a quota of 100 bytes on `home`.
-pub(super) fn as_snapshotter(level: FormatLevel) -> Machine {
-    let mut machine = Machine::at_level(level, 3);
-    machine.once(AddUser { name: "ann".to_owned(), home: None }).unwrap();
+pub(super) fn as_snapshotter() -> Machine {
+    let mut machine = Machine::with_nodes(3);
+    machine.once(AddUser { name: "ann".to_owned(), ..AddUser::default() }).unwrap();
     let users = vec!["ann".to_owned()];
     machine.once(SetMembership { group: SNAPSHOTTERS.to_owned(), users, is_member: true }).unwrap();
 
@@ -37,15 +37,11 @@ pub(super) fn keep(
 }
 
 #[test]
-fn one_undo_snapshot_exceeds_the_number_of_snapshots_from_the_third_level_on() {
-    let [mut old_machine, mut machine] = [FormatLevel::SECOND, FormatLevel::THIRD].map(|level| {
-        let mut machine = as_snapshotter(level);
-        for number in 0..USER_SNAPSHOTS_MAX {
-            machine.take_snapshot("home", &format!("before-restore-{number}")).unwrap();
-        }
-        machine
-    });
-    assert_eq!(old_machine.take_snapshot("home", "before-restore-a"), Err(TooMany.into()));
+fn one_undo_snapshot_exceeds_the_number_of_snapshots() {
+    let mut machine = as_snapshotter();
+    for number in 0..USER_SNAPSHOTS_MAX {
+        machine.take_snapshot("home", &format!("before-restore-{number}")).unwrap();
+    }
     assert_eq!(machine.take_snapshot("home", "plain"), Err(TooMany.into()));
 
     machine.take_snapshot("home", "before-restore-a").unwrap();
@@ -58,7 +54,7 @@ fn one_undo_snapshot_exceeds_the_number_of_snapshots_from_the_third_level_on() {
 
 #[test]
 fn undo_snapshots_in_many_directories_keep_at_most_two_more_quotas() {
-    let mut machine = as_snapshotter(FormatLevel::THIRD);
+    let mut machine = as_snapshotter();
     for directory in ["home/1", "home/2", "home/3", "home/4"] {
         assert_eq!(keep(&mut machine, directory, "s", 90), None);
     }

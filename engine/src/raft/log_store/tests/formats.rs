@@ -1,4 +1,4 @@
-//! Checks that Raft's messages, log, snapshots and backups match every release.
+//! Checks that Raft's messages, log, snapshots and backups match the recorded ones.
 //!
 //! See `support/formats/README.md`.
 
@@ -19,9 +19,9 @@ use std::path::Path;
 #[derive(Serialize, Deserialize)]
 struct CoreEntry;
 
-/// Compares Raft's encodings with the golden files of each release.
+/// Compares Raft's encodings with the recorded ones.
 #[test]
-fn encodings_are_those_of_the_releases() {
+fn encodings_are_as_recorded() {
     let mut catalog = Catalog::default();
     add_messages(&mut catalog);
     add_log(&mut catalog);
@@ -132,7 +132,8 @@ fn add_state(catalog: &mut Catalog) {
 
     let machine = Machine::new();
     let membership = stored.try_into().unwrap();
-    let position = StatePosition { last: Some(last.into()), membership, log_bytes: 1, digest: 2 };
+    let last = Some(last.into());
+    let position = StatePosition { last, membership, log_bytes: 1, digest: 2, raised_at: Some(3) };
     let mut writer =
         SnapshotWriter::create(&*machine.disk(), "snapshot", &position, Some(vec![3])).unwrap();
     writer.page(&vec![(vec![4], vec![5])]).unwrap();
@@ -141,5 +142,5 @@ fn add_state(catalog: &mut Catalog) {
 
     catalog.constants("backup frame", include_str!("../../backup.rs"), ": u8 =");
     catalog.bytes("backup entries", codec::encode(&vec![b"entry".to_vec()]));
-    catalog.bytes("backup footer", backup::footer(FormatLevel::FIRST, 2).unwrap());
+    catalog.bytes("backup footer", backup::footer(FormatLevel(1), 2).unwrap());
 }

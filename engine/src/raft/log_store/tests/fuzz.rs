@@ -99,7 +99,7 @@ fn machine(input: &mut Input<'_>) -> Machine {
         }
         machine
             .disk()
-            .open(&path(segment), true)
+            .open_or_create(&path(segment))
             .unwrap()
             .write_at(0, &[IoSlice::new(&bytes)])
             .unwrap();

@@ -107,6 +107,7 @@ fn create(index: u64) -> LogEntry {
 }
 
 #[tokio::test]
+#[ignore = "slow; .ci/nightly runs it"]
 async fn any_damaged_file_of_the_store_is_restored_from_snapshot_and_log() {
     const SNAPSHOT: u64 = 7_900;
     const LAST: u64 = 8_000;

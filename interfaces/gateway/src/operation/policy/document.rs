@@ -89,10 +89,15 @@ struct Allowance {
 /// The allowed actions by directory and principal. The directory `None` is the whole bucket.
 type Allowances = BTreeMap<(Option<FileName>, Principal), Allowance>;
 
+/// Whether a bucket has or had versioning.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BucketKind {
+    Versioned,
+    Unversioned,
+}
+
 /// Returns the grants of a policy for this bucket.
-///
-/// `has_versions` is true if the bucket has or had versioning.
-pub(super) fn parse(text: &str, bucket: &str, has_versions: bool) -> S3Result<Vec<PolicyGrant>> {
+pub(super) fn parse(text: &str, bucket: &str, kind: BucketKind) -> S3Result<Vec<PolicyGrant>> {
     if text.len() > POLICY_BYTES_MAX {
         return Err(s3_error!(
             MalformedPolicy,
@@ -113,7 +118,7 @@ pub(super) fn parse(text: &str, bucket: &str, has_versions: bool) -> S3Result<Ve
     for statement in document.statement.items() {
         add_statement(statement, bucket, &mut allowances)?;
     }
-    to_grants(&allowances, has_versions)
+    to_grants(&allowances, kind == BucketKind::Versioned)
 }
 
 /// Converts the allowed actions into one grant per directory and principal.
@@ -392,13 +397,13 @@ mod tests {
 
     /// Parses policy statements for the bucket `b`, and returns the grants as text, or the error
     /// code.
-    fn check(statements: Value, has_versions: bool) -> String {
+    fn check(statements: Value, kind: BucketKind) -> String {
         let show = |grant: &PolicyGrant| {
             let directory = grant.below.as_ref().map_or("/".to_owned(), ToString::to_string);
             format!("{} {} {}", directory, grant.principal, grant.rights)
         };
 
-        match parse(&json!({ "Statement": statements }).to_string(), "b", has_versions) {
+        match parse(&json!({ "Statement": statements }).to_string(), "b", kind) {
             Ok(grants) => grants.iter().map(show).collect::<Vec<_>>().join("; "),
             Err(error) => error.code().as_str().to_owned(),
         }
@@ -413,8 +418,6 @@ mod tests {
 
     #[test]
     fn statements_become_grants_on_directories() {
-        let has_versions = false;
-
         // Each policy allows the user `bob` some actions in the bucket `b`. Each expected grant
         // reads "directory principal rights".
         for (actions, resources, expected) in [
@@ -431,7 +434,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                check(allow(actions, resources), has_versions),
+                check(allow(actions, resources), BucketKind::Unversioned),
                 expected,
                 "{actions:?} {resources:?}"
             );
@@ -445,43 +448,48 @@ mod tests {
     fn a_right_needs_all_of_its_main_actions_on_the_same_directory() {
         let put = &["s3:PutObject"];
         let delete = &["s3:DeleteObject"];
-        let unversioned = false;
-        let versioned = true;
 
         // `allow` builds a statement for `bob`, and `check` returns the resulting grant or the
         // error code. Only the third policy allows both actions on the whole bucket `b`.
-        assert_eq!(check(allow(put, &["b/*"]), unversioned), "NotImplemented");
+        assert_eq!(check(allow(put, &["b/*"]), BucketKind::Unversioned), "NotImplemented");
         assert_eq!(
-            check(json!([allow(put, &["b/*"]), allow(delete, &["b/tmp/*"])]), unversioned),
+            check(
+                json!([allow(put, &["b/*"]), allow(delete, &["b/tmp/*"])]),
+                BucketKind::Unversioned
+            ),
             "NotImplemented"
         );
         assert_eq!(
-            check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), unversioned),
+            check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), BucketKind::Unversioned),
             "/ user bob write"
         );
 
         // A versioned bucket also needs DeleteObjectVersion to write, and GetObjectVersion to read.
         assert_eq!(
-            check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), versioned),
+            check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), BucketKind::Versioned),
             "NotImplemented"
         );
-        assert_eq!(check(allow(&["s3:GetObject"], &["b/*"]), versioned), "NotImplemented");
+        assert_eq!(
+            check(allow(&["s3:GetObject"], &["b/*"]), BucketKind::Versioned),
+            "NotImplemented"
+        );
 
         // Reading tags is part of `read`, which also needs GetObject.
-        assert_eq!(check(allow(&["s3:GetObjectTagging"], &["b/*"]), unversioned), "NotImplemented");
+        assert_eq!(
+            check(allow(&["s3:GetObjectTagging"], &["b/*"]), BucketKind::Unversioned),
+            "NotImplemented"
+        );
     }
 
     /// A policy is refused if it cannot be expressed as grants on directories of its bucket, `b`.
     #[test]
     fn what_no_grant_can_say_is_refused() {
-        let has_versions = false;
-
         // Resources that are not a whole directory.
         for resource in
             ["b/key", "b/st*rt*", "b/*/x/*", "*/x/*", "b/${aws:username}/*", "b/../*", "b/"]
         {
             assert_eq!(
-                check(allow(&["s3:GetObject"], &[resource]), has_versions),
+                check(allow(&["s3:GetObject"], &[resource]), BucketKind::Unversioned),
                 "NotImplemented",
                 "{resource}"
             );
@@ -490,7 +498,7 @@ mod tests {
         // Resources that include no object of this bucket.
         for resource in ["other/*", "b"] {
             assert_eq!(
-                check(allow(&["s3:GetObject"], &[resource]), has_versions),
+                check(allow(&["s3:GetObject"], &[resource]), BucketKind::Unversioned),
                 "MalformedPolicy",
                 "{resource}"
             );
@@ -507,7 +515,7 @@ mod tests {
         ] {
             let mut statement = allow(&["s3:GetObject"], &["b/*"]);
             statement[element] = value;
-            assert_eq!(check(statement, has_versions), "NotImplemented", "{element}");
+            assert_eq!(check(statement, BucketKind::Unversioned), "NotImplemented", "{element}");
         }
     }
 
@@ -517,9 +525,8 @@ mod tests {
     fn a_repeated_element_cannot_hide_a_deny() {
         let text = r#"{"Statement": {"Effect": "Deny", "Effect": "Allow", "Principal": "*", "Action": "*", "Resource": "*"}}"#;
         let bucket = "b";
-        let has_versions = false;
         assert_eq!(
-            parse(text, bucket, has_versions).unwrap_err().code().as_str(),
+            parse(text, bucket, BucketKind::Unversioned).unwrap_err().code().as_str(),
             "MalformedPolicy"
         );
     }

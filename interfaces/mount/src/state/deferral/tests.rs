@@ -1,6 +1,7 @@
 use super::*;
 use crate::state::Validity::{Current, Undecided};
-use crate::state::tests::{created, info, stored_file};
+use crate::state::WritePosition;
+use crate::state::tests::{Creation, created, info, stored_file};
 use dfs_core::id::CommitNumber;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::ListEntry;
@@ -9,7 +10,7 @@ const TIME: FileTime = FileTime(50);
 
 fn write(state: &mut InodeState, offset: u64, text: &'static str) {
     let range = offset..offset + text.len() as u64;
-    state.handle_write(range, DirtyBytes::Memory(offset, text.into()), false, TIME);
+    state.handle_write(range, DirtyBytes::Memory(offset, text.into()), WritePosition::Offset, TIME);
 }
 
 /// Defers the pending changes as the mount's commit number `index`. Returns the predicted file.
@@ -34,7 +35,7 @@ fn confirm(state: &mut InodeState, predicted: &FileInfo, commit: u64) -> FileInf
 
 #[test]
 fn an_edit_of_a_queued_file_keeps_its_other_bytes_and_its_holes() {
-    let mut state = created(true);
+    let mut state = created(Creation::Exclusive);
     write(&mut state, 0, "abcd");
     defer(&mut state, 0);
 
@@ -56,7 +57,7 @@ fn an_edit_of_stored_bytes_is_not_deferred() {
 
 #[test]
 fn a_confirmation_does_not_look_like_a_change() {
-    let mut state = created(true);
+    let mut state = created(Creation::Exclusive);
     let predicted = defer(&mut state, 0);
     write(&mut state, 0, "later");
     let change_time = state.shown_changed();
@@ -91,7 +92,7 @@ fn an_old_entry_neither_replaces_nor_restores_a_provisional_revision() {
 
 #[test]
 fn a_lost_commit_returns_to_the_last_confirmed_revision() {
-    let mut state = created(true);
+    let mut state = created(Creation::Exclusive);
     let creation = defer(&mut state, 0);
     write(&mut state, 0, "lost");
     defer(&mut state, 1);
@@ -106,7 +107,7 @@ fn a_lost_commit_returns_to_the_last_confirmed_revision() {
 
 #[test]
 fn a_file_whose_creation_is_lost_never_gets_its_name() {
-    let mut state = created(true);
+    let mut state = created(Creation::Exclusive);
     defer(&mut state, 0);
     write(&mut state, 0, "later");
 

@@ -1,8 +1,8 @@
 use super::*;
 use crate::dirty::DirtyBytes;
 use crate::error::WriteBackError::{Final, Temporary};
-use crate::state::Naming;
-use crate::state::tests::{created, stored_file};
+use crate::state::tests::{Creation, created, stored_file};
+use crate::state::{Naming, WritePosition};
 use dfs_core::id::RequestId;
 use dfs_core::time::FileTime;
 use std::time::Duration;
@@ -13,11 +13,10 @@ const NO_JITTER: u64 = 500;
 
 /// Records an append of `length` bytes as a pending change of the file.
 fn append(state: &mut InodeState, length: u64) {
-    let is_append = true;
     state.handle_write(
         state.size()..state.size() + length,
         DirtyBytes::Spilled,
-        is_append,
+        WritePosition::End,
         FileTime(2),
     );
 }
@@ -54,8 +53,12 @@ fn changes_are_due_after_seconds_and_a_fast_stream_in_larger_steps() {
     assert_eq!(seconds_until_due(|state| append(state, FAST_BYTES_MIN)), Some(30));
 
     let overwrite = |state: &mut InodeState| {
-        let is_append = false;
-        state.handle_write(0..FAST_BYTES_MIN, DirtyBytes::Spilled, is_append, FileTime(2));
+        state.handle_write(
+            0..FAST_BYTES_MIN,
+            DirtyBytes::Spilled,
+            WritePosition::Offset,
+            FileTime(2),
+        );
     };
     assert_eq!(seconds_until_due(overwrite), Some(5));
 
@@ -113,8 +116,7 @@ fn changes_are_kept_only_if_a_retry_can_store_them() {
 #[test]
 fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
     for cause in [Temporary(Errno::IO), Final(Errno::IO)] {
-        let is_exclusive = false;
-        let mut state = created(is_exclusive);
+        let mut state = created(Creation::Plain);
         state.handle_opened(true);
 
         state.handle_lost(cause, Instant::now());

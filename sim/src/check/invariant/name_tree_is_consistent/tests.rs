@@ -4,8 +4,9 @@ use super::super::tests::state::{
     trash_key,
 };
 use super::*;
-use dfs_core::id::{BlobNumber, CommitNumber, GroupIndex};
-use dfs_core::meta::inspect::{BlobState, InodeBody, VersionId};
+use crate::cluster::inspect::StateTables;
+use dfs_core::id::{BlobNumber, CommitNumber, GroupIndex, InodeId};
+use dfs_core::meta::inspect::{BlobState, DirectoryState, InodeBody, InodePlace, VersionId};
 use dfs_core::quorum::Redundancy;
 
 /// Returns whether the invariant fails after `change` is applied to a consistent state.
@@ -125,6 +126,14 @@ fn a_directorys_length_bound_is_high_enough() {
             && fails_with_bound(InodeId::ROOT, 5)
             && fails_with_bound(InodeId::ROOT, 40_000)
     );
+}
+
+#[test]
+fn a_directorys_depth_bound_is_high_enough() {
+    // The fixture has only the file `d/a`, and the bound of `d` is 1.
+    let fails_with_bound = |inode, depth| fails(|state| state.directory_mut(inode).deepest = depth);
+    assert!(fails_with_bound(DIRECTORY, 0) && fails_with_bound(InodeId::ROOT, 1));
+    assert!(!fails_with_bound(InodeId::ROOT, 3) && fails_with_bound(InodeId::ROOT, u16::MAX));
 }
 
 /// Each deleted file and each old version needs its own record in the trash.

@@ -10,8 +10,8 @@ use dfs_core::meta::Outcome;
 use dfs_core::meta::inspect::{
     BlobRecord, BlobState, ChangeId, ChangeRecord, Counters, DirectoryState, EntryTarget,
     ExtentRecord, ExtentTotals, GroupRecord, InodeBody, InodePlace, InodeRecord, Link, OldVersion,
-    OpenBlob, REQUEST_QUEUE, RequestRecord, Retention, TrashItem, TrashKey, TrashOrigin,
-    TrashRecord, TreeUsage, UploadRecord, VersionId, VersionLayout, VersionRecord,
+    OpenBlob, REQUEST_QUEUE, RequestRecord, Resource, Retention, TrashItem, TrashKey, TrashOrigin,
+    TrashRecord, TreeUsage, UploadCharge, UploadRecord, VersionId, VersionLayout, VersionRecord,
 };
 use dfs_core::name::FileName;
 use dfs_core::quorum::Redundancy;
@@ -48,6 +48,7 @@ pub fn consistent() -> StateTables {
         next_trash: 2,
         files: 1,
         file_bytes: 100,
+        chunks: 1,
         open_uploads: 1,
         storage_nodes: 4,
         topology: dfs_core::quorum::Topology::Domains([1; 3]),
@@ -77,8 +78,9 @@ pub fn consistent() -> StateTables {
 /// Adds the root, [`DIRECTORY`] and [`FILE`].
 fn add_tree(state: &mut StateTables) {
     // `longest` is an upper bound on the length of the paths below a directory.
-    let one_entry = DirectoryState { entries: 1, longest: 4, ..DirectoryState::default() };
-    let root = DirectoryState { subdirectories: 1, longest: 9, is_kept: true, ..one_entry };
+    let one_entry = DirectoryState { entries: 1, longest: 4, deepest: 1, ..Default::default() };
+    let root =
+        DirectoryState { subdirectories: 1, longest: 9, deepest: 2, is_kept: true, ..one_entry };
     state.inodes.insert(InodeId::ROOT, directory(InodePlace::Root, root));
     state.inodes.insert(DIRECTORY, directory(linked(InodeId::ROOT, "d"), one_entry));
     // Commit 3 gave the file the 100 bytes of blob 1.
@@ -134,6 +136,8 @@ fn add_blobs(state: &mut StateTables) {
         short: None,
         losses: 0,
     };
+    // None of the 16 chunks in the upload's first group is reported yet.
+    let unreported_bytes = 16 * u64::from(chunk_size().bytes());
     let upload = UploadRecord {
         is_signed: false,
         blob: number,
@@ -142,16 +146,13 @@ fn add_blobs(state: &mut StateTables) {
         size_hint: None,
         source_time: None,
         marked: Default::default(),
-        charge: Default::default(),
-        map: None.into(),
+        charge: UploadCharge { unreported_bytes, ..UploadCharge::default() },
+        map: None,
     };
 
     state.blobs.insert(number, blob(BlobState::Open(open)));
     state.uploads.insert(nonce, upload);
-    // None of the 16 chunks in the upload's first group is reported yet.
-    state
-        .unreported
-        .insert("".into(), 16 * u64::from(blob(BlobState::Abandoned).chunk_size.bytes()));
+    state.allotments.insert((String::new(), Resource::UnreportedBytes), unreported_bytes);
     state.open_uploads.insert(("b".into(), number));
     state.groups.insert((number, GroupIndex(0)), GroupRecord::new(Epoch(1), placed(&[1, 2, 3])));
 }

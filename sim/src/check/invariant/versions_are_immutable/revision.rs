@@ -185,7 +185,7 @@ fn check_edits(
         object: record.object.clone(),
         ..known.record.clone()
     };
-    let has_mirror = *tables.counters.mirrors > 0;
+    let has_mirror = tables.counters.mirrors > 0;
     if *record != expected || (!has_mirror && digests(record) != digests(&known.record)) {
         return Err("it has changed without a commit".to_owned());
     }

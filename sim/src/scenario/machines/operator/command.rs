@@ -13,7 +13,7 @@ use dfs_machine::disks::{self, DiskChoice, Removal};
 use dfs_machine::enrolment::{HostOptions, Waivers};
 use dfs_machine::file::MachineFile;
 use dfs_machine::join::Joining;
-use dfs_machine::leave::leave;
+use dfs_machine::leave::{Departure, leave};
 use dfs_machine::replace::Replacement;
 use std::future::pending;
 use std::path::Path;
@@ -36,6 +36,13 @@ fn named(path: &Path) -> NamedPath {
 /// Returns the run's failure for a command that had to succeed but failed.
 fn must_succeed(command: &str, failure: &Failure) -> AnyError {
     verdict::Failure::liveness(COMMANDS_CAN_BE_REPEATED, format!("{command}: {failure}")).into()
+}
+
+/// Where a replacement disk is mounted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MountPoint {
+    Same,
+    New,
 }
 
 impl<'o> Operator<'o> {
@@ -209,8 +216,7 @@ impl<'o> Operator<'o> {
     /// Runs `leave`, and records the disks that it declares safe to wipe. A refusal is allowed.
     pub(super) async fn leave(&self, host: &'o Host) -> Verdict {
         let command = async |world: &World| {
-            let force = false;
-            leave(world, &host.directory, host.directory.read()?, force).await
+            leave(world, &host.directory, host.directory.read()?, Departure::Orderly).await
         };
         let outcome = self.run(host, "leave", command).await;
 
@@ -235,16 +241,16 @@ impl<'o> Operator<'o> {
 
     /// Mounts a new disk and runs `disks replace`.
     ///
-    /// With `is_in_place`, the new disk takes over the old mount point. If the command is refused,
-    /// mounts the old disk again and returns false.
+    /// With `MountPoint::Same`, the new disk takes over the old mount point. If the command is
+    /// refused, mounts the old disk again and returns false.
     pub(super) async fn replace(
         &self,
         disk: &ChosenDisk<'o>,
-        is_in_place: bool,
+        mount_point: MountPoint,
     ) -> Result<bool, AnyError> {
         let host = disk.host;
         let old_index = disk.host.drive_index(&disk.point);
-        let point = host.mount(is_in_place.then_some(&disk.point));
+        let point = host.mount((mount_point == MountPoint::Same).then_some(&disk.point));
         let line = format!("disks replace {} {}", disk.node, point.display());
 
         let new_path = Some(named(&point));

@@ -6,7 +6,7 @@ use super::{
 use crate::cluster::fault::FaultKind::{Crash, Unplug};
 use crate::scenario::scripted::{ScriptedScenario, Stage, mib, milliseconds, scripted, seconds};
 use crate::scenario::stage::Nodes::AllStorage;
-use crate::scenario::stage::{HOLDER_USER, return_time};
+use crate::scenario::stage::{HOLDER_USER, Losses, return_time};
 use crate::workload::mount::{Access, Call, LockCall, Program};
 use dfs_core::limit::{BURST_REST, READ_LEASE_TERM};
 use dfs_core::wire::metadata::DelegationMode::{self, WriteBack};
@@ -406,6 +406,5 @@ async fn stops(stage: &Stage<'_>) {
         stage.expect_names(program, "/d1", &["other"]).await;
         stage.expect_names(program, "/d2", &["later"]).await;
     }
-    let has_losses = true;
-    stage.stop_mount(holder, has_losses).await;
+    stage.stop_mount(holder, Losses::Reported).await;
 }

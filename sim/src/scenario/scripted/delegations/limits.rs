@@ -4,8 +4,8 @@ use super::{
     DEFERRED, HOLDER, NEW, PROMPTLY, create, defer_file, finish, in_both_modes, read, start, write,
 };
 use crate::scenario::scripted::{ScriptedScenario, Stage, kib, scripted, seconds};
-use crate::scenario::stage::HOLDER_USER;
 use crate::scenario::stage::Nodes::AllStorage;
+use crate::scenario::stage::{HOLDER_USER, Losses};
 use crate::workload::mount::Call;
 use bytes::Bytes;
 use dfs_core::limit::{
@@ -42,13 +42,6 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             declined,
             "Neither a read-only directory nor a mirror's target is delegated.",
         ),
-        in_both_modes(
-            ["delegation-after-upgrade", "write-back-after-upgrade"],
-            1,
-            after_upgrade,
-            "A mount defers nothing at format level 2, and begins to after the upgrade.",
-        )
-        .map(ScriptedScenario::at_previous_level),
         in_both_modes(
             ["delegation-many-directories", "write-back-many-directories"],
             1,
@@ -89,8 +82,7 @@ async fn returned(stage: &Stage<'_>, mode: DelegationMode) {
     stage.delegate(&mut holder, &["/d1"]).await;
     defer_file(stage, &mut holder, mode, "/d1/last").await;
     stage.execute(&mut holder, finish(mode)).await;
-    let has_losses = false;
-    stage.within(PROMPTLY).stop_mount(holder, has_losses).await;
+    stage.within(PROMPTLY).stop_mount(holder, Losses::None).await;
     stage.expect_delegations(0).await;
     stage.expect_stored("/d1/last", Some(NEW)).await;
 }
@@ -149,16 +141,6 @@ async fn forbidden(stage: &Stage<'_>, mode: DelegationMode) {
 async fn declined(stage: &Stage<'_>, mode: DelegationMode) {
     stage.admit_holder().await;
     stage.ask_for_forbidden_delegations(mode).await;
-}
-
-async fn after_upgrade(stage: &Stage<'_>, mode: DelegationMode) {
-    let [mut holder, _peer] = start(stage, mode).await;
-    stage.expect_direct_burst(&mut holder, "/d1").await;
-
-    stage.upgrade_from_previous_level().await;
-    stage.execute(&mut holder, [Call::List("/d1".into())]).await;
-    stage.wait(seconds(60)).await;
-    stage.delegate(&mut holder, &["/d1"]).await;
 }
 
 async fn many_directories(stage: &Stage<'_>, mode: DelegationMode) {

@@ -7,7 +7,7 @@ use dfs_client::{
     Client, FileName, InodeId, NameBytes, Principal, Replace, Rights, Verification, WallTime, why,
 };
 use dfs_core::id::{NodeId, NodeName};
-use dfs_core::model::{EVERYONE, SnapshotAction};
+use dfs_core::model::{EVERYONE, IfNotEmpty, NameMatch, SnapshotAction};
 use dfs_core::wire::metadata::{CountMethod, ListLevel, ListUploads, NodeMode};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -129,7 +129,7 @@ impl<'c> CommandRunner<'c> {
             "copy" => _ = tree.copy(file, new_name, Replace::Never).await?,
             "delete" => _ = tree.delete(file, None).await?,
             "undelete" => _ = tree.restore(&file, new_name, Replace::Never).await?,
-            "purge" => _ = tree.purge(&file, true).await?,
+            "purge" => _ = tree.purge(&file, NameMatch::Whole).await?,
             "replication" => _ = tree.set_replication(file, Some(3)).await?,
             "du" => _ = tree.usage(large_directory).await?,
             "grant" => _ = client.grants().grant(large_directory, everyone, Rights::ALL).await?,
@@ -142,7 +142,7 @@ impl<'c> CommandRunner<'c> {
             }
             "mkdir" | "rmdir" => {
                 tree.make_directory(new_name.clone(), WallTime(1)).await?;
-                tree.remove_directory(new_name, false, None).await?;
+                tree.remove_directory(new_name, IfNotEmpty::Fail, None).await?;
             }
             "ls" => {
                 let prefix = "background/".into();
@@ -184,7 +184,7 @@ impl<'c> CommandRunner<'c> {
             // more than either cluster has.
             "fsck" => _ = admin.assess_copies(None, CountMethod::Quick, |_, _| {}).await?,
             "fsck --full" => _ = admin.check_metadata(CountMethod::Full, false).await?,
-            "give-up" => _ = admin.lost_references(10, |_| true).await?,
+            "abandon" => _ = admin.lost_references(10, |_| true).await?,
             "locks" => _ = client.sessions().list().await?,
             "quota" => _ = client.tree().quota_page(None).await?,
             "whoami" => _ = client.users().who_am_i().await?,

@@ -4,6 +4,7 @@ use super::{ROOT, call_durably, full_name};
 use crate::scenario::stage::{Stage, require};
 use crate::workload::mount::{Call, Program};
 use dfs_client::{Client, ClientError, InodeId, Principal, Replace, RestoreScope, Right};
+use dfs_core::model::{Governance, IfNotEmpty};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
@@ -163,8 +164,10 @@ impl<'s> Stage<'s> {
                 }
                 Witness::RemoveDirectory => {
                     let (directory, _) = path.rsplit_once('/').expect("the path is absolute");
-                    let result =
-                        client.tree().remove_directory(full_name(directory), false, None).await;
+                    let result = client
+                        .tree()
+                        .remove_directory(full_name(directory), IfNotEmpty::Fail, None)
+                        .await;
                     let is_refused =
                         matches!(result, Err(ClientError::Refused(Refusal::DirectoryNotEmpty)));
                     return require(is_refused, || format!("rmdir returned {result:?}"));
@@ -181,8 +184,7 @@ impl<'s> Stage<'s> {
         let delete = async {
             let key = ObjectKey::new(bucket.directory, path.trim_start_matches('/'))?;
             let deletion = DeleteObject { key, version: None, condition: Default::default() };
-            let bypasses_governance = false;
-            bucket.gateway.objects().delete(&[deletion], bypasses_governance).await?.remove(0)?;
+            bucket.gateway.objects().delete(&[deletion], Governance::Enforce).await?.remove(0)?;
             Ok(())
         };
 

@@ -6,6 +6,7 @@
 use super::{bytes_of, content_failure};
 use crate::check::history::Outcome;
 use crate::check::verdict::{Failure, Verdict};
+use crate::workload::checked_user::composed::ReadErrors;
 use crate::workload::checked_user::{
     BYTES_ARE_CORRECT, CHUNK_BYTES, CheckedUser, VERSIONS_ARE_NOT_MIXED,
 };
@@ -159,8 +160,7 @@ impl CheckedUser<'_> {
             composed.documents.borrow_mut().insert(document.clone(), vec![initial_bytes]);
         }
 
-        let must_succeed = false;
-        let Some((file, bytes)) = self.read_composed(document, must_succeed).await? else {
+        let Some((file, bytes)) = self.read_composed(document, ReadErrors::Tolerate).await? else {
             // Always create the document with the same content, because an earlier attempt may have
             // succeeded.
             let initial_bytes = composed.documents.borrow()[document][0].clone();

@@ -4,6 +4,7 @@
 
 use super::{Access, Kernel, Lookup, OpenFile};
 use bytes::Bytes;
+use dfs_core::model::EntryKind;
 use dfs_core::wire::metadata::{LockKind, LockMode};
 use dfs_mount::{AttributeRequest, Caller, Errno, InodeNumber, LockRequest, WriteOrigin};
 use std::collections::BTreeSet;
@@ -110,13 +111,12 @@ impl Thread {
         self.0.make_directory(path, Lookup::Cached).await
     }
 
-    pub async fn remove(&self, path: &str, is_directory: bool) -> Result<(), Errno> {
-        self.0.remove(path, is_directory, Lookup::Cached).await
+    pub async fn remove(&self, path: &str, kind: EntryKind) -> Result<(), Errno> {
+        self.0.remove(path, kind, Lookup::Cached).await
     }
 
     pub async fn unlink(&self, path: &str) -> Result<(), Errno> {
-        let is_directory = false;
-        Box::pin(self.remove(path, is_directory)).await
+        Box::pin(self.remove(path, EntryKind::File)).await
     }
 
     pub async fn rename(&self, from: &str, to: &str) -> Result<(), Errno> {

@@ -10,6 +10,7 @@ use crate::workload::mount::kernel::Program;
 use crate::workload::work_gate::WorkGate;
 use crate::world::random::Random;
 use dfs_core::limit::PURGE_DELAY_MS;
+use dfs_core::model::NameMatch;
 use std::time::Duration;
 
 /// Name of the guarantee that an open file keeps its bytes after its last name was removed.
@@ -70,7 +71,10 @@ async fn use_file(
             let machine = remover.machine().user;
             let name = format!("{}/{name}", LockHabit::Single.root());
             // Ignore a failed purge: the file then stays in the trash.
-            let _ = machine.process().run(machine.client().tree().purge(name.as_str(), true)).await;
+            let _ = machine
+                .process()
+                .run(machine.client().tree().purge(name.as_str(), NameMatch::Whole))
+                .await;
         }
 
         gate.rest(PAUSE).await;

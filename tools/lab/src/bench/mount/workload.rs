@@ -10,28 +10,34 @@ use std::fmt::Debug;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use strum::{IntoStaticStr, VariantArray};
 
 /// Number of threads of [`Workload::Loader`].
 const LOADER_THREADS: usize = 4;
 
 /// An everyday task that the benchmark times.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Workload {
     /// Unpacks the source tree.
     Untar,
     /// Finds the tree's files by name.
     Find,
     /// Adds up the tree's file sizes.
+    #[strum(to_string = "du")]
     DiskUsage,
     /// Lists the tree with attributes.
+    #[strum(to_string = "ls-lR")]
     ListTree,
     /// Searches the tree's contents.
     Grep,
     /// Reads the tree's files in random order with several threads, as a training job does.
     Loader,
     /// Copies the tree.
+    #[strum(to_string = "cp-r")]
     Copy,
     /// Deletes the tree.
+    #[strum(to_string = "rm-r")]
     Remove,
     /// Imports compiled Python modules.
     Import,
@@ -44,6 +50,7 @@ pub enum Workload {
     /// Writes small files into one directory.
     Create,
     /// Lists that directory with attributes.
+    #[strum(to_string = "ls-l")]
     List,
     /// Commits SQLite transactions with a rollback journal.
     Sqlite,
@@ -57,47 +64,11 @@ impl Workload {
     /// All workloads, in the order in which they run.
     ///
     /// A workload that creates a fixture precedes its readers, and one that changes it follows.
-    pub const ALL: [Workload; 17] = [
-        Workload::Untar,
-        Workload::Find,
-        Workload::DiskUsage,
-        Workload::ListTree,
-        Workload::Grep,
-        Workload::Loader,
-        Workload::Copy,
-        Workload::Remove,
-        Workload::Import,
-        Workload::GitClone,
-        Workload::GitStatus,
-        Workload::GitCheckout,
-        Workload::Create,
-        Workload::List,
-        Workload::Sqlite,
-        Workload::SqliteWal,
-        Workload::RandomRead,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
 
     /// Returns the name for the command line and the results.
     pub fn name(self) -> &'static str {
-        match self {
-            Workload::Untar => "untar",
-            Workload::Find => "find",
-            Workload::DiskUsage => "du",
-            Workload::ListTree => "ls-lR",
-            Workload::Grep => "grep",
-            Workload::Loader => "loader",
-            Workload::Copy => "cp-r",
-            Workload::Remove => "rm-r",
-            Workload::Import => "import",
-            Workload::GitClone => "git-clone",
-            Workload::GitStatus => "git-status",
-            Workload::GitCheckout => "git-checkout",
-            Workload::Create => "create",
-            Workload::List => "ls-l",
-            Workload::Sqlite => "sqlite",
-            Workload::SqliteWal => "sqlite-wal",
-            Workload::RandomRead => "random-read",
-        }
+        self.into()
     }
 
     /// Returns the program that must be installed, if any.

@@ -12,6 +12,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use strum::IntoStaticStr;
 use tokio::process::Command;
 use tokio::time::Instant;
 
@@ -75,25 +76,22 @@ impl Roots {
 }
 
 /// Files that workloads need, and share because creating them is slow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Fixture {
     Tree,
     Clone,
+    #[strum(to_string = "small")]
     SmallFiles,
     Modules,
+    #[strum(to_string = "large")]
     LargeFile,
 }
 
 impl Fixture {
     /// Returns the name of the fixture's file or directory.
     pub fn name(self) -> &'static str {
-        match self {
-            Fixture::Tree => "tree",
-            Fixture::Clone => "clone",
-            Fixture::SmallFiles => "small",
-            Fixture::Modules => "modules",
-            Fixture::LargeFile => "large",
-        }
+        self.into()
     }
 }
 

@@ -1,4 +1,5 @@
 use super::*;
+use crate::preservation::Fidelity;
 use dfs_client::sample::{file_info, names};
 use dfs_core::id::CommitNumber;
 use dfs_core::unit::ChunkSize;
@@ -53,7 +54,7 @@ async fn set_id_bits_are_set_only_on_request() {
         let source =
             EntryAttributes { mode: Some(stored_mode.into()), ..EntryAttributes::default() };
         let saving = SaveOptions { privileged, ..SaveOptions::default() };
-        part.set_source(source, Preservation::new(Direction::Download(saving), false));
+        part.set_source(source, Preservation::new(Direction::Download(saving), Fidelity::Plain));
         part.finish().unwrap();
         target.metadata().unwrap().mode() & 0o7777
     };
@@ -64,7 +65,7 @@ async fn set_id_bits_are_set_only_on_request() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_given_up_leaves_nothing() {
+async fn a_file_that_is_abandoned_leaves_nothing() {
     let entropy = World::production("test").entropy;
     let directory = tempfile::tempdir().unwrap();
     let target = directory.path().join("out");

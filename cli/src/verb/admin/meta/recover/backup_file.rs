@@ -19,6 +19,7 @@ const PROGRESS_BYTES_MIN: u64 = 64 << 20;
 pub fn open(path: &Path, until: Option<u64>) -> Result<BackupSource, Failure> {
     let read_failure = |cause: io::Error| Failure::local_file("read", path, &cause);
     let mut backup = BackupSource { until, ..find_backup(path).map_err(read_failure)? };
+    dfs_machine::format::check_backup(&backup, path, build::current().levels)?;
 
     if backup.file.length().map_err(read_failure)? >= PROGRESS_BYTES_MIN {
         let last_line = Mutex::new(String::new());

@@ -1,0 +1,202 @@
+//! Spreads fast transfers over several threads, each with a QUIC endpoint of its own.
+//!
+//! One endpoint encrypts and sends all its packets on one core. Extra threads start only while
+//! several large, fast transfers run at once. So a short command needs no extra handshakes, and a
+//! slow link gets no extra connections.
+
+use super::ClientContext;
+use crate::files::error::TransferFailure;
+use dfs_transport::endpoint::Endpoint;
+use dfs_transport::gauge::Gauge;
+use dfs_transport::lock::Mutex;
+use dfs_transport::world::{TaskThread, World};
+use futures_util::future::BoxFuture;
+use std::io;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// Transfers of fewer bytes stay on the client's own thread.
+///
+/// Handing them to another thread would cost more than it saves.
+const SPREAD_BYTES_MIN: u32 = 256 * 1024;
+/// A transfer counts as fast at this many bytes per second or more.
+const FAST_BYTES_PER_SECOND: f64 = 4e6;
+/// Number of fast transfers after which the client starts to use extra threads.
+const FAST_TRANSFERS_MIN: u32 = 4;
+/// Upper limit for the count of fast transfers, so that a few slow ones turn extra threads off.
+const FAST_TRANSFERS_MAX: u32 = 4 * FAST_TRANSFERS_MIN;
+/// The default maximum number of threads, including the client's own.
+const THREADS_DEFAULT_MAX: usize = 4;
+
+/// The network traffic of one client thread, in bytes of UDP payload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ThreadTraffic {
+    /// The bytes that the thread has sent.
+    pub sent_bytes: u64,
+    /// The bytes that the thread has received.
+    pub received_bytes: u64,
+    /// The bytes, sent or received, that travelled in large packets.
+    pub large_packet_bytes: u64,
+}
+
+impl ThreadTraffic {
+    pub(crate) fn of(endpoint: &Endpoint) -> ThreadTraffic {
+        let (sent_bytes, received_bytes) = endpoint.traffic().bytes();
+        let (large_sent, large_received) = endpoint.large_packet_traffic().bytes();
+        ThreadTraffic {
+            sent_bytes,
+            received_bytes,
+            large_packet_bytes: large_sent + large_received,
+        }
+    }
+}
+
+/// The threads on which one client transfers chunks.
+#[derive(Debug, Default)]
+pub(crate) struct TransferThreads(Mutex<Threads>);
+
+#[derive(Debug, Default)]
+struct Threads {
+    /// The number of threads that may still be started.
+    unstarted: usize,
+    /// The load of each thread, beginning with the client's own.
+    loads: Vec<ThreadLoad>,
+    /// Rises by one with each fast transfer, and halves with each slow one.
+    fast_transfers: u32,
+}
+
+#[derive(Debug, Default)]
+struct ThreadLoad {
+    /// The extra thread, or `None` for the client's own thread.
+    thread: Option<Arc<ExtraThread>>,
+    /// The number of transfers that are running on the thread.
+    transfers: Gauge,
+    /// The total size of all transfers that the thread was given.
+    bytes: u64,
+}
+
+/// A thread for transfers, in addition to the client's own.
+#[derive(Debug)]
+struct ExtraThread {
+    /// A clone of the client that uses this thread's endpoint. It sends no requests to metadata
+    /// nodes.
+    client: Arc<ClientContext>,
+    thread: TaskThread,
+}
+
+impl ExtraThread {
+    /// Starts a thread with a QUIC endpoint of its own, and a clone of `client` that uses it.
+    fn start(client: &ClientContext, number: usize) -> io::Result<ExtraThread> {
+        let thread = client.world.scope.thread(&format!("transfers-{number}"))?;
+        // `enter` runs a closure with the new thread's scope, so that the endpoint's tasks run
+        // there.
+        let world = World { scope: thread.enter(Clone::clone), ..client.world.clone() };
+        let endpoint =
+            thread.enter(|_| client.endpoint.sibling(&world)).map_err(io::Error::other)?;
+
+        let peers = endpoint.peers();
+        let threads = Arc::default();
+        Ok(ExtraThread {
+            client: Arc::new(ClientContext { world, endpoint, peers, threads, ..client.clone() }),
+            thread,
+        })
+    }
+}
+
+impl Threads {
+    /// Returns the thread with the fewest transfers. Starts another one if all are busy.
+    ///
+    /// Until several transfers have been fast, only the client's own thread is used.
+    fn choose(&mut self, client: &ClientContext) -> &mut ThreadLoad {
+        let should_spread = self.fast_transfers >= FAST_TRANSFERS_MIN;
+        if should_spread
+            && self.unstarted > 0
+            && self.loads.iter().all(|load| load.transfers.value() > 0)
+        {
+            self.unstarted -= 1;
+            match ExtraThread::start(client, self.loads.len() + 1) {
+                Ok(thread) => self
+                    .loads
+                    .push(ThreadLoad { thread: Some(Arc::new(thread)), ..ThreadLoad::default() }),
+                Err(error) => tracing::warn!(%error, "cannot start another thread for transfers"),
+            }
+        }
+
+        // The first entry is the client's own thread.
+        let candidates = self.loads.iter_mut().take(if should_spread { usize::MAX } else { 1 });
+        candidates
+            .min_by_key(|load| (load.transfers.value(), load.bytes))
+            .expect("a client has its own thread")
+    }
+}
+
+impl TransferThreads {
+    /// Allows up to `threads` threads, including the client's own.
+    ///
+    /// The default is one for each core, up to [`THREADS_DEFAULT_MAX`].
+    pub(crate) fn new(world: &World, threads: Option<usize>) -> TransferThreads {
+        let unstarted = threads
+            .unwrap_or_else(|| world.scope.cores().min(THREADS_DEFAULT_MAX))
+            .saturating_sub(1);
+        TransferThreads(Mutex::new(Threads {
+            unstarted,
+            loads: vec![ThreadLoad::default()],
+            fast_transfers: 0,
+        }))
+    }
+
+    /// Returns the endpoints of the extra threads.
+    pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
+        self.0
+            .lock()
+            .loads
+            .iter()
+            .filter_map(|load| Some(load.thread.as_ref()?.client.endpoint.clone()))
+            .collect()
+    }
+}
+
+impl ClientContext {
+    /// Runs a transfer of `bytes` bytes. A large transfer runs on the least busy thread.
+    ///
+    /// `transfer` must use the client that is passed to it, which has the chosen thread's endpoint.
+    pub(crate) async fn spread<T: Send + 'static>(
+        &self,
+        bytes: u32,
+        transfer: impl for<'a> FnOnce(&'a ClientContext) -> BoxFuture<'a, Result<T, TransferFailure>>
+        + Send
+        + 'static,
+    ) -> Result<T, TransferFailure> {
+        if bytes < SPREAD_BYTES_MIN {
+            return transfer(self).await;
+        }
+
+        // `_running` counts this transfer in the chosen thread's load until the function returns.
+        let (extra_thread, _running) = {
+            let mut threads = self.threads.0.lock();
+            let load = threads.choose(self);
+            load.bytes += u64::from(bytes);
+            (load.thread.clone(), load.transfers.enter())
+        };
+
+        let started_at = Instant::now();
+        let outcome = match &extra_thread {
+            None => transfer(self).await,
+            Some(extra_thread) => {
+                let client = extra_thread.client.clone();
+                let task = extra_thread
+                    .thread
+                    .enter(|scope| scope.spawn_request(async move { transfer(&client).await }));
+                task.owned().await.unwrap_or(Err(TransferFailure::Stalled))
+            }
+        }?;
+
+        // Update the count of fast transfers, which decides whether extra threads are used.
+        let is_fast =
+            f64::from(bytes) >= FAST_BYTES_PER_SECOND * started_at.elapsed().as_secs_f64();
+        let count = &mut self.threads.0.lock().fast_transfers;
+        // A slow transfer only halves the count, because it may just have waited for a disk.
+        *count = if is_fast { (*count + 1).min(FAST_TRANSFERS_MAX) } else { *count / 2 };
+        Ok(outcome)
+    }
+}

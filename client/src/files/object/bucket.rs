@@ -1,0 +1,131 @@
+//! The operations on [`Buckets`]: the top-level directories that S3 gateways serve.
+
+use super::Objects;
+use crate::files::connection::ClientContext;
+use crate::files::error::{ClientError, Subject};
+use crate::files::tree::listing::all_pages;
+use dfs_core::id::InodeId;
+use dfs_core::name::NameBytes;
+use dfs_core::wire::metadata::{
+    BucketChange, BucketDetails, BucketInfo, BucketName, ChangeBucket, ChangedGrants, CreateBucket,
+    FindBucket, FoundBucket, ListBuckets, RemoveBucket, SetBucketLimit, ShowBucket,
+};
+use dfs_core::wire::metadata::{BucketRefusal, KeySelection, SetBucketOwner};
+use std::sync::Arc;
+
+/// What happens to a bucket's directory when the bucket is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BucketDirectory {
+    /// The directory stays, and need not be empty.
+    Keep,
+    /// The directory must be empty, and is removed.
+    Remove,
+}
+
+/// The operations on buckets. See [`Client::buckets`](crate::Client::buckets).
+///
+/// They name a bucket by its [directory](BucketInfo::directory). [`ClientError::bucket_refusal`]
+/// returns the rule that a request has broken.
+#[derive(Clone, Copy, Debug)]
+pub struct Buckets<'c>(pub(crate) &'c Arc<ClientContext>);
+
+impl Buckets<'_> {
+    /// Creates a bucket, or turns an existing directory into one.
+    ///
+    /// # Errors
+    /// The name is taken, or the owner has reached the bucket limit.
+    pub async fn create(self, request: &CreateBucket) -> Result<BucketInfo, ClientError> {
+        self.0.ask_once(request, Subject::File(&request.name.directory().into())).await
+    }
+
+    /// Removes an empty bucket and its directory.
+    ///
+    /// With `BucketDirectory::Keep`, the directory stays and need not be empty.
+    ///
+    /// # Errors
+    /// The bucket is not empty, or this client may not manage it.
+    pub async fn remove(
+        self,
+        bucket: InodeId,
+        directory: BucketDirectory,
+    ) -> Result<(), ClientError> {
+        self.0
+            .ask_once(
+                &RemoveBucket { bucket, keeps_files: directory == BucketDirectory::Keep },
+                Subject::Cluster,
+            )
+            .await
+    }
+
+    /// Explains why a bucket that looks empty could not be removed.
+    ///
+    /// If `error` says that the bucket is not empty although it lists no objects, returns a file
+    /// that listings hide.
+    pub async fn find_hidden_file(self, bucket: InodeId, error: &ClientError) -> Option<NameBytes> {
+        if error.bucket_refusal() != Some(&BucketRefusal::NotEmpty) {
+            return None;
+        }
+
+        let keys = KeySelection {
+            bucket,
+            prefix: String::new(),
+            delimiter: String::new(),
+            after: String::new(),
+            limit: 1,
+        };
+        let page = Objects(self.0).list(keys).await.ok()?;
+        if page.items.is_empty() { page.hidden } else { None }
+    }
+
+    /// Gives a bucket to another user. Only an administrator may do that.
+    ///
+    /// # Errors
+    /// The bucket or the user does not exist.
+    pub async fn set_owner(self, bucket: InodeId, owner: &str) -> Result<BucketInfo, ClientError> {
+        self.0.ask_once(&SetBucketOwner { bucket, owner: owner.to_owned() }, Subject::Cluster).await
+    }
+
+    /// Changes one setting of a bucket. Returns the grants that have changed.
+    ///
+    /// # Errors
+    /// The setting does not fit the bucket, or this client may not manage it.
+    pub async fn change(
+        self,
+        bucket: InodeId,
+        change: BucketChange,
+    ) -> Result<ChangedGrants, ClientError> {
+        self.0.ask_once(&ChangeBucket { bucket, change }, Subject::Cluster).await
+    }
+
+    /// Looks up a bucket by its name.
+    ///
+    /// # Errors
+    /// There is no such bucket.
+    pub async fn find(self, name: &BucketName) -> Result<FoundBucket, ClientError> {
+        self.0.leader.ask(&FindBucket { name: name.clone() }, Subject::Cluster).await
+    }
+
+    /// Returns all settings of a bucket.
+    ///
+    /// # Errors
+    /// There is no such bucket, or this client may not manage it.
+    pub async fn show(self, bucket: InodeId) -> Result<BucketDetails, ClientError> {
+        self.0.leader.ask(&ShowBucket { bucket }, Subject::Cluster).await
+    }
+
+    /// Returns this client's buckets, sorted by name. An administrator gets all buckets.
+    pub async fn list(self) -> Result<Vec<BucketInfo>, ClientError> {
+        all_pages(self.0, Subject::Cluster, |all: &[BucketInfo]| ListBuckets {
+            after: all.last().map(|last| last.name.to_string()),
+        })
+        .await
+    }
+
+    /// Sets how many buckets a user may own.
+    ///
+    /// # Errors
+    /// The user was never added, or this client is not an administrator.
+    pub async fn set_limit(self, user: &str, buckets: u32) -> Result<(), ClientError> {
+        self.0.ask_once(&SetBucketLimit { user: user.to_owned(), buckets }, Subject::Cluster).await
+    }
+}

@@ -4,7 +4,7 @@ mod json_manual;
 
 use crate::verb::command_line::CommandLine;
 use clap::{Command, CommandFactory, Parser};
-use dfs_core::job::Cost;
+use dfs_core::types::job::Cost;
 
 #[test]
 fn every_command_that_the_dashboard_suggests_is_valid() {
@@ -28,7 +28,7 @@ fn tick_off(parent: &Command, prefix: &str, entries: &mut Vec<&str>) {
         if entries.iter().any(|entry| entry.starts_with(&inner_prefix)) {
             tick_off(command, &inner_prefix, entries);
         } else {
-            assert!(own_entry.is_some(), "add `{name}` to core/src/job.rs");
+            assert!(own_entry.is_some(), "add `{name}` to core/src/types/job.rs");
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::files::client::Client;
 use access::{Grants, Users};
 use access_key::AccessKeys;
 use cluster::Admin;
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use joining::Joining;
 use mirror::Mirrors;
 

@@ -105,12 +105,12 @@ pub use files::tree::listing::{ListedName, Listing, SnapshotCheck};
 pub use files::tree::snapshot::{SnapshotError, Snapshots};
 pub use files::tree::snapshot_usage::SnapshotUsage;
 
-pub use dfs_core::delegation::{Confirmation, SubqueueId};
-pub use dfs_core::id::{InodeId, OperationId, Revision, SessionId};
-pub use dfs_core::name::{FileName, NameBytes};
-pub use dfs_core::range::ByteRange;
-pub use dfs_core::time::WallTime;
-pub use dfs_core::unit::ChunkSize;
+pub use dfs_core::lease::delegation::{Confirmation, SubqueueId};
+pub use dfs_core::types::id::{InodeId, OperationId, Revision, SessionId};
+pub use dfs_core::types::name::{FileName, NameBytes};
+pub use dfs_core::types::range::ByteRange;
+pub use dfs_core::types::time::WallTime;
+pub use dfs_core::types::unit::ChunkSize;
 pub use dfs_core::wire::metadata::{
     FileInfo, FilePath, FileTarget, Principal, Right, Rights, Signer,
 };

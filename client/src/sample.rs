@@ -3,17 +3,17 @@
 #![allow(missing_docs)]
 
 use crate::admin::cluster::NodeReport;
-use dfs_core::build::{Build, GitCommit, Version};
-use dfs_core::capacity::UsableSpace;
-use dfs_core::id::{
+use dfs_core::format::build::{Build, GitCommit, Version};
+use dfs_core::model::{HealthCause, HealthChange};
+use dfs_core::placement::capacity::UsableSpace;
+use dfs_core::types::id::{
     BlobNumber, ClusterId, CommitNumber, Incarnation, InodeId, NodeId, NodeName, OperationId, Role,
     StoreId,
 };
-use dfs_core::liveness::{HealthCause, HealthChange};
-use dfs_core::name::FileName;
-use dfs_core::repair::RepairSummary;
-use dfs_core::time::{ClusterTime, FileTime, WallTime};
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::{ClusterTime, FileTime, WallTime};
+use dfs_core::types::unit::ChunkSize;
+use dfs_core::wire::metadata::RepairSummary;
 use dfs_core::wire::metadata::*;
 
 /// Returns a sample file: inode 7 at commit 230, stored in blob 12.

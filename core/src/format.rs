@@ -9,6 +9,8 @@
 //! release removes the comparison, because it no longer runs at the lower level.
 
 mod added;
+pub mod build;
+pub mod encoding;
 
 pub use added::{Added, at_level};
 

@@ -1,9 +1,22 @@
 //! The decisions of the file system as pure functions, without I/O.
 //!
-//! This crate has the ids, units, limits, names, checksums and messages of the system, the metadata
-//! state machine, and the rules that place chunks, judge the health of nodes and repair lost
-//! copies. Functions receive the time and random numbers as arguments, and return what the caller
-//! has to do.
+//! Functions receive the time and random numbers as arguments, and return what the caller has to
+//! do. Each module imports only from those above it in this table.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`limit`] | All fixed limits, time-outs and retry delays |
+//! | [`format`](mod@format) | The encoding, and the format levels that make upgrades possible |
+//! | [`types`] | Ids, file names, units, times, byte ranges and checksums |
+//! | [`settings`] | The settings of the whole cluster |
+//! | [`placement`] | Failure domains, write quorums, erasure coding, usable space, and the choice of nodes |
+//! | [`model`] | Files, users, buckets and the changes to them; refusals; access tokens |
+//! | [`wire`] | The requests and replies between clients and nodes |
+//! | [`health`] | Which nodes are alive or slow, and what is wrong with the cluster |
+//! | [`repair`] | Repair, rebalancing, conversion to erasure coding, and scrubbing |
+//! | [`meta`] | The metadata state machine, its queries and its backups |
+//! | [`lease`] | Sessions, read leases and delegations |
+//! | [`transfer`] | Which bytes a resumed upload, a merge or a mirror sends |
 //!
 //! Excluded: tokio, `async`, clocks, random numbers of the operating system, files and sockets. The
 //! crate has no dependency that provides them.
@@ -12,51 +25,15 @@
 #[cfg(test)]
 extern crate self as dfs_core;
 
-pub mod backoff;
-pub mod backup;
-pub mod build;
-pub mod capacity;
-pub mod checksum;
-pub mod delegation;
-pub mod descent;
-pub mod disk_errors;
-pub mod disk_scan;
-pub mod encoding;
-pub mod erasure;
 pub mod format;
 pub mod health;
-pub mod host;
-pub mod id;
-pub mod job;
-pub mod leader;
 pub mod lease;
 pub mod limit;
-pub mod liveness;
-pub mod location;
-pub mod maintenance;
-pub mod mask;
-pub mod merge;
 pub mod meta;
-pub mod mirror;
 pub mod model;
-pub mod name;
 pub mod placement;
-pub mod position;
-pub mod prepared;
-pub mod quorum;
-pub mod range;
-pub mod read_lease;
-pub mod recent_writes;
-pub mod refusal;
 pub mod repair;
-pub mod resume;
-pub mod scan;
 pub mod settings;
-pub mod slowness;
-pub mod survival;
-pub mod task;
-pub mod time;
-pub mod token;
-pub mod traffic;
-pub mod unit;
+pub mod transfer;
+pub mod types;
 pub mod wire;

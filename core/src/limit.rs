@@ -3,6 +3,7 @@
 //! These values are part of the protocol or of a storage format. The values that an operator can
 //! change are in [`crate::settings`].
 
+pub mod backoff;
 mod delegation;
 mod joining;
 mod object;
@@ -15,7 +16,7 @@ pub use object::*;
 pub use read_lease::*;
 pub use repair::*;
 
-use crate::backoff::Backoff;
+use crate::limit::backoff::Backoff;
 use std::ops::RangeInclusive;
 
 /// Number of consecutive chunks in a group, which are all placed on the same nodes.
@@ -734,3 +735,6 @@ const _: () = {
     assert!(LIST_PAGE_BYTES_MAX + NAME_BYTES_MAX < MESSAGE_BYTES_MAX);
     assert!(LOCATE_PAGE_MAX * CHUNKS_PER_GROUP as usize * 64 < MESSAGE_BYTES_MAX);
 };
+
+/// The number of milliseconds in a day.
+pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;

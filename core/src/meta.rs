@@ -11,7 +11,7 @@
 //!
 //! Each folder imports only from those before it: `table`, `record`, `state`, `cluster`, `blob`,
 //! `inode`, `session`, `tree`, `snapshot`, `commit`, `object`, `replica`, `reference`, `access`,
-//! `delegation`, `upkeep`, `log`, `lease`.
+//! `delegation`, `upkeep`, `log`, `lease`, `backup`, `descent`, `prepared`.
 //!
 //! Commands and records consist of their own types and those of the [`model`](crate::model). They
 //! contain no message of the protocol.
@@ -33,19 +33,22 @@
 //! one object, the parts of one multipart upload, the invitations, the keys of one host, the
 //! directories of one delegation, and the keys awaiting admission.
 //!
-//! Other modules judge the health of nodes ([`crate::liveness`]) and choose nodes for new chunks
+//! Other modules judge the health of nodes ([`crate::health::liveness`]) and choose nodes for new chunks
 //! ([`crate::placement`]).
 
 mod access;
+pub mod backup;
 mod blob;
 mod cluster;
 mod commit;
 mod delegation;
+pub mod descent;
 mod inode;
 pub mod inspect;
 mod lease;
 mod log;
 mod object;
+pub mod prepared;
 mod record;
 mod reference;
 mod replica;
@@ -108,17 +111,16 @@ pub use inode::reclaimable::reclaimable_bytes;
 pub use lease::change::apply_tracked;
 pub use lease::conflict::{MountOrigin, delegation_conflicts, entry_conflicts};
 pub use lease::footprint::TrackedView;
+pub use lease::invalidation::{AppliedChange, Footprint, Invalidation, LeasePath};
 pub use lease::offer::{LeaseOffer, LeasedResult, Offering};
 pub use log::batch::CheckedBatch;
 pub use log::command::{Command, LogCommand, Outcome, Proposal, Tick};
 pub use log::digest::extend_digest;
 pub use log::entry::{AppliedEntry, Entry, apply};
-pub use record::{
-    Caller, CopyChange, DelegationRecord, HistoryProgress, NodeRecord, ReceiptRecord, ReservedIds,
-};
+pub use record::{Caller, DelegationRecord, HistoryProgress, NodeRecord, ReservedIds};
 pub use reference::abandon::AbandonReference;
 pub use replica::census::{AdvanceCensus, CensusView};
-pub use replica::coding::{AdvanceCoding, CodingStep, survey_coding};
+pub use replica::coding::survey_coding;
 pub use replica::copies::{KnownChunk, KnownPage, known_chunks};
 pub use replica::copy_count::LiveNodes;
 pub use replica::group_facts::{chunk_facts, group_facts};

@@ -1,15 +1,23 @@
-//! Chooses the storage nodes for a group of chunks.
+//! Where data is placed, and which failures it survives.
 //!
-//! Replicas go to different failure domains ([`crate::location`]). Among nodes that are equally
+//! The submodules define failure domains, the write quorum, erasure coding and usable space. This
+//! module chooses the storage nodes for a group of chunks.
+//!
+//! Replicas go to different failure domains ([`crate::placement::location`]). Among nodes that are equally
 //! good for that, the choice is random, weighted by free space and by writes in progress, so that
 //! disks fill evenly and no node is overloaded. The metadata leader chooses the nodes. The state
 //! machine only checks that the choice is valid.
 
-use crate::id::NodeId;
-use crate::location::{DomainKind, Domains, is_temporary_replica};
-use crate::quorum::WriteQuorum;
-use crate::refusal::Refusal;
-use crate::time::ClusterTime;
+pub mod capacity;
+pub mod erasure;
+pub mod location;
+pub mod quorum;
+pub mod survival;
+
+use crate::placement::location::{DomainKind, Domains, is_temporary_replica};
+use crate::placement::quorum::{DomainShortage, WriteQuorum};
+use crate::types::id::NodeId;
+use crate::types::time::ClusterTime;
 use std::collections::BTreeMap;
 
 /// A node that others report as slow is this many times less likely to be chosen for new chunks.
@@ -62,18 +70,32 @@ pub struct PlacementGoal {
     pub hosts: usize,
 }
 
+/// Error: the available storage nodes cannot form a write quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoQuorum {
+    /// There are too few nodes.
+    TooFewNodes {
+        /// The size of the write quorum.
+        needed: u8,
+        /// The number of nodes that accept chunks.
+        available: u32,
+    },
+    /// The nodes span too few failure domains.
+    TooFewDomains(DomainShortage),
+}
+
 /// Checks that the `candidates` are enough for a durable write.
 ///
 /// # Errors
-/// [`Refusal::TooFewNodes`] or [`Refusal::TooFewDomains`].
-pub fn check(candidates: &[PlacementCandidate], quorum: WriteQuorum) -> Result<(), Refusal> {
+/// Fails if they are too few, or span too few failure domains.
+pub fn check(candidates: &[PlacementCandidate], quorum: WriteQuorum) -> Result<(), NoQuorum> {
     if candidates.len() < usize::from(quorum.copies) {
         let available = u32::try_from(candidates.len()).unwrap_or(u32::MAX);
-        return Err(Refusal::TooFewNodes { needed: quorum.copies, available });
+        return Err(NoQuorum::TooFewNodes { needed: quorum.copies, available });
     }
 
     match quorum.shortage(&domains(candidates)) {
-        Some(shortage) => Err(Refusal::TooFewDomains(shortage)),
+        Some(shortage) => Err(NoQuorum::TooFewDomains(shortage)),
         None => Ok(()),
     }
 }
@@ -95,7 +117,7 @@ pub fn choose(
     goal: PlacementGoal,
     excluded: &[NodeId],
     seed: u64,
-) -> Result<Vec<NodeId>, Refusal> {
+) -> Result<Vec<NodeId>, NoQuorum> {
     let PlacementGoal { replication, quorum, hosts } = goal;
     let mut random = SplitMix64(seed);
     let mut placement = Vec::new();

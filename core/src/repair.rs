@@ -36,6 +36,8 @@ mod balancer;
 mod conversion_estimate;
 mod converter;
 mod deletion_history;
+pub mod disk_errors;
+pub mod disk_scan;
 mod explanation;
 mod fill;
 mod lease;
@@ -43,7 +45,9 @@ mod move_search;
 mod outbox;
 mod pace;
 mod plan;
+pub mod recent_writes;
 mod salvage;
+pub mod scan;
 mod scan_schedule;
 mod search;
 mod spread;
@@ -58,34 +62,29 @@ mod tests;
 
 pub use audit::{AUDIT_PACE, assess_audited};
 pub use backlog::{DegradedBlobs, GroupNeeds, RepairBacklog, assess};
-pub use balancer::{BalanceLeft, BalanceState, BalanceSummary, Balancer};
+pub use balancer::Balancer;
 pub use conversion_estimate::ConversionEstimate;
 pub use converter::{CodingProgress, Converter};
 pub use deletion_history::{DeletionHistory, DeletionPermit};
-pub use explanation::{ChunkExplanation, ExplainedStripe, NodeVerdict, explain};
+pub use explanation::explain;
 pub use lease::OrderLeases;
 pub use outbox::OrderOutbox;
 pub use pace::{HeartbeatPace, RepairPace, RoundCost};
-pub use plan::{ClusterView, RepairPlan, WaitReason, WaitingChunk, plan};
-pub use scan_schedule::{GroupScan, RecordedNeed, ScanCursor, ScanRange, ScanSchedule};
+pub use plan::{ClusterView, RepairPlan, WaitingChunk, plan};
+pub use scan_schedule::{GroupScan, RecordedNeed, ScanRange, ScanSchedule};
 pub use search::SearchPage;
 pub use spread::SPREAD_PACE;
 pub use stripe::{ChunkRedundancy, CodingFacts, ParityFacts, StripeFacts, needs_six_hosts};
 
-use crate::capacity::NodeSpace;
-use crate::checksum::Digest;
-use crate::erasure::CodingStage;
-use crate::id::{BlobNumber, ChunkId, Epoch, GroupIndex, Incarnation, NodeId};
-use crate::location::Domains;
-use crate::time::ClusterTime;
-use crate::wire::metadata::{Health, LackingChunks, NodeMode, StorageLoad};
-use serde::{Deserialize, Serialize};
+use crate::placement::capacity::{NodeSpace, StorageLoad};
+use crate::placement::erasure::CodingStage;
+use crate::placement::location::Domains;
+use crate::types::checksum::Digest;
+use crate::types::id::{BlobNumber, ChunkId, Epoch, GroupId, GroupIndex, Incarnation, NodeId};
+use crate::types::time::ClusterTime;
+use crate::wire::metadata::{Health, NodeMode};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
-
-/// Identifies a group of up to 16 chunks by its blob and its position in the blob.
-pub type GroupId = (BlobNumber, GroupIndex);
 
 /// The leader's view of all registered storage nodes.
 pub type KnownNodes = BTreeMap<NodeId, NodeFacts>;
@@ -140,7 +139,7 @@ impl NodeFacts {
         self.is_in_service() && !self.disk_hangs
     }
 
-    /// Describes the node, whose id is `node`, for the functions of [`crate::capacity`].
+    /// Describes the node, whose id is `node`, for the functions of [`crate::placement::capacity`].
     pub(crate) fn space(&self, node: NodeId) -> NodeSpace {
         let load = StorageLoad {
             available_bytes: self.available_bytes,
@@ -335,7 +334,7 @@ impl ChunkFacts {
     pub fn is_misplaced(&self, nodes: &KnownNodes) -> bool {
         let candidates =
             nodes.iter().filter(|(node, facts)| facts.is_in_service() && !self.is_on(**node));
-        crate::location::can_improve(
+        crate::placement::location::can_improve(
             &self.domains(nodes),
             candidates.map(|(_, facts)| facts.domains),
         )
@@ -356,62 +355,4 @@ impl ChunkFacts {
     fn count(&self, predicate: impl Fn(&CopyFacts) -> bool) -> u32 {
         u32::try_from(self.copies.iter().filter(|copy| predicate(copy)).count()).unwrap_or(u32::MAX)
     }
-}
-
-/// The progress of repair in the whole cluster, as the leader knows it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RepairSummary {
-    /// True if the leader has received heartbeats for long enough to know which nodes are dead.
-    ///
-    /// Until then, all numbers are zero.
-    pub listened: bool,
-    /// Time since the leader last finished a scan for missing replicas.
-    ///
-    /// The scan reads only the groups that are indexed as possibly missing replicas. Absent if no
-    /// scan has finished yet, or if a node has died since and its chunks are not all checked. While
-    /// the leader is too new to know which nodes are dead, it is present only if all nodes are
-    /// alive and no replica is missing.
-    pub swept: Option<Duration>,
-    /// True if the leader's list of groups to repair is full.
-    ///
-    /// Then more groups may need repair, and the numbers in this summary may be too low.
-    pub more: bool,
-    /// Number of chunks with fewer live replicas than they should have.
-    pub chunks_below: u64,
-    /// Number of chunks without a live replica. These chunks cannot be read now.
-    pub chunks_unavailable: u64,
-    /// A histogram of the under-replicated chunks, by their number of live replicas.
-    pub lacking: LackingChunks,
-    /// Number of files with an under-replicated chunk, including uploads and deleted files.
-    pub files_below: u64,
-    /// Number of files with a chunk that has no live replica.
-    pub files_unavailable: u64,
-    /// Number of missing replicas of all chunks.
-    pub copies_missing: u64,
-    /// Total size of the missing replicas in bytes.
-    pub bytes_missing: u64,
-    /// Number of repair copies in progress.
-    pub copies_under_way: u64,
-    /// Number of replicas that storage nodes are reading back and checking for repair.
-    pub verifies_under_way: u64,
-    /// Number of repair copies made since this leader was elected.
-    pub copies_made: u64,
-    /// Total size of the repair copies made since this leader was elected, in bytes.
-    pub bytes_made: u64,
-    /// Number of repair orders that failed or timed out since this leader was elected.
-    pub orders_failed: u64,
-    /// Number of chunk groups that this leader's audit found missing from the repair indexes.
-    ///
-    /// More than zero indicates a bug: the missing replicas of such groups are found late.
-    pub unindexed_groups: u64,
-    /// Estimated time until repair has made all missing replicas; absent without progress.
-    ///
-    /// Excludes chunks without a live replica.
-    pub eta: Option<Duration>,
-    /// Number of chunks that have to wait for repair, by the reason for the wait.
-    pub held_back: BTreeMap<WaitReason, u64>,
-    /// The progress of rebalancing.
-    pub balance: BalanceSummary,
-    /// The remaining rebalancing work; absent unless replicas are moving to emptier nodes.
-    pub balance_left: Option<BalanceLeft>,
 }

@@ -59,22 +59,22 @@ pub struct ClusterSettings {
     pub drain_after_errors: u64,
     /// Caps the number of hosts, racks or zones that a write must reach before it is acknowledged.
     ///
-    /// The default does not limit [`WriteQuorum`](crate::quorum::WriteQuorum).
+    /// The default does not limit [`WriteQuorum`](crate::placement::quorum::WriteQuorum).
     pub write_domains_max: u64,
     /// Time without a renewal after which a mount loses its session and its locks, in milliseconds.
     pub session_lease_ms: u64,
     /// How long repair waits for a host that seems to be rebooting, in milliseconds.
     ///
-    /// See [`HostAbsences`](crate::host::HostAbsences).
+    /// See [`HostAbsences`](crate::health::HostAbsences).
     pub host_repair_delay_ms: u64,
     /// For this long after a deletion, only administrators can purge the file. In milliseconds of
     /// cluster time.
     pub purge_after_ms: u64,
-    /// 1 if [erasure coding](crate::erasure) is on, and 0 if it is off.
+    /// 1 if [erasure coding](crate::placement::erasure) is on, and 0 if it is off.
     pub erasure: u64,
     /// The age at which a blob is erasure-coded, in milliseconds of cluster time.
     pub erasure_after_ms: u64,
-    /// 1 if mounts get [read leases](crate::read_lease), and 0 if they do not.
+    /// 1 if mounts get [read leases](crate::lease::read_lease), and 0 if they do not.
     pub read_leases: u64,
     /// 1 if nodes without `metrics_listen` also serve metrics to other machines, otherwise 0.
     pub remote_metrics: u64,

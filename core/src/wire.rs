@@ -13,11 +13,13 @@
 use strum::{IntoStaticStr, VariantArray};
 
 pub mod chunk;
+pub mod leader;
 pub mod membership;
 pub mod metadata;
+pub mod problem;
 pub mod request;
 
-pub use crate::encoding::{decode, encode};
+pub use crate::format::encoding::{decode, encode};
 pub use crate::model::NodeAddress;
 pub use request::{Request, RequestRow, RequestTable, Requirement};
 

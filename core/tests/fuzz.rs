@@ -1,8 +1,8 @@
 //! Fuzzes the messages between clients and nodes, and the commands of the Raft log.
 
-use dfs_core::checksum::Digest;
 use dfs_core::meta::{Entry, Outcome};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::checksum::Digest;
 use dfs_core::wire::chunk::*;
 use dfs_core::wire::membership::*;
 use dfs_core::wire::metadata::*;

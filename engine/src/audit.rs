@@ -5,8 +5,8 @@
 //! gateway and the access key. Secrets are never logged.
 
 use dfs_core::meta::{Caller, Entry, Outcome};
+use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{ANONYMOUS, Signer};
-use dfs_core::refusal::Refusal;
 use tracing::Level;
 
 /// The `tracing` target of audit events.

@@ -8,8 +8,8 @@
 //! `FORMAT.copy`, which they never wrote, tells a lost or damaged file from that case.
 
 use crate::disk::{Disk, try_read};
-use dfs_core::checksum::crc32c;
 use dfs_core::format::{FormatLevel, LevelRange, UnsupportedLevel};
+use dfs_core::types::checksum::crc32c;
 use dfs_transport::lock::Mutex;
 use std::io::{self, IoSlice};
 use std::sync::Arc;

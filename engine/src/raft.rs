@@ -66,7 +66,7 @@ pub use wire::{RAFT, reveals_state};
 use crate::disk::Disk;
 use crate::key_value::KeyValueStores;
 use dfs_core::format::{LevelRange, UnsupportedLevel};
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use dfs_transport::address::HostAddress;
 use dfs_transport::peers::Peers;
 use dfs_transport::world::World;

@@ -4,8 +4,8 @@
 //! The queue belongs to the node, so a restart of an actor loses no reports. The queue is only in
 //! memory: after a crash, the repair of the cluster detects what the lost reports contained.
 
-use dfs_core::id::{ChunkId, Epoch};
 use dfs_core::limit::{REPORTS_PER_HEARTBEAT_MAX, REPORTS_WAITING_MAX};
+use dfs_core::types::id::{ChunkId, Epoch};
 use dfs_core::wire::membership::{Receipt, Report};
 use dfs_transport::lock::Mutex;
 use std::collections::VecDeque;
@@ -138,7 +138,7 @@ impl ReportOutbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::{BlobId, BlobNumber, ChunkIndex};
+    use dfs_core::types::id::{BlobId, BlobNumber, ChunkIndex};
 
     /// Returns a damage report for the chunk with this index.
     fn report(index: usize) -> Report {

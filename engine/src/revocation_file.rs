@@ -4,8 +4,8 @@
 //! encoded with postcard. It is always replaced as a whole. All functions block the thread.
 
 use crate::disk::Disk;
-use dfs_core::checksum::crc32c;
-use dfs_core::encoding;
+use dfs_core::format::encoding;
+use dfs_core::types::checksum::crc32c;
 use dfs_core::wire::membership::SignedRevocations;
 use std::io::{self, IoSlice};
 

@@ -11,7 +11,7 @@ use crate::directory::host_in;
 use dfs_client::cluster::{ClusterFile, Pem};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, local_file};
-use dfs_core::id::ClusterId;
+use dfs_core::types::id::ClusterId;
 use dfs_transport::address::HostAddress;
 use dfs_transport::identity::Identity;
 use dfs_transport::key::{OwnKey, certificates_pem};

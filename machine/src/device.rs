@@ -5,7 +5,7 @@
 use crate::directory::MachineDirectory;
 use crate::system::System;
 use dfs_client::failure::Failure;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use std::path::Path;
 
 /// The extension of the file that lists a node's devices, in the machine's directory.

@@ -17,7 +17,7 @@ use crate::system::{Linux, System};
 use crate::{Program, format, local};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, local_file};
-use dfs_core::id::{ClusterId, NodeName};
+use dfs_core::types::id::{ClusterId, NodeName};
 use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
 use dfs_transport::identity::Identity;
 use dfs_transport::key::{OwnKey, certificates_pem};

@@ -10,7 +10,7 @@ use super::privileges::Privileges;
 use crate::directory::MachineDirectory;
 use crate::system::System;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

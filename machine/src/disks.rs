@@ -11,7 +11,7 @@ use crate::{network, original, probe, serve};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::words;
 use dfs_client::{Client, ClusterNodes};
-use dfs_core::id::{NodeName, Role};
+use dfs_core::types::id::{NodeName, Role};
 use dfs_transport::world::World;
 use futures_util::future::join_all;
 use schemars::JsonSchema;

@@ -4,8 +4,8 @@
 //! directory.
 
 use super::label::DiskLabel;
-use dfs_core::id::{ClusterId, NodeName, Role};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::id::{ClusterId, NodeName, Role};
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::NodeAddress;
 use dfs_transport::address::HostAddress;
 use serde::{Deserialize, Serialize};

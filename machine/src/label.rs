@@ -7,7 +7,7 @@
 use super::file::text;
 use crate::system::System;
 use dfs_client::failure::Failure;
-use dfs_core::id::{ClusterId, NodeName};
+use dfs_core::types::id::{ClusterId, NodeName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io::{self};

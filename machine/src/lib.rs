@@ -40,7 +40,7 @@ pub mod serve;
 pub mod space;
 pub mod system;
 
-use dfs_core::build::Build;
+use dfs_core::format::build::Build;
 use std::fmt::Display;
 
 /// Receives lines for the user while a command runs: its progress, and warnings.

@@ -16,7 +16,7 @@ pub use process::Process;
 
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file;
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::io::{self, Write};

@@ -8,7 +8,7 @@ use crate::directory::MachineDirectory;
 use crate::system::System;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};

@@ -3,8 +3,8 @@
 use super::file::MachineFile;
 use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind, plain};
-use dfs_core::id::Role;
 use dfs_core::limit::JOINED_NODES_MAX;
+use dfs_core::types::id::Role;
 use dfs_transport::address::HostAddress;
 use dfs_transport::world::{TestSocket, World};
 use std::io::ErrorKind;

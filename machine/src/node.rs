@@ -10,7 +10,7 @@ pub use service_disk::ServiceDisk;
 
 use crate::interrupt::Interrupt;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::build::Build;
+use dfs_core::format::build::Build;
 use dfs_nodes::fault::FaultSwitch;
 use dfs_nodes::logging::Repeats;
 use dfs_nodes::settings::NodeSettings;

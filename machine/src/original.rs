@@ -5,7 +5,7 @@
 use super::file::{MachineFile, MachineNode};
 use dfs_client::ClusterNodes;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 
 /// Fails if the cluster knows a node of this machine at another address.
 ///

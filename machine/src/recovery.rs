@@ -17,7 +17,7 @@ use crate::system::Linux;
 use crate::{Program, format, network};
 use administrator::AdministratorSigner;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::id::{ClusterId, NodeId, NodeName, Role};
+use dfs_core::types::id::{ClusterId, NodeId, NodeName, Role};
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{BackupDefect, RecoveredState, RecoveryError, RecoverySource, StartError};
 use dfs_transport::world::World;

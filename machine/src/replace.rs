@@ -11,7 +11,7 @@ use crate::system::Lock;
 use crate::system::System;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClusterNodes};
-use dfs_core::id::{NodeName, Role};
+use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::{Health, StorageNodeInfo};
 use dfs_transport::world::World;
 use std::path::PathBuf;

@@ -15,7 +15,7 @@ use crate::file::{MachineFile, MachineNode};
 use child::Children;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::words::names;
-use dfs_core::id::{InodeId, NodeName, Role};
+use dfs_core::types::id::{InodeId, NodeName, Role};
 use dfs_nodes::settings::{GatewaySettings, NodeSettings};
 use dfs_supervision::supervisor::{DynamicChildren, Supervisor, TreeStatus};
 use dfs_transport::world::World;

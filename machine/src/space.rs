@@ -1,7 +1,7 @@
 //! Checks that a file system has free space for chunks beyond a storage node's reserve.
 
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 

@@ -4,7 +4,7 @@
 
 use crate::resources;
 use crate::settings::{MetricsListen, NodeSettings, SettingsError};
-use dfs_core::build::Build;
+use dfs_core::format::build::Build;
 use dfs_engine::disk::Disk;
 use dfs_engine::disk::directory::DirectoryDisk;
 use dfs_engine::key_value::KeyValueStores;

@@ -3,7 +3,7 @@
 mod server_actor;
 
 use crate::settings::{GatewaySettings, SettingsError};
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_gateway::{DescribeActors, Gateway, MetricsServer, TlsCertificate, TlsError};
 use dfs_supervision::slot::ActorSlot;
 use dfs_supervision::supervisor::{

@@ -21,12 +21,12 @@ use dfs_actors::storage::scrub_actor::ScrubHandle;
 use dfs_actors::storage::storage_node::{
     ClientActivity, LastClusterTime, MeasuredLatencies, StorageNode,
 };
-use dfs_core::build::Build;
-use dfs_core::id::{BootId, ClusterId, NodeId, Role};
-use dfs_core::location::Location;
+use dfs_core::format::build::Build;
+use dfs_core::model::token::TokenSecret;
+use dfs_core::placement::location::Location;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::task::TaskName;
-use dfs_core::token::TokenSecret;
+use dfs_core::types::id::{BootId, ClusterId, NodeId, Role};
+use dfs_core::types::task::TaskName;
 use dfs_engine::chunk_store::{self, ChunkStore, OpenStore, StoreError, StoreSettings};
 use dfs_engine::directory_level::{self, DirectoryLevel};
 use dfs_engine::disk::metered::MeteredDisk;

@@ -1,7 +1,7 @@
 //! Sizes a node's database cache and open files from the limits of its process.
 
-use dfs_core::id::Role;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::id::Role;
+use dfs_core::types::unit::ByteCount;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::path::Path;
 

@@ -21,9 +21,9 @@ pub use layer::{SettingsFile, Sources};
 pub use log_filter::LogFilter;
 pub use members::{InvalidMembers, Members};
 
-use dfs_core::id::{NodeId, NodeName, Role};
-use dfs_core::location::Location;
-use dfs_core::unit::ByteCount;
+use dfs_core::placement::location::Location;
+use dfs_core::types::id::{NodeId, NodeName, Role};
+use dfs_core::types::unit::ByteCount;
 use dfs_engine::disk::kind::DiskKind;
 use dfs_transport::address::HostAddress;
 use layer::Layers;

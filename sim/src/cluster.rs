@@ -15,7 +15,7 @@ pub(crate) mod test_cluster;
 pub(crate) mod upgrade;
 mod user;
 
-pub use dfs_core::id::NodeName;
+pub use dfs_core::types::id::NodeName;
 pub use gateway::{Gateway, S3Client};
 pub use member::Member;
 pub use shape::ClusterShape;
@@ -26,11 +26,10 @@ use crate::cluster::test_cluster::ACTORS_STAY;
 use crate::scenario::check_tasks;
 use crate::world::SimWorld;
 use crate::world::disk::Crash;
-use dfs_core::id::KeyId;
-use dfs_core::id::{ClusterId, NodeId, Role};
 use dfs_core::model::KeyHolder;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::WallTime;
+use dfs_core::types::id::{ClusterId, KeyId, NodeId, Role};
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{DescribeNode, Health, WhoLeads};
 use dfs_nodes::InitialiseCluster;
 use dfs_nodes::settings::{

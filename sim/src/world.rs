@@ -453,7 +453,7 @@ mod tests {
             }
         });
 
-        let worker = resources.world.scope.worker(dfs_core::task::TaskName::ChunkWrites);
+        let worker = resources.world.scope.worker(dfs_core::types::task::TaskName::ChunkWrites);
         let count = job_count.clone();
 
         one.pause();

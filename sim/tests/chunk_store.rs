@@ -2,7 +2,7 @@
 
 #![cfg(simulator)]
 
-use dfs_core::id::Epoch;
+use dfs_core::types::id::Epoch;
 use dfs_engine::chunk_store::conformance::{self, InitialData, Place};
 use dfs_sim::world::disk::{Crash, SimDisk};
 use dfs_sim::world::key_value::ModelStores;

@@ -276,6 +276,40 @@ fn folders_do_not_use_the_folders_above_them() {
 }
 
 #[test]
+fn the_modules_of_core_import_only_from_those_above_them_in_its_table() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("core/src");
+    let header = std::fs::read_to_string(root.join("lib.rs")).expect("the crate's root");
+    let rows = header.lines().filter_map(|line| line.strip_prefix("//! | [`")?.split('`').next());
+    let modules: Vec<&str> = rows.collect();
+    assert_eq!(modules.len(), header.matches("\npub mod ").count(), "a module is not in the table");
+
+    for (index, module) in modules.iter().enumerate() {
+        let mut paths = vec![root.join(module), root.join(module).with_extension("rs")];
+        while let Some(path) = paths.pop() {
+            if path.with_extension("").ends_with("tests") {
+                continue;
+            }
+            if let Ok(entries) = std::fs::read_dir(&path) {
+                paths.extend(entries.map(|entry| entry.expect("an entry").path()));
+                continue;
+            }
+
+            // Comments and tests may name anything.
+            let source = std::fs::read_to_string(&path).expect("a source file");
+            let lines = source.lines().take_while(|line| *line != "mod tests {");
+            let code: String = lines.filter_map(|line| line.split("//").next()).collect();
+            for later in &modules[index + 1..] {
+                assert!(
+                    !code.contains(&format!("crate::{later}")),
+                    "{} uses {later}",
+                    path.display()
+                );
+            }
+        }
+    }
+}
+
+#[test]
 fn the_libraries_of_the_command_line_do_not_print() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     for folder in [

@@ -1,12 +1,12 @@
 //! Tests what happens when data is damaged or nodes fail.
 
 use bytes::Bytes;
-use dfs_core::checksum::ChunkSums;
-use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, NodeId, Role};
 use dfs_core::limit::CHUNK_BYTES_MAX;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::ClusterTime;
-use dfs_core::token::Token;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::Token;
+use dfs_core::types::checksum::ChunkSums;
+use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, NodeId, Role};
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{CopyPermit, WriteAnswer, WriteChunk, WriteReplica};
 use dfs_core::wire::metadata::GroupPlacement;

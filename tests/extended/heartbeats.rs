@@ -1,10 +1,10 @@
 //! Tests the heartbeats of many storage nodes, and measures what they and a dashboard cost the
 //! metadata leader.
 
-use dfs_core::id::{BootId, Role, StoreId};
-use dfs_core::location::Location;
+use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::placement::location::Location;
+use dfs_core::types::id::{BootId, Role, StoreId};
 use dfs_core::wire::membership::{Heartbeat, Register};
-use dfs_core::wire::metadata::StorageLoad;
 use dfs_tests::cluster::Cluster;
 use dfs_tests::dashboard::Dashboard;
 use dfs_tests::metrics::{metrics, value};

@@ -1,7 +1,7 @@
 //! Tests that one client can use only a limited part of a node's resources.
 
-use dfs_core::id::Role;
-use dfs_core::name::FileName;
+use dfs_core::types::id::Role;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{ListFiles, WhoLeads};
 use dfs_tests::chunk_writer::ChunkWriter;

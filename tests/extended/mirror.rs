@@ -10,14 +10,14 @@ use dfs_client::{
     Client, ClientError, ComparedBytes, FileInfo, FileName, FileTarget, InodeId, MirrorError,
     Mirrors, Promotion, Replace, RoundLimits, RoundProgress, TargetOptions, UploadRequest,
 };
-use dfs_core::health::ProblemKind;
-use dfs_core::id::{OperationId, RequestId, Role, SessionId};
 use dfs_core::limit::NAME_BYTES_MAX;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{IfExists, IfNotEmpty};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::FileTime;
+use dfs_core::types::id::{OperationId, RequestId, Role, SessionId};
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::*;
+use dfs_core::wire::problem::ProblemKind;
 use dfs_tests::cluster::{Cluster, bytes, two_clusters};
 use dfs_tests::peer::{TestPeer, destination};
 use std::collections::BTreeMap;

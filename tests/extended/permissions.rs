@@ -1,8 +1,9 @@
 //! Tests that each role can only send its own requests, and that a node cannot pretend to be
 //! another one.
 
-use dfs_core::id::{BootId, Incarnation, Role, StoreId};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::types::id::{BootId, Incarnation, Role, StoreId};
 use dfs_core::wire::chunk::ReadChunk;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
@@ -14,7 +15,7 @@ use dfs_core::wire::metadata::{
     RenewCertificate, ReportHost, ReportOverload, RevokeInvitation, RevokeIssuers, RevokeKey,
     ServeForwarded, ServeSigned, SetBucketLimit, SetBucketOwner, SetIssuer, SetKeyHost,
     SetMembership, SetNodeMode, SetNote, SetSnapshotSchedule, ShowAdmission, ShowUser,
-    SkipRevocationLists, StorageLoad, TakeSnapshot, WhoLeads,
+    SkipRevocationLists, TakeSnapshot, WhoLeads,
 };
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};

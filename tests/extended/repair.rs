@@ -1,7 +1,8 @@
 //! Tests that missing replicas are replaced automatically.
 
-use dfs_core::id::NodeId;
-use dfs_core::meta::{self, CopyChange, ReceiptRecord};
+use dfs_core::meta;
+use dfs_core::model::{CopyChange, ReceiptRecord};
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::membership::CopyReason;
 use dfs_engine::disk::directory::DirectoryDisk;
 use dfs_engine::key_value::KeyValueStores;

@@ -1,8 +1,8 @@
 //! Tests what happens when nodes are stopped with SIGTERM.
 
 use bytes::Bytes;
-use dfs_core::checksum::ChunkSums;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::checksum::ChunkSums;
 use dfs_core::wire::chunk::{ReadTrailer, WriteAnswer, WriteTrailer};
 use dfs_tests::chunk_writer::ChunkWriter;
 use dfs_tests::cluster::{Cluster, TIMEOUT, bytes, executable, finish, signal, wait_until};

@@ -1,6 +1,6 @@
 //! Tests guarantees 130 to 133: `du`, quotas, and unfinished uploads.
 
-use dfs_core::checksum::ChunkSums;
+use dfs_core::types::checksum::ChunkSums;
 use dfs_tests::chunk_writer::ChunkWriter;
 use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, bytes, wait_until};
 use dfs_tests::metrics::{metrics, sample};

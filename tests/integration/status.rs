@@ -1,6 +1,6 @@
 //! Tests the verdict of `status`, and the figures about the whole cluster that the leader collects.
 
-use dfs_core::traffic::Traffic;
+use dfs_core::types::traffic::Traffic;
 use dfs_tests::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
 use dfs_tests::health::{copies, fast_cluster};
 use dfs_tests::status::{ask, wait_for_check};

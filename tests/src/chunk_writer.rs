@@ -3,11 +3,11 @@
 use crate::cluster::Cluster;
 use crate::peer::{TestPeer, deadline, destination};
 use bytes::Bytes;
-use dfs_core::checksum::ChunkSums;
-use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex, NodeId, Role, UploadNonce};
 use dfs_core::limit::CHUNK_BYTES_MAX;
-use dfs_core::name::FileName;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::checksum::ChunkSums;
+use dfs_core::types::id::{BlobNumber, ChunkIndex, GroupIndex, NodeId, Role, UploadNonce};
+use dfs_core::types::name::FileName;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::chunk::{
     ChunkWritten, FoundBytes, HeldChunk, HeldChunks, ReadAnswer, ReadChunk, WriteAnswer,
     WriteChunk, WriteReply, WriteTrailer,

@@ -1,9 +1,9 @@
 //! A test client that sends single requests to nodes, with a valid certificate for any role.
 
 use crate::cluster::{Cluster, CommandResult, executable};
-use dfs_core::id::{NodeId, OperationId, RequestId, Role};
-use dfs_core::name::FileName;
-use dfs_core::time::FileTime;
+use dfs_core::types::id::{NodeId, OperationId, RequestId, Role};
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     Commit, CommitTarget, Expect, FileAttributes, FileInfo, RequestKey, ShowTime, UploadedBytes,

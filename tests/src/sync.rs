@@ -83,7 +83,7 @@ impl User<'_> {
                 let metadata = path.symlink_metadata().unwrap();
                 let content = metadata
                     .is_file()
-                    .then(|| dfs_core::checksum::Digest::of(&fs::read(&path).unwrap()));
+                    .then(|| dfs_core::types::checksum::Digest::of(&fs::read(&path).unwrap()));
                 let description = (
                     metadata.mode(),
                     metadata.nlink(),

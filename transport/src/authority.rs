@@ -15,9 +15,9 @@ pub use issuer::Issuer;
 use crate::identity::{InvalidName, PeerIdentity, TrustDomain, authority_domain, key_id};
 use crate::key::certificates_pem;
 use crate::world::World;
-use dfs_core::checksum::Digest;
-use dfs_core::id::{KeyId, Role};
-use dfs_core::time::WallTime;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{KeyId, Role};
+use dfs_core::types::time::WallTime;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, KeyUsagePurpose, PKCS_ED25519, SanType, date_time_ymd,

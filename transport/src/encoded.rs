@@ -9,9 +9,9 @@ use crate::frame::{
     self, FRAME_HEADER_BYTES, FrameHeader, FrameKind, REQUEST_HEADER_BYTES, RequestHeader,
 };
 use bytes::Bytes;
-use dfs_core::encoding::decode_at;
 use dfs_core::format::FormatLevel;
-use dfs_core::refusal::Refusal;
+use dfs_core::format::encoding::decode_at;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::ForwardRequest;
 use dfs_core::wire::{self, Request, Service};
 use serde::Serialize;

@@ -29,7 +29,7 @@ use crate::encoded::{EncodedMessage, MessageEncoder, ReceivedMessage};
 use crate::frame::FrameKind;
 use bytes::Bytes;
 use dfs_core::format::FormatLevel;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use futures_util::future::BoxFuture;
 use receive::decode_refusal;
 use serde::Serialize;

@@ -15,7 +15,7 @@
 use bytes::Bytes;
 use dfs_core::format::{FormatLevel, at_level};
 use dfs_core::limit::{MESSAGE_BYTES_MAX, RAFT_MESSAGE_BYTES_MAX};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Service;
 use serde::Serialize;
 

@@ -10,9 +10,9 @@
 
 use crate::identity::PeerIdentity;
 use crate::peers::ConnectionClass;
-use dfs_core::build::Build;
-use dfs_core::id::{ClusterIdentity, Incarnation, NodeId, Role};
-use dfs_core::refusal::Refusal;
+use dfs_core::format::build::Build;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{ClusterIdentity, Incarnation, NodeId, Role};
 use dfs_core::wire::PROTOCOL_VERSIONS;
 use serde::{Deserialize, Serialize};
 
@@ -110,8 +110,8 @@ impl Hello {
 mod tests {
     use super::*;
     use crate::identity::TrustDomain;
-    use dfs_core::id::{ClusterId, History};
-    use dfs_core::time::WallTime;
+    use dfs_core::types::id::{ClusterId, History};
+    use dfs_core::types::time::WallTime;
     use proptest::prelude::*;
 
     fn node(id: &str) -> PeerIdentity {

@@ -10,11 +10,11 @@
 
 use crate::lock::Mutex;
 use crate::tls;
-use dfs_core::checksum::Digest;
-use dfs_core::id::{History, KeyId, NodeId, Role};
 use dfs_core::limit::PRINCIPAL_NAME_BYTES_MAX;
 use dfs_core::model::Principal;
-use dfs_core::time::WallTime;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{History, KeyId, NodeId, Role};
+use dfs_core::types::time::WallTime;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -3,8 +3,8 @@
 //! The cluster receives only the public keys.
 
 use crate::world::World;
-use dfs_core::id::KeyId;
 use dfs_core::model::{PrivateKey, PublicKey};
+use dfs_core::types::id::KeyId;
 use dfs_core::wire::metadata::ProvenKey;
 use rcgen::{KeyPair, SigningKey};
 use rustls::pki_types::pem::PemObject;

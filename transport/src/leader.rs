@@ -1,7 +1,7 @@
 //! Finds the leader of the metadata cluster and sends requests to it.
 //!
 //! A request whose reply is lost is sent again. This is safe: the leader recognises repeated
-//! requests by a number in the request. `dfs_core::leader` chooses the node to ask; this module
+//! requests by a number in the request. `dfs_core::wire::leader` chooses the node to ask; this module
 //! sends the requests and waits.
 //!
 //! If only other metadata nodes can reach the leader, they forward the requests about files and the
@@ -15,11 +15,11 @@ use crate::gauge::Gauge;
 use crate::lock::Mutex;
 use crate::peers::{CertificateFault, ConnectionClass, Destination, UnreachableReason};
 use crate::world::Stopwatch;
-use dfs_core::id::Role;
-use dfs_core::leader::{LeaderSearch, MetadataNode};
 use dfs_core::limit::{LEADER_BACKOFF, METADATA_ATTEMPT_MS};
-use dfs_core::refusal::Refusal;
-use dfs_core::task::TaskName;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::Role;
+use dfs_core::types::task::TaskName;
+use dfs_core::wire::leader::{LeaderSearch, MetadataNode};
 use dfs_core::wire::metadata::{Leadership, WhoLeads};
 use dfs_core::wire::{NodeAddress, Request, Service};
 use futures_util::future::BoxFuture;

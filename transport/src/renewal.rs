@@ -14,8 +14,8 @@ pub use renewer::{RenewalError, Renewer};
 use crate::identity::{Identity, IdentityStore};
 use crate::world::{OwnedTask, World};
 use dfs_core::health::EXPIRY_WARNING;
-use dfs_core::task::TaskName;
-use dfs_core::time::WallTime;
+use dfs_core::types::task::TaskName;
+use dfs_core::types::time::WallTime;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,7 +121,7 @@ fn expiry_warning(owner: &str, expires: WallTime, now: WallTime, advice: &str) -
 mod tests {
     use super::*;
     use crate::fixture::{Fixture, YEAR};
-    use dfs_core::id::Role;
+    use dfs_core::types::id::Role;
 
     /// An expiry warning says whether the client's certificate or the authority's is expiring.
     #[tokio::test]

@@ -14,8 +14,8 @@
 
 use crate::identity::PeerIdentity;
 use crate::lock::Mutex;
-use dfs_core::id::Role;
 use dfs_core::model::Signer;
+use dfs_core::types::id::Role;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};

@@ -10,8 +10,8 @@
 use crate::identity::Identity;
 use crate::world::production::SystemEntropy;
 use crate::world::{EntropySource, WallClock};
-use dfs_core::id::Role;
-use dfs_core::time::WallTime;
+use dfs_core::types::id::Role;
+use dfs_core::types::time::WallTime;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{

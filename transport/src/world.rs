@@ -32,8 +32,8 @@ pub use thread::TaskThread;
 pub use turns::TaskStarter;
 pub use worker::{Delivery, Job, Worker, WorkerQueue};
 
-use dfs_core::backoff;
-use dfs_core::time::WallTime;
+use dfs_core::limit::backoff;
+use dfs_core::types::time::WallTime;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;

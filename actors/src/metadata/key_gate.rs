@@ -9,11 +9,11 @@
 //!
 //! It records when the certificates of accepted keys expire. See ADR 0108.
 
-use dfs_core::id::{KeyId, NodeId, NodeName, Role};
 use dfs_core::meta::{self, KeyVerdict, MetadataError, PresentedKey, RecordExpiry, RecordKeyUse};
 use dfs_core::model::KeyHolder;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::WallTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{KeyId, NodeId, NodeName, Role};
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{Join, ShowTime, WhoLeads};
 use dfs_core::wire::{NodeAddress, Request, Service};
 use dfs_engine::raft::{self, RaftHandle};

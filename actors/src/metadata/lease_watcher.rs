@@ -4,12 +4,12 @@
 //! The Raft engine owns the lease table, so a restart of this actor loses nothing. The actor
 //! receives no messages. Its task sleeps while this node has no holders or delegations.
 
-use dfs_core::delegation::DelegationTable;
-use dfs_core::id::HolderId;
+use dfs_core::lease::delegation::DelegationTable;
 use dfs_core::limit::LEASE_BAN_TIME;
 use dfs_core::meta::{self, ForgetDelegations, RemoveLeaseHolders, RevokeDelegation};
-use dfs_core::refusal::Refusal;
-use dfs_core::task::TaskName;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::HolderId;
+use dfs_core::types::task::TaskName;
 use dfs_engine::raft::{LEASE_TICK, RaftHandle, TermLeases};
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::join_all;

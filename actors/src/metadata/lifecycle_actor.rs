@@ -9,9 +9,10 @@
 
 use crate::metadata::scan_store::ScanStore;
 use dfs_core::meta::{ExpireObjects, LifecyclePass};
-use dfs_core::refusal::Refusal;
-use dfs_core::scan::{PacedScan, ScanKind};
-use dfs_core::task::TaskName;
+use dfs_core::model::ScanKind;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::repair::scan::PacedScan;
+use dfs_core::types::task::TaskName;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::world::{OwnedTask, Scope, WallClock};
 use ractor::{Actor, ActorProcessingErr, ActorRef};

@@ -58,7 +58,7 @@ use dfs_core::limit::{
     METADATA_REQUESTS_PER_CLIENT_MAX,
 };
 use dfs_core::meta::MountOrigin;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     ClusterStatus, EndLeases, ExplainChunks, FindReferences, ForwardRequest, ListClaims,

@@ -28,23 +28,22 @@ use crate::metadata::scan_store::{ScanStatuses, ScanStore};
 use announcer::Announcer;
 use audit::AuditedPage;
 use census::CensusTask;
-use dfs_core::checksum::Digest;
-use dfs_core::health::Problem;
-use dfs_core::id::{ChunkId, NodeId};
 use dfs_core::meta::StorageNodes;
+use dfs_core::model::ScanKind;
 use dfs_core::repair::{
-    Balancer, ChunkExplanation, ClusterView, Converter, DegradedBlobs, DeletionHistory,
-    DeletionPermit, GroupFacts, GroupId, HeartbeatPace, KnownNodes, NodeFacts, OrderLeases,
-    OrderOutbox, RepairBacklog, RepairPace, RepairSummary, ScanSchedule, assess_audited, explain,
-    needs_six_hosts,
+    Balancer, ClusterView, Converter, DegradedBlobs, DeletionHistory, DeletionPermit, GroupFacts,
+    HeartbeatPace, KnownNodes, NodeFacts, OrderLeases, OrderOutbox, RepairBacklog, RepairPace,
+    ScanSchedule, assess_audited, explain, needs_six_hosts,
 };
-use dfs_core::scan::ScanKind;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::task::TaskName;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{ChunkId, GroupId, NodeId};
+use dfs_core::types::task::TaskName;
 use dfs_core::wire::membership::{
     CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt,
 };
-use dfs_core::wire::metadata::{Health, NodeMode};
+use dfs_core::wire::metadata::{ChunkExplanation, Health, NodeMode, RepairSummary};
+use dfs_core::wire::problem::Problem;
 use dfs_engine::raft::RaftHandle;
 use dfs_supervision::slot::{ActorSlot, AskError};
 use dfs_transport::lock::Mutex;

@@ -6,9 +6,9 @@
 //! This node would refuse that leader, and so never learn that it is a member again. Therefore,
 //! after refusing a removed or unknown node, it asks the other members for the current membership.
 
-use dfs_core::id::{KeyId, NodeId, Role};
 use dfs_core::meta;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{KeyId, NodeId, Role};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::WhoLeads;
 use dfs_engine::raft::RaftHandle;

@@ -6,8 +6,8 @@
 //! supervision tree.
 
 use dfs_core::meta::{self, RunSchedule};
-use dfs_core::refusal::Refusal;
-use dfs_core::task::TaskName;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::task::TaskName;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::world::{OwnedTask, Scope, WallClock};
 use futures_util::future::try_join_all;

@@ -1,12 +1,12 @@
 //! Issues tokens for storage nodes, on the metadata leader.
 
-use dfs_core::id::{BlobId, NodeId};
 use dfs_core::limit::READ_TOKEN_MS;
-use dfs_core::location::Domains;
 use dfs_core::meta::{Allocation, StorageNodes};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::ClusterTime;
-use dfs_core::token::{Permission, Token};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::{Permission, Token};
+use dfs_core::placement::location::Domains;
+use dfs_core::types::id::{BlobId, NodeId};
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::GroupPlacement;
 use dfs_engine::raft::RaftHandle;

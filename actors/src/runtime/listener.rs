@@ -22,8 +22,8 @@ pub(crate) use permits::RequestPermits;
 use crate::runtime::meter::{Meter, RequestMeasurement};
 use dfs_core::limit::{DECLARED_ITEMS_MAX, WAITING_REQUESTS_MAX};
 use dfs_core::meta::Caller;
-use dfs_core::refusal::Refusal;
-use dfs_core::task::TaskName;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::{
     DescribeNode, EndLeases, FetchAccessKey, ForwardRequest, NodeDescription, RenewLeases,
     ReportOverload, ServeForwarded, ServeHolder, ServeSigned, StartLeases,

@@ -14,7 +14,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_supervision::slot::ActorSlot;
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::BoxFuture;

@@ -7,7 +7,7 @@
 //! The actor receives no messages, and no other actor needs it.
 
 use dfs_core::meta::{self, MetadataError};
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::authority::Issuer;
 use dfs_transport::endpoint::Endpoint;

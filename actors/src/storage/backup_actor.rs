@@ -10,9 +10,9 @@
 mod fetch;
 mod holder;
 
-use dfs_core::id::History;
-use dfs_core::scan::ScanStatus;
+use dfs_core::model::ScanStatus;
 use dfs_core::settings::ClusterSettings;
+use dfs_core::types::id::History;
 use dfs_engine::chunk_store::ChunkStore;
 use dfs_engine::disk::Disk;
 use dfs_engine::raft::backup::Chain;

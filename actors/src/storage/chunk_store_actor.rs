@@ -12,13 +12,13 @@ use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::meter::Meter;
 use crate::storage::storage_node::StorageNode;
 use crate::storage::transfer::{check, held, primary_write, read, replica_write};
-use dfs_core::id::Role;
 use dfs_core::limit::{
     COPY_CHECKS_MAX, COPY_CHECKS_PER_CLIENT_MAX, PRIMARY_WRITES_MAX, PRIMARY_WRITES_PER_CLIENT_MAX,
     REPLICA_WRITES_MAX, STORE_READS_MAX, STORE_READS_PER_CLIENT_MAX,
 };
-use dfs_core::refusal::Refusal;
-use dfs_core::task::TaskName;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::Role;
+use dfs_core::types::task::TaskName;
 use dfs_core::wire::chunk::{CheckCopies, HeldChunks, ReadChunk, WriteChunk, WriteReplica};
 use dfs_core::wire::request::{CHUNKS, REPLICAS};
 use dfs_core::wire::{Request, Service};

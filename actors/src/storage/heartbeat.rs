@@ -27,18 +27,18 @@ use crate::storage::revocation_store::RevocationStore;
 use crate::storage::scrub_actor::ScrubHandle;
 use crate::storage::storage_node::StorageNode;
 use deletion::Deletion;
-use dfs_core::disk_scan::{CleanStop, UnknownChunks};
 use dfs_core::format::FormatLevel;
-use dfs_core::id::BootId;
 use dfs_core::limit::LEADER_ATTEMPT_MS;
-use dfs_core::location::Location;
-use dfs_core::refusal::Refusal;
-use dfs_core::task::TaskName;
-use dfs_core::time::whole_milliseconds;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::placement::location::Location;
+use dfs_core::repair::disk_scan::{CleanStop, UnknownChunks};
+use dfs_core::types::id::BootId;
+use dfs_core::types::task::TaskName;
+use dfs_core::types::time::whole_milliseconds;
 use dfs_core::wire::membership::{
     CopyReason, Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report,
 };
-use dfs_core::wire::metadata::StorageLoad;
 use dfs_engine::chunk_store::{StoreError, StoreMembership};
 use dfs_engine::directory_level::DirectoryLevel;
 use dfs_engine::histogram::Histogram;

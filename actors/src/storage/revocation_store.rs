@@ -11,9 +11,9 @@
 //! The `HeartbeatActor` runs the [`RevocationStore`], and passes it the length of the leader's
 //! list. Heartbeats never wait for a fetch.
 
-use dfs_core::id::Incarnation;
 use dfs_core::limit::REVOCATIONS_PAGE_MAX;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::Incarnation;
 use dfs_core::wire::membership::{
     FetchRevocations, HeartbeatReply, ReportRevocations, ReturnRevocations, SignedRevocations,
 };

@@ -1,16 +1,16 @@
 //! The data and connections that all actors and transfers of one storage node share.
 
 use crate::storage::replicator::ReplicatorHandle;
-use dfs_core::checksum::Digest;
-use dfs_core::id::{ChunkId, Epoch, NodeId, Role};
-use dfs_core::recent_writes::RecentWrites;
-use dfs_core::refusal::Refusal;
-use dfs_core::slowness::{ReplicaLatencies, SlowPeer};
-use dfs_core::time::ClusterTime;
-use dfs_core::token::{CopyProof, Permission, Token};
-use dfs_core::traffic::Traffic;
+use dfs_core::health::slowness::ReplicaLatencies;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::{CopyProof, Permission, Token};
+use dfs_core::repair::recent_writes::RecentWrites;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{ChunkId, Epoch, NodeId, Role};
+use dfs_core::types::time::ClusterTime;
+use dfs_core::types::traffic::Traffic;
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::membership::InventoryRecord;
+use dfs_core::wire::membership::{InventoryRecord, SlowPeer};
 use dfs_engine::chunk_store::ChunkStore;
 use dfs_engine::report_outbox::ReportOutbox;
 use dfs_transport::lock::Mutex;

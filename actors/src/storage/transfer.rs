@@ -27,9 +27,9 @@ pub mod rebuild;
 pub mod replica_write;
 
 use crate::storage::storage_node::StorageNode;
-use dfs_core::checksum::Digest;
 use dfs_core::limit::{DISK_WAIT_MS, TRANSFER_STALL_MS};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::checksum::Digest;
 use dfs_core::wire::chunk::WriteAnswer;
 use dfs_transport::exchange::{CallError, ReceiveHalf, TransferLimits};
 use std::time::Duration;

@@ -3,8 +3,8 @@
 //! `main` passes the git commit in at run time, so that a new commit does not rebuild the
 //! libraries.
 
-use dfs_core::build::{Build, GitCommit};
 use dfs_core::format::LevelRange;
+use dfs_core::format::build::{Build, GitCommit};
 use std::sync::OnceLock;
 
 /// The version with the git commit, which `main` sets at startup.

@@ -9,7 +9,7 @@ use clap::Args;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientError};
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use dfs_machine::client_file::{ClientFileRequest, PreparedClientFile, authority_directory};
 use dfs_transport::world::World;
 use std::path::PathBuf;
@@ -81,7 +81,7 @@ pub fn needs_invitations(cluster: &ClusterChoice, client: &Client) -> bool {
 mod tests {
     use super::*;
     use dfs_client::failure::FailureKind;
-    use dfs_core::id::ClusterId;
+    use dfs_core::types::id::ClusterId;
     use dfs_machine::certificate::CertificateDirectory;
     use std::os::unix::fs::PermissionsExt;
     use std::path::Path;

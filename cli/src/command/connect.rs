@@ -10,7 +10,7 @@ use dfs_client::naming::base_directory::local_cluster;
 use dfs_client::naming::cluster_name::ClusterName;
 use dfs_client::report::moment;
 use dfs_client::{Client, ClientSettings};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_machine::directory::HOST;
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};

@@ -10,7 +10,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::span_ms;
 use dfs_client::{Deletion, Excerpt, World};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{DeletedFile, OpenUpload, QuotaAmount, SnapshotInfo};
 
 // The option of each command whose setting can delete data.

@@ -10,8 +10,8 @@ use dfs_client::failure::Failure;
 use dfs_client::report::moment::utc;
 use dfs_client::report::moment::{Moment, parse_moment};
 use dfs_client::{Client, PreparedDescent};
-use dfs_core::descent::{Ancestor, Descendant, Fate};
-use dfs_core::time::{WallTime, whole_milliseconds};
+use dfs_core::meta::descent::{Ancestor, Descendant, Fate};
+use dfs_core::types::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::{Credential, CredentialInfo, Maker};
 
 #[derive(Args, Clone, Copy, Debug)]

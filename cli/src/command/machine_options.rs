@@ -3,7 +3,7 @@
 use crate::command::build;
 use clap::Args;
 use dfs_client::failure::{CHECK_CLUSTER, Failure, FailureKind};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_machine::directory::{DEFAULT, FILE, MachineDirectory, is_service_stopped};
 use dfs_machine::enrolment::{HostOptions, Waivers, domain_name};
 use std::net::IpAddr;

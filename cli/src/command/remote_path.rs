@@ -8,7 +8,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::mount_point::MountPoint;
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use std::os::unix::ffi::OsStrExt;
 
 /// One or more names, as positional arguments or with `--name`.

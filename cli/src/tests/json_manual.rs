@@ -24,7 +24,7 @@ use dfs_client::report::{
     RollbackReport, ScansReport, SnapshotRootReport,
 };
 use dfs_client::sample::{directory_info, file_info};
-use dfs_core::time::{FileTime, WallTime};
+use dfs_core::types::time::{FileTime, WallTime};
 use dfs_core::wire::metadata::{FileInfo, ListEntry};
 use dfs_lab::bench::compare::ComparisonReport;
 use dfs_lab::bench::json::BenchReport;

@@ -6,7 +6,7 @@ use crate::view::table::{Table, labelled};
 use dfs_client::failure::Failure;
 use dfs_client::report::words;
 use dfs_client::{Client, ClientError, Leaderless};
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 
 /// Converts the error of a request to the leader into a failure with advice.
 ///
@@ -77,8 +77,8 @@ mod tests {
     use super::*;
     use crate::view::json::tests::value;
     use dfs_client::sample::{no_report, report};
-    use dfs_core::id::{ClusterId, NodeId};
-    use dfs_core::time::ClusterTime;
+    use dfs_core::types::id::{ClusterId, NodeId};
+    use dfs_core::types::time::ClusterTime;
     use dfs_core::wire::NodeAddress;
     use dfs_core::wire::metadata::Leadership;
 

@@ -9,7 +9,7 @@ use crate::view::table::count;
 use crate::view::terminal::Stream;
 use dfs_client::report::words::{per_second, speed_summary};
 use dfs_client::{AlreadyStored, Progress};
-use dfs_core::id::ChunkIndex;
+use dfs_core::types::id::ChunkIndex;
 use dfs_core::wire::metadata::UploadDifference;
 use dfs_transfer::{Event, FileProgress, TreeSize};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};

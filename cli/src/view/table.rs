@@ -1,7 +1,7 @@
 //! Formats tables and lists of labelled values to fit the terminal of standard output.
 
 use crate::view::terminal::{Stream, Tone, width, wrap};
-pub use dfs_core::unit::count;
+pub use dfs_core::types::unit::count;
 use std::fmt::{self, Display};
 
 /// Minimum width of a wrapped text column. A table is split rather than made narrower.

@@ -4,15 +4,14 @@ use crate::files::client::Client;
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::listing::all_pages;
-use dfs_core::id::InodeId;
 use dfs_core::limit::CHANGED_MEMBERS_MAX;
-use dfs_core::name::FileName;
-use dfs_core::wire::metadata::Quota;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
-    AddUser, CallerInfo, ChangeGrant, ChangedGrant, FileTarget, Grant, Home, ListGrants, ListUsers,
-    Principal, RemoveUser, Rights, SetMembership, ShowGrants, ShowUser, UserInfo, WhoAmI,
+    AddUser, CallerInfo, ChangeGrant, ChangeUser, ChangedGrant, FileTarget, Grant, Home,
+    ListGrants, ListUsers, Principal, Quota, RemoveUser, Rights, SetMembership, ShowGrants,
+    ShowUser, UserInfo, UserSettings, WhoAmI,
 };
-use dfs_core::wire::metadata::{ChangeUser, UserSettings};
 
 /// Whether users join or leave a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -76,7 +76,7 @@ impl AccessKeys<'_> {
     /// Restores the cluster secret after a recovery. Needs an administrator.
     ///
     /// # Errors
-    /// [`Refusal::NotFound`](dfs_core::refusal::Refusal::NotFound) if the keys were not made with
+    /// [`Refusal::NotFound`](dfs_core::model::refusal::Refusal::NotFound) if the keys were not made with
     /// this secret.
     pub async fn import_secret(self, secret: KeySecret) -> Result<(), ClientError> {
         self.0.ask_once(&ImportKeySecret { secret }, Subject::Cluster).await

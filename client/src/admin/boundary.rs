@@ -1,11 +1,10 @@
 //! Finds out which directory's boundary a refused move would have crossed.
 //!
-//! The cluster refuses all such moves with `Refusal::CrossesMark`, which is a part of a released
-//! format and names no cause.
+//! The cluster refuses all such moves with `Refusal::CrossesMark`, which names no cause.
 
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind};
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{ListEntry, RootInfo};
 
 /// The reason why a file or directory cannot move.

@@ -26,23 +26,21 @@ pub use upgrade::UpgradeStatus;
 
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::id::{ClusterId, History, NodeId, NodeName, Role};
 use dfs_core::limit::METADATA_ATTEMPT_MS;
-use dfs_core::meta::ReceiptRecord;
-use dfs_core::refusal::Refusal;
-use dfs_core::repair::ChunkExplanation;
+use dfs_core::model::ReceiptRecord;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::settings::{ClusterSettings, SettingChange};
-use dfs_core::time::WallTime;
+use dfs_core::types::id::{ClusterId, History, NodeId, NodeName, Role};
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
-    AddMetadataNode, BackupPage, BackupPosition, ChangeSettings, ChunkTotals, ClusterStatus,
-    ClusterSummary, CountCopies, DegradedFiles, DescribeNode, DiscardUnknown, Event, ExplainChunks,
-    FileAtRisk, FindReceipts, Health, Leadership, ListDegradedFiles, ListEvents, ListGateways,
-    ListNodes, MetadataNodeInfo, NodeDescription, NodeHealthHistory, NodeHistory, NodeMode,
-    NodePage, ReadBackup, ReceiptFilter, RemoveMetadataNode, SetNodeMode, ShowSettings,
-    StorageNodeInfo,
+    AddMetadataNode, BackupPage, BackupPosition, ChangeSettings, ChunkExplanation, ChunkTotals,
+    ClusterStatus, ClusterSummary, CodingSurvey, CountCopies, DegradedFiles, DescribeNode,
+    DiscardUnknown, Event, ExplainChunks, FileAtRisk, FindReceipts, Health, Leadership,
+    ListDegradedFiles, ListEvents, ListGateways, ListNodes, MetadataNodeInfo, NodeDescription,
+    NodeHealthHistory, NodeHistory, NodeMode, NodePage, ReadBackup, ReceiptFilter,
+    RemoveMetadataNode, SetNodeMode, ShowSettings, StorageNodeInfo, SurveyCoding,
 };
-use dfs_core::wire::metadata::{CodingSurvey, SurveyCoding};
 use dfs_transport::exchange::CallError;
 use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::future::join_all;
@@ -265,7 +263,7 @@ impl Admin<'_> {
     /// concatenated parts form the backup file.
     ///
     /// # Errors
-    /// [`Refusal::BackupGone`](dfs_core::refusal::Refusal::BackupGone) if the backup has to start
+    /// [`Refusal::BackupGone`](dfs_core::model::refusal::Refusal::BackupGone) if the backup has to start
     /// again, because the leader has changed or has written a new Raft snapshot.
     pub async fn read_backup(
         self,

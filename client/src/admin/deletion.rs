@@ -10,11 +10,11 @@ use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::Snapshots;
-use dfs_core::id::InodeId;
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::model::NameMatch;
-use dfs_core::name::NameBytes;
 use dfs_core::settings::{SettingChange, SettingKey};
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{
     BucketName, ChangeUser, DeletedFile, FileTarget, ListEntry, ListUploads, NewTarget, OpenUpload,
     Quota, QuotaAmount, QuotaChange, SnapshotAuthor, SnapshotInfo, SnapshotSchedule,

@@ -6,9 +6,9 @@
 use super::access::Grants;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
-use dfs_core::id::InodeId;
 use dfs_core::model::IfExists;
-use dfs_core::name::FileName;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
     DirectoryInfo, FileAttributes, FileInfo, FileMode, FileOwner, FilePath, FileTarget, ListEntry,
     PosixPermissions, Right, Rights,

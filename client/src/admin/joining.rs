@@ -4,14 +4,12 @@ use crate::admin::cluster::Admin;
 use crate::admin::invitation::Invitation;
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::id::NodeId;
-use dfs_core::id::{History, KeyId, NodeName, Role};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::{WallTime, whole_milliseconds};
-use dfs_core::wire::metadata::ReportHost;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{History, KeyId, NodeId, NodeName, Role};
+use dfs_core::types::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::{
     InvitationInfo, Invite, InvitedRole, IssuerInfo, Join, JoinRefusal, Joined, KeyHolder,
-    ListHolders, ListInvitations, ListIssuers, ProbePorts, ProbedPorts, RemoveHost,
+    ListHolders, ListInvitations, ListIssuers, ProbePorts, ProbedPorts, RemoveHost, ReportHost,
     RevokeInvitation, RevokeIssuers, SetIssuer,
 };
 use dfs_transport::address::HostAddress;

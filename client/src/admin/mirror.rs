@@ -43,9 +43,9 @@ use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::{SnapshotError, Snapshots};
 use dfs_core::model::TARGET_USER_PREFIX;
-use dfs_core::name::NameBytes;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::FileTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     ChangeMirror, Difference, FileTarget, MirrorChange, MirrorGoal, MirrorPace, MirrorRefusal,
     MirrorRole, MirrorSource, MirrorStatus, NewTarget, Principal, Right, ShowMirror,

@@ -2,10 +2,10 @@
 
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
-use dfs_core::id::{BlobNumber, GroupIndex};
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{BlobNumber, GroupIndex};
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
     BucketRefusal, GroupPage, KeptBlob, ListKeptBlobs, ListReferences, ListedReference,
     LocateOpenBlob, ReferenceCursor, ReferenceId, ReferenceKind, ReferenceNames,

@@ -12,17 +12,16 @@ use crate::files::error::{ClientError, ErrorKind};
 use crate::files::object::Objects;
 use crate::files::object::bucket::Buckets;
 use crate::files::tree::Tree;
-use dfs_core::id::OperationId;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LIST_PAGE_MAX};
+use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{IfExists, NameMatch};
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::WallTime;
+use dfs_core::types::id::OperationId;
+use dfs_core::types::name::{FileName, NameBytes};
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{
-    BucketName, BucketRefusal, KeyItem, KeySelection, ObjectKey, OpenObject, PartRange, Versioning,
-};
-use dfs_core::wire::metadata::{
-    DeletedFile, DirectoryInfo, FileInfo, FileTarget, ListDeleted, ListEntry, RemovalReason,
+    BucketName, BucketRefusal, DeletedFile, DirectoryInfo, FileInfo, FileTarget, KeyItem,
+    KeySelection, ListDeleted, ListEntry, ObjectKey, OpenObject, PartRange, RemovalReason,
+    Versioning,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parents::ParentRestorer;

@@ -14,12 +14,12 @@ use crate::files::commit::{Preserve, Replace};
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::Snapshots;
-use dfs_core::id::InodeId;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{IfExists, IfNotEmpty};
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::refusal::Refusal;
-use dfs_core::unit::count;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::{FileName, NameBytes};
+use dfs_core::types::unit::count;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, AttributeChange, BucketRefusal, Difference, DifferenceKind, DirectoryInfo,
     DirectorySetting, FileInfo, FileTarget, FileType, ListEntry, ListLevel, MoveName,

@@ -1,7 +1,7 @@
 //! The [`Selection`] of names for a job: one file, or all names with a prefix.
 
 use dfs_core::model::NameMatch;
-use dfs_core::name::{FileName, NameBytes};
+use dfs_core::types::name::{FileName, NameBytes};
 
 /// The names in a cluster that a command works on.
 #[derive(Clone, Debug, PartialEq, Eq)]

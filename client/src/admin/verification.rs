@@ -15,10 +15,10 @@ use crate::admin::references::ReferenceListing;
 use crate::files::client::Client;
 use crate::files::error::ClientError;
 use crate::files::transfer::download::{FileRevision, list_all};
-use dfs_core::id::{BlobNumber, GroupIndex, InodeId};
 use dfs_core::limit::{CHUNKS_PER_GROUP, COPY_CHECK_BYTES_MAX, FILES_VERIFIED_AT_ONCE};
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{BlobNumber, GroupIndex, InodeId};
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::chunk::{CheckCopies, RecordedCopy};
 use dfs_core::wire::metadata::{
     Extent, FileInfo, GroupHolder, GroupLocations, GroupPage, KeptBlob, ListedReference,

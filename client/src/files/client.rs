@@ -22,18 +22,16 @@ use crate::files::transfer::download::{self, DownloadRequest, FileReader, FileRe
 use crate::files::transfer::upload::{StageRequest, Stager, UploadRequest};
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::Snapshots;
-use dfs_core::id::{ClusterId, History, KeyId};
-use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
-use dfs_core::limit::HOLES_MAX;
-use dfs_core::name::FileName;
-use dfs_core::range::FileSpan;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::WallTime;
-use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::NewObject;
+use dfs_core::limit::{CLIENT_IN_FLIGHT_BYTES, HOLES_MAX};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{ClusterId, History, KeyId};
+use dfs_core::types::name::FileName;
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::time::WallTime;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{
-    FileInfo, FileTarget, GroupPage, ListEntry, NewInode, OpenedEntry, ReportOverload, Signer,
-    UploadTarget,
+    FileInfo, FileTarget, GroupPage, ListEntry, NewInode, NewObject, OpenedEntry, ReportOverload,
+    Signer, UploadTarget,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};

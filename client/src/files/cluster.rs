@@ -23,7 +23,7 @@
 //! Deliberately absent: environment variables. A program that reads the path of the cluster file
 //! from a variable passes that path to the client.
 
-use dfs_core::id::ClusterId;
+use dfs_core::types::id::ClusterId;
 use dfs_core::wire::NodeAddress;
 use dfs_transport::address::HostAddress;
 use dfs_transport::identity::{
@@ -103,7 +103,7 @@ impl fmt::Debug for Pem {
 
 /// For `#[serde(with)]`: the id of a cluster as text.
 mod cluster_id {
-    use dfs_core::id::ClusterId;
+    use dfs_core::types::id::ClusterId;
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
     pub fn serialize<S: Serializer>(
@@ -326,7 +326,7 @@ mod tests {
             std::fs::write(&path, format!("cluster = \"{}\"{GOOD}", ClusterId(cluster))).unwrap()
         };
         let address = "10.0.0.9:7400".parse().unwrap();
-        let members = [NodeAddress { node: dfs_core::id::NodeId(1), address }];
+        let members = [NodeAddress { node: dfs_core::types::id::NodeId(1), address }];
 
         write(1);
         let store = ClusterFile::find(&path).unwrap().store();

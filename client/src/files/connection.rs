@@ -16,8 +16,8 @@ use crate::files::cluster::ClusterFileStore;
 use crate::files::commit::StagedUpload;
 use crate::files::error::{ClientError, Subject};
 use crate::files::settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
-use dfs_core::id::{History, OperationId, RequestId};
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::id::{History, OperationId, RequestId};
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AbortUpload, AssessmentProgress, NodesSpace, Once, RequestKey, Signer,

@@ -3,16 +3,16 @@
 //! Each message is one line that says what is wrong. [`ErrorKind`] says what the caller can do.
 
 use crate::files::cluster::ClusterFileError;
-use dfs_core::id::{ChunkId, InodeId, NodeId, NodeName};
+use dfs_core::health::maintenance::MaintenanceRisk;
 use dfs_core::limit::STANDSTILL_ENDS_CONNECTIONS_MS;
-use dfs_core::maintenance::MaintenanceRisk;
 use dfs_core::model::JoinRefusal;
-use dfs_core::name::{FileName, InvalidName};
-use dfs_core::quorum::DomainShortage;
-use dfs_core::range::BeyondEnd;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::quorum::DomainShortage;
 use dfs_core::settings::InvalidSettings;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::id::{ChunkId, InodeId, NodeId, NodeName};
+use dfs_core::types::name::{FileName, InvalidName};
+use dfs_core::types::range::BeyondEnd;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     BucketRefusal, Commit, CommitTarget, FilePath, FileTarget, QuotaExcess, SnapshotRefusal,
     UploadTarget,
@@ -610,8 +610,8 @@ impl From<SourceChanged> for io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::{BlobId, BlobNumber, ChunkIndex};
-    use dfs_core::time::WallTime;
+    use dfs_core::types::id::{BlobId, BlobNumber, ChunkIndex};
+    use dfs_core::types::time::WallTime;
     use dfs_core::wire::metadata::{Expect, FileAttributes};
 
     #[test]

@@ -1,4 +1,4 @@
-//! Answers reads of metadata from a cache that [read leases](dfs_core::read_lease) keep coherent.
+//! Answers reads of metadata from a cache that [read leases](dfs_core::lease::read_lease) keep coherent.
 //!
 //! [`LeaseCache`] has the rules. This module sends the requests: reads that miss the cache, and
 //! the start, renewals and end of each epoch (`epoch`). Its state is in `lease_state`.
@@ -13,10 +13,10 @@ pub use queue::{ChangeQueue, QueueSlot};
 use crate::files::error::{ClientError, Subject};
 use crate::files::lease_state::{HolderState, RecallHook};
 use crate::files::tree::Tree;
-use dfs_core::id::{HolderId, InodeId};
+use dfs_core::lease::read_lease::{CacheMiss, KernelLoan, LeaseCache, LoanId};
 use dfs_core::limit::KERNEL_LOAN_PAUSE;
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::read_lease::{CacheMiss, KernelLoan, LeaseCache, LoanId};
+use dfs_core::types::id::{HolderId, InodeId};
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
     EntryPage, FileInfo, FilePath, FileTarget, FoundEntry, GroupPage, LeaseAnswer, LeaseQuery,
     ListEntry, ListLevel, OpenedEntry, ReadLeased, Recalls, SNAPSHOTS_DIRECTORY,

@@ -13,9 +13,9 @@ pub(crate) use change::{ChangeDescription, TreeChange};
 pub(crate) use envelope::{Enclosure, RunningRequest};
 pub use queue::{ChangeObserver, DeferredChange, LostChange};
 
-use dfs_core::id::{HolderId, InodeId, MountId};
+use dfs_core::lease::read_lease::LeaseCache;
 use dfs_core::limit::LISTED_RECALLS_MAX;
-use dfs_core::read_lease::LeaseCache;
+use dfs_core::types::id::{HolderId, InodeId, MountId};
 use dfs_core::wire::metadata::{LeaseQuery, Recall, Recalls};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::World;

@@ -11,11 +11,10 @@ mod put;
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision, list_page};
-use dfs_core::encoding;
-use dfs_core::limit::SNAPSHOT_KEEP_ALIVE_MS;
-use dfs_core::limit::{DELETED_FILES_MAX, DELETED_NAMES_BYTES};
+use dfs_core::format::encoding;
+use dfs_core::limit::{DELETED_FILES_MAX, DELETED_NAMES_BYTES, SNAPSHOT_KEEP_ALIVE_MS};
 use dfs_core::model::Governance;
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
     AbortMultipart, ChangeObject, CompleteMultipart, CreateMultipart, DeleteObject, DeleteObjects,
     DeletionResult, FileInfo, FileTarget, Multipart, MultipartId, ObjectKey, ObjectVersion,
@@ -197,7 +196,7 @@ fn first_batch(objects: &[DeleteObject]) -> &[DeleteObject] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::InodeId;
+    use dfs_core::types::id::InodeId;
     use dfs_core::wire::metadata::ObjectCondition;
 
     #[test]

@@ -12,11 +12,11 @@
 use crate::files::connection::ClientContext;
 use crate::files::connection::own_sessions::{OwnSession, UnusedClaim};
 use crate::files::error::{ClientError, Subject};
-use dfs_core::id::{HolderId, InodeId, Revision, SessionId};
 use dfs_core::limit::{
     CHECKED_INODES_MAX, READ_LEASE_TERM, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS,
 };
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{HolderId, InodeId, Revision, SessionId};
 use dfs_core::wire::metadata::{
     CacheClaim, ClaimInfo, ClaimOutcome, DelegationInfo, EndSession, FindConflict, FindUnchanged,
     FindUnlinked, ListClaims, ListDelegations, ListSessions, Lock, OpenSession, RenewSession,

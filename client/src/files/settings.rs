@@ -1,8 +1,8 @@
 //! The timeouts, the bandwidth and the local address of a client.
 
-use dfs_core::id::ClusterId;
 use dfs_core::limit::{COMMIT_WAIT_MS, PURGE_DELAY_MS, SPACE_WAIT_MS};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::ClusterId;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::time::Duration;

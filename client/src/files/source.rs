@@ -4,10 +4,10 @@ pub(crate) mod sparse;
 
 use crate::files::error::SourceChanged;
 use bytes::Bytes;
-use dfs_core::checksum::crc32c_append;
 use dfs_core::limit::KEPT_HOLE_BYTES_MIN;
-use dfs_core::range::FileSpan;
-use dfs_core::time::FileTime;
+use dfs_core::types::checksum::crc32c_append;
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{ACCESS_ACL, Acl, FileAttributes};
 use dfs_transport::world::Scope;
 use rustix::fs::{fgetxattr, fgetxattr_query};

@@ -11,12 +11,12 @@ use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::source::sparse::SparseLayout;
 use crate::files::transfer::download::{list_all, list_page};
-use dfs_core::delegation::SubqueueId;
-use dfs_core::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision, SessionId};
+use dfs_core::lease::delegation::SubqueueId;
 use dfs_core::limit::LOCATE_PAGE_MAX;
 use dfs_core::model::NameMatch;
-use dfs_core::name::NameBytes;
-use dfs_core::range::FileSpan;
+use dfs_core::types::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision, SessionId};
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AttributeChange, DeleteFile, DeleteFiles, DeletedPage, EntryPage, ExtendedChange, Extent,

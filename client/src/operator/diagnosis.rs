@@ -10,10 +10,12 @@ mod leaderless;
 mod reported;
 
 use crate::files::error::ClientError;
-use dfs_core::health::{self, Impact};
-use dfs_core::id::NodeName;
-use dfs_core::time::WallTime;
+use dfs_core::health;
+use dfs_core::types::id::NodeName;
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{ClusterSummary, Leadership, NodeDescription};
+use dfs_core::wire::problem;
+use dfs_core::wire::problem::Impact;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -54,7 +56,7 @@ impl From<Impact> for Verdict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// The problem as a typed value.
-    pub cause: health::Problem,
+    pub cause: problem::Problem,
     /// What is wrong.
     pub message: String,
     /// What to do. If there is a command, the advice ends with the step that the command performs.
@@ -103,7 +105,7 @@ impl Diagnosis {
     #[must_use]
     pub fn unreachable(error: &ClientError) -> Diagnosis {
         Diagnosis::new(vec![Problem {
-            cause: health::Problem::Unreachable,
+            cause: problem::Problem::Unreachable,
             message: error.to_string().lines().next().unwrap_or_default().to_owned(),
             advice: reported::START_MEMBERS.to_owned(),
             command: None,

@@ -1,7 +1,7 @@
 //! Local files: atomic replacement, locks, and opening files that other programs may replace.
 
 use crate::operator::failure::{Failure, FailureKind};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_transport::world::World;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT, utimensat};
 use rustix::io::Errno;

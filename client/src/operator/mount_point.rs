@@ -1,9 +1,9 @@
 //! Mounts as other processes see them: finds them, asks for their status, and unmounts them.
 
 use super::local_file::unescape_mount_path;
-use dfs_core::id::ClusterId;
 use dfs_core::limit::NAME_BYTES_MAX;
-use dfs_core::name::NameBytes;
+use dfs_core::types::id::ClusterId;
+use dfs_core::types::name::NameBytes;
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags};
 use std::os::unix::ffi::OsStrExt;

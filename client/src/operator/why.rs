@@ -7,17 +7,16 @@ use crate::operator::report::moment::span;
 use crate::operator::report::{
     ChunkAnswer, DiskLabels, WhyReport, coding_shortage, event_line, figures, survival_text, words,
 };
-use dfs_core::host::HostDisk;
-use dfs_core::id::{ChunkIndex, NodeId, NodeName};
-use dfs_core::meta::{CopyChange, ReceiptRecord};
-use dfs_core::name::FileName;
-use dfs_core::repair::{ChunkExplanation, NodeVerdict};
-use dfs_core::survival::{NodeDoubts, Survival};
-use dfs_core::unit::{ByteCount, count};
+use dfs_core::health::NodeDoubts;
+use dfs_core::model::{CopyChange, HostDisk, ReceiptRecord};
+use dfs_core::placement::survival::Survival;
+use dfs_core::types::id::{ChunkIndex, NodeId, NodeName};
+use dfs_core::types::name::FileName;
+use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::membership::CopyReason;
 use dfs_core::wire::metadata::{
-    BlobReference, ChunkTotals, CountMethod, ExplainChunks, Health, KeptBlob, NodeMode,
-    ReceiptFilter, ReferenceNames, StorageNodeInfo,
+    BlobReference, ChunkExplanation, ChunkTotals, CountMethod, ExplainChunks, Health, KeptBlob,
+    NodeMode, NodeVerdict, ReceiptFilter, ReferenceNames, StorageNodeInfo,
 };
 use std::collections::BTreeSet;
 

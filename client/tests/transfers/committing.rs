@@ -8,14 +8,14 @@ use dfs_client::{
     Client, ClientError, DownloadRequest, ErrorKind, FileChange, FileInfo, OperationId, Replace,
     Source, StageRequest, StagedUpload, UploadRequest,
 };
-use dfs_core::id::GroupIndex;
 use dfs_core::limit::{
     DISPLACED_KEPT_MS, FREED_VERSIONS_PER_ENTRY_MAX, KEPT_HOLE_BYTES_MIN, PURGE_DELAY_MS,
     RANGE_BYTES, RANGE_EXTENTS_CROWDED,
 };
 use dfs_core::model::NameMatch;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::{FileTime, WallTime};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::GroupIndex;
+use dfs_core::types::time::{FileTime, WallTime};
 use dfs_core::wire::metadata::{
     Commit, CommitMode, CommitTarget, EditedRange, Expect, UploadTarget,
 };

@@ -2,12 +2,12 @@
 
 use crate::fake::{Cluster, NEVER, content, wait_until, within_patience};
 use dfs_client::{Client, ClientError, ClientSettings, ErrorKind, UploadRequest};
-use dfs_core::id::NodeId;
 use dfs_core::limit::{DELETED_FILES_MAX, PURGE_DELAY_MS};
 use dfs_core::model::NameMatch;
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::WallTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::NodeId;
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{DeleteFile, FileInfo, FileTarget};
 use dfs_transport::address::HostAddress;
 use dfs_transport::world::{Network, World};
@@ -223,7 +223,7 @@ async fn a_deleted_file_is_gone_and_an_unknown_one_is_told_as_such() {
     cluster.metadata.pass_time(Duration::from_millis(PURGE_DELAY_MS));
     let error = client
         .tree()
-        .locate_page(info.inode, info.blob.unwrap(), dfs_core::id::GroupIndex(0))
+        .locate_page(info.inode, info.blob.unwrap(), dfs_core::types::id::GroupIndex(0))
         .await
         .unwrap_err();
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");

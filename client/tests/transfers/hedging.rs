@@ -6,7 +6,7 @@ use crate::fake::{Cluster, NEVER, content, wait_until, within_patience};
 use crate::finding::{download, named, request, upload};
 use crate::storage::Fault;
 use dfs_client::{ClientSettings, DownloadRequest, UploadRequest};
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use std::time::Duration;
 
 const CHUNKS: usize = 41;

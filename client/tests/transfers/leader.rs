@@ -5,7 +5,6 @@
 //! a test says so.
 
 use dfs_core::format::FormatLevel;
-use dfs_core::id::{BlobId, BlobNumber, BootId, ClusterId, Epoch, NodeId, StoreId};
 use dfs_core::limit::SMALL_FILE_MS;
 use dfs_core::meta::inspect::{self, StateRecord};
 use dfs_core::meta::{
@@ -13,12 +12,13 @@ use dfs_core::meta::{
     Initialise, LogCommand, MetadataError, OpenGroup, Pairs, PlaceGroup, PlacementNeed,
     ReclaimSpace, RegisterNode, ReserveIds, StateError, StateReader, StorageNodes, TakeOverUpload,
 };
-use dfs_core::position::LeadershipId;
-use dfs_core::quorum::WriteQuorum;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::{StoreKey, Token, TokenSecret};
+use dfs_core::placement::quorum::WriteQuorum;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::ClusterTime;
-use dfs_core::token::{StoreKey, Token, TokenSecret};
+use dfs_core::types::id::{BlobId, BlobNumber, BootId, ClusterId, Epoch, NodeId, StoreId};
+use dfs_core::types::position::LeadershipId;
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::*;
 use std::collections::BTreeMap;

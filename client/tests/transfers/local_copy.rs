@@ -5,7 +5,7 @@ use crate::finding::{named, request};
 use dfs_client::{Client, ClientError, DownloadRequest, LocalCopy, TransferMemory, UploadRequest};
 use dfs_core::limit::{BLOCK_BYTES, PURGE_DELAY_MS};
 use dfs_core::model::NameMatch;
-use dfs_core::range::ByteRange;
+use dfs_core::types::range::ByteRange;
 use dfs_core::wire::metadata::FileInfo;
 use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read};

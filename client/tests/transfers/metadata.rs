@@ -1,9 +1,9 @@
 //! Fake metadata nodes, which pass requests to one shared [`Leader`] and inject faults.
 
 use crate::leader::{CLUSTER, Leader};
-use dfs_core::id::{Epoch, NodeId};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::ClusterTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{Epoch, NodeId};
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::{NodeAddress, Request};
 use dfs_transport::endpoint::{Dispatch, InboundRequest};

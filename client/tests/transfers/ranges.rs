@@ -6,8 +6,8 @@ use crate::fake::{Cluster, content};
 use crate::finding::{named, request};
 use crate::storage::Fault;
 use dfs_client::{Client, ClientError, DownloadRequest, ErrorKind, UploadRequest};
-use dfs_core::id::NodeId;
 use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::types::id::NodeId;
 use std::collections::BTreeSet;
 
 const BLOCK: usize = BLOCK_BYTES as usize;

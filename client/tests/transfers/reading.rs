@@ -4,7 +4,7 @@ use crate::fake::{Cluster, content};
 use crate::finding::{download, upload};
 use crate::storage::Fault;
 use dfs_client::{ClientError, ClientSettings, DownloadRequest, ErrorKind};
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -3,10 +3,10 @@
 use crate::fake::PATIENCE;
 use crate::leader::store_key;
 use bytes::{Bytes, BytesMut};
-use dfs_core::checksum::ChunkSums;
-use dfs_core::id::{ChunkId, ChunkIndex, Epoch, NodeId};
 use dfs_core::limit::BLOCK_BYTES;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::checksum::ChunkSums;
+use dfs_core::types::id::{ChunkId, ChunkIndex, Epoch, NodeId};
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
     ChunkWritten, FoundBytes, HeldChunk, HeldChunkList, HeldChunks, ReadAnswer, ReadChunk,

@@ -8,7 +8,7 @@ use dfs_client::{
     Client, ClientError, ClientSettings, ErrorKind, PipeSource, Progress, Source, TransferFailure,
     UploadRequest,
 };
-use dfs_core::id::{Epoch, NodeId};
+use dfs_core::types::id::{Epoch, NodeId};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -109,7 +109,7 @@ impl<const LEVEL: u16, T> DerefMut for Added<LEVEL, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encoding::{decode, decode_at, encode, encode_at};
+    use crate::format::encoding::{decode, decode_at, encode, encode_at};
 
     const BASE: u16 = FormatLevel::BASE.0;
 

@@ -2,11 +2,10 @@
 //!
 //! No match here has a wildcard, so a new refusal or wait does not compile until it has an arm.
 
-use super::ProblemKind as Kind;
-use crate::model::{BucketRefusal, JoinRefusal};
-use crate::refusal::Refusal;
-use crate::repair::WaitReason;
+use crate::model::refusal::Refusal;
+use crate::model::{BucketRefusal, JoinRefusal, WaitReason};
 use crate::wire::metadata::FreeingWait;
+use crate::wire::problem::ProblemKind as Kind;
 use RefusalCause::{Cluster, Passing, Request};
 
 /// What causes a refusal.

@@ -1,17 +1,17 @@
 //! Derives problems from the leader's view of the cluster.
 
 use super::majority::{Majority, host_at, member_host};
-use super::{Problem, ProblemKind};
-use crate::id::{NodeId, NodeName};
 use crate::limit::{REPLICATION_MAX, REVOCATIONS_MAX, SESSIONS_MAX, TROUBLED_NODES_MAX};
-use crate::quorum::WriteQuorum;
+use crate::placement::capacity::StorageLoad;
+use crate::placement::quorum::WriteQuorum;
 use crate::settings::{ClusterSettings, write_quorum};
-use crate::time::WallTime;
-use crate::unit::ByteCount;
+use crate::types::id::{NodeId, NodeName};
+use crate::types::time::WallTime;
+use crate::types::unit::ByteCount;
 use crate::wire::metadata::{
-    AdmissionWaits, ClusterSummary, IssuerInfo, MetadataNodeInfo, NodeMode, StorageLoad,
-    UnhealthyNode,
+    AdmissionWaits, ClusterSummary, IssuerInfo, MetadataNodeInfo, NodeMode, UnhealthyNode,
 };
+use crate::wire::problem::{Problem, ProblemKind};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,41 +1,8 @@
 //! Decides when a gateway's refusals have lasted long enough to be a problem.
 
 use crate::limit::{OVERLOAD_AFTER_MS, OVERLOAD_QUIET_MS};
-use serde::{Deserialize, Serialize};
+use crate::wire::problem::GatewayLimit;
 use std::time::Duration;
-use strum::VariantArray;
-
-/// A limit at which a gateway refuses requests with `SlowDown`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, VariantArray)]
-pub enum GatewayLimit {
-    /// The memory for transfers, or a user's share of it.
-    Memory,
-    /// The number of running requests, or a user's share of them.
-    Requests,
-    /// The memory for large signed chunks of `aws-chunked` bodies.
-    SignedChunks,
-    /// The rate of requests without a valid access key.
-    Unsigned,
-    /// The leader's capacity, or a user's share of it.
-    Leader,
-}
-
-impl GatewayLimit {
-    /// All limits.
-    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
-
-    /// Returns why a request is refused at this limit.
-    #[must_use]
-    pub fn reason(self) -> &'static str {
-        match self {
-            Self::Memory => "there is not enough free memory for uploads",
-            Self::Requests => "too many requests are running",
-            Self::SignedChunks => "too many uploads have large signed chunks",
-            Self::Unsigned => "too many requests have no valid access key",
-            Self::Leader => "too many requests are waiting for the metadata leader",
-        }
-    }
-}
 
 /// A gateway's latest series of refusals. All times count from the gateway's start.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,26 +1,14 @@
 //! Finds the problems of hosts, disks and gateways, so that each cause is reported only once.
 
-use super::{Problem, member_host};
-use crate::host::DescribedNodes;
-use crate::id::{NodeId, NodeName};
+use super::member_host;
 use crate::limit::TROUBLED_NODES_MAX;
+use crate::model::DescribedNodes;
+use crate::types::id::{NodeId, NodeName};
 use crate::wire::metadata::{GatewayInfo, Health, MetadataNodeInfo, NodeMode, StorageNodeInfo};
-use serde::{Deserialize, Serialize};
+use crate::wire::problem::HostOutage;
+use crate::wire::problem::Problem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-/// A host on which no node responds.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostOutage {
-    /// Its name.
-    pub host: String,
-    /// The number of its storage nodes.
-    pub disks: u64,
-    /// Its metadata nodes.
-    pub members: Vec<NodeId>,
-    /// How much longer repair waits for the host to return; absent if it is not waiting.
-    pub repair_in: Option<Duration>,
-}
 
 /// The leader's view of the nodes and their hosts.
 #[derive(Clone, Copy, Debug)]

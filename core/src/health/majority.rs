@@ -2,11 +2,12 @@
 //!
 //! Both `status` and `maintenance` use this.
 
-use super::{MACHINES_MIN, Problem};
-use crate::id::NodeId;
-use crate::location::{DomainKind, Domains, Location};
+use super::MACHINES_MIN;
+use crate::placement::location::{DomainKind, Domains, Location};
+use crate::types::id::NodeId;
 use crate::wire::NodeAddress;
 use crate::wire::metadata::MetadataNodeInfo;
+use crate::wire::problem::Problem;
 use std::net::IpAddr;
 
 /// How many metadata nodes can vote, and how many a majority needs.

@@ -1,12 +1,12 @@
 //! Finds what is wrong with a mirror, from its role and the last report of the process that runs
 //! it.
 
-use crate::limit::MIRROR_TEXT_BYTES_MAX;
-use crate::time::{DAY_MS, Timestamp};
+use crate::limit::{DAY_MS, MIRROR_TEXT_BYTES_MAX};
+use crate::types::time::Timestamp;
 use crate::wire::metadata::{
     MirrorActivity, MirrorCopy, MirrorCopyState, MirrorStatus, TargetRole,
 };
-use serde::{Deserialize, Serialize};
+use crate::wire::problem::MirrorFault;
 use std::time::Duration;
 
 /// A target is late if its lag exceeds two intervals plus this grace period.
@@ -15,19 +15,6 @@ const LATE_AFTER: Duration = Duration::from_secs(5 * 60);
 const UNREPORTED_LAG_MAX: Duration = Duration::from_millis(DAY_MS);
 /// A source warns beyond this lag, whatever interval the target claims.
 const REPORTED_LAG_MAX: Duration = Duration::from_millis(65 * DAY_MS);
-
-/// What is wrong with a mirror. Later variants are worse.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum MirrorFault {
-    /// The mirror's last complete snapshot is too old.
-    Late,
-    /// The mirror's last attempt to synchronise failed.
-    Fails,
-    /// The last verification found differences.
-    Differs,
-    /// The mirrored directory is read-only after a metadata recovery.
-    Unconfirmed,
-}
 
 impl MirrorStatus {
     /// Returns the target's state, or `None` if the directory is not a mirror target.

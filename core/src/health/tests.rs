@@ -1,15 +1,21 @@
 //! Checks that the lists of problems, refusals, wait reasons and alarms agree with each other.
 
 use super::*;
-use crate::build::Build;
-use crate::id::{Incarnation, StoreId};
-use crate::location::Location;
-use crate::maintenance::{MaintenanceRisk, find_member_risk, members_on_hosts};
-use crate::model::{BucketRefusal, JoinRefusal};
-use crate::time::ClusterTime;
+use crate::format::build::Build;
+use crate::health::maintenance::{MaintenanceRisk, find_member_risk, members_on_hosts};
+use crate::model::refusal::Refusal;
+use crate::model::{BucketRefusal, JoinRefusal, WaitReason};
+use crate::placement::location::{DomainKind, Location};
+use crate::types::id::InodeId;
+use crate::types::id::{Incarnation, NodeId, StoreId};
+use crate::types::time::ClusterTime;
 use crate::wire::NodeAddress;
-use crate::wire::metadata::{FreeingWait, Health, MetadataNodeInfo, NodeMode, StorageNodeInfo};
+use crate::wire::metadata::{
+    FreeingWait, Health, MemberFault, MetadataNodeInfo, NodeMode, StorageNodeInfo,
+};
+use crate::wire::problem::{Finder, Impact, MirrorFault};
 use dfs_formats::Catalog;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::net::IpAddr;

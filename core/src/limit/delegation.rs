@@ -1,4 +1,4 @@
-//! Limits and times of [delegations](crate::delegation), and of the changes that mounts defer.
+//! Limits and times of [delegations](crate::lease::delegation), and of the changes that mounts defer.
 
 use super::READ_LEASE_TERM_AT_LEADER;
 use std::time::Duration;

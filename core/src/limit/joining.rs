@@ -1,6 +1,6 @@
 //! The limits of invitations, hosts and certificates.
 
-use crate::time::DAY_MS;
+use crate::limit::DAY_MS;
 
 /// Maximum number of invitations that have not expired.
 pub const INVITATIONS_MAX: usize = 500;

@@ -1,4 +1,4 @@
-//! The limits of [read leases](crate::read_lease).
+//! The limits of [read leases](crate::lease::read_lease).
 
 use std::time::Duration;
 

@@ -42,7 +42,6 @@ mod writer;
 pub use permit::Permit;
 pub use way::GrantPaths;
 
-use crate::id::{InodeId, MountId, Revision, Role};
 use crate::meta::cluster::{access_key, revocation};
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::{NOBODY, Requester};
@@ -50,11 +49,12 @@ use crate::meta::inode::{description, inodes, version};
 use crate::meta::record::Caller;
 use crate::meta::table::{MetadataError, ReadScope, StateError, StateReader};
 use crate::meta::tree::path;
+use crate::model::refusal::Refusal;
 use crate::model::{
     BucketRefusal, FilePath, FileTarget, OBSERVERS, Revoked, Right, Rights, Signer,
 };
-use crate::name::{FileName, NameBytes};
-use crate::refusal::Refusal;
+use crate::types::id::{InodeId, MountId, Revision, Role};
+use crate::types::name::{FileName, NameBytes};
 
 /// One caller's access to one view of the state. Its public methods answer client queries.
 pub struct Access<'v> {

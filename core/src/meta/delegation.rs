@@ -1,4 +1,4 @@
-//! The replicated part of [delegations](crate::delegation): grants, exclusion and revocation.
+//! The replicated part of [delegations](crate::lease::delegation): grants, exclusion and revocation.
 //!
 //! A delegated directory includes its names, its attributes, and the files that have their only
 //! name in it. Recalls and their deadlines are absent, because only the leader knows them.

@@ -20,8 +20,7 @@ pub use range::{KeyRange, RowScan};
 pub(super) use view::is_empty;
 pub use view::{Changes, Pairs, ReadScope, StateOverlay, StateReader};
 
-use crate::encoding;
-use crate::format::{FormatLevel, at_level};
+use crate::format::{FormatLevel, at_level, encoding};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;

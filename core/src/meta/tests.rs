@@ -89,20 +89,20 @@ use super::tree::level::list_level;
 use super::tree::listing::list;
 use super::tree::replication::show_replication;
 use super::*;
-use crate::checksum::Digest;
 use crate::format::FormatLevel;
-use crate::id::{
+use crate::model::refusal::Refusal;
+use crate::model::token::TokenSecret;
+use crate::placement::quorum::WriteQuorum;
+use crate::settings::ClusterSettings;
+use crate::types::checksum::Digest;
+use crate::types::id::{
     BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, Incarnation,
     InodeId, NodeId, OperationId, RequestId, Revision, StoreId, UploadNonce,
 };
-use crate::name::FileName;
-use crate::position::LeadershipId;
-use crate::quorum::WriteQuorum;
-use crate::refusal::Refusal;
-use crate::settings::ClusterSettings;
-use crate::time::{ClusterTime, FileTime, WallTime};
-use crate::token::TokenSecret;
-use crate::unit::ChunkSize;
+use crate::types::name::FileName;
+use crate::types::position::LeadershipId;
+use crate::types::time::{ClusterTime, FileTime, WallTime};
+use crate::types::unit::ChunkSize;
 use crate::wire;
 use crate::wire::metadata::*;
 use client::*;
@@ -217,7 +217,7 @@ pub struct Machine {
     /// The operation of the next requests.
     pub operation: OperationId,
     /// The session of the next requests.
-    pub session: Option<crate::id::SessionId>,
+    pub session: Option<crate::types::id::SessionId>,
     /// True if all tables are checked after each entry.
     is_checked: bool,
     /// The target and precondition of each open upload, which a real client would remember.
@@ -348,7 +348,7 @@ impl Machine {
     /// Registers a storage node. `boot` identifies its process start, and `store` its data on disk.
     pub fn register(&mut self, node: u64, boot: u128, store: u128) -> Result<Incarnation, Refusal> {
         let address = SocketAddr::from(([10, 0, 0, 1], 7000));
-        let build = crate::build::Build::default();
+        let build = crate::format::build::Build::default();
 
         self.apply(RegisterNode {
             build,

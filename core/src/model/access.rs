@@ -1,9 +1,9 @@
 //! Users, groups, and the rights that they have on directories.
 
 use super::{FileTarget, Quota};
-use crate::id::InodeId;
 use crate::limit::{EVENT_NAME_BYTES_MAX, PRINCIPAL_NAME_BYTES_MAX};
-use crate::name::{FileName, NameBytes};
+use crate::types::id::InodeId;
+use crate::types::name::{FileName, NameBytes};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::{BitAnd, BitOr};

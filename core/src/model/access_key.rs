@@ -1,7 +1,7 @@
 //! Access keys, with which users sign their requests to an S3 gateway.
 
 use crate::limit::{ACCESS_KEY_ID_BYTES, ACCESS_SECRET_BYTES};
-use crate::time::FileTime;
+use crate::types::time::FileTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -175,7 +175,7 @@ impl fmt::Debug for KeySecret {
 ///
 /// Keys derived from another secret stop working. As a sanity check, at least one key on the first
 /// page of access keys must have been derived from this secret. Otherwise the request fails with
-/// [`NotFound`](crate::refusal::Refusal::NotFound).
+/// [`NotFound`](crate::model::refusal::Refusal::NotFound).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportKeySecret {
     /// The exported secret.

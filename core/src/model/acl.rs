@@ -5,7 +5,7 @@
 //! [`Acl::safe_permissions`], and [`posix_mode`] computes the usual one.
 
 use super::{AttributeChange, ExtendedAttributes, ExtendedChange, FileAttributes, FileMode};
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
 
 /// The extended attribute that holds the access ACL of a file or directory.
 pub const ACCESS_ACL: &str = "system.posix_acl_access";

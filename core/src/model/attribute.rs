@@ -1,7 +1,7 @@
 //! The attributes of files and directories, and their changes.
 
 use super::FileTarget;
-use crate::time::{FileTime, WallTime};
+use crate::types::time::{FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};

@@ -1,10 +1,10 @@
 //! Buckets: top-level directories that the S3 gateway serves, with their settings.
 
 use super::{ChangedGrant, Principal, RetentionMode, Rights};
-use crate::id::InodeId;
 use crate::limit::{BUCKET_NAME_BYTES, LIFECYCLE_RULES_MAX};
-use crate::name::{FileName, NameBytes};
-use crate::time::{FileTime, WallTime};
+use crate::types::id::InodeId;
+use crate::types::name::{FileName, NameBytes};
+use crate::types::time::{FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -58,7 +58,7 @@ impl FromStr for BucketName {
 impl BucketName {
     /// Splits a full path into a bucket name and a key, if the path could name an object.
     #[must_use]
-    pub fn split(name: &crate::name::FileName) -> Option<(BucketName, &str)> {
+    pub fn split(name: &crate::types::name::FileName) -> Option<(BucketName, &str)> {
         let (bucket, key) = str::from_utf8(name.as_bytes()).ok()?.split_once('/')?;
         Some((bucket.parse().ok()?, key))
     }

@@ -1,9 +1,8 @@
 //! The addresses, modes and health of nodes, and the commands that change modes and settings.
 
-use crate::id::NodeId;
-use crate::id::NodeName;
 use crate::settings::SettingChange;
-use crate::time::ClusterTime;
+use crate::types::id::{NodeId, NodeName};
+use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use strum::Display;

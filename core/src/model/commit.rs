@@ -15,8 +15,8 @@
 use super::{
     AttributeChange, FileAttributes, FileInfo, FilePath, NewObject, NewPart, StoredObject,
 };
-use crate::id::{InodeId, Revision};
-use crate::range::FileSpan;
+use crate::types::id::{InodeId, Revision};
+use crate::types::range::FileSpan;
 use serde::{Deserialize, Serialize};
 
 /// Changes the contents of a file.
@@ -75,7 +75,7 @@ pub enum RangeSource {
     /// elsewhere.
     ///
     /// It must be the only range of a `Replace`, and cover the whole file. The commit is refused
-    /// with [`Replaced`](crate::refusal::Refusal::Replaced) if the target got a version after the
+    /// with [`Replaced`](crate::model::refusal::Refusal::Replaced) if the target got a version after the
     /// map was begun. The client can then send the map again.
     Mapped,
 }
@@ -120,13 +120,13 @@ pub struct NewInode {
 pub enum Expect {
     /// The name must be unused.
     ///
-    /// Otherwise the commit fails with [`NameExists`](crate::refusal::Refusal::NameExists).
+    /// Otherwise the commit fails with [`NameExists`](crate::model::refusal::Refusal::NameExists).
     Absent,
     /// There is no precondition, so the last commit wins.
     Any,
     /// The target must still be at this revision.
     ///
-    /// Otherwise the commit fails with [`Replaced`](crate::refusal::Refusal::Replaced).
+    /// Otherwise the commit fails with [`Replaced`](crate::model::refusal::Refusal::Replaced).
     Revision(Revision),
 }
 
@@ -144,7 +144,7 @@ pub enum CommitMode {
     /// Defragments the file: the uploaded ranges contain the same bytes as the base.
     ///
     /// They replace only the parts that have not changed since the base. The file keeps its
-    /// revision and times. Refused with [`Replaced`](crate::refusal::Refusal::Replaced) unless the
+    /// revision and times. Refused with [`Replaced`](crate::model::refusal::Refusal::Replaced) unless the
     /// base is a readable revision of the current version.
     Merge,
 }

@@ -3,7 +3,7 @@
 //! See ADR 0054.
 
 use super::{AccessKeyId, KeyHolder, Principal, Rights};
-use crate::id::{InodeId, KeyId, NodeId};
+use crate::types::id::{InodeId, KeyId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

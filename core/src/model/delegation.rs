@@ -1,11 +1,11 @@
-//! Batches of a mount's changes, and the [delegations](crate::delegation) that they ask for.
+//! Batches of a mount's changes, and the [delegations](crate::lease::delegation) that they ask for.
 
 use super::{
     Commit, Committed, DeleteFile, DirectoryInfo, FileInfo, FileOwner, ListEntry, MakeDirectory,
     MoveName, MovedName, RemoveDirectory, RequestKey, SetAttributes,
 };
-use crate::id::{DelegationId, HolderId, InodeId};
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
+use crate::types::id::{DelegationId, HolderId, InodeId};
 use serde::{Deserialize, Serialize};
 
 /// Applies changes in order and in one log entry, up to the first one that is refused.

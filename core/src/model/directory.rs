@@ -1,8 +1,8 @@
 //! Changes that add, move and remove the entries of directories.
 
 use super::{FileAttributes, FileInfo, FilePath};
-use crate::id::InodeId;
-use crate::name::NameBytes;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 use serde::{Deserialize, Serialize};
 use strum::Display;
 

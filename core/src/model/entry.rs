@@ -1,10 +1,10 @@
 //! The metadata of files and directories, as commands and queries return it.
 
 use super::{ExtendedAttributes, FileAttributes};
-use crate::id::{BlobNumber, CommitNumber, InodeId, Revision};
-use crate::name::{FileName, NameBytes};
-use crate::time::FileTime;
-use crate::unit::ChunkSize;
+use crate::types::id::{BlobNumber, CommitNumber, InodeId, Revision};
+use crate::types::name::{FileName, NameBytes};
+use crate::types::time::FileTime;
+use crate::types::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
 /// The metadata of a file.

@@ -6,8 +6,11 @@ mod table;
 pub use table::{Decision, EventDetails};
 
 use crate::format::FormatLevel;
-use crate::time::WallTime;
+use crate::model::Health;
+use crate::types::id::Incarnation;
+use crate::types::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
+use std::fmt;
 use strum::IntoStaticStr;
 
 /// An entry in the log of decisions.
@@ -86,6 +89,56 @@ impl Decision {
     pub fn limit_to(&mut self, level: FormatLevel) {
         if let Decision::SettingsChanged { changes, .. } = self {
             changes.retain(|change| change.key.level() <= level);
+        }
+    }
+}
+
+/// One change of a storage node's health.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthChange {
+    /// When the leader noticed the change, in cluster time.
+    pub at: ClusterTime,
+    /// The health of the node before the change.
+    pub from: Health,
+    /// The health of the node after the change.
+    pub to: Health,
+    /// Why the health of the node changed.
+    pub cause: HealthCause,
+}
+
+/// Why the health of a storage node changed. Once released, variants can only be added at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HealthCause {
+    /// The node registered or sent a heartbeat.
+    Heartbeat {
+        /// The incarnation of the node that sent the message.
+        incarnation: Incarnation,
+    },
+    /// The node stopped sending heartbeats.
+    Silence {
+        /// Milliseconds since the node's last heartbeat.
+        silent_ms: u64,
+    },
+    /// The node has not sent a heartbeat since this leader was elected.
+    NeverHeard {
+        /// Milliseconds since the leader was elected.
+        listened_ms: u64,
+    },
+    /// The node is shutting down.
+    Leaving,
+}
+
+impl fmt::Display for HealthCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            HealthCause::Heartbeat { incarnation } => {
+                write!(f, "heartbeat from incarnation {incarnation}")
+            }
+            HealthCause::Silence { silent_ms } => write!(f, "no heartbeat for {silent_ms} ms"),
+            HealthCause::NeverHeard { listened_ms } => {
+                write!(f, "no heartbeat since the leader was elected {listened_ms} ms ago")
+            }
+            HealthCause::Leaving => f.write_str("shut down cleanly"),
         }
     }
 }

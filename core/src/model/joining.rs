@@ -1,9 +1,9 @@
 //! Invitations, the holders of keys, and the issuer that signs their certificates. See ADR 0048.
 
-use crate::checksum::Digest;
-use crate::id::{KeyId, NodeId, NodeName, Role};
 use crate::limit::{HOST_NODES_MAX, INVITATIONS_MAX};
-use crate::time::WallTime;
+use crate::types::checksum::Digest;
+use crate::types::id::{KeyId, NodeId, NodeName, Role};
+use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;

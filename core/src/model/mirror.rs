@@ -4,9 +4,9 @@
 //! snapshot, its *goal*. The last complete round is the *checkpoint*. See ADR 0064.
 
 use super::{Digests, ExtendedAttributes, FileAttributes, FileTarget, SnapshotSchedule};
-use crate::id::{ClusterId, CommitNumber, InodeId, SessionId, SnapshotId};
 use crate::limit::MIRROR_USERS_MAX;
-use crate::time::{ClusterTime, Timestamp, WallTime, whole_milliseconds};
+use crate::types::id::{ClusterId, CommitNumber, InodeId, SessionId, SnapshotId};
+use crate::types::time::{ClusterTime, Timestamp, WallTime, whole_milliseconds};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -4,11 +4,11 @@
 //! reads it.
 
 use super::{BucketChange, FileOwner, MirrorSource, Principal, Quota, Rights};
-use crate::checksum::Digest;
-use crate::encoding;
-use crate::id::{CommitNumber, InodeId, SnapshotId};
+use crate::format::encoding;
 use crate::limit::{SETUP_ENTRY_BYTES_MAX, SETUP_ENTRY_OVERHEAD_BYTES};
-use crate::name::FileName;
+use crate::types::checksum::Digest;
+use crate::types::id::{CommitNumber, InodeId, SnapshotId};
+use crate::types::name::FileName;
 use serde::{Deserialize, Serialize};
 
 /// One item of a tree's setup.

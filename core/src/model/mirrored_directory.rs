@@ -1,9 +1,9 @@
 //! What a mirror's target remembers about its directories. See ADR 0101.
 
 use super::{Principal, Quota, Rights};
-use crate::id::InodeId;
-use crate::name::NameBytes;
-use crate::time::WallTime;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
+use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

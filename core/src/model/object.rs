@@ -1,11 +1,11 @@
 //! Objects: the files in buckets, with their digests, versions, locks and multipart uploads.
 
 use super::{BucketRefusal, ExtendedAttributes, FilePath, Parents};
-use crate::checksum::Digest;
-use crate::encoding;
-use crate::id::{CommitNumber, InodeId, Revision};
-use crate::name::{FileName, InvalidName, NameBytes};
-use crate::time::{FileTime, WallTime};
+use crate::format::encoding;
+use crate::types::checksum::Digest;
+use crate::types::id::{CommitNumber, InodeId, Revision};
+use crate::types::name::{FileName, InvalidName, NameBytes};
+use crate::types::time::{FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -335,7 +335,7 @@ pub struct ObjectCondition {
     /// The object's ETag must match this pattern.
     ///
     /// If the object does not exist, a write fails with
-    /// [`NotFound`](crate::refusal::Refusal::NotFound).
+    /// [`NotFound`](crate::model::refusal::Refusal::NotFound).
     pub if_match: Option<EtagPattern>,
     /// The object must be absent, or its ETag must not match this pattern.
     pub if_none_match: Option<EtagPattern>,

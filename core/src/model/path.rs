@@ -1,14 +1,14 @@
 //! How requests name files and directories.
 
-use crate::id::{InodeId, Revision};
-use crate::name::FileName;
+use crate::types::id::{InodeId, Revision};
+use crate::types::name::FileName;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A name relative to a directory.
 ///
 /// If the directory is gone, the request fails with
-/// [`Refusal::DirectoryGone`](crate::refusal::Refusal::DirectoryGone).
+/// [`Refusal::DirectoryGone`](crate::model::refusal::Refusal::DirectoryGone).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilePath {
     /// The directory in which the path starts.

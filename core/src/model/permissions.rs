@@ -4,7 +4,7 @@
 //! possible memberships.
 
 use super::{ACCESS_ACL, Acl, ExtendedAttributes, FileAttributes, FileMode, FileOwner};
-use crate::id::InodeId;
+use crate::types::id::InodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

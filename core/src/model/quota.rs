@@ -1,9 +1,9 @@
 //! Quotas: limits for the tree below a directory.
 
 use super::{EventPlace, FileTarget};
-use crate::id::{BlobNumber, InodeId, UploadNonce};
-use crate::name::NameBytes;
-use crate::unit::ByteCount;
+use crate::types::id::{BlobNumber, InodeId, UploadNonce};
+use crate::types::name::NameBytes;
+use crate::types::unit::ByteCount;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use strum::VariantArray;

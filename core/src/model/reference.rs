@@ -7,8 +7,8 @@
 //! read, and are not repaired.
 
 use super::{EventPlace, MultipartId, ObjectVersion};
-use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, SessionId};
-use crate::name::FileName;
+use crate::types::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, SessionId};
+use crate::types::name::FileName;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use strum::{IntoStaticStr, VariantArray};
@@ -273,7 +273,7 @@ pub struct AbandonedReference {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encoding::decode;
+    use crate::format::encoding::decode;
 
     #[test]
     fn the_list_has_every_kind() {

@@ -1,7 +1,7 @@
 //! Storage nodes' reports about their replicas, and the results of repair orders.
 
-use crate::checksum::Digest;
-use crate::id::{ChunkId, Epoch, Incarnation, NodeId};
+use crate::types::checksum::Digest;
+use crate::types::id::{ChunkId, Epoch, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// Reports durable replicas of a chunk that the client has not reported.

@@ -1,7 +1,7 @@
 //! The idempotency key of a change that must take effect exactly once.
 
-use crate::id::{OperationId, RequestId, SessionId};
-use crate::time::{ClusterTime, FileTime};
+use crate::types::id::{OperationId, RequestId, SessionId};
+use crate::types::time::{ClusterTime, FileTime};
 use serde::{Deserialize, Serialize};
 
 /// Identifies a request and all its retries, and carries its time and context.

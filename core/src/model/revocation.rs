@@ -1,8 +1,8 @@
 //! The entries of the revocation list.
 
 use super::{AccessKeyId, GroupMembership, Principal, Rights};
-use crate::id::{History, InodeId, KeyId, NodeId, NodeName};
-use crate::time::ClusterTime;
+use crate::types::id::{History, InodeId, KeyId, NodeId, NodeName};
+use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

@@ -3,8 +3,8 @@
 //! A session *claims* each file that it locks, or keeps open after its last name was removed. A
 //! claimed file is never freed.
 
-use crate::id::{HolderId, InodeId, SessionId};
 use crate::limit::SESSION_SLOTS;
+use crate::types::id::{HolderId, InodeId, SessionId};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 

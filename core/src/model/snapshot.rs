@@ -1,13 +1,14 @@
 //! Snapshots of directories, and their schedules. A directory that has either is called a *root*.
 
 use super::{FileTarget, MirrorChange};
-use crate::id::{CommitNumber, InodeId, SnapshotId};
 use crate::limit::{
-    SCHEDULED_SNAPSHOTS_MAX, SNAPSHOT_NAME_BYTES_MAX, SNAPSHOT_NESTING_MAX, SNAPSHOT_QUOTAS_MAX,
-    SNAPSHOT_ROOTS_MAX, SNAPSHOTS_MAX, USER_SNAPSHOT_ROOTS_MAX, USER_SNAPSHOTS_MAX,
+    DAY_MS, SCHEDULED_SNAPSHOTS_MAX, SNAPSHOT_NAME_BYTES_MAX, SNAPSHOT_NESTING_MAX,
+    SNAPSHOT_QUOTAS_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOTS_MAX, USER_SNAPSHOT_ROOTS_MAX,
+    USER_SNAPSHOTS_MAX,
 };
-use crate::name::FileName;
-use crate::time::{ClusterTime, DAY_MS, WallTime};
+use crate::types::id::{CommitNumber, InodeId, SnapshotId};
+use crate::types::name::FileName;
+use crate::types::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;

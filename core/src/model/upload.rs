@@ -1,10 +1,10 @@
 //! The targets of uploads, and the reports of their durable chunks.
 
 use super::FilePath;
-use crate::checksum::Digest;
-use crate::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId, UploadNonce};
-use crate::range::FileSpan;
-use crate::token::CopyProof;
+use crate::model::token::CopyProof;
+use crate::types::checksum::Digest;
+use crate::types::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId, UploadNonce};
+use crate::types::range::FileSpan;
 use serde::{Deserialize, Serialize};
 
 /// The intended destination of an upload.

@@ -5,7 +5,7 @@ mod report;
 pub use report::UserSettingsReport;
 
 use super::{FileOwner, Quota, QuotaChange};
-use crate::id::InodeId;
+use crate::types::id::InodeId;
 use serde::{Deserialize, Serialize};
 
 /// The settings of a user. All are unset by default.

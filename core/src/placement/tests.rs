@@ -25,7 +25,7 @@ fn choose(
     quorum_size: usize,
     excluded: &[NodeId],
     seed: u64,
-) -> Result<Vec<NodeId>, Refusal> {
+) -> Result<Vec<NodeId>, NoQuorum> {
     let quorum = WriteQuorum::anywhere(quorum_size.try_into().unwrap());
     let goal = PlacementGoal { replication: replication.try_into().unwrap(), quorum, hosts: 1 };
     super::choose(candidates, goal, excluded, seed)
@@ -131,7 +131,7 @@ fn too_few_candidates_are_refused() {
     // seed.
     assert_eq!(
         choose(&[candidate(1, 1)], 3, 2, &[], 0),
-        Err(Refusal::TooFewNodes { needed: 2, available: 1 })
+        Err(NoQuorum::TooFewNodes { needed: 2, available: 1 })
     );
     assert_eq!(choose(&[], 0, 0, &[], 0), Ok(vec![]));
 }
@@ -170,7 +170,7 @@ fn a_placement_spans_the_hosts_of_the_quorum_or_is_refused() {
             Ok((2, 2)),
             "the third copy waits for the third host"
         );
-        assert!(matches!(hosts(&all_nodes[..2], 3, &[], seed), Err(Refusal::TooFewDomains(_))));
+        assert!(matches!(hosts(&all_nodes[..2], 3, &[], seed), Err(NoQuorum::TooFewDomains(_))));
     }
 }
 

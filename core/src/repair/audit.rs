@@ -5,7 +5,7 @@
 
 use super::{GroupFacts, GroupNeeds, KnownNodes, assess};
 use crate::limit::{AUDIT_PAUSE_MS, REPAIR_PAGE_MAX};
-use crate::scan::ScanPace;
+use crate::repair::scan::ScanPace;
 use std::time::Duration;
 
 /// The pace of the audit. Its cost per second does not depend on the size of the cluster.

@@ -8,15 +8,16 @@
 //! Groups that cannot be repaired now do not delay others: they come last, and a quarter of each
 //! selection goes to the groups that have been due longest.
 
-use super::plan::WaitReason;
 use super::spread::CONFINED_LIKE_LIVE;
 use super::stripe::{least_limit, live, staying};
-use super::{ChunkFacts, CodingFacts, FileStatus, GroupFacts, GroupId, KnownNodes};
-use crate::erasure::CodingStage;
+use super::{ChunkFacts, CodingFacts, FileStatus, GroupFacts, KnownNodes};
 use crate::limit::{
     DEGRADED_BLOBS_MAX, REPAIR_BACKLOG_MAX, REPAIR_BACKLOG_UNREADABLE_MIN,
     REPAIR_BACKLOG_VERIFIES_MAX,
 };
+use crate::model::WaitReason;
+use crate::placement::erasure::CodingStage;
+use crate::types::id::GroupId;
 use crate::wire::metadata::LackingChunks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

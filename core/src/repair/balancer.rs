@@ -12,24 +12,21 @@ use super::move_search::{MoveSearch, is_well_placed};
 use super::plan::{Destination, choose_source, has_capacity, order_copy};
 use super::stripe::{StripeFacts, in_service, least_limit, strictest_limit};
 use super::stripe_plan::is_newly_coded;
-use super::{
-    ChunkFacts, ClusterView, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases, SearchPage,
-    WaitReason,
-};
-use crate::erasure::{CodingStage, Holder};
-use crate::id::{BlobNumber, ChunkId, NodeId};
+use super::{ChunkFacts, ClusterView, FileStatus, GroupFacts, KnownNodes, OrderLeases, SearchPage};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_COPIES_MAX};
-use crate::location::{self, Domains};
-use crate::quorum::keeps_spread;
-use crate::scan::{PacedScan, ScanRecord};
+use crate::model::WaitReason;
+use crate::model::{BalanceLeft, BalanceState, BalanceSummary};
+use crate::placement::erasure::{CodingStage, Holder};
+use crate::placement::location::{self, Domains};
+use crate::placement::quorum::keeps_spread;
+use crate::repair::scan::{PacedScan, ScanRecord};
 use crate::settings::ClusterSettings;
-use crate::time::WallTime;
+use crate::types::id::{BlobNumber, ChunkId, GroupId, NodeId};
+use crate::types::time::WallTime;
 use crate::wire::membership::{CopyReason, InventoryRecord, OrderTask};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
-use strum::IntoStaticStr;
 
 /// Maximum number of replica moves planned from one measurement of disk usage (a wave).
 const WAVE_MOVES_MAX: usize = 131_072;
@@ -42,49 +39,6 @@ const SETTLE_MAX: Duration = Duration::from_secs(30 * 60);
 ///
 /// Orders arrive in bursts, because they travel with heartbeat replies.
 const BURST_MS: i128 = 3_000;
-
-/// What rebalancing is doing.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
-#[strum(serialize_all = "lowercase")]
-pub enum BalanceState {
-    /// It is not known yet whether replicas should move.
-    #[default]
-    Searching,
-    /// Copies are moving.
-    Moving,
-    /// No move would improve anything.
-    Balanced,
-    /// The setting `rebalance_mib_per_s` is 0.
-    Off,
-}
-
-impl BalanceState {
-    /// Returns the name of the state in lower case.
-    #[must_use]
-    pub fn word(self) -> &'static str {
-        self.into()
-    }
-}
-
-/// The progress of rebalancing.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BalanceSummary {
-    /// What rebalancing is doing.
-    pub state: BalanceState,
-    /// Number of moves that this leader has ordered.
-    pub moves: u64,
-    /// Total size of these moves in bytes.
-    pub bytes: u64,
-}
-
-/// An estimate of what rebalancing still has to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BalanceLeft {
-    /// The bytes to move.
-    pub bytes: u64,
-    /// The estimated time to move them.
-    pub time: Duration,
-}
 
 /// A replica that should be on another node.
 struct Move<'c> {

@@ -16,24 +16,24 @@ use super::stripe_plan::sources;
 use super::timeline::ParityTimeline;
 use super::working_space::{ConversionBudget, can_begin, can_finish, has_nodes_for_stripe};
 use super::{
-    Balancer, ClusterView, CodingFacts, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases,
+    Balancer, ClusterView, CodingFacts, FileStatus, GroupFacts, KnownNodes, OrderLeases,
     ParityFacts,
 };
-use crate::checksum::Digest;
-use crate::erasure::{
-    CodingObstacle, CodingStage, CodingTotals, GroupShape, SpreadShortage, Stripe, parity_epoch,
-};
-use crate::health::Problem;
-use crate::id::{BlobNumber, ChunkId, Epoch, NodeId};
 use crate::limit::{
     CODING_STEPS_MAX, CONVERSION_STALL_S, ENCODING_BYTES_PER_NODE_MAX, ENCODINGS_PER_NODE_MAX,
     TROUBLED_NODES_MAX,
 };
-use crate::meta::{AdvanceCoding, CodingStep};
-use crate::scan::{PacedScan, ScanKind, ScanRecord};
+use crate::model::{AdvanceCoding, CodingStep, ScanKind};
+use crate::placement::erasure::{
+    CodingObstacle, CodingStage, CodingTotals, GroupShape, SpreadShortage, Stripe, parity_epoch,
+};
+use crate::repair::scan::{PacedScan, ScanRecord};
 use crate::settings::ClusterSettings;
-use crate::time::{ClusterTime, WallTime};
+use crate::types::checksum::Digest;
+use crate::types::id::{BlobNumber, ChunkId, Epoch, GroupId, NodeId};
+use crate::types::time::{ClusterTime, WallTime};
 use crate::wire::membership::OrderTask;
+use crate::wire::problem::Problem;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

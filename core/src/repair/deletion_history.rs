@@ -5,8 +5,8 @@
 //! otherwise. The leader remembers which chunks each permit covered, and advances a receipt's
 //! counter past the permits for other chunks. It never passes a permit that it does not know.
 
-use crate::id::{BlobNumber, ChunkId, ChunkIndex, NodeId};
 use crate::limit::ORDER_LEASE_MS;
+use crate::types::id::{BlobNumber, ChunkId, ChunkIndex, NodeId};
 use crate::wire::membership::{CopyReason, Receipt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,89 +2,12 @@
 
 use super::stripe::{StripeFacts, live, staying};
 use super::{
-    ChunkFacts, ClusterView, GroupFacts, KnownNodes, NodeFacts, OrderLeases, RepairBacklog,
-    WaitReason, plan,
+    ChunkFacts, ClusterView, GroupFacts, KnownNodes, NodeFacts, OrderLeases, RepairBacklog, plan,
 };
-use crate::erasure::{CodingStage, Margin};
-use crate::id::{ChunkId, ChunkIndex, NodeId};
-use crate::survival::Tolerance;
+use crate::model::WaitReason;
+use crate::types::id::{ChunkIndex, NodeId};
 use crate::wire::metadata::Health;
-use serde::{Deserialize, Serialize};
-
-/// Why a storage node has a replica of a chunk, or has none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum NodeVerdict {
-    /// The node has a replica, and has verified it since it started.
-    Verified,
-    /// The node has confirmed a durable replica.
-    Holds,
-    /// The node reported its replica as damaged or missing.
-    Bad,
-    /// The node had a replica in a data directory that was replaced.
-    StoreLost,
-    /// The node is receiving a replica.
-    Receives,
-    /// The node could take a replica.
-    Free,
-    /// Other nodes are better targets: they share fewer failure domains with the existing replicas.
-    SameDomain,
-    /// The node recently failed to read or store this chunk.
-    Failed,
-    /// The node's disk is full or has failed.
-    NoSpace,
-    /// The node is not alive, is draining, or cannot be reached.
-    Unusable,
-}
-
-/// What the leader knows about the replicas of a chunk.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChunkExplanation {
-    /// The id of the chunk.
-    pub chunk: ChunkId,
-    /// The number of replicas that it should have.
-    pub replication: u8,
-    /// The number of replicas on nodes that are not dead.
-    pub live: u32,
-    /// Why the missing replicas have to wait; absent if none is missing.
-    pub waits: Option<WaitReason>,
-    /// True if a replica should move to another failure domain.
-    pub is_misplaced: bool,
-    /// All storage nodes, those with replicas first.
-    pub nodes: Vec<(NodeVerdict, NodeId)>,
-    /// The chunk's stripe, if it has parity. `replication` and `live` then count
-    /// [equivalent replicas](super::ChunkRedundancy).
-    pub stripe: Option<ExplainedStripe>,
-    /// What the chunk survives with its replicas on nodes that are not dead; absent if these are
-    /// not enough to promise that it can be read.
-    pub tolerance: Option<Tolerance>,
-}
-
-/// The stripe of a chunk.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExplainedStripe {
-    /// The stage of the stripe's conversion.
-    pub stage: CodingStage,
-    /// How many more failures the chunk survives; absent if it cannot be read.
-    pub margin: Option<Margin>,
-    /// The shards, each with the nodes that have a live replica.
-    pub shards: Vec<(ChunkIndex, Vec<NodeId>)>,
-}
-
-impl ChunkExplanation {
-    /// Returns a value that is lower for chunks in a worse state.
-    ///
-    /// Chunks that wait for repair sort first, then those with fewer live replicas, then misplaced
-    /// ones, and then those that survive fewer failures.
-    #[must_use]
-    pub fn rank(&self) -> impl Ord + use<> {
-        (
-            self.waits.is_none(),
-            self.live.min(self.replication.into()),
-            !self.is_misplaced,
-            self.tolerance,
-        )
-    }
-}
+use crate::wire::metadata::{ChunkExplanation, ExplainedStripe, NodeVerdict};
 
 /// Explains the chunk of these groups that is in the worst state.
 ///

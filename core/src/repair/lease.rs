@@ -13,10 +13,10 @@
 //! the receiving node finds that it has the replica, or at worst the chunk gets a surplus replica.
 
 use super::salvage::SalvageAttempts;
-use crate::erasure::DATA_SHARDS;
-use crate::id::{ChunkId, Epoch, Incarnation, NodeId};
 use crate::limit::{ENCODING_LEASE_MS, ORDER_AVOID_MS, ORDER_LEASE_MS, REPAIR_COPIES_MAX};
-use crate::repair::{GroupFacts, GroupId, KnownNodes, NodeFacts};
+use crate::placement::erasure::DATA_SHARDS;
+use crate::repair::{GroupFacts, KnownNodes, NodeFacts};
+use crate::types::id::{ChunkId, Epoch, GroupId, Incarnation, NodeId};
 use crate::wire::membership::{CopyOrder, OrderMark, OrderOutcome, OrderTask, Receipt};
 use crate::wire::metadata::Health;
 use std::collections::BTreeMap;

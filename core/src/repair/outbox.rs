@@ -10,8 +10,8 @@
 //! mark.
 
 use super::{KnownNodes, OrderLeases};
-use crate::id::NodeId;
 use crate::limit::{ORDER_HAND_OUT_AGAIN_MS, ORDER_HAND_OUTS_MAX, ORDERS_PER_HEARTBEAT_MAX};
+use crate::types::id::NodeId;
 use crate::wire::membership::{Order, OrderMark, OrderTask};
 use crate::wire::metadata::Health;
 use std::collections::BTreeMap;

@@ -6,25 +6,23 @@ use super::spread::CONFINED_LIKE_LIVE;
 use super::stripe_plan::{StripeNeed, order_rebuild, verify_stripes};
 use super::temporary_replica::{TemporaryReplicaRule, leaves_space_for_uploads};
 use super::{
-    BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, NodeFacts,
-    OrderLeases,
+    BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, KnownNodes, NodeFacts, OrderLeases,
 };
-use crate::erasure::CodingStage;
-use crate::id::{ChunkId, NodeId};
 use crate::limit::{
     PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_MAX,
     REPAIR_COPIES_PER_NODE_MAX, REPAIR_VERIFIES_PER_NODE_MIN, TEMPORARY_FILL_PERCENT,
     TEMPORARY_FILL_PERCENT_MAX, UPLOAD_QUIET_MS,
 };
-use crate::location::DomainKind;
+use crate::model::WaitReason;
+use crate::placement::erasure::CodingStage;
+use crate::placement::location::DomainKind;
 use crate::placement::{self, PlacementCandidate};
 use crate::settings::write_quorum;
-use crate::time::ClusterTime;
+use crate::types::id::{ChunkId, GroupId, NodeId};
+use crate::types::time::ClusterTime;
 use crate::wire::membership::{CopyOrder, CopyReason, OrderTask};
 use crate::wire::metadata::Health;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 /// What the repair planner knows about the cluster.
@@ -59,94 +57,6 @@ pub struct WaitingChunk {
     pub missing: u32,
     /// Why the chunk has to wait.
     pub why: WaitReason,
-}
-
-/// Why a missing replica is not made now. Once released, variants can only be added at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum WaitReason {
-    /// The leader is new and does not know yet which nodes are dead.
-    Listening,
-    /// The file is still being uploaded.
-    UploadUnderWay,
-    /// The primary of the chunk (the node that received it from the client) may still make the
-    /// replica.
-    LeftToPrimary,
-    /// All nodes that had a replica of the chunk are dead or have lost it.
-    NoCopyLeft,
-    /// No node with a replica can send it now: each is silent, shutting down, or failed to read the
-    /// chunk recently.
-    NoSource,
-    /// No other node can store a replica of the chunk.
-    NoTarget,
-    /// The nodes that could send a replica are at their limit of concurrent copies.
-    SourcesBusy,
-    /// The nodes that could store a replica are at their limit of concurrent copies.
-    TargetsBusy,
-    /// The cluster is at its limit of concurrent copies.
-    ClusterBusy,
-    /// The missing replicas are already being made.
-    UnderWay,
-    /// The missing replicas are on nodes that are offline for maintenance.
-    Maintenance,
-    /// Only hosts that already have a replica could take one, and another host may return soon.
-    HostAwaited,
-    /// Only hosts that already have a replica could take one, and they need their free space for
-    /// uploads.
-    HostsTooFull,
-    /// The last replica of the chunk is damaged or missing.
-    LastCopyBad,
-    /// The missing replicas are on a host that seems to be rebooting.
-    HostAway,
-}
-
-impl WaitReason {
-    /// Returns true if the wait may last until a node recovers, joins or changes its mode.
-    #[must_use]
-    pub fn is_stuck(self) -> bool {
-        matches!(
-            self,
-            WaitReason::NoCopyLeft
-                | WaitReason::LastCopyBad
-                | WaitReason::NoSource
-                | WaitReason::NoTarget
-                | WaitReason::Maintenance
-                | WaitReason::HostAwaited
-                | WaitReason::HostsTooFull
-                | WaitReason::HostAway
-        )
-    }
-
-    /// Returns true if the wait ends as soon as a running copy finishes.
-    #[must_use]
-    pub fn is_busy(self) -> bool {
-        matches!(self, WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy)
-    }
-}
-
-impl fmt::Display for WaitReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            WaitReason::Listening => "the new leader is waiting for storage nodes to report",
-            WaitReason::UploadUnderWay => "the upload is still in progress",
-            WaitReason::LeftToPrimary => "the primary may still be making the copy",
-            WaitReason::NoCopyLeft => "no live copy is left",
-            WaitReason::LastCopyBad => "the last copy is damaged or missing",
-            WaitReason::NoSource => "the nodes with a live copy are not responding",
-            WaitReason::NoTarget => "no other node can take a copy",
-            WaitReason::SourcesBusy => "the nodes with a live copy are at their limit",
-            WaitReason::TargetsBusy => "the nodes that could take a copy are at their limit",
-            WaitReason::ClusterBusy => "the cluster is at its limit of concurrent copies",
-            WaitReason::UnderWay => "copies are in progress",
-            WaitReason::Maintenance => "a node with a copy is in maintenance",
-            WaitReason::HostAway => "a host with a copy is expected back",
-            WaitReason::HostAwaited => {
-                "no other host can take a copy, and a second copy on the same host is deferred"
-            }
-            WaitReason::HostsTooFull => {
-                "no other host can take a copy, and the others are too full for second copies"
-            }
-        })
-    }
 }
 
 impl RepairPlan {

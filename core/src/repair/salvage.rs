@@ -1,18 +1,19 @@
 //! Plans the repair of chunks that only damaged replicas and shards can give. See ADR 0075.
 //!
 //! The metadata does not record which blocks are damaged, so only an attempt shows whether such a
-//! chunk is lost. A storage node makes it with a [`Salvage`](crate::erasure::Salvage). A failed
+//! chunk is lost. A storage node makes it with a [`Salvage`](crate::placement::erasure::Salvage). A failed
 //! attempt is repeated at once if the sources change, and otherwise after long pauses.
 //!
 //! Only data chunks are salvaged. Parity is rebuilt from them afterwards.
 
 use super::plan::Destination;
 use super::stripe_plan::RebuildJob;
-use super::{ChunkFacts, ClusterView, KnownNodes, OrderLeases, StripeFacts, WaitReason};
-use crate::checksum::crc32c;
-use crate::erasure::{DATA_SHARDS, Stripe};
-use crate::id::{ChunkId, NodeId};
+use super::{ChunkFacts, ClusterView, KnownNodes, OrderLeases, StripeFacts};
 use crate::limit::{BLOCK_BYTES, SALVAGE_PAUSE_MAX_MS, SALVAGE_PAUSE_MIN_MS, SALVAGES_TRACKED_MAX};
+use crate::model::WaitReason;
+use crate::placement::erasure::{DATA_SHARDS, Stripe};
+use crate::types::checksum::crc32c;
+use crate::types::id::{ChunkId, NodeId};
 use crate::wire::membership::{OrderTask, ShardSource, StripeSources};
 use crate::wire::metadata::Health;
 use crate::wire::{self, NodeAddress};

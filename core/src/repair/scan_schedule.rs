@@ -6,10 +6,10 @@
 //! delay others.
 
 use super::KnownNodes;
-use crate::id::NodeId;
 use crate::limit::SWEEP_PAUSE_MS;
+use crate::types::id::NodeId;
 use crate::wire::metadata::Health;
-use serde::{Deserialize, Serialize};
+use crate::wire::metadata::ScanCursor;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -43,10 +43,6 @@ pub enum RecordedNeed {
     /// Only some of a chunk's replicas are verified, or the chunk has surplus replicas.
     Checks,
 }
-
-/// A position in a scan: the last key that was read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScanCursor(pub Vec<u8>);
 
 /// The page of chunk groups that the leader reads next from the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]

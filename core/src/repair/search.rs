@@ -4,10 +4,11 @@
 //! only the new ones. A blob that cannot be handled now is *postponed*, and visited again after a
 //! pause. The ranges are stored with a [`PacedScan`], so the next leader resumes the search.
 
-use super::{GroupFacts, GroupId};
-use crate::id::{BlobNumber, GroupIndex};
-use crate::scan::{PacedScan, ScanKind, ScanPace, ScanRecord};
-use crate::time::WallTime;
+use super::GroupFacts;
+use crate::model::ScanKind;
+use crate::repair::scan::{PacedScan, ScanPace, ScanRecord};
+use crate::types::id::{BlobNumber, GroupId, GroupIndex};
+use crate::types::time::WallTime;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;

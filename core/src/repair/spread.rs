@@ -9,8 +9,8 @@
 
 use super::{ChunkFacts, KnownNodes};
 use crate::limit::{CENSUS_PAGE_GROUPS, SWEEP_PAUSE_MS};
-use crate::location::DomainKind;
-use crate::scan::ScanPace;
+use crate::placement::location::DomainKind;
+use crate::repair::scan::ScanPace;
 use std::time::Duration;
 
 /// The pace of the search for badly spread groups. It repeats, because repair may drop them.

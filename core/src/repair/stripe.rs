@@ -2,14 +2,14 @@
 
 use super::salvage::SalvageNeed;
 use super::{ChunkFacts, CopyFacts, GroupFacts, KnownNodes, NodeFacts};
-use crate::erasure::{
+use crate::limit::CHUNK_BYTES_MAX;
+use crate::placement::erasure::{
     Coding, CodingStage, GroupShape, Holder, LIKE_COPIES, Margin, SpreadLimit, Stripe,
     can_replace_stripe, margin,
 };
-use crate::id::{ChunkId, GroupIndex, NodeId};
-use crate::limit::CHUNK_BYTES_MAX;
-use crate::location::Domains;
-use crate::survival::Tolerance;
+use crate::placement::location::Domains;
+use crate::placement::survival::Tolerance;
+use crate::types::id::{ChunkId, GroupIndex, NodeId};
 use crate::wire::metadata::Health;
 use std::sync::Arc;
 

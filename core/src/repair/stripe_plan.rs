@@ -15,17 +15,18 @@ use super::stripe::{StripeFacts, in_service, least_limit, live, needs_six_hosts,
 use super::temporary_replica::leaves_space_for_uploads;
 use super::working_space::conversion_bytes;
 use super::{
-    ChunkFacts, ClusterView, CopyFacts, GroupFacts, NodeFacts, OrderLeases, RepairPlan, WaitReason,
+    ChunkFacts, ClusterView, CopyFacts, GroupFacts, NodeFacts, OrderLeases, RepairPlan,
     WaitingChunk,
 };
-use crate::erasure::{Coding, CodingStage, Holder, SHARDS, SpreadLimit, margin};
-use crate::id::NodeId;
 use crate::limit::{
     REPAIR_COPIES_MAX, TEMPORARY_FILL_PERCENT, TEMPORARY_FILL_PERCENT_MAX,
     TEMPORARY_REPLICA_DELAY_MS,
 };
-use crate::location::{DomainKind, Domains};
+use crate::model::WaitReason;
 use crate::placement;
+use crate::placement::erasure::{Coding, CodingStage, Holder, SHARDS, SpreadLimit, margin};
+use crate::placement::location::{DomainKind, Domains};
+use crate::types::id::NodeId;
 use crate::wire::NodeAddress;
 use crate::wire::membership::{CopyOrder, CopyReason, OrderTask, ShardSource, StripeSources};
 use crate::wire::metadata::Health;

@@ -11,9 +11,10 @@
 
 use super::fill::Fill;
 use super::lease::NodeWorkload;
-use super::{ChunkFacts, KnownNodes, NodeFacts, WaitReason};
+use super::{ChunkFacts, KnownNodes, NodeFacts};
 use crate::limit::{CHUNK_BYTES_DEFAULT, TEMPORARY_REPLICA_DELAY_MS};
-use crate::location::{DomainKind, Domains, is_temporary_replica};
+use crate::model::WaitReason;
+use crate::placement::location::{DomainKind, Domains, is_temporary_replica};
 use crate::settings::write_quorum;
 use std::time::Duration;
 

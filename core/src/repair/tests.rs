@@ -14,8 +14,11 @@ mod spread;
 mod temporary_replica;
 
 use super::*;
-use crate::id::{BlobId, ChunkIndex};
+use crate::model::{BalanceLeft, BalanceState, WaitReason};
+use crate::types::id::{BlobId, ChunkIndex};
 use crate::wire::membership::{CopyOrder, OrderMark, OrderOutcome, OrderTask, Receipt};
+use crate::wire::metadata::{NodeVerdict, ScanCursor};
+use std::time::Duration;
 
 /// The current time in most tests.
 const HOUR: Duration = Duration::from_secs(3600);

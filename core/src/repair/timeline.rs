@@ -1,8 +1,8 @@
 //! Translates Raft log indexes into parity epochs, to find out which parity a backup contains.
 
-use crate::erasure::parity_epoch;
-use crate::id::Epoch;
-use crate::time::ClusterTime;
+use crate::placement::erasure::parity_epoch;
+use crate::types::id::Epoch;
+use crate::types::time::ClusterTime;
 
 /// Maximum number of checkpoints. Beyond it, they are thinned out evenly.
 const CHECKPOINTS_MAX: usize = 256;

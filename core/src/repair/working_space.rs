@@ -5,10 +5,11 @@
 //! many conversions begin as can finish together.
 
 use super::stripe::{StripeFacts, in_service, least_limit, staying};
-use super::{GroupFacts, GroupId, KnownNodes, NodeFacts};
-use crate::capacity;
-use crate::erasure::{DATA_SHARDS, GroupShape, Holder, PARITY_SHARDS, SHARDS};
+use super::{GroupFacts, KnownNodes, NodeFacts};
 use crate::limit::CONVERSION_BYTES_PER_DISK_MAX;
+use crate::placement::capacity;
+use crate::placement::erasure::{DATA_SHARDS, GroupShape, Holder, PARITY_SHARDS, SHARDS};
+use crate::types::id::GroupId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use super::{ClusterSettings, InvalidSettings};
 use crate::format::FormatLevel;
 use crate::limit::REPLICATION_MAX;
-use crate::unit::{ByteCount, Milliseconds};
+use crate::types::unit::{ByteCount, Milliseconds};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use strum::IntoStaticStr;

@@ -1,7 +1,7 @@
 //! Parsing and validating cluster settings, individually and in combination.
 
 use super::*;
-use crate::unit::Milliseconds;
+use crate::types::unit::Milliseconds;
 
 fn change(text: &str) -> SettingChange {
     text.parse().unwrap()

@@ -15,9 +15,9 @@
 //! can distinguish a slow node from a dead one.
 
 use super::metadata::GroupPlacement;
-use crate::checksum::{ChunkSums, Digest};
-use crate::id::{BlobId, ChunkId, ChunkIndex, Epoch, NodeId};
-use crate::token::{CopyProof, Token};
+use crate::model::token::{CopyProof, Token};
+use crate::types::checksum::{ChunkSums, Digest};
+use crate::types::id::{BlobId, ChunkId, ChunkIndex, Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// Writes a chunk to its primary, the storage node that forwards the chunk to the other nodes.

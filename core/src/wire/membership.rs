@@ -6,24 +6,23 @@
 pub use crate::model::replica::*;
 
 use super::NodeAddress;
-use super::metadata::StorageLoad;
-use crate::checksum::Digest;
-use crate::erasure::Stripe;
 use crate::format::FormatLevel;
-use crate::id::GroupIndex;
-use crate::id::{
-    BlobId, BlobNumber, BootId, ChunkId, ClusterId, ClusterIdentity, Epoch, Incarnation, NodeId,
-    StoreId,
-};
-use crate::location::Location;
 use crate::model::Revoked;
+use crate::model::token::{CopyProof, SignedPosition, StoreKey, Token};
+use crate::placement::capacity::StorageLoad;
+use crate::placement::erasure::Stripe;
+use crate::placement::location::Location;
 use crate::settings::ClusterSettings;
-use crate::slowness::SlowPeer;
-use crate::time::ClusterTime;
-use crate::token::{CopyProof, SignedPosition, StoreKey, Token};
+use crate::types::checksum::Digest;
+use crate::types::id::{
+    BlobId, BlobNumber, BootId, ChunkId, ClusterId, ClusterIdentity, Epoch, GroupIndex,
+    Incarnation, NodeId, StoreId,
+};
+use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// Registers a newly started storage node with the leader.
 ///
@@ -233,7 +232,7 @@ impl SignedRevocations {
     /// signature can pass for the other.
     #[must_use]
     pub fn message(cluster: ClusterId, entries: &[Revoked]) -> Vec<u8> {
-        crate::encoding::encode_after(b"dfs revocations\0", &(cluster, entries))
+        crate::format::encoding::encode_after(b"dfs revocations\0", &(cluster, entries))
     }
 }
 
@@ -454,5 +453,34 @@ impl From<Receipt> for Report {
     /// Wraps a receipt that needs no proof from another node.
     fn from(receipt: Receipt) -> Report {
         Report::Receipt { receipt, proof: CopyProof::default() }
+    }
+}
+
+/// The report of one storage node that another one is slow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlowPeer {
+    /// The id of the slow node.
+    pub node: NodeId,
+    /// The latencies of the slow node.
+    pub times: PeerTimes,
+    /// The usual latencies for comparison: the medians of all nodes that the reporting node has
+    /// measured.
+    pub usual: PeerTimes,
+}
+
+/// Average latencies of one storage node, as measured by another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerTimes {
+    /// Time from sending a chunk's last byte until the peer confirms that it is durable, in
+    /// milliseconds.
+    pub copy_ms: u32,
+    /// Network round-trip time in milliseconds.
+    pub round_trip_ms: u32,
+}
+
+impl PeerTimes {
+    pub(crate) fn new(copy: Duration, round_trip: Duration) -> PeerTimes {
+        let milliseconds = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+        PeerTimes { copy_ms: milliseconds(copy), round_trip_ms: milliseconds(round_trip) }
     }
 }

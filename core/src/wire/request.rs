@@ -13,9 +13,9 @@ use super::Service;
 use super::chunk::*;
 use super::membership::*;
 use super::metadata::*;
-use crate::id::{HolderId, InodeId, KeyId, NodeId, Role, SessionId};
 use crate::settings::ClusterSettings;
-use crate::time::ClusterTime;
+use crate::types::id::{HolderId, InodeId, KeyId, NodeId, Role, SessionId};
+use crate::types::time::ClusterTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
@@ -302,7 +302,7 @@ pub struct RequestRow {
 pub enum Requirement {
     /// One of the roles in [`RequestRow::roles`] is enough.
     Role,
-    /// A [token](crate::token) issued by the metadata leader.
+    /// A [token](crate::model::token) issued by the metadata leader.
     Token,
     /// Any user can send the request, because it does not affect other users.
     User,
@@ -398,7 +398,7 @@ macro_rules! requests {
             rows: &[$($crate::wire::RequestRow {
                 method: $method,
                 name: stringify!($name),
-                roles: &[$($crate::id::Role::$role),+],
+                roles: &[$($crate::types::id::Role::$role),+],
                 requirement: $crate::wire::Requirement::$requirement,
             }),+],
         };

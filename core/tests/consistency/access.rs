@@ -2,7 +2,7 @@
 
 use super::tables::StateTables;
 use super::{compare_keys, compare_rows, forbid};
-use dfs_core::encoding;
+use dfs_core::format::encoding;
 use dfs_core::limit::SMALL_RESULT_BYTES_MAX;
 use dfs_core::meta::inspect::Resource;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,8 +6,8 @@
 
 use super::tables::StateTables;
 use super::{compare, forbid};
-use dfs_core::id::InodeId;
 use dfs_core::meta::inspect::InodePlace;
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{Lock, LockMode};
 use std::collections::BTreeSet;
 

@@ -2,13 +2,13 @@
 
 use super::forbid;
 use super::tables::{StateTables, StoredVersion};
-use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex};
 use dfs_core::limit::RANGE_BYTES;
 use dfs_core::meta::inspect::{
     BlobRecord, BlobShare, BlobState, ExtentRecord, ExtentTotals, FreedBlob, OpenBlob, TrashItem,
     VersionLayout,
 };
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::id::{BlobNumber, ChunkIndex, GroupIndex};
+use dfs_core::types::unit::ChunkSize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks each version, and that every extent row and blob use belongs to a version.

@@ -7,17 +7,17 @@
 
 use super::tables::StateTables;
 use super::{access, compare, compare_keys, forbid, snapshots, trash_space};
-use dfs_core::erasure::CodingStage;
-use dfs_core::id::{GroupIndex, InodeId};
 use dfs_core::limit::RESERVED_INODES;
-use dfs_core::location::Domains;
 use dfs_core::meta::inspect::{
     BlobState, EntryTarget, FREED_QUEUE, GroupRecord, RECEIPT_QUEUE, REQUEST_QUEUE, Retention,
     TrashItem,
 };
-use dfs_core::name::NameBytes;
-use dfs_core::quorum::Topology;
+use dfs_core::placement::erasure::CodingStage;
+use dfs_core::placement::location::Domains;
+use dfs_core::placement::quorum::Topology;
 use dfs_core::repair::RecordedNeed;
+use dfs_core::types::id::{GroupIndex, InodeId};
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::NodeMode;
 use std::collections::BTreeSet;
 

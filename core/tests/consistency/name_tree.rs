@@ -13,10 +13,10 @@
 
 use super::content;
 use super::tables::StateTables;
-use dfs_core::id::InodeId;
 use dfs_core::limit::{DEPTH_MAX, NAME_BYTES_MAX};
 use dfs_core::meta::inspect::{DirectoryState, EntryTarget, InodePlace, InodeRecord, TrashItem};
-use dfs_core::name::NameBytes;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::NameBytes;
 use std::collections::BTreeMap;
 
 /// Checks the names, the inodes and their contents.

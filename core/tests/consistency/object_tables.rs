@@ -1,9 +1,9 @@
 //! The tables of buckets, exactly as they are stored.
 
 use super::tables::set_row;
-use dfs_core::id::{CommitNumber, InodeId};
 use dfs_core::meta::inspect::{KeptVersion, MultipartRecord, StateRecord};
-use dfs_core::name::NameBytes;
+use dfs_core::types::id::{CommitNumber, InodeId};
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{BucketInfo, MultipartId, PartInfo, ReferenceRole, Versioning};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

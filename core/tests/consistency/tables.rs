@@ -3,27 +3,25 @@
 //! This module only decodes rows and joins related ones. It checks nothing.
 
 use super::object_tables::ObjectTables;
-use dfs_core::id::{
-    BlobNumber, CommitNumber, DelegationId, GroupIndex, InodeId, NodeId, RequestId, SessionId,
-    UploadNonce,
-};
 use dfs_core::meta::inspect::{
-    BlobRecord, BlobShare, BlobState, ChangeId, ChangeRecord, Charges, Counters, EntryTarget,
-    ExtentRecord, FileClaims, FreedBlob, GroupRecord, InodeBody, InodePlace, InodeRecord,
-    InodeReservation, OldVersion, QueueBounds, ReceiptRecord, RequestRecord, Resource, Retention,
+    BlobRecord, BlobShare, BlobState, ChangeId, ChangeRecord, Charges, Counters, DirectoryGrants,
+    EntryTarget, ExpiredSession, ExtentRecord, FileClaims, FreedBlob, GroupRecord, IndexedGrant,
+    InodeBody, InodePlace, InodeRecord, InodeReservation, Marks, OldVersion, Overdraft, PastKey,
+    PastNumbers, PastRow, QueueBounds, RequestRecord, Resource, Retention, RootRecord,
     SessionRecord, StateRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, VersionId,
     VersionLayout, VersionRecord, record,
 };
-use dfs_core::meta::inspect::{
-    DirectoryGrants, ExpiredSession, IndexedGrant, Marks, Overdraft, PastKey, PastNumbers, PastRow,
-    RootRecord,
-};
 use dfs_core::meta::{DelegationRecord, NodeRecord, StateError};
-use dfs_core::name::NameBytes;
-use dfs_core::quorum::Redundancy;
-use dfs_core::range::FileSpan;
+use dfs_core::model::ReceiptRecord;
+use dfs_core::placement::quorum::Redundancy;
 use dfs_core::repair::RecordedNeed;
-use dfs_core::time::ClusterTime;
+use dfs_core::types::id::{
+    BlobNumber, CommitNumber, DelegationId, GroupIndex, InodeId, NodeId, RequestId, SessionId,
+    UploadNonce,
+};
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::metadata::{Principal, Quota, Rights};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,12 +6,12 @@
 
 use super::tables::StateTables;
 use super::{compare_keys, compare_rows, forbid};
-use dfs_core::id::InodeId;
 use dfs_core::limit::{CHUNKS_PER_GROUP, DEPTH_MAX};
 use dfs_core::meta::inspect::{
     Amount, BlobState, Charges, InodePlace, InodeRecord, KeptItem, MarkedDirectories, Retention,
     TrashItem, TrashKey, TreeUsage, UploadCharge,
 };
+use dfs_core::types::id::InodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Compares the stored usage tables with a recount. Returns the number of compared rows.

@@ -86,7 +86,7 @@ impl DamagedRecords {
 mod tests {
     use super::*;
     use crate::chunk_store::conformance::chunk;
-    use dfs_core::id::Epoch;
+    use dfs_core::types::id::Epoch;
 
     /// Adding damaged records while their reports are being sent loses no report and does not
     /// deadlock.

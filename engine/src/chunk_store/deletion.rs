@@ -14,7 +14,7 @@ use super::record::{Position, RecordKey};
 use super::records::StoredRecords;
 use super::write_claims::{BlockedBlob, WriteClaim};
 use derive_more::AddAssign;
-use dfs_core::id::BlobId;
+use dfs_core::types::id::BlobId;
 use std::collections::BTreeSet;
 use std::io;
 

@@ -19,9 +19,9 @@
 
 use super::record::{Owner, PAGE_BYTES, array_at, u32_at, u64_at, u128_at};
 use crate::disk::{Disk, try_read, unreadable};
-use dfs_core::checksum::crc32c;
-use dfs_core::id::{ClusterId, ClusterIdentity, History, StoreId};
-use dfs_core::token::StoreKey;
+use dfs_core::model::token::StoreKey;
+use dfs_core::types::checksum::crc32c;
+use dfs_core::types::id::{ClusterId, ClusterIdentity, History, StoreId};
 use std::io;
 
 const PATH: &str = "STORE";

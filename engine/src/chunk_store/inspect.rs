@@ -14,8 +14,8 @@ use super::record::{Header, Trailer};
 use super::scan::{Condition, ExaminedItem, Scan};
 use super::segment::{DIRECTORY, Segments};
 use crate::disk::{Disk, DiskFile};
-use dfs_core::checksum::{ChunkHasher, ChunkSums, Digest};
-use dfs_core::id::ClusterIdentity;
+use dfs_core::types::checksum::{ChunkHasher, ChunkSums, Digest};
+use dfs_core::types::id::ClusterIdentity;
 use std::collections::BTreeMap;
 use std::io;
 

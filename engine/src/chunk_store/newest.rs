@@ -57,8 +57,8 @@ mod tests {
     use super::*;
     use crate::chunk_store::conformance::chunk;
     use crate::chunk_store::record::{Layout, Position};
-    use dfs_core::checksum::Digest;
-    use dfs_core::id::Epoch;
+    use dfs_core::types::checksum::Digest;
+    use dfs_core::types::id::Epoch;
 
     /// An evicted record is a cache miss (`None`), and never reported as absent (`Some(None)`).
     #[test]

@@ -37,9 +37,9 @@
 //!
 //! This module does no IO. Its decoders accept arbitrary bytes.
 
-use dfs_core::checksum::{ChunkSums, Digest, block_count, crc32c};
-use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, StoreId};
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX};
+use dfs_core::types::checksum::{ChunkSums, Digest, block_count, crc32c};
+use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, StoreId};
 use std::fmt;
 
 /// Every record begins and ends at a multiple of this many bytes.

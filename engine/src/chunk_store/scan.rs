@@ -11,8 +11,8 @@ use super::record::{
     Trailer, ZERO_PAGE,
 };
 use crate::disk::{DiskFile, try_read, unreadable};
-use dfs_core::checksum::{Digest, crc32c};
 use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::types::checksum::{Digest, crc32c};
 use std::io;
 use std::ops::Range;
 

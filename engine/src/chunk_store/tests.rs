@@ -17,7 +17,7 @@ use crate::disk::Disk;
 use crate::disk::directory::DirectoryDisk;
 use crate::key_value::KeyValueStores;
 use crate::key_value::fjall::FjallStores;
-use dfs_core::id::Epoch;
+use dfs_core::types::id::Epoch;
 use dfs_transport::world::World;
 use futures_util::FutureExt;
 use machine::Machine;

@@ -5,7 +5,7 @@
 //! The checkpoint of the index stays before the first region that is being written.
 
 use super::record::{Position, RecordKey};
-use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch};
+use dfs_core::types::id::{BlobId, ChunkId, ChunkIndex, Epoch};
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -15,7 +15,7 @@ use super::tail::Tail;
 use super::write_claims::WriteClaim;
 use super::{BeginWrite, StoreError, WritePurpose};
 use bytes::Bytes;
-use dfs_core::checksum::{BATCH_BYTES_MAX, ChunkSums, batch_bytes};
+use dfs_core::types::checksum::{BATCH_BYTES_MAX, ChunkSums, batch_bytes};
 use dfs_transport::lock::MutexGuard;
 use std::io::IoSlice;
 use std::sync::Arc;

@@ -11,7 +11,7 @@
 use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
 use super::kind::DiskKind;
 use super::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing, is_unreadable, read_full};
-use dfs_core::checksum::Digest;
+use dfs_core::types::checksum::Digest;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, Mode, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 use std::fs::{DirBuilder, File, OpenOptions};

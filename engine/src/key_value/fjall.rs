@@ -23,7 +23,7 @@ use ::fjall::config::PartitioningPolicy;
 use ::fjall::{
     AnyTree, Database, Guard, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot,
 };
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::fs;

@@ -3,7 +3,7 @@
 use super::participation::Participation;
 use super::types::MemberId;
 use super::wire::Introduction;
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -7,7 +7,7 @@
 //! have made so far, and remembers its value after every [`CHECKPOINT_ENTRIES`] entries. The nodes
 //! compare these values when they introduce themselves to each other.
 
-use dfs_core::id::{NodeId, NodeName};
+use dfs_core::types::id::{NodeId, NodeName};
 use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 

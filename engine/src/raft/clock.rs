@@ -6,8 +6,8 @@
 //! the time between two leaders does not count. Cluster time never goes back, because the state
 //! keeps the highest time that was applied.
 
-use dfs_core::position::LeadershipId;
-use dfs_core::time::ClusterTime;
+use dfs_core::types::position::LeadershipId;
+use dfs_core::types::time::ClusterTime;
 use dfs_transport::lock::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;

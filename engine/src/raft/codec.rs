@@ -9,7 +9,7 @@ use super::types::{
     LogEntry, LogId, Member, MemberId, Membership, Payload, StoredMembership, Vote, log_id,
 };
 use crate::key_value::Pairs;
-use dfs_core::encoding;
+use dfs_core::format::encoding;
 use dfs_core::meta::Entry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};

@@ -13,7 +13,7 @@ use super::codec::LogIdForm;
 use super::own_member::OwnMember;
 use super::participation::Participation;
 use super::state_machine::StateMachine;
-use dfs_core::backoff::jitter;
+use dfs_core::limit::backoff::jitter;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Entropy;
 use openraft::ServerState;

@@ -25,18 +25,17 @@ use super::state::{LogProgress, MemberProgress, RaftState};
 use super::waiting::{AwaitedHolders, RequestContext, WaitPolicy};
 use super::writer::LogWriter;
 use super::{MetadataSpace, RaftFailure, StateView, backup};
-use dfs_core::id::{ClusterId, NodeId, NodeName};
 use dfs_core::meta::{
     Caller, HistoryProgress, LogCommand, MetadataError, MountOrigin, StateReader, StorageNodes,
 };
-use dfs_core::position::{LeadershipId, LogPosition};
-use dfs_core::refusal::Refusal;
-use dfs_core::scan::ScanStatus;
+use dfs_core::model::ScanStatus;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::ClusterTime;
-use dfs_core::token::TokenSecret;
+use dfs_core::types::id::{ClusterId, NodeId, NodeName};
+use dfs_core::types::position::{LeaderTime, LeadershipId, LogPosition};
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::metadata::LeaderTime;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition, Leadership, MemberFault};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::InboundRequest;

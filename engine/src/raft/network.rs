@@ -16,7 +16,7 @@ use super::types::{LogId, Member, MemberId, TypeConfig, Vote};
 use super::wire::{
     Append, AskPreVote, AskVote, InstallSnapshot, StreamAppends, TransferLeadership,
 };
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use dfs_core::wire::Request;
 use dfs_transport::exchange::{CallError, Exchange};
 use dfs_transport::lock::Mutex;

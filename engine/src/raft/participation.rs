@@ -144,7 +144,7 @@ pub(super) fn yields_to(own: &Introduction, other: &Introduction) -> bool {
 mod tests {
     use super::super::types::MemberId;
     use super::*;
-    use dfs_core::id::NodeId;
+    use dfs_core::types::id::NodeId;
 
     fn id(term: u64, index: u64) -> LogIdForm {
         LogIdForm { term, index }

@@ -4,7 +4,7 @@
 
 use super::StateView;
 use dfs_core::meta::{MetadataError, StateReader};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use futures_util::future::BoxFuture;
 use std::any::Any;
 

@@ -1,5 +1,5 @@
-//! Ties the table of [read leases](dfs_core::read_lease) to one term of this leader, together with
-//! that of [delegations](dfs_core::delegation).
+//! Ties the table of [read leases](dfs_core::lease::read_lease) to one term of this leader, together with
+//! that of [delegations](dfs_core::lease::delegation).
 //!
 //! The table is opened once the leader has applied the entries of all earlier leaders. It is closed
 //! when the node stops leading, and before the state shows an entry of a later term or a snapshot.
@@ -21,8 +21,8 @@ pub use clock::LEASE_TICK;
 pub(super) use term::{ChangedDelegations, ReplyBarrier};
 pub use term::{LeaseStatistics, TermLeases, WaitTotals};
 
-use dfs_core::id::{DelegationId, HolderId};
 use dfs_core::meta::DelegationRecord;
+use dfs_core::types::id::{DelegationId, HolderId};
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

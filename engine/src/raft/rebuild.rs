@@ -12,7 +12,7 @@ use super::member_view::CHECK_INTERVAL;
 use super::participation::Participation;
 use super::serve::IncomingFile;
 use super::wire::FetchSnapshot;
-use dfs_core::id::{NodeId, Role};
+use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::DescribeNode;
 use dfs_transport::peers::{ConnectionClass, Destination};

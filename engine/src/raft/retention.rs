@@ -9,7 +9,7 @@
 use super::local_member::LocalMember;
 use super::log_store::LogStore;
 use super::state_machine::StateMachine;
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use dfs_transport::lock::Mutex;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::BTreeMap;

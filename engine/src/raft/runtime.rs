@@ -3,7 +3,7 @@
 //!
 //! openraft is created inside [`Scope::enter`], and every task that it spawns inherits the scope.
 
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_transport::world::{Killed, Scope, Task};
 use openraft::AsyncRuntime;
 use openraft::impls::TokioRuntime;

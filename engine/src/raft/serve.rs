@@ -18,8 +18,8 @@ use super::wire::{
     Append, AppendAnswer, AskLowSpace, AskPreVote, AskVote, FetchSnapshot, InstallSnapshot,
     Introduce, ShowTerm, SnapshotAnswer, StreamAppends, TransferLeadership, VoteAnswer,
 };
-use dfs_core::id::{NodeId, Role};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire::Request;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, Exchange, ReceiveHalf};

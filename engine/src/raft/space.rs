@@ -8,7 +8,7 @@
 
 use super::DIRECTORY;
 use super::state_machine::StateMachine;
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeSet;
 use std::io;

@@ -49,13 +49,14 @@ use crate::disk::Disk;
 use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores};
 use builder::SnapshotBuilder;
 use dfs_core::format::FormatLevel;
-use dfs_core::id::ClusterIdentity;
-use dfs_core::meta::{self, HistoryProgress, Outcome, StateError, StateOverlay, StorageNodes};
-use dfs_core::read_lease::AppliedChange;
-use dfs_core::refusal::Refusal;
-use dfs_core::scan::ScanStatus;
+use dfs_core::meta::{
+    self, AppliedChange, HistoryProgress, Outcome, StateError, StateOverlay, StorageNodes,
+};
+use dfs_core::model::ScanStatus;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::ClusterTime;
+use dfs_core::types::id::ClusterIdentity;
+use dfs_core::types::time::ClusterTime;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Scope, Worker};
 use futures_util::{Stream, TryStreamExt};

@@ -3,9 +3,10 @@
 use super::inspect;
 use super::state_machine::StateStore;
 use crate::key_value::{KeyValueError, KeyValueView};
-use dfs_core::id::InodeId;
-use dfs_core::meta::{Pairs, ReadScope, StateError, StateReader, StorageNodes, TrackedView};
-use dfs_core::read_lease::Footprint;
+use dfs_core::meta::{
+    Footprint, Pairs, ReadScope, StateError, StateReader, StorageNodes, TrackedView,
+};
+use dfs_core::types::id::InodeId;
 use dfs_transport::lock::Mutex;
 use std::io;
 use std::ops::Bound;

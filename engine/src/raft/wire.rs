@@ -9,9 +9,9 @@ use super::codec::{CodecError, EntryForm, LogIdForm, VoteForm};
 use super::participation::{LogExtent, Participation};
 use super::types::{LogId, MemberId, TypeConfig, Vote};
 use dfs_core::format::FormatLevel;
-use dfs_core::id::{ClusterIdentity, NodeId};
 use dfs_core::meta::Entry;
-use dfs_core::position::LogPosition;
+use dfs_core::types::id::{ClusterIdentity, NodeId};
+use dfs_core::types::position::LogPosition;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
     VoteRequest, VoteResponse,

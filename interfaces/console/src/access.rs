@@ -12,7 +12,7 @@
 
 use axum::http::header::{COOKIE, HOST};
 use axum::http::{HeaderMap, Method, Uri};
-use dfs_core::checksum::Digest;
+use dfs_core::types::checksum::Digest;
 use dfs_transport::world::Entropy;
 use tokio::sync::watch;
 

@@ -3,10 +3,9 @@
 
 use dfs_client::report::words::chunk_range;
 use dfs_client::{Client, ClientError, FileInfo};
-use dfs_core::id::{BlobNumber, ChunkIndex, NodeId};
 use dfs_core::limit::{CHUNKS_PER_GROUP, LOCATE_PAGE_MAX};
-use dfs_core::repair::ChunkExplanation;
-use dfs_core::wire::metadata::{Extent, GroupLocations};
+use dfs_core::types::id::{BlobNumber, ChunkIndex, NodeId};
+use dfs_core::wire::metadata::{ChunkExplanation, Extent, GroupLocations};
 use std::ops::Range;
 
 /// Maximum number of chunks that a file's page shows at a time.
@@ -143,7 +142,7 @@ fn chunks_of(extent: &Extent, groups: &[GroupLocations]) -> Vec<MappedChunk> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::unit::ChunkSize;
+    use dfs_core::types::unit::ChunkSize;
 
     const CHUNK: u64 = 4 << 20;
 

@@ -1,7 +1,7 @@
 //! Estimates when the cluster will be full, from its growth while the dashboard runs.
 
 use crate::history::age;
-use dfs_core::time::WallTime;
+use dfs_core::types::time::WallTime;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The throughput and latency of the cluster in the last minutes.
 
-use dfs_core::time::WallTime;
-use dfs_core::traffic::{TrafficRates, TrafficSample};
+use dfs_core::types::time::WallTime;
+use dfs_core::types::traffic::{TrafficRates, TrafficSample};
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ use super::usage_map::UsageMap;
 use dfs_client::{
     Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, NodeReport, WallTime, World,
 };
-use dfs_core::id::{NodeName, Role};
+use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::{
     DeletedPage, EntryPage, Health, ListDeleted, ListLevel, RootInfo, SnapshotInfo,
 };

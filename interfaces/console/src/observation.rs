@@ -3,8 +3,8 @@
 use super::history::TrafficHistory;
 use dfs_client::diagnosis::Diagnosis;
 use dfs_client::{ClusterNodes, NodeReport};
-use dfs_core::id::NodeId;
-use dfs_core::time::WallTime;
+use dfs_core::types::id::NodeId;
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{
     ClusterSummary, DegradedFiles, Event, MetadataNodeInfo, StorageNodeInfo,
 };

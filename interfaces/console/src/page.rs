@@ -27,7 +27,7 @@ use super::lookup::{Lookup, PageData};
 use super::observation::Observation;
 use super::route::Route;
 use command::capitalised;
-use dfs_core::time::WallTime;
+use dfs_core::types::time::WallTime;
 use element::{banner, empty, rounded, time_of_day};
 use maud::{DOCTYPE, Markup, html};
 use std::time::Duration;

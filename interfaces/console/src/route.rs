@@ -5,8 +5,8 @@
 
 use axum::extract::Query;
 use axum::http::Uri;
-use dfs_core::id::{NodeName, Role};
-use dfs_core::name::{FileName, NameBytes};
+use dfs_core::types::id::{NodeName, Role};
+use dfs_core::types::name::{FileName, NameBytes};
 use serde::Deserialize;
 use std::fmt::{self, Write};
 

@@ -40,8 +40,8 @@ const FORWARDED_OPTIONS: [&str; 9] = [
 /// The errors of a bind mount whose `subPath` was removed or replaced.
 const SUB_PATH_GONE: [io::ErrorKind; 2] = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory];
 /// The mount options that make no difference.
-const IGNORED_OPTIONS: [&str; 8] =
-    ["defaults", "rw", "noatime", "nodiratime", "relatime", "nodev", "nosuid", "local_excl"];
+const IGNORED_OPTIONS: [&str; 7] =
+    ["defaults", "rw", "noatime", "nodiratime", "relatime", "nodev", "nosuid"];
 
 /// How a volume is to be mounted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

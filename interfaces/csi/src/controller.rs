@@ -22,7 +22,7 @@ use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ErrorKind, FileName, SnapshotError};
 use dfs_core::model::IfNotEmpty;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     ListEntry, SNAPSHOTS_DIRECTORY, SnapshotAction, SnapshotInfo, SnapshotRefusal,
 };

@@ -359,7 +359,7 @@ pub async fn call<M: Method>(socket: &Path, request: &M) -> Result<M::Response, 
 mod tests {
     use super::*;
     use crate::message::{NodeUnstageVolume, Probe};
-    use dfs_core::task::TaskName;
+    use dfs_core::types::task::TaskName;
     use dfs_transport::world::World;
 
     #[tokio::test]

@@ -78,7 +78,7 @@ pub(crate) async fn set_attribute(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::ClusterId;
+    use dfs_core::types::id::ClusterId;
 
     const AT_FIRST_SITE: Origin = Origin { cluster: ClusterId(1), inode: InodeId(10) };
     const AT_SECOND_SITE: Origin = Origin { cluster: ClusterId(2), inode: InodeId(20) };

@@ -8,7 +8,7 @@ use crate::grpc::{Code, Status};
 use crate::label;
 use crate::volume_id::VolumeId;
 use dfs_client::{Client, ClientError, ErrorKind, FileName, InodeId};
-use dfs_core::id::ClusterId;
+use dfs_core::types::id::ClusterId;
 
 /// Returns the name of a site's attribute. Each has its own, so that writers cannot conflict.
 fn attribute_name(site: ClusterId) -> String {

@@ -17,8 +17,8 @@ use crate::grpc::Server;
 use crate::mounter::{Mounter, StagedVolume};
 use crate::secret::Secret;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::backoff::Backoff;
-use dfs_core::task::TaskName;
+use dfs_core::limit::backoff::Backoff;
+use dfs_core::types::task::TaskName;
 use dfs_supervision::supervisor::{
     Child, DynamicChildren, Intensity, Strategy, Supervisor, Tree, TreeStatus,
 };

@@ -9,8 +9,8 @@
 use crate::grpc::{Code, Status, required};
 use crate::{label, site};
 use dfs_client::{Client, ClientError, FileName, InodeId};
-use dfs_core::checksum::Digest;
-use dfs_core::id::ClusterId;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::ClusterId;
 use dfs_core::wire::metadata::{DirectoryInfo, KEPT_ROOTS_DIRECTORY, ListEntry, SnapshotInfo};
 use std::fmt;
 

@@ -9,11 +9,10 @@
 
 use crate::overload::slow_down;
 use dfs_client::ClientError;
-use dfs_core::health::GatewayLimit;
-use dfs_core::name::InvalidName;
-use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::BucketRefusal;
-use dfs_core::wire::metadata::SnapshotRefusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::name::InvalidName;
+use dfs_core::wire::metadata::{BucketRefusal, SnapshotRefusal};
+use dfs_core::wire::problem::GatewayLimit;
 use http::StatusCode;
 use s3s::{S3Error, S3ErrorCode, s3_error};
 use std::fmt::Display;

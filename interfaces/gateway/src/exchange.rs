@@ -13,8 +13,8 @@ use crate::limit::{
 use crate::operation::Operations;
 use crate::overload::slow_down;
 use crate::server::{RunningRequest, Server};
-use dfs_core::health::GatewayLimit;
 use dfs_core::wire::metadata::CorsRule;
+use dfs_core::wire::problem::GatewayLimit;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;

@@ -13,7 +13,7 @@ use crate::overload::OverloadMonitor;
 use crate::pool::{Pool, UserShares};
 use crate::throttle::UnsignedThrottle;
 use dfs_client::{ClientSettings, LeaderShare};
-use dfs_core::health::GatewayLimit;
+use dfs_core::wire::problem::GatewayLimit;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore};

@@ -37,7 +37,7 @@ use crate::api::PRESIGNED_HEADERS;
 use crate::body::sha256_mismatch;
 use crate::limit::{CLOCK_SKEW_SECONDS_MAX, PRESIGNED_SECONDS_MAX};
 use crate::{checksum, error};
-use dfs_core::time::WallTime;
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::ChecksumAlgorithm;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};

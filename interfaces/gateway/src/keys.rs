@@ -10,8 +10,8 @@ use crate::limit::{
 };
 use crate::overload::slow_down;
 use dfs_client::Client;
-use dfs_core::health::GatewayLimit;
 use dfs_core::wire::metadata::{AccessKey, AccessKeyId};
+use dfs_core::wire::problem::GatewayLimit;
 use prometheus_client::metrics::counter::Counter;
 use quick_cache::sync::Cache;
 use s3s::{S3ErrorCode, S3Result};

@@ -7,8 +7,8 @@ use crate::limit::{TRANSFER_CHUNKS_MAX, UNRESERVED_BYTES_MAX};
 use crate::pool::{Pool, PoolPermit};
 use bytes::Bytes;
 use dfs_client::{DownloadRequest, StageRequest, TransferMemory};
-use dfs_core::health::GatewayLimit;
 use dfs_core::wire::metadata::UploadTarget;
+use dfs_core::wire::problem::GatewayLimit;
 use s3s::S3Result;
 use std::sync::Arc;
 
@@ -132,7 +132,7 @@ impl TransferPermit {
 
     /// Returns the options of an upload that stays within this memory.
     ///
-    /// Its chunks have at most the default [`ChunkSize`](dfs_core::unit::ChunkSize).
+    /// Its chunks have at most the default [`ChunkSize`](dfs_core::types::unit::ChunkSize).
     pub(crate) fn stage_request(&self, target: UploadTarget) -> StageRequest<'static> {
         StageRequest { memory: self.memory(), ..StageRequest::new(target) }
     }

@@ -1,9 +1,10 @@
 //! Refuses requests with `SlowDown`, and reports lasting refusals to the leader for `status`.
 
 use dfs_client::Client;
-use dfs_core::health::{GatewayLimit, RecentRefusals};
+use dfs_core::health::RecentRefusals;
 use dfs_core::limit::HOST_REPORT_INTERVAL_MS;
 use dfs_core::wire::metadata::ReportOverload;
+use dfs_core::wire::problem::GatewayLimit;
 use dfs_transport::lock::Mutex;
 use s3s::{S3Error, s3_error};
 use std::convert::Infallible;

@@ -5,7 +5,7 @@
 
 use crate::limit::PERMIT_WAIT;
 use crate::overload::slow_down;
-use dfs_core::health::GatewayLimit;
+use dfs_core::wire::problem::GatewayLimit;
 use dfs_transport::lock::Mutex;
 use s3s::S3Result;
 use std::collections::BTreeMap;

@@ -12,8 +12,8 @@ use crate::limit::{
     UNLOCKS_BEFORE_CACHING,
 };
 use dfs_client::InodeId;
-use dfs_core::id::HolderId;
 use dfs_core::limit::CACHED_CLAIMS_MAX;
+use dfs_core::types::id::HolderId;
 use dfs_core::wire::metadata::{Lock, LockKind, LockMode, Recall, Recalls, SetClaim};
 use rangemap::RangeMap;
 use std::collections::BTreeMap;

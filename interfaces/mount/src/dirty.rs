@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dfs_core::limit::COMMIT_RANGES_MAX;
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{EditedRange, RangeSource};
 use rangemap::RangeMap;
 use std::ops::Range;

@@ -1,8 +1,8 @@
 //! Why mounting fails, and which error numbers programs get.
 
 use dfs_client::{ClientError, ErrorKind, FileName};
-use dfs_core::name::InvalidName;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::name::InvalidName;
 use dfs_core::wire::metadata::{BucketRefusal, SnapshotRefusal};
 use dfs_transport::world::TaskFailure;
 use rustix::io::Errno;

@@ -20,8 +20,8 @@ use crate::volume::{Durability, OpenDirectory, OpenFile, Requester, Volume};
 use bytes::Bytes;
 use dfs_client::mount_point::{MountSource, MountStatus};
 use dfs_client::{Client, Right, SessionId, SubqueueId, World};
-use dfs_core::id::OperationId;
 use dfs_core::model::{EntryKind, IfExists};
+use dfs_core::types::id::OperationId;
 use dfs_core::wire::metadata::{
     AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedChange, FileAttributes, FileMode,
     FileOwner, FileType, SNAPSHOTS_DIRECTORY, is_acl, is_privileged_attribute,

@@ -129,7 +129,7 @@ mod tests {
     use crate::inode::LiveInodes;
     use crate::limit::INODE_OVERHEAD_BYTES;
     use crate::state::{InodeState, Lifecycle};
-    use dfs_core::time::FileTime;
+    use dfs_core::types::time::FileTime;
     use tokio::time::Instant;
 
     #[test]

@@ -1,7 +1,7 @@
 //! The types that a kernel and the [`FileSystem`](crate::FileSystem) exchange.
 
-use dfs_core::range::FileSpan;
-use dfs_core::time::FileTime;
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileOwner, LockKind, LockMode};
 use std::ops::Range;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use crate::limit::METADATA_FULL_TIME;
 use crate::state::SpaceEstimate;
 use dfs_client::{ClientError, InodeId};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::Space;
 use std::collections::BTreeMap;
 use tokio::time::Instant;

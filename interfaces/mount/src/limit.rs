@@ -11,7 +11,7 @@
 //!
 //! With full caches, a mount stays below 256 MiB unless the last four are all used at once.
 
-use dfs_core::backoff::Backoff;
+use dfs_core::limit::backoff::Backoff;
 use dfs_core::limit::{DEFERRED_BYTES_MAX, DEFERRED_CHANGES_MAX};
 use dfs_core::wire::metadata::QuotaAmount;
 use std::ops::RangeInclusive;

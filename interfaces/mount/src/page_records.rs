@@ -5,7 +5,7 @@
 
 use crate::limit::PAGE_RECORD_BYTES;
 use dfs_client::{InodeId, Revision};
-use dfs_core::id::CommitNumber;
+use dfs_core::types::id::CommitNumber;
 use std::collections::BTreeMap;
 
 /// The revision of each file's cached pages, in bounded memory.

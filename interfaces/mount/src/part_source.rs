@@ -5,7 +5,7 @@ use crate::limit::{PARALLEL, REQUEST_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use dfs_client::{Client, DownloadRequest, FileReader, FileRevision, ReadCache, Source};
 use dfs_core::limit::BLOCK_BYTES;
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use dfs_transport::world::Worker;
 use std::collections::VecDeque;
 use std::fs::File;

@@ -72,7 +72,7 @@ fn series_of(id: InodeId) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::CommitNumber;
+    use dfs_core::types::id::CommitNumber;
 
     fn revision(inode: u64, commit: u64) -> Revision {
         Revision { inode: InodeId(inode).in_snapshots(), commit: CommitNumber(commit) }

@@ -9,7 +9,7 @@
 use crate::limit::RECENT_POSITIONS_BYTES_MAX;
 use crate::settings::NumberWidth;
 use dfs_client::{InodeId, NameBytes};
-use dfs_core::checksum::Digest;
+use dfs_core::types::checksum::Digest;
 use std::collections::{BTreeSet, VecDeque};
 
 /// The position after the entry `.`.

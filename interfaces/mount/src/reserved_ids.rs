@@ -3,7 +3,7 @@
 use crate::error::errno;
 use crate::limit::RESERVED_IDS_AGE_MAX;
 use dfs_client::{Client, InodeId};
-use dfs_core::id::History;
+use dfs_core::types::id::History;
 use rustix::io::Errno;
 use std::ops::Range;
 use tokio::time::Instant;

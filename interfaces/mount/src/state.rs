@@ -38,7 +38,7 @@ pub use write_back::{OnFailure, WriteBackProgress};
 use attributes::CachedAttributes;
 use deferral::Deferral;
 use dfs_client::{FileInfo, FileRevision, InodeId};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, ListEntry};
 use freshness::Freshness;
 use handles::HandleCounts;

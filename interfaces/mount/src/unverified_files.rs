@@ -4,7 +4,7 @@
 //! series of exclusive creates does not cost more with thousands of open files.
 
 use dfs_client::InodeId;
-use dfs_core::id::HolderId;
+use dfs_core::types::id::HolderId;
 use std::collections::BTreeSet;
 use tokio::sync::watch;
 

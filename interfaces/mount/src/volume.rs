@@ -71,8 +71,8 @@ use dfs_client::mount_point::{MountSource, MountStatus};
 use dfs_client::{
     ChangeQueue, Client, ClientError, FileTarget, InodeId, LeaseHolder, ReadCache, Right, World,
 };
-use dfs_core::task::TaskName;
-use dfs_core::time::FileTime;
+use dfs_core::types::task::TaskName;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileOwner, FoundEntry, ListEntry};
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;

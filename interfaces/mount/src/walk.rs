@@ -11,7 +11,7 @@
 use crate::limit::{CACHE_TIME, REMOVALS_PER_LISTING, THREADS_MAX};
 use crate::names::EntryName;
 use dfs_client::InodeId;
-use dfs_core::read_lease::LoanId;
+use dfs_core::lease::read_lease::LoanId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;

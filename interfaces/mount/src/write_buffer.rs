@@ -9,7 +9,7 @@ use crate::state::InodeState;
 use crate::written_bytes::{WrittenBytes, temporary_file_errno};
 use bytes::Bytes;
 use dfs_client::{Client, ReadCache};
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use dfs_transport::world::Worker;
 use rustix::io::Errno;
 use std::os::unix::fs::FileExt;

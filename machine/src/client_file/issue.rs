@@ -9,7 +9,7 @@ use dfs_client::cluster::{ClusterFile, Pem};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::rfc3339;
 use dfs_client::{Client, ClientError, local_file};
-use dfs_core::id::{ClusterId, Role};
+use dfs_core::types::id::{ClusterId, Role};
 use dfs_core::wire::metadata::KeyHolder;
 use dfs_transport::identity::IdentityPart;
 use dfs_transport::world::World;

@@ -6,8 +6,8 @@ use crate::label::{DiskLabel, MOUNT_ADVICE};
 use crate::probe::DiskCondition;
 use crate::{format, mount_point, probe};
 use dfs_client::report::moment::span;
-use dfs_core::id::Role;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::id::Role;
+use dfs_core::types::unit::ByteCount;
 use std::path::Path;
 use std::time::Duration;
 

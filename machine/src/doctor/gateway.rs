@@ -5,7 +5,7 @@ use crate::directory::MachineDirectory;
 use crate::file::{MachineFile, MachineNode};
 use dfs_client::ClientError;
 use dfs_client::failure::{Failure, plain};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_nodes::settings::GatewaySettings;
 use dfs_transport::world::World;
 use std::io::{self, ErrorKind};

@@ -4,8 +4,8 @@ use super::{Finding, SEE_LOG};
 use dfs_client::failure::Failure;
 use dfs_client::report::words::{member_role, names, storage_state};
 use dfs_client::{ClientError, ClusterNodes};
-use dfs_core::id::{NodeName, Role};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::Health;
 
 /// Turns the leader's list of nodes into findings.
@@ -87,7 +87,7 @@ mod tests {
     use super::super::CheckResult::{self, Problem, Warning};
     use super::*;
     use dfs_client::sample::storage_node;
-    use dfs_core::id::NodeId;
+    use dfs_core::types::id::NodeId;
     use dfs_core::wire::metadata::StorageNodeInfo;
 
     /// Runs the node check, and returns only the severity of each finding.

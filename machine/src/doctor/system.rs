@@ -2,7 +2,7 @@
 
 use super::Finding;
 use dfs_client::failure::plain;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_transport::world::production::SOCKET_BUFFER_BYTES;
 use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, getsockopt, setsockopt, socket, sockopt,

@@ -11,10 +11,10 @@
 
 use dfs_client::failure::{self, Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, InodeId, MirrorRunner, RoundLimits};
-use dfs_core::backoff::Backoff;
-use dfs_core::id::KeyId;
 use dfs_core::limit::MIRROR_SILENCE_MS;
-use dfs_core::task::TaskName;
+use dfs_core::limit::backoff::Backoff;
+use dfs_core::types::id::KeyId;
+use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::MirrorFailure;
 use dfs_supervision::supervisor::{Child, Intensity, Strategy, Supervisor, Tree, TreeStatus};
 use dfs_transport::world::{Scope, World};

@@ -2,7 +2,7 @@
 //! restart after a panic.
 
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_nodes::fault::NodeFault;
 use dfs_nodes::logging::Repeats;
 use dfs_transport::world::{OwnedTask, Scope};

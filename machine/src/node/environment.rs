@@ -3,7 +3,7 @@
 use crate::format;
 use crate::system::Linux;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::build::Build;
+use dfs_core::format::build::Build;
 use dfs_nodes::settings::{MetricsListen, NodeSettings};
 use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
 use dfs_nodes::{Environment, EnvironmentError, Node};

@@ -6,7 +6,7 @@ use crate::label::{DiskLabel, MOUNT_ADVICE};
 use crate::system::Lock;
 use crate::{label, mount_point};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use dfs_nodes::Node;
 use dfs_nodes::settings::NodeSettings;
 use dfs_transport::world::Scope;

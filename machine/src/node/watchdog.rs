@@ -8,7 +8,7 @@
 //! runtime's thread was blocked, and the CPU time that this thread used. Neither grows while the
 //! process is stopped, or while the thread waits for a busy CPU.
 
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_transport::world::{Scope, TaskFailure};
 use std::fs::File;
 use std::os::unix::fs::FileExt;

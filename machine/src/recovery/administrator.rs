@@ -9,7 +9,7 @@ use crate::recovery_key::RecoveryKey;
 use dfs_client::ClientError;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::RecoveryAdmin;
 use dfs_nodes::settings::NodeSettings;
 use dfs_transport::identity::{Identity, IdentityPart};

@@ -11,7 +11,7 @@ use crate::node::STOP_TIMEOUT;
 use crate::probe::DiskCondition;
 use crate::system::NodeProcess;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::id::{InodeId, NodeName, Role};
+use dfs_core::types::id::{InodeId, NodeName, Role};
 use dfs_supervision::supervisor::DynamicChildren;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, World};

@@ -13,8 +13,8 @@
 
 use super::child::ChildProcess;
 use super::{ServiceState, link};
-use dfs_core::backoff::Backoff;
-use dfs_core::task::TaskName;
+use dfs_core::limit::backoff::Backoff;
+use dfs_core::types::task::TaskName;
 use dfs_supervision::supervisor::{Child, Intensity, Strategy, Tree};
 use dfs_transport::world::{Entropy, Scope};
 use std::fmt::Display;

@@ -8,7 +8,7 @@ use crate::probe::DiskCondition;
 use crate::space::DiskSpace;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{self, directory_of, sync_directory};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_transport::identity::{Identity, IdentityError};
 use futures_util::future::BoxFuture;
 use rustix::fs::{Access, AtFlags, CWD, accessat, major, minor};

@@ -7,7 +7,7 @@
 use super::{GatewayError, load_identity};
 use crate::settings::GatewaySettings;
 use dfs_client::{Client, ClientSettings};
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_gateway::{Gateway, Server, TlsCertificate};
 use dfs_transport::world::{TaskThread, World};
 use ractor::{Actor, ActorProcessingErr, ActorRef};

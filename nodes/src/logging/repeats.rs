@@ -9,7 +9,7 @@
 //! text. To exempt an event, give it a name: `tracing::warn!(name: "health_change", …)`.
 
 use dfs_client::report::moment::span;
-use dfs_core::unit::count;
+use dfs_core::types::unit::count;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,7 +1,7 @@
 //! Metrics of the paced scans. Each node exports its own.
 
 use super::set::MetricSet;
-use dfs_core::scan::ScanStatus;
+use dfs_core::model::ScanStatus;
 use prometheus_client::metrics::MetricType::Gauge;
 
 /// Adds the progress of each scan, and when it last finished.

@@ -2,9 +2,8 @@
 
 use dfs_actors::metadata::namespace::NamespaceServer;
 use dfs_actors::runtime::metrics_endpoint::RenderTargets;
-use dfs_core::host::DescribedNodes;
-use dfs_core::id::Role;
-use dfs_core::model::HostedNode;
+use dfs_core::model::{DescribedNodes, HostedNode};
+use dfs_core::types::id::Role;
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -6,16 +6,16 @@ use crate::settings::{
 };
 use bytes::Bytes;
 use client::{TestClient, TestUpload, key, new_file};
-use dfs_core::checksum::ChunkSums;
-use dfs_core::id::{
+use dfs_core::limit::{READ_LEASE_TERM, STORE_READS_PER_CLIENT_MAX};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::checksum::ChunkSums;
+use dfs_core::types::id::{
     BlobId, BootId, ChunkIndex, GroupIndex, Incarnation, InodeId, OperationId, RequestId, Role,
     UploadNonce,
 };
-use dfs_core::limit::{READ_LEASE_TERM, STORE_READS_PER_CLIENT_MAX};
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::{ClusterTime, FileTime};
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::{ClusterTime, FileTime};
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
     ChunkWritten, HeldChunks, ReadAnswer, ReadChunk, ReadTrailer, WriteAnswer, WriteChunk,

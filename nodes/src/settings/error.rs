@@ -1,7 +1,7 @@
 //! Errors in settings. Each message is one line with the key, the origin of its value, and the fix.
 
 use super::Setting;
-use dfs_core::id::{NodeId, Role};
+use dfs_core::types::id::{NodeId, Role};
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;

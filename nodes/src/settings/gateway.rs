@@ -3,8 +3,8 @@
 use super::layer::Layers;
 use super::value::Value;
 use super::{LogFilter, LogFormat, MetricsListen, SettingsError, Sources};
-use dfs_core::id::{NodeId, NodeName, Role};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::id::{NodeId, NodeName, Role};
+use dfs_core::types::unit::ByteCount;
 use dfs_gateway::{GatewayOptions, TlsFiles};
 use dfs_transport::address::HostAddress;
 use std::net::SocketAddr;

@@ -2,7 +2,7 @@
 
 use super::value::Value;
 use super::{Origin, SETTINGS, Setting, SettingsError};
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

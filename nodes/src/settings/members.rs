@@ -3,7 +3,7 @@
 use crate::settings::NodeSettings;
 use dfs_client::failure::Failure;
 use dfs_client::failure::FailureKind;
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::str::FromStr;

@@ -11,7 +11,7 @@ use crate::cluster::inspect::{
 };
 use crate::cluster::test_cluster::{Disks, TestCluster};
 use crate::workload::checked_user::{CheckedUser, OpenBy};
-use dfs_core::id::{BlobNumber, ChunkId, ChunkIndex, NodeId};
+use dfs_core::types::id::{BlobNumber, ChunkId, ChunkIndex, NodeId};
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

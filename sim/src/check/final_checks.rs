@@ -58,10 +58,10 @@ use crate::workload::tenants::{
     REVOKED_USERS_STAY_OUT, STOLEN_IDS_ARE_USELESS, USAGE_MATCHES_LISTINGS,
 };
 use dfs_client::ClientError;
-use dfs_core::erasure::CodingStage;
-use dfs_core::id::{ChunkId, GroupIndex};
 use dfs_core::limit::CHUNKS_PER_GROUP;
-use dfs_core::name::FileName;
+use dfs_core::placement::erasure::CodingStage;
+use dfs_core::types::id::{ChunkId, GroupIndex};
+use dfs_core::types::name::FileName;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -4,7 +4,7 @@
 //! Each client records its calls: once before it sends the request, and again when it knows the
 //! outcome. If a client disappears, the outcome of its call stays *unknown*.
 
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -47,7 +47,7 @@ use crate::cluster::inspect::{
     ClusterView, FIRST_PARITY_CHUNK, InspectedNode, InspectionDepth, Inspector,
 };
 use destroyed_copies::DestroyedCopies;
-use dfs_core::id::{NodeId, NodeName};
+use dfs_core::types::id::{NodeId, NodeName};
 use dfs_engine::chunk_store::inspect::{RecordCondition, RecordKey};
 
 trait Invariant {

@@ -25,7 +25,7 @@ mod search;
 mod tests;
 
 use crate::check::history::{Call, History};
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use search::{Obstacle, OrderProblem, SearchResult};
 use std::fmt;
 

@@ -9,9 +9,9 @@
 //! failed write guarantees nothing: the file may or may not exist.
 
 use crate::workload::content::Content;
-use dfs_core::id::BlobNumber;
-use dfs_core::name::FileName;
-use dfs_core::time::FileTime;
+use dfs_core::types::id::BlobNumber;
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileType};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -350,8 +350,8 @@ impl Oracle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::{CommitNumber, InodeId};
-    use dfs_core::unit::ChunkSize;
+    use dfs_core::types::id::{CommitNumber, InodeId};
+    use dfs_core::types::unit::ChunkSize;
 
     fn name(text: &str) -> FileName {
         FileName::new(text).unwrap()

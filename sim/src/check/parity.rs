@@ -1,7 +1,7 @@
 //! Computes parity by its formula (ADR 0065), and shares no code with the production encoder.
 
-use dfs_core::checksum::{ChunkSums, Digest};
-use dfs_core::id::ChunkIndex;
+use dfs_core::types::checksum::{ChunkSums, Digest};
+use dfs_core::types::id::ChunkIndex;
 use std::collections::BTreeMap;
 
 /// Name of the guarantee that stored parity matches an independent computation.

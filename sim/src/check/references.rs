@@ -9,8 +9,8 @@ use crate::cluster::inspect::{InspectionDepth, StateTables};
 use crate::cluster::test_cluster::TestCluster;
 use crate::workload::checked_user::CheckedUser;
 use dfs_client::{FileName, Verification};
-use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::meta::inspect::{InodeBody, KeptItem};
+use dfs_core::types::id::{BlobNumber, InodeId};
 use dfs_core::wire::metadata::ReferenceKind;
 use std::collections::BTreeSet;
 

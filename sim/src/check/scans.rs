@@ -3,7 +3,7 @@
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::Cluster;
 use crate::workload::checked_user::CheckedUser;
-use dfs_core::scan::{FinishedPass, ScanKind, ScanStatus};
+use dfs_core::model::{FinishedPass, ScanKind, ScanStatus};
 use dfs_core::wire::metadata::DescribeNode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -3,7 +3,7 @@
 //! A scripted scenario names each of its faults, and a random run chooses them at random.
 //! [`TestCluster`](crate::cluster::test_cluster::TestCluster) injects and undoes them.
 
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use std::fmt;
 
 /// A kind of fault that the simulator can inject. [`FaultKind::sentence`] describes each.

@@ -20,10 +20,12 @@ use crate::check::verdict::Failure;
 use crate::cluster::Member;
 use crate::world::disk::SimDisk;
 use crate::world::key_value::ModelStores;
-use dfs_core::checksum::Digest;
-use dfs_core::erasure::CodingStage;
-use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId, NodeName, Role, StoreId};
 use dfs_core::meta::KnownChunk;
+use dfs_core::placement::erasure::CodingStage;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{
+    BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId, NodeName, Role, StoreId,
+};
 use dfs_engine::chunk_store::inspect::{
     self, RecordKey, StoredRecord, VerifiedSums, indexed, segment_path,
 };

@@ -1,7 +1,7 @@
 //! The `task-panic` fault: each node's background tasks, and the expected reaction when one panics.
 
-use dfs_core::id::Role;
-use dfs_core::task::TaskName;
+use dfs_core::types::id::Role;
+use dfs_core::types::task::TaskName;
 
 /// How a node reacts to the panic of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

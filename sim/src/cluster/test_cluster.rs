@@ -36,7 +36,7 @@ use crate::world::process::Process;
 use crate::world::random::Random;
 use crate::world::trace::Trace;
 use crate::world::{Machine, MachineSnapshot, SimWorld};
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use dfs_engine::chunk_store::inspect::owner;
 use dfs_transport::world::{Intensity, Scope};
 use std::collections::{BTreeMap, BTreeSet};

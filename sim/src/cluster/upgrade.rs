@@ -11,7 +11,7 @@ use crate::workload::checked_user::CheckedUser;
 use crate::world::random::Random;
 use dfs_client::ClientError;
 use dfs_core::format::{FormatLevel, LevelRange};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::wire::metadata::{AddUser, Decision, SetNote};
 use dfs_engine::directory_level;

@@ -8,7 +8,7 @@ use crate::check::verdict::{Counts, Failure, Verdict};
 use crate::command::Variant;
 use crate::command::build;
 use crate::command::runner::{RunError, RunReport};
-use dfs_core::time::whole_milliseconds;
+use dfs_core::types::time::whole_milliseconds;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -10,7 +10,7 @@ use crate::command::sweeper::{
 };
 use crate::scenario::Scenario;
 use clap::Args;
-use dfs_core::time::whole_milliseconds;
+use dfs_core::types::time::whole_milliseconds;
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;

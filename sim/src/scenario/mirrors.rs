@@ -33,7 +33,7 @@ use crate::world::SimWorld;
 use crate::world::network::Link;
 use crate::world::random::Random;
 use dfs_client::{ClientSettings, RoundLimits, RoundProgress, TargetOptions};
-use dfs_core::id::SnapshotId;
+use dfs_core::types::id::SnapshotId;
 use dfs_core::wire::metadata::{LATEST_SNAPSHOT, MirrorPace, SnapshotAction, SnapshotAuthor};
 use history::TreeHistory;
 use rights::TreeRights;

@@ -10,16 +10,16 @@ use super::alive_tasks;
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::{Cluster, ClusterShape, Member, Shutdown, User};
 use crate::world::SimWorld;
-use dfs_core::checksum::Digest;
-use dfs_core::id::{
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::CopyProof;
+use dfs_core::settings::ClusterSettings;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{
     BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, OperationId, RequestId, UploadNonce,
 };
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
-use dfs_core::settings::ClusterSettings;
-use dfs_core::time::FileTime;
-use dfs_core::token::CopyProof;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::FileTime;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{
     AllocateGroup, ChunkReport, Commit, CommitTarget, Committed, CreateBlob, Expect,
     FileAttributes, FilePath, FileTarget, FinishedUpload, GroupPlacement, GroupReport, RequestKey,

@@ -139,7 +139,7 @@ fn check(machine: &str, resources: &MachineResources, durable_count: u64) -> Res
 ///
 /// Updates `durable_count` after each sync.
 async fn write(resources: MachineResources, first: u64, durable_count: Arc<AtomicU64>) {
-    let worker = resources.world.scope.worker(dfs_core::task::TaskName::ChunkWrites);
+    let worker = resources.world.scope.worker(dfs_core::types::task::TaskName::ChunkWrites);
     let store = resources.stores.open("numbers").map(Arc::new);
     let Ok(store) = store else { return };
 

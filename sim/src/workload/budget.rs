@@ -21,10 +21,10 @@ use crate::workload::mount::{Kernel, mount_settings};
 use crate::world::offload::WorkDelays;
 use bytes::Bytes;
 use dfs_client::{Client, ClientError, ClientSettings, FileName, StageRequest};
-use dfs_core::id::InodeId;
 use dfs_core::limit::{BURST_REST, BUSY_LEASE_TIME};
 use dfs_core::model::Governance;
 use dfs_core::settings::{SettingChange, SettingKey};
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{
     CommitTarget, CreateBucket, DelegationMode, DeleteObject, Home, NewObject, ObjectKey,
     OpenObject, Quota, UploadTarget,

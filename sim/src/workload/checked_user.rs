@@ -26,11 +26,11 @@ use composed::ComposedFiles;
 use dfs_client::{
     ClientError, DownloadRequest, Preserve, Progress, Replace, Resume, UploadRequest,
 };
-use dfs_core::id::InodeId;
 use dfs_core::limit::DISK_PIECE_BYTES;
-use dfs_core::name::FileName;
-use dfs_core::range::ByteRange;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::FileName;
+use dfs_core::types::range::ByteRange;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{DeleteFile, FileInfo, FileTarget};
 use parking_lot::Mutex;
 use std::future::Future;

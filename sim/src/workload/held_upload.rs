@@ -5,7 +5,7 @@ use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::workload::checked_user::{
     CheckedUser, OPERATION_TIMEOUT, OpenBy, OperationResult, PIPE_IDLE, UploadMode,
 };
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use tokio::time::timeout;
 

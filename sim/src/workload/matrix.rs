@@ -19,9 +19,9 @@ use dfs_client::{
     Client, ClientError, DownloadRequest, ErrorKind, FileName, Replace, RollbackRequest,
     StageRequest, UploadRequest,
 };
-use dfs_core::id::InodeId;
 use dfs_core::model::Governance;
-use dfs_core::time::FileTime;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, BucketChange, CommitTarget, CreateBucket, DeleteObject, ExtendedAttributes,
     ExtendedChange, FileAttributes, FileOwner, ListEntry, Locking, METADATA_ATTRIBUTE, MoveName,

@@ -16,7 +16,7 @@ use dfs_client::{
     UploadRequest, WallTime,
 };
 use dfs_core::model::IfExists;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::wire::metadata::{Commit, CommitMode, CommitTarget, Expect, ListDeleted, MoveName};
 use futures_util::future::{FutureExt, LocalBoxFuture, MaybeDone, join_all, maybe_done};

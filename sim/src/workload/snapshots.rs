@@ -14,7 +14,7 @@ use crate::cluster::test_cluster::TestCluster;
 use crate::workload::checked_user::CheckedUser;
 use crate::world::random::Random;
 use dfs_client::{Client, ClientError, DownloadRequest, FileInfo, FileName, FileTarget, Rights};
-use dfs_core::id::GroupIndex;
+use dfs_core::types::id::GroupIndex;
 use dfs_core::wire::metadata::{
     ExtendedAttributes, FileAttributes, ListEntry, Principal, SnapshotAction,
 };
@@ -261,7 +261,7 @@ impl<'w> SnapshotOperator<'w> {
 fn path_in_snapshot(
     snapshot: &str,
     name: &FileName,
-) -> Result<FileName, dfs_core::name::InvalidName> {
+) -> Result<FileName, dfs_core::types::name::InvalidName> {
     FileName::new(format!(".snapshots/{snapshot}/{name}"))
 }
 

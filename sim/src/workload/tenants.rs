@@ -30,7 +30,7 @@ use crate::cluster::User;
 use crate::workload::checked_user::{CheckedUser, SharedRecords};
 use crate::workload::work_gate::WorkGate;
 use crate::world::random::Random;
-use dfs_core::id::InodeId;
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::QuotaAmount;
 use file::StoredFile;
 use futures_util::future::try_join_all;

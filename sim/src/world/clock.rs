@@ -1,7 +1,7 @@
 //! The wall clock of a simulated machine. It shows the virtual time plus an adjustable error, the
 //! skew. The machine's time since boot is monotonic, and runs at an adjustable rate.
 
-use dfs_core::time::{WallTime, whole_milliseconds};
+use dfs_core::types::time::{WallTime, whole_milliseconds};
 use dfs_transport::world::WallClock;
 use parking_lot::Mutex;
 use std::sync::Arc;

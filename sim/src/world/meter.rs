@@ -1,6 +1,6 @@
 //! Counts the rows that each task reads, and the bytes that it writes to files, on all machines.
 
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_transport::world::Scope;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

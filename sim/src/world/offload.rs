@@ -200,7 +200,7 @@ impl WorkerQueue for QueuedJobs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::task::TaskName;
+    use dfs_core::types::task::TaskName;
     use std::sync::atomic::AtomicU32;
     use tokio::time::Instant;
 

@@ -14,7 +14,7 @@ mod log;
 pub use filter::LineFilter;
 pub use log::LogLayer;
 
-use dfs_core::checksum::crc32c;
+use dfs_core::types::checksum::crc32c;
 use dfs_transport::world::Scope;
 use line::TraceLine;
 use parking_lot::{Mutex, MutexGuard};

@@ -4,7 +4,7 @@
 //! After each restart, the supervisor puts the new actor into the slot. Messages to a vacant slot
 //! fail at once. There is no global registry.
 
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use ractor::{ActorRef, Message, RpcReplyPort};
 use std::fmt;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
 //! Tests the certificate issuer, the recovery key, and the rights of hosts and invitation holders.
 
 use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, World};
-use dfs_core::id::{History, NodeId, Role};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::{DAY_MS, WallTime};
+use dfs_core::limit::DAY_MS;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{History, NodeId, Role};
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{Credential, JoinRefusal, KeyHolder, NodeMode};
 use dfs_tests::cluster::wait_until;
 use dfs_tests::site::Site;

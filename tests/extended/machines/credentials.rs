@@ -1,8 +1,8 @@
 //! Tests that a revoked or unlisted key neither gives nor keeps access.
 
 use crate::permissions::all_calls;
-use dfs_core::id::Role;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::Role;
 use dfs_core::wire::Service;
 use dfs_core::wire::metadata::{ExportKeySecret, ForwardRequest, ServeForwarded, ShowSettings};
 use dfs_tests::cluster::wait_until;

@@ -1,7 +1,7 @@
 //! Tests `init`, `invite`, `join` and `leave`.
 
 use dfs_client::Invitation;
-use dfs_core::time::DAY_MS;
+use dfs_core::limit::DAY_MS;
 use dfs_tests::cluster::{CommandResult, build, wait_until};
 use dfs_tests::site::Site;
 use std::fs;

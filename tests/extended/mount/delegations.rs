@@ -170,7 +170,7 @@ fn options_that_contradict_write_back_are_explained() {
         for option in sync dirsync no_leases; do fails "cannot be used with --${option/_/-}" helper $option; done
         fails 'inside the mount point' helper rescue_dir=m/saved; is '' ls m
 
-        helper ro,local_excl,rescue_dir=saved 2>warnings; $DFS umount m
-        grep 'ignoring the option local_excl' warnings; grep 'no effect while the mount is read-only' warnings"#,
+        helper ro,lazytime,rescue_dir=saved 2>warnings; $DFS umount m
+        grep 'ignoring the option lazytime' warnings; grep 'no effect while the mount is read-only' warnings"#,
     );
 }

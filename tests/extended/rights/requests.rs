@@ -7,16 +7,15 @@
 mod gateway;
 
 use crate::permissions::all_calls;
-use dfs_core::id::Revision;
-use dfs_core::id::{
-    ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, HolderId, InodeId, MountId, OperationId,
-    RequestId, Role, SessionId, SnapshotId, UploadNonce,
-};
 use dfs_core::limit::READ_TOKEN_MS;
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::{ClusterTime, FileTime};
-use dfs_core::unit::ChunkSize;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{
+    ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, HolderId, InodeId, MountId, OperationId,
+    RequestId, Revision, Role, SessionId, SnapshotId, UploadNonce,
+};
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::{ClusterTime, FileTime};
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::chunk::{CheckCopies, HeldChunks, ReadChunk, WriteChunk};
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
@@ -663,7 +662,7 @@ fn batch_case(batch: ChangeBatch) -> Case {
         let envelope = envelope.clone();
         Box::pin(async move {
             let HolderReply { reply, level, .. } = peer.call(node, &envelope).await?;
-            let result: BatchResult = dfs_core::encoding::decode_at(level, &reply).unwrap();
+            let result: BatchResult = dfs_core::format::encoding::decode_at(level, &reply).unwrap();
             result.refusal.map_or(Ok(String::new()), |refusal| Err(CallError::Refused(refusal)))
         })
     });

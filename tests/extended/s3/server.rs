@@ -1,7 +1,7 @@
 //! Tests the gateway as a server: HTTPS, host names, limits, slow clients, health, logging and
 //! shutdown.
 
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use dfs_tests::cluster::{CommandResult, build, bytes, executable, wait_until};
 use dfs_tests::s3::gateway::GatewayProcess;
 use dfs_tests::s3::{Connection, S3};

@@ -18,7 +18,7 @@ mod testbed;
 use clap::{Parser, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file;
-use dfs_core::build::Build;
+use dfs_core::format::build::Build;
 use dfs_machine::interrupt::Interrupt;
 use dfs_machine::{Notes, Program};
 use dfs_transport::world::World;

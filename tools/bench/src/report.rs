@@ -3,7 +3,7 @@
 use crate::failed;
 use crate::synthetic::SyntheticCluster;
 use dfs_client::failure::Failure;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_machine::Notes;
 use serde::Serialize;
 use std::cell::RefCell;

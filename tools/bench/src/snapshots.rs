@@ -13,7 +13,7 @@ use clap::{Args, value_parser};
 use dfs_client::failure::Failure;
 use dfs_client::report::moment::parse_span;
 use dfs_client::{Client, FileName, Replace, RollbackRequest, Snapshots, UploadRequest};
-use dfs_core::time::WallTime;
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{SNAPSHOTS_DIRECTORY, SnapshotAction};
 use dfs_lab::bench::repeat;
 use dfs_machine::Program;

@@ -13,9 +13,9 @@ mod store;
 pub use state::SyntheticState;
 pub use store::SyntheticStore;
 
-use dfs_core::checksum::{ChunkSums, Digest};
-use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId, StoreId};
-use dfs_core::location::Location;
+use dfs_core::placement::location::Location;
+use dfs_core::types::checksum::{ChunkSums, Digest};
+use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId, StoreId};
 use serde::{Deserialize, Serialize};
 use std::sync::LazyLock;
 

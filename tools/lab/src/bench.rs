@@ -18,7 +18,7 @@ pub use work::{Measurement, repeat};
 
 use dfs_client::failure::Failure;
 use dfs_client::{Client, World};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_machine::Notes;
 use dfs_machine::interrupt::Interrupt;
 use floor::{Parts, PartsBench};

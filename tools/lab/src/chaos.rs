@@ -7,7 +7,7 @@ mod workload;
 use crate::launcher::Launcher;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{ClientSettings, World};
-use dfs_core::id::{NodeName, Role};
+use dfs_core::types::id::{NodeName, Role};
 use dfs_machine::interrupt::Interrupt;
 use experiment::Experiments;
 use rand_chacha::ChaCha8Rng;

@@ -17,10 +17,10 @@ use dfs_client::s3::Request;
 use dfs_client::{
     Client, ClientSettings, DownloadRequest, FileSource, Progress, RollbackRequest, UploadRequest,
 };
-use dfs_core::checksum::Digest;
-use dfs_core::id::NodeName;
-use dfs_core::name::FileName;
-use dfs_core::unit::{ByteCount, count};
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::NodeName;
+use dfs_core::types::name::FileName;
+use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{BucketAcl, CreateBucket, SNAPSHOTS_DIRECTORY};
 use dfs_machine::Program;
 use dfs_transfer::{PartFile, download_file};
@@ -47,7 +47,7 @@ pub type NewProgress = fn(&'static str, &str) -> Box<dyn Progress>;
 /// With `keep`, leaves the cluster running and returns its directory.
 pub async fn run(
     world: &World,
-    build: dfs_core::build::Build,
+    build: dfs_core::format::build::Build,
     file: &Path,
     name: &FileName,
     keep: bool,

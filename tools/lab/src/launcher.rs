@@ -33,7 +33,7 @@ use std::net::SocketAddr;
 
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientSettings};
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_transport::world::World;
 use lock::DirectoryLock;
 use missing::MissingNodes;

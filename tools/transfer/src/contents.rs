@@ -9,9 +9,9 @@ use dfs_client::{
     Client, ClientError, DownloadRequest, FileReader, FileRevision, FileSource, Source,
     SparseLayout,
 };
-use dfs_core::id::GroupIndex;
 use dfs_core::limit::{CHUNKS_PER_GROUP, HOLES_MAX};
-use dfs_core::range::FileSpan;
+use dfs_core::types::id::GroupIndex;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{FileInfo, FileType};
 use dfs_transport::world::World;
 use std::io::{self, Cursor};

@@ -3,9 +3,9 @@
 
 use crate::local::hard_link::LocalInode;
 use dfs_client::failure::Failure;
-use dfs_core::id::InodeId;
-use dfs_core::name::NameBytes;
-use dfs_core::time::FileTime;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, Acl, DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, FileMode,
     FileOwner, FileType, ListEntry, PosixPermissions, posix_mode,

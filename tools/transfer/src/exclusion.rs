@@ -1,6 +1,6 @@
 //! The patterns of `--exclude`. They mean the same as in rsync.
 
-use dfs_core::name::NameBytes;
+use dfs_core::types::name::NameBytes;
 use globset::{Candidate, Glob, GlobBuilder, GlobSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

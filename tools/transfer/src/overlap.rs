@@ -5,7 +5,7 @@ use crate::exclusion::Exclusions;
 use crate::side::Side;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::mount_point::{MountPoint, MountSource};
-use dfs_core::name::NameBytes;
+use dfs_core::types::name::NameBytes;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 

@@ -8,7 +8,7 @@ use crate::entry::{Entry, EntryAttributes, FileNode, Node, parent};
 use crate::preservation::{DirectoryGoal, Preservation, TargetDirectory};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::Omissions;
-use dfs_core::name::NameBytes;
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::FileType;
 use std::cmp::Ordering;
 use std::collections::VecDeque;

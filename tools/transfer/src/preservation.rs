@@ -12,7 +12,7 @@ use crate::entry::EntryAttributes;
 use crate::save::SaveOptions;
 use dfs_client::Preserve;
 use dfs_client::report::Omissions;
-use dfs_core::name::NameBytes;
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, CAPABILITY_ATTRIBUTE, FileMode, FileOwner, is_acl, is_internal_attribute,
     is_privileged_attribute, is_security_label,

@@ -11,7 +11,7 @@ use dfs_client::failure::{Failure, of_upload};
 use dfs_client::{
     Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, Replace, Resume, UploadRequest,
 };
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     BucketName, BucketRefusal, Digests, EtagPattern, FileType, NewObject, ObjectCondition,
     ObjectKey, ObjectProperties, OpenObject, PartRange, describes_bytes,

@@ -8,7 +8,7 @@ use crate::side::Side;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{blocking, unescape_mount_path};
 use dfs_client::{ClientError, FileTarget, InodeId};
-use dfs_core::name::NameBytes;
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::ListEntry;
 use dfs_transport::world::World;
 use std::collections::BTreeSet;

@@ -22,7 +22,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::Omissions;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, DELETED_FILES_MAX, DELETED_NAMES_BYTES};
 use dfs_core::model::EntryKind;
-use dfs_core::name::NameBytes;
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::FileType;
 use dfs_transport::world::World;
 use futures_util::future::{FutureExt, LocalBoxFuture};

@@ -13,7 +13,7 @@ use dfs_client::local_file::{Links, blocking, sync};
 use dfs_client::report::Omissions;
 use dfs_client::{Client, ClientError, OperationId, Tree};
 use dfs_core::model::IfNotEmpty;
-use dfs_core::name::{FileName, NameBytes};
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{AttributeChange, DeleteFile, FileType, ListEntry};
 use dfs_transport::world::World;
 use rustix::fs::{AtFlags, CWD, unlinkat};
@@ -503,7 +503,7 @@ mod tests {
     use crate::preservation::Fidelity;
     use crate::{Direction, SaveOptions};
     use dfs_client::sample::names;
-    use dfs_core::time::FileTime;
+    use dfs_core::types::time::FileTime;
 
     #[test]
     fn no_change_follows_a_link_that_has_appeared_after_the_scan() {

@@ -3,7 +3,7 @@
 //! The mirror deletes them in a second pass. If that pass finds any other path that the source
 //! lacks, the path has vanished during the run.
 
-use dfs_core::name::NameBytes;
+use dfs_core::types::name::NameBytes;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hasher};
 

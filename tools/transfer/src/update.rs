@@ -20,11 +20,11 @@ use dfs_client::local_file::blocking;
 use dfs_client::{
     ClientError, DownloadRequest, Preserve, Progress, Replace, TransferMemory, UploadRequest,
 };
-use dfs_core::id::InodeId;
 use dfs_core::limit::{DOWNLOADS_AT_ONCE, UPLOADS_AT_ONCE};
+use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{EntryKind, IfExists};
-use dfs_core::name::NameBytes;
-use dfs_core::refusal::Refusal;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{FileInfo, FileTarget, FileType, ListEntry};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

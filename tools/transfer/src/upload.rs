@@ -17,7 +17,7 @@ use dfs_client::{
 };
 use dfs_core::limit::{BLOCK_BYTES, CLIENT_IN_FLIGHT_BYTES};
 use dfs_core::model::EntryKind;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{FileType, ListEntry};
 use dfs_transport::world::World;
 use rustix::io::Errno;

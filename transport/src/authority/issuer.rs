@@ -11,12 +11,12 @@ use crate::identity::{
 };
 use crate::key::OwnKey;
 use crate::world::World;
-use dfs_core::checksum::Digest;
-use dfs_core::encoding;
-use dfs_core::id::{History, Role};
+use dfs_core::format::encoding;
 use dfs_core::limit::CERTIFICATE_VALIDITY_MS;
 use dfs_core::model::{KeyHolder, PublicKey, SetIssuer};
-use dfs_core::time::WallTime;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{History, Role};
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::CertificateChain;
 use rcgen::{
     CertificateParams, DnType, KeyPair, PKCS_ED25519, PublicKeyData, SerialNumber,

@@ -9,7 +9,7 @@
 use super::socket::SEND_BYTES_MAX;
 use crate::lock::Mutex;
 use crate::world::Scope;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use quinn::udp::{EcnCodepoint, RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use std::collections::BTreeMap;

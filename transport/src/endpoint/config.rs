@@ -11,10 +11,10 @@ use crate::identity::Identity;
 use crate::peers::ConnectionClass;
 use crate::tls::{self, ResetKey, TlsClock};
 use crate::world::{Entropy, World};
-use dfs_core::id::Role;
 use dfs_core::limit::{
     BULK_IDLE_MS, CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS, STORAGE_IDLE_MS, STORAGE_KEEP_ALIVE_MS,
 };
+use dfs_core::types::id::Role;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, IdleTimeout,

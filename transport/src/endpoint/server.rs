@@ -21,10 +21,10 @@ use crate::peers::{CertificateFault, HELLO_WAIT, UnreachableReason, identify, re
 use crate::share::ClientShares;
 use crate::validator::Direction;
 use bytes::Bytes;
-use dfs_core::id::{KeyId, Role};
 use dfs_core::limit::MESSAGE_BYTES_MAX;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::WallTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{KeyId, Role};
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::Service;
 use quinn::{ConnectionError, Incoming};
 use std::collections::btree_map::{BTreeMap, Entry};

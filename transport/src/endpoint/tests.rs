@@ -5,9 +5,9 @@ use crate::frame::{FrameKind, RequestHeader, encode_frame, encode_request};
 use crate::identity::TrustDomain;
 use crate::peers::Destination;
 use bytes::Bytes;
-use dfs_core::id::{ClusterId, Role};
 use dfs_core::limit::MESSAGE_BYTES_MAX;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{ClusterId, Role};
 use dfs_core::wire::{Request, Service};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -429,7 +429,7 @@ async fn a_renewed_certificate_is_used_without_a_restart() {
     let now = fixture.world.wall_clock.now();
     let identity_in_years = |years: i64| {
         let issue_time =
-            dfs_core::time::WallTime(now.0.saturating_add_signed(years * 366 * 86_400_000));
+            dfs_core::types::time::WallTime(now.0.saturating_add_signed(years * 366 * 86_400_000));
         fixture.identity_at(Role::Storage, "1", issue_time)
     };
 

@@ -1,7 +1,7 @@
 //! Statistics of exchanges (requests with all their data): how each ended, and how many bytes were
 //! transferred.
 
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use strum::{IntoStaticStr, VariantArray};

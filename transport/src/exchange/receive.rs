@@ -11,7 +11,7 @@ use crate::encoded::ReceivedMessage;
 use crate::frame::{FRAME_HEADER_BYTES, FrameHeader, FrameKind};
 use bytes::{Buf, Bytes, BytesMut};
 use dfs_core::format::FormatLevel;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;

@@ -9,7 +9,7 @@ use crate::world::Expired;
 use bytes::{Buf, Bytes};
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::STILL_WORKING_INTERVAL_MS;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire;
 use quinn::{VarInt, WriteError};
 use serde::Serialize;

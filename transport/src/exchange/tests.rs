@@ -3,7 +3,7 @@ use crate::endpoint::Endpoint;
 use crate::fixture::{Echo, Fixture, loopback, storage, within};
 use crate::peers::{ConnectionClass, Peers};
 use dfs_core::format::Added;
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
 use tokio::time::sleep;

@@ -3,10 +3,10 @@
 use super::{Identity, IdentityError, PeerCertificate, authority_domain};
 use crate::key::{OwnKey, certificates_pem};
 use crate::tls;
-use dfs_core::id::{History, KeyId};
 use dfs_core::limit::{CERTIFICATE_VALIDITY_MS, RENEWAL_AGE_MS};
 use dfs_core::model::PublicKey;
-use dfs_core::time::WallTime;
+use dfs_core::types::id::{History, KeyId};
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::CertificateChain;
 use rustls::pki_types::CertificateDer;
 

@@ -4,7 +4,7 @@
 
 use super::{Identity, PeerCertificate};
 use crate::tls;
-use dfs_core::time::WallTime;
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::membership::CertifiedSignature;
 use rustls::pki_types::CertificateDer;
 
@@ -52,7 +52,7 @@ impl Identity {
 mod tests {
     use super::*;
     use crate::fixture::Fixture;
-    use dfs_core::id::Role;
+    use dfs_core::types::id::Role;
 
     #[tokio::test]
     async fn a_signature_counts_only_for_its_message_and_with_a_valid_certificate_of_the_authority()

@@ -13,7 +13,7 @@ use crate::identity::PeerCertificate;
 use crate::tls::SERVER_NAME;
 use crate::validator::Direction;
 use dfs_core::limit::HELLO_MS;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use quinn::Connection;
 use rustls::pki_types::CertificateDer;
 use std::future::poll_fn;

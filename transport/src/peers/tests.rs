@@ -10,9 +10,9 @@ use crate::fixture::{
 };
 use crate::identity::{Identity, TrustDomain};
 use crate::world::World;
-use dfs_core::id::ClusterId;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::WallTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::ClusterId;
+use dfs_core::types::time::WallTime;
 use port::restartable_address;
 use std::net::Ipv4Addr;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 //! side reports its reason with one of the close codes below.
 
 use crate::endpoint::close_connection;
-use dfs_core::id::{NodeId, Role};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire;
 use quinn::{ConnectError, Connection, ConnectionError, VarInt};
 use std::fmt;

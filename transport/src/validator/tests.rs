@@ -4,9 +4,9 @@ use crate::exchange::CallError;
 use crate::fixture::{Echo, Fixture, bind, echo, eventually, loopback, serve, storage, within};
 use crate::peers::{ConnectionClass, Destination};
 use crate::world::World;
-use dfs_core::id::ClusterId;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::WallTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::ClusterId;
+use dfs_core::types::time::WallTime;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 async fn call(from: &Endpoint, to: &Destination) -> Result<(), CallError> {

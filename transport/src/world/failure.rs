@@ -1,6 +1,6 @@
 //! Why tasks fail, how often they have failed, and how many restarts are too many.
 
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 
 use super::scope::Scope;
 use crate::lock::Mutex;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;

@@ -1,7 +1,7 @@
 //! Runs the tasks and timers of quinn, the QUIC library, in a scope.
 
 use super::scope::Scope;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

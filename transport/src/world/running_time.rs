@@ -9,7 +9,7 @@
 
 use super::scope::Scope;
 use crate::lock::Mutex;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use futures_util::FutureExt;
 use std::future::Future;
 use std::pin::pin;

@@ -13,7 +13,7 @@ use super::thread::TaskThread;
 use super::turns::Turns;
 use super::worker::{Delivery, Job, Worker, WorkerQueue};
 use crate::lock::Mutex;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use futures_util::future::BoxFuture;
 use std::any::Any;
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@
 
 use super::failure::{Intensity, RestartBudget, TaskFailure};
 use super::scope::{Killed, OwnedTask, Scope, Task, as_task};
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::convert::Infallible;

@@ -12,7 +12,7 @@
 
 use super::scope::{Killed, Scope};
 use crate::gauge::Gauge;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

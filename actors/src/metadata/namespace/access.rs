@@ -4,7 +4,7 @@
 
 use super::NamespaceServer;
 use dfs_core::meta::{self, Access, Caller, MetadataError, RecordEvents, StateReader};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Requirement;
 use dfs_core::wire::metadata::{Decision, Event};
 use dfs_core::wire::request::NAMESPACE;

@@ -2,7 +2,7 @@
 
 use super::NamespaceServer;
 use dfs_core::meta::{self, Caller};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AccessKey, AccessKeyInfo, BucketRefusal, CreateAccessKey, Decision, ExportKeySecret, KeySecret,

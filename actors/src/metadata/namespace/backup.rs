@@ -3,8 +3,8 @@
 //! A backup contains all file names, so only admins and the chosen backup nodes may read it.
 
 use super::NamespaceServer;
-use dfs_core::id::Role;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::{BackupPage, NodeMode, ReadBackup};
 use dfs_transport::identity::PeerIdentity;
 

@@ -5,16 +5,17 @@
 
 use super::NamespaceServer;
 use super::commit::ProvenCommit;
-use dfs_core::id::InodeId;
+use dfs_core::format::encoding;
 use dfs_core::limit::{
     AMPLE_SPACE_BYTES, BATCH_CHANGES_MAX, COMMAND_BYTES_MAX, REQUESTED_DIRECTORIES_MAX,
 };
 use dfs_core::meta::{self, Caller, CheckedBatch, CheckedUpload, NodeRecord};
+use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{BatchResult, BatchedChange, Change, CommitTarget, DelegationStep, NewInode};
-use dfs_core::quorum::WriteQuorum;
-use dfs_core::refusal::Refusal;
+use dfs_core::placement::capacity;
+use dfs_core::placement::quorum::WriteQuorum;
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{ChangeBatch, UploadedBytes};
-use dfs_core::{capacity, encoding};
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

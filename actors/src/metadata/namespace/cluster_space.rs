@@ -1,13 +1,13 @@
 //! Combines the storage nodes' reports and the size of the trash into the cluster's free space.
 
 use super::NamespaceServer;
-use dfs_core::capacity::{self, NodeSpace, UsableSpace};
-use dfs_core::erasure::CodingTotals;
-use dfs_core::id::NodeId;
-use dfs_core::liveness::NodeStatus;
+use dfs_core::health::liveness::NodeStatus;
 use dfs_core::meta::{self, NodeRecord, StateError, StateReader};
-use dfs_core::quorum::WriteQuorum;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::capacity::{self, NodeSpace, UsableSpace};
+use dfs_core::placement::erasure::CodingTotals;
+use dfs_core::placement::quorum::WriteQuorum;
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::Health;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,7 +5,7 @@
 use super::NamespaceServer;
 use super::small_file::SpareBlobUse;
 use dfs_core::meta::{self, Caller, CheckedCommit, CheckedUpload, PlaceGroup};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     Commit, CommitTarget, Committed, FinishedUpload, GroupReport, Once, RequestKey, UploadedBytes,
 };

@@ -3,7 +3,7 @@
 use super::NamespaceServer;
 use super::joining::Sender;
 use dfs_core::meta::{self, Caller};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::NAMESPACE;

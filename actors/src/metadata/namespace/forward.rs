@@ -1,9 +1,9 @@
 //! Forwards requests for clients that cannot reach the leader.
 
 use super::{ACKNOWLEDGING_METHODS, NamespaceServer};
-use dfs_core::id::Role;
 use dfs_core::limit::METADATA_ATTEMPT_MS;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::Role;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{ForwardRequest, ServeForwarded};
 use dfs_transport::endpoint::InboundRequest;

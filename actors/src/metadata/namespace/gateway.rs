@@ -3,14 +3,14 @@
 //! The listener limits each access key. The shares here cover all keys of a user, on all gateways.
 
 use super::NamespaceServer;
-use dfs_core::health::{GatewayLimit, Problem};
 use dfs_core::limit::{
     DESCRIBED_NODES_MAX, HOST_SILENCE_MS, LEADER_BULK_REQUESTS_PER_USER_MAX,
     METADATA_REQUESTS_PER_CLIENT_MAX,
 };
 use dfs_core::meta::Caller;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{ReportOverload, Signer};
+use dfs_core::wire::problem::{GatewayLimit, Problem};
 use dfs_core::wire::request::RequestClass;
 use dfs_transport::lock::Mutex;
 use dfs_transport::share::ClientShares;

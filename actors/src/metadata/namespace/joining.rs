@@ -1,7 +1,6 @@
 //! Lets machines and users join, renew their certificates and leave. See ADR 0048.
 
 use super::NamespaceServer;
-use dfs_core::id::{KeyId, NodeName, Role};
 use dfs_core::limit::{
     CERTIFICATE_VALIDITY_MS, INVITATION_VALIDITY_MAX_MS, JOIN_CLOCK_DIFFERENCE_MAX_MS,
     JOINED_NODES_MAX,
@@ -9,8 +8,9 @@ use dfs_core::limit::{
 use dfs_core::meta::{
     self, AddInvitation, Caller, Enrol, MetadataError, PresentedKey, RecordRootKey,
 };
-use dfs_core::refusal::Refusal;
-use dfs_core::time::{WallTime, whole_milliseconds};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{KeyId, NodeName, Role};
+use dfs_core::types::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::{
     AddMetadataNode, CertificateChain, DescribeNode, InvitationInfo, Invite, Join, JoinRefusal,
     Joined, KeyHolder, NodeMode, Once, ProbePorts, ProbedPorts, RemoveHost, RemoveMetadataNode,

@@ -2,9 +2,9 @@
 
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
-use dfs_core::id::NodeId;
 use dfs_core::meta::{Access, Caller, MetadataError};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::{
     FoundEntry, GroupLocations, GroupPage, LocateBlobs, LocateGroups, LocatedBlob, OpenedEntry,
 };

@@ -3,8 +3,8 @@
 use super::NamespaceServer;
 use dfs_core::limit::LISTED_MIRRORS_MAX;
 use dfs_core::meta::{self, Caller};
-use dfs_core::mirror::runners::RunnerTable;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::transfer::mirror::runners::RunnerTable;
 use dfs_core::wire::metadata::{MirrorStatus, ReportMirror, ShowMirror};
 use dfs_transport::lock::Mutex;
 use std::cmp::Reverse;

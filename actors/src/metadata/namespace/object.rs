@@ -2,7 +2,7 @@
 
 use super::NamespaceServer;
 use dfs_core::meta::{Caller, LogCommand};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{BucketInfo, CreateBucket, Once, OpenObject, OpenedObject};
 
 impl NamespaceServer {

@@ -3,7 +3,7 @@
 use super::NamespaceServer;
 use crate::metadata::repair_scheduler::RepairMessage;
 use dfs_core::meta::{self, Caller, DiscardChunks, RecordRequest};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AddMetadataNode, Decision, DiscardUnknown, ExplainChunks, ExplainedChunks, Once,
     RemoveMetadataNode, RequestKey,

@@ -5,23 +5,23 @@ use super::cluster_space::ClusterSpace;
 use super::problem::ClusterNodes;
 use super::survival::DataSafety;
 use crate::metadata::repair_scheduler::{RepairMessage, RepairStatus};
-use dfs_core::capacity;
-use dfs_core::health::{self, HostProblems, ObservedHosts, Problem};
-use dfs_core::host::DescribedNodes;
-use dfs_core::id::{NodeId, NodeName, Role};
+use dfs_core::health::liveness::NodeStatus;
+use dfs_core::health::{self, HostProblems, ObservedHosts};
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
-use dfs_core::liveness::NodeStatus;
-use dfs_core::location::Domains;
 use dfs_core::meta::{self, Access, Caller, LiveNodes, NodeRecord, StateError};
-use dfs_core::quorum::WriteQuorum;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::DescribedNodes;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::location::Domains;
+use dfs_core::placement::quorum::WriteQuorum;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::{ClusterTime, whole_milliseconds};
+use dfs_core::types::id::{NodeId, NodeName, Role};
+use dfs_core::types::time::{ClusterTime, whole_milliseconds};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
     ClusterSummary, CountCopies, CountedCopies, DegradedFiles, Health, ListNodes, MetadataNodeInfo,
     NodeHealthHistory, NodeHistory, NodeMode, NodePage, StorageNodeInfo, UnhealthyNode,
 };
+use dfs_core::wire::problem::Problem;
 use dfs_engine::raft::StateView;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
@@ -288,7 +288,7 @@ impl NamespaceServer {
         // Look ahead to a failure only while all nodes are there.
         if space.targets.len() == domains.len() {
             let has_stripes = totals.coding.coded_bytes > 0;
-            problems.extend(capacity::repair_problem(
+            problems.extend(health::repair_problem(
                 &space.targets,
                 settings.replication,
                 has_stripes,

@@ -3,14 +3,15 @@
 //! `ClusterSummary::diagnosed` later adds the problems that follow from the summary's own fields.
 
 use super::NamespaceServer;
-use dfs_core::health::{self, Problem};
-use dfs_core::id::NodeName;
-use dfs_core::liveness::NodeStatus;
+use dfs_core::health::liveness::NodeStatus;
 use dfs_core::meta::{self, NodeRecord, StateError};
-use dfs_core::placement;
-use dfs_core::quorum::WriteQuorum;
-use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{Health, MetadataNodeInfo, QuotaInfo, StorageLoad};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::placement::quorum::WriteQuorum;
+use dfs_core::types::id::NodeName;
+use dfs_core::wire::metadata::{Health, MetadataNodeInfo, QuotaInfo};
+use dfs_core::wire::problem::Problem;
+use dfs_core::{health, placement};
 use dfs_engine::raft::StateView;
 use dfs_transport::lock::Mutex;
 use std::sync::Arc;
@@ -134,8 +135,8 @@ impl NamespaceServer {
             .watcher
             .candidates(self.raft.storage_nodes().staying().collect(), deadline)
             .await?;
-        let Err(refusal) = placement::check(&candidates, quorum) else { return Ok(None) };
-        Ok(Some(self.explain_shortage(refusal, quorum, deadline).await))
+        let Err(shortage) = placement::check(&candidates, quorum) else { return Ok(None) };
+        Ok(Some(self.explain_shortage(shortage.into(), quorum, deadline).await))
     }
 
     /// Returns the problems of Raft members and of the storage nodes' disks.

@@ -1,17 +1,17 @@
-//! Serves the holders of [read leases](dfs_core::read_lease).
+//! Serves the holders of [read leases](dfs_core::lease::read_lease).
 //!
 //! The Raft engine recalls leases and delays replies, for all requests alike. These handlers only
 //! start, renew, grant and end leases. Another user's holder counts as unknown.
 
 use super::NamespaceServer;
 use super::dispatch::PendingReply;
-use dfs_core::id::{HolderId, RequestId};
+use dfs_core::lease::read_lease::{JournalMark, renewal_wait};
 use dfs_core::limit::{LEASE_FACTS_BYTES_MAX, MESSAGE_BYTES_MAX, READ_LEASE_TERM};
 use dfs_core::meta::{
     Access, AddLeaseHolder, Caller, LeaseOffer, LeasedResult, Offering, StateReader,
 };
-use dfs_core::read_lease::{JournalMark, renewal_wait};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{HolderId, RequestId};
 use dfs_core::wire::metadata::{
     CachedItem, Declaration, EndLeases, HolderHeader, HolderReply, LeaseAnswer, LeaseFacts,
     LeaseQuery, LeaseRenewal, LeasedRead, ReadLeased, Recalls, RenewLeases, StartLeases,

@@ -2,7 +2,7 @@
 
 use super::NamespaceServer;
 use dfs_core::meta::{AbandonReference, Caller, NodeRecord};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     Abandon, GroupPage, Health, LocateOpenBlob, NodeMode, Once, ReferenceFate,
 };

@@ -1,9 +1,9 @@
 //! Serves the requests that read or add to the revocation list.
 
 use super::NamespaceServer;
-use dfs_core::id::{KeyId, NodeId};
 use dfs_core::meta::{Caller, CheckedRevokeKey, RecordRevocations};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{KeyId, NodeId};
 use dfs_core::wire::metadata::{Once, RevokeKey, Revoked};
 
 impl NamespaceServer {

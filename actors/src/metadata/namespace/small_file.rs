@@ -2,14 +2,14 @@
 
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
-use dfs_core::id::{BlobId, BlobNumber};
 use dfs_core::limit::SMALL_FILE_MS;
+use dfs_core::meta::prepared::PreparedBlobs;
 use dfs_core::meta::{
     self, Access, Caller, CheckedCommit, MetadataError, ReserveIds, ReservedIds, SmallBlob,
     StateReader,
 };
-use dfs_core::prepared::PreparedBlobs;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{BlobId, BlobNumber};
 use dfs_core::wire::metadata::{Once, PrepareBlob, PreparedBlob, SmallUpload};
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::lock;

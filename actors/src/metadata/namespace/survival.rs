@@ -1,15 +1,16 @@
 //! Answers from the census: what the data survives, what is at risk, and what erasure coding saves.
 
 use super::NamespaceServer;
-use dfs_core::health::Problem;
-use dfs_core::id::NodeId;
+use dfs_core::health::NodeDoubts;
 use dfs_core::limit::TROUBLED_NODES_MAX;
 use dfs_core::meta::{self, Access, Caller, CensusView};
-use dfs_core::refusal::Refusal;
-use dfs_core::survival::{DataSurvival, NodeDoubts};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::survival::DataSurvival;
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::{
     AssessCopies, AssessedCopies, CodingSurvey, StorageNodeInfo, SurveyCoding,
 };
+use dfs_core::wire::problem::Problem;
 use tokio::time::Instant;
 
 /// The census's part of the cluster summary.

@@ -2,9 +2,9 @@
 
 use super::NamespaceServer;
 use dfs_core::format::FormatLevel;
-use dfs_core::id::{NodeName, Role};
 use dfs_core::meta::{self, Caller};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{DescribeNode, Once, RaiseLevel, TakeSnapshot};
 use dfs_transport::peers::{ConnectionClass, Destination};

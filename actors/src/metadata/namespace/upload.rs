@@ -4,15 +4,15 @@
 
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
-use dfs_core::id::{BlobNumber, NodeId};
 use dfs_core::limit::{EAGER_CHUNK_BYTES_MAX, EXCLUDED_NODES_MAX, REPORT_GROUPS_MAX};
 use dfs_core::meta::{
     self, Access, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, OpenGroup,
     PlaceGroup, PlacementNeed, StateReader, StorageNodes, TakeOverUpload,
 };
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::quorum::WriteQuorum;
 use dfs_core::placement::{self, PlacementGoal};
-use dfs_core::quorum::WriteQuorum;
-use dfs_core::refusal::Refusal;
+use dfs_core::types::id::{BlobNumber, NodeId};
 use dfs_core::wire::metadata::{
     AllocateGroup, CreateBlob, CreatedBlob, FoundUpload, GroupPlacement, GroupReport, LocateUpload,
     ResumeUpload, UploadGroup, UploadPage,
@@ -42,11 +42,11 @@ impl NamespaceServer {
         let mut nodes = match placement::choose(&candidates, goal, excluded, self.entropy.number())
         {
             Ok(nodes) => nodes,
-            Err(refusal) => {
+            Err(shortage) => {
                 // Check the leadership before blaming the storage nodes. A leader that lost its
                 // majority receives no heartbeats, so they only appear to be offline.
                 self.raft.check_leadership()?;
-                let refusal = self.explain_shortage(refusal, quorum, deadline).await;
+                let refusal = self.explain_shortage(shortage.into(), quorum, deadline).await;
                 if matches!(refusal, Refusal::DisksFullOfTrash { .. }) {
                     self.freed.record_waiting_write();
                 }
@@ -233,15 +233,15 @@ fn check_bounds(request: &AllocateGroup) -> Result<(), Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::checksum::Digest;
-    use dfs_core::id::{ChunkIndex, ClusterId, Epoch, GroupIndex, UploadNonce};
     use dfs_core::meta::{Entry, Initialise, Pairs, Proposal, StateError, StateOverlay};
-    use dfs_core::name::FileName;
-    use dfs_core::position::LeadershipId;
+    use dfs_core::model::token::TokenSecret;
     use dfs_core::settings::ClusterSettings;
-    use dfs_core::time::ClusterTime;
-    use dfs_core::token::TokenSecret;
-    use dfs_core::unit::ChunkSize;
+    use dfs_core::types::checksum::Digest;
+    use dfs_core::types::id::{ChunkIndex, ClusterId, Epoch, GroupIndex, UploadNonce};
+    use dfs_core::types::name::FileName;
+    use dfs_core::types::position::LeadershipId;
+    use dfs_core::types::time::ClusterTime;
+    use dfs_core::types::unit::ChunkSize;
     use dfs_core::wire::metadata::{ChunkReport, UploadTarget};
     use std::ops::Bound;
 

@@ -1,10 +1,10 @@
 //! Serves requests about quotas and space that need more than one read of the metadata.
 
 use super::NamespaceServer;
-use dfs_core::liveness::NodeStatus;
+use dfs_core::health::liveness::NodeStatus;
 use dfs_core::meta::{self, Access, Caller, MetadataError, NodeRecord, StateReader, WriteLimits};
-use dfs_core::quorum::WriteQuorum;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::quorum::WriteQuorum;
 use dfs_core::wire::metadata::{
     Health, ListQuotas, NodesSpace, QuotaInfo, QuotaPage, ShowSpace, Space,
 };

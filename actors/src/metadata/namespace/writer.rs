@@ -1,11 +1,11 @@
 //! Serves the requests about who writes to a mirror's source, and notes whom a demotion interrupts.
 
 use super::NamespaceServer;
-use dfs_core::id::InodeId;
 use dfs_core::limit::SESSION_LABEL_BYTES_MAX;
 use dfs_core::meta::Caller;
-use dfs_core::mirror::writers::WriterTable;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::transfer::mirror::writers::WriterTable;
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{
     ChangeMirror, FileTarget, ListWriters, MirrorChange, MirrorRefusal, MirrorStatus, Once,
     ReportWrites, ShowMirror, SourceWriter, SourceWriters,

@@ -1,11 +1,12 @@
 //! Shares the leader's [`BackupTracker`] between the tasks that serve requests.
 
-use dfs_core::backup::{BackupCandidate, BackupCoverage, BackupTracker};
-use dfs_core::id::NodeId;
 use dfs_core::meta::StorageNodes;
+use dfs_core::meta::backup::{BackupCandidate, BackupCoverage, BackupTracker};
+use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::repair::{KnownNodes, NodeFacts};
 use dfs_core::settings::ClusterSettings;
-use dfs_core::wire::metadata::{Health, StorageLoad};
+use dfs_core::types::id::NodeId;
+use dfs_core::wire::metadata::Health;
 use dfs_transport::lock::Mutex;
 use std::sync::Arc;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@
 //! (`reclaim` in the state machine). Storage nodes receive its entries in heartbeat replies, and
 //! delete the chunks. [`FreedSpace`] *releases* an entry to them only when both conditions hold:
 //!
-//! - Enough metadata backups contain the entry ([`dfs_core::backup`]). Otherwise, a recovery could
+//! - Enough metadata backups contain the entry ([`dfs_core::meta::backup`]). Otherwise, a recovery could
 //!   bring back files whose chunks are deleted.
 //! - All earlier repair orders have ended. Otherwise, they could still copy the chunks.
 //!
@@ -14,15 +14,15 @@
 //!
 //! The same loop keeps the limit for the overdrafts of quotas in step with the free space.
 
-use dfs_core::capacity::{self, NodeSpace};
-use dfs_core::id::NodeId;
 use dfs_core::limit::{CHUNK_BYTES_DEFAULT, FREED_BLOBS_PER_HEARTBEAT_MAX, ORDER_LEASE_MS};
 use dfs_core::meta::{self, ReclaimSpace, SpaceReports, StateError};
-use dfs_core::quorum::WriteQuorum;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::capacity::{self, NodeSpace, StorageLoad};
+use dfs_core::placement::quorum::WriteQuorum;
 use dfs_core::settings::ClusterSettings;
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::membership::FreedBlobs;
-use dfs_core::wire::metadata::{FreeingWait, StorageLoad};
+use dfs_core::wire::metadata::FreeingWait;
 use dfs_engine::raft::{RaftHandle, StateView};
 use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, VecDeque};

@@ -4,7 +4,7 @@
 //! ahead of the reads of clients and repair.
 
 use dfs_core::limit::INVENTORY_PAGES_AT_ONCE_MAX;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};

@@ -7,18 +7,18 @@ use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
 use crate::metadata::key_gate::{Sender, UnlistedKey};
 use crate::metadata::repair_scheduler::{NodeOrders, OtherNodes, RepairMessage};
 use crate::metadata::token_issuer::TokenIssuer;
-use dfs_core::backup::age_limit_for_lag_ms;
-use dfs_core::id::{Incarnation, KeyId, NodeId};
+use dfs_core::health::liveness::NodeStatus;
 use dfs_core::limit::{
     CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX,
     REPORTS_PER_HEARTBEAT_MAX,
 };
-use dfs_core::liveness::NodeStatus;
+use dfs_core::meta::backup::age_limit_for_lag_ms;
 use dfs_core::meta::{self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::{CopyProof, Permission};
 use dfs_core::repair::DeletionPermit;
-use dfs_core::time::whole_milliseconds;
-use dfs_core::token::{CopyProof, Permission};
+use dfs_core::types::id::{Incarnation, KeyId, NodeId};
+use dfs_core::types::time::whole_milliseconds;
 use dfs_core::wire::Request;
 use dfs_core::wire::membership::{
     CheckInventory, CheckWrites, CheckedInventory, CheckedWrites, DropCopies, DroppedCopies,

@@ -3,10 +3,10 @@
 //! This module also refuses storage nodes that were removed.
 
 use super::WatcherArguments;
-use dfs_core::id::{ClusterId, NodeId, Role};
 use dfs_core::limit::REVOCATIONS_PAGE_MAX;
 use dfs_core::meta::{self, NodeRecord, RecordListReport, RecordRevocations, StateError};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{ClusterId, NodeId, Role};
 use dfs_core::wire::membership::{
     CertifiedSignature, FetchRevocations, ReportRevocations, ReturnRevocations, SignedRevocations,
 };

@@ -1,8 +1,8 @@
 //! Adds events when repair or rebalancing begins, is stuck, or ends.
 
 use crate::metadata::event_log::EventLog;
-use dfs_core::repair::{BalanceState, BalanceSummary, RepairSummary, WaitReason};
-use dfs_core::wire::metadata::Decision;
+use dfs_core::model::{BalanceState, BalanceSummary, WaitReason};
+use dfs_core::wire::metadata::{Decision, RepairSummary};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

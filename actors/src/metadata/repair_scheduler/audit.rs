@@ -5,10 +5,12 @@
 use super::{RepairArguments, RepairMessage};
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::meta::{self, StateError};
-use dfs_core::refusal::Refusal;
-use dfs_core::repair::{AUDIT_PACE, GroupFacts, GroupId, GroupScan, ScanCursor, ScanRange};
-use dfs_core::scan::ScanKind;
-use dfs_core::task::TaskName;
+use dfs_core::model::ScanKind;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::repair::{AUDIT_PACE, GroupFacts, GroupScan, ScanRange};
+use dfs_core::types::id::GroupId;
+use dfs_core::types::task::TaskName;
+use dfs_core::wire::metadata::ScanCursor;
 use dfs_engine::raft::StateView;
 use dfs_transport::world::OwnedTask;
 use std::convert::Infallible;

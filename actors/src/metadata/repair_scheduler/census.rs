@@ -5,10 +5,11 @@
 
 use super::{RepairArguments, RepairMessage};
 use dfs_core::meta::{self, AdvanceCensus, CensusView, StateError};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::{FinishedPass, RunningPass, ScanKind, ScanStatus};
 use dfs_core::repair::SPREAD_PACE;
-use dfs_core::scan::{FinishedPass, PacedScan, RunningPass, ScanKind, ScanStatus};
-use dfs_core::task::TaskName;
+use dfs_core::repair::scan::PacedScan;
+use dfs_core::types::task::TaskName;
 use dfs_transport::world::OwnedTask;
 use std::convert::Infallible;
 use std::time::Duration;

@@ -5,9 +5,12 @@
 use super::RepairArguments;
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::meta::{self, StateError};
-use dfs_core::repair::{CodingProgress, GroupFacts, GroupId, GroupScan, ScanCursor, SearchPage};
-use dfs_core::scan::{ScanKind, ScanRecord};
+use dfs_core::model::ScanKind;
+use dfs_core::repair::scan::ScanRecord;
+use dfs_core::repair::{CodingProgress, GroupFacts, GroupScan, SearchPage};
+use dfs_core::types::id::GroupId;
 use dfs_core::wire::membership::OrderMark;
+use dfs_core::wire::metadata::ScanCursor;
 use dfs_engine::raft::StateView;
 use std::ops::Range;
 use std::time::Duration;

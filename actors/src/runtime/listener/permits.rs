@@ -5,7 +5,7 @@
 
 use dfs_core::limit::{CONNECTION_WAITERS_MAX, FORWARDED_WAITERS_MAX, WAITING_REQUESTS_MAX};
 use dfs_core::model::Signer;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_engine::raft::WaitAdmission;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::identity::PeerIdentity;

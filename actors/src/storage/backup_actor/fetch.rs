@@ -2,7 +2,7 @@
 
 use super::BackupArguments;
 use dfs_core::limit::LEADER_ATTEMPT_MS;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition, ReadBackup};
 use dfs_engine::raft::backup::{BackupCursor, Increment, LogMismatch, PartialBase};
 use dfs_transport::exchange::CallError;

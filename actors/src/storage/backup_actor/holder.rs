@@ -2,10 +2,11 @@
 
 use super::fetch::{BackupError, BackupFetcher};
 use super::{BackupArguments, BackupPolicy, BackupStatus};
-use dfs_core::id::History;
-use dfs_core::refusal::Refusal;
-use dfs_core::scan::{PacedScan, ScanKind, ScanPace};
-use dfs_core::task::TaskName;
+use dfs_core::model::ScanKind;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::repair::scan::{PacedScan, ScanPace};
+use dfs_core::types::id::History;
+use dfs_core::types::task::TaskName;
 use dfs_engine::raft::backup::{BackupCursor, BackupStore, Chain, PartialBase};
 use dfs_transport::exchange::CallError;
 use std::io;

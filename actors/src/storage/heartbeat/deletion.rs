@@ -1,6 +1,6 @@
 //! Deletes the chunks that the metadata leader has listed in its replies to heartbeats.
 
-use dfs_core::backoff::Backoff;
+use dfs_core::limit::backoff::Backoff;
 use dfs_core::wire::membership::FreedBlobs;
 use dfs_engine::chunk_store::{ChunkStore, DeletionCounts, StoreError};
 use dfs_transport::world::Entropy;

@@ -1,7 +1,7 @@
 //! Remembers the newest metadata position that a leader sent, and saves it in the background.
 
-use dfs_core::task::TaskName;
-use dfs_core::token::SignedPosition;
+use dfs_core::model::token::SignedPosition;
+use dfs_core::types::task::TaskName;
 use dfs_engine::chunk_store::{ChunkStore, StoreError};
 use dfs_transport::world::{OwnedTask, Scope};
 use tokio::sync::watch;

@@ -4,8 +4,8 @@
 //! outgoing connection.
 
 use crate::storage::storage_node::{StorageNode, destination};
-use dfs_core::id::NodeId;
-use dfs_core::task::TaskName;
+use dfs_core::types::id::NodeId;
+use dfs_core::types::task::TaskName;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::DescribeNode;
 use dfs_transport::exchange::CallError;

@@ -16,11 +16,11 @@
 //! leader's orders for this target, so that the leader can choose another one. A copy that has not
 //! started by its deadline is dropped, and the leader orders it again later.
 
-use dfs_core::checksum::Digest;
-use dfs_core::id::{ChunkId, Epoch, NodeId};
 use dfs_core::limit::{
     COPIES_AT_ONCE_MAX, COPIES_QUEUED_MAX, ORDER_WITHIN_MS, ORDERS_PER_HEARTBEAT_MAX,
 };
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{ChunkId, Epoch, NodeId};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::CopyPermit;
 use dfs_core::wire::membership::{CopyOrder, OrderMark, StripeSources};

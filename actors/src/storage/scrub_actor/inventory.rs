@@ -10,13 +10,15 @@
 use super::ScrubArguments;
 use super::scan_log::ScanLog;
 use crate::storage::transfer::read_back::read_from_disk;
-use dfs_core::disk_scan::{INVENTORY_PAUSE_MIN, InventoryPage, InventorySchedule, UnknownChunks};
-use dfs_core::id::Incarnation;
 use dfs_core::limit::{
     DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, LEADER_ATTEMPT_MS, REPORTS_PER_HEARTBEAT_MAX,
 };
-use dfs_core::refusal::Refusal;
-use dfs_core::scan::ScanKind;
+use dfs_core::model::ScanKind;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::repair::disk_scan::{
+    INVENTORY_PAUSE_MIN, InventoryPage, InventorySchedule, UnknownChunks,
+};
+use dfs_core::types::id::Incarnation;
 use dfs_core::wire::membership::{
     CheckInventory, CheckedInventory, CopyOrder, CopyReason, DropCopies, InventoryRecord,
     OrderMark, OrderOutcome, Receipt, Report,

@@ -1,7 +1,8 @@
 //! Loads and stores a storage node's paced scans, and shows their progress.
 
 use super::ScrubArguments;
-use dfs_core::scan::{PacedScan, ScanKind, ScanPace, ScanRecord};
+use dfs_core::model::ScanKind;
+use dfs_core::repair::scan::{PacedScan, ScanPace, ScanRecord};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 

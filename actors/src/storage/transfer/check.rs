@@ -4,10 +4,10 @@
 
 use super::read_back::read_from_disk;
 use crate::storage::storage_node::StorageNode;
-use dfs_core::id::ChunkId;
 use dfs_core::limit::{CHUNKS_PER_GROUP, REPORTS_PER_HEARTBEAT_MAX};
-use dfs_core::refusal::Refusal;
-use dfs_core::token::Permission;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::Permission;
+use dfs_core::types::id::ChunkId;
 use dfs_core::wire::chunk::{CheckCopies, CheckedCopies, CopyState, RecordedCopy};
 use dfs_core::wire::membership::Receipt;
 use dfs_engine::chunk_store::RecordKey;

@@ -10,9 +10,9 @@
 use super::{STALL, already_held, send_and_listen};
 use crate::storage::storage_node::{StorageNode, destination};
 use bytes::Bytes;
-use dfs_core::checksum::ChunkSums;
-use dfs_core::id::NodeId;
 use dfs_core::limit::FORWARD_BUFFER_BYTES;
+use dfs_core::types::checksum::ChunkSums;
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{ReplicaWritten, WriteAnswer, WriteReplica, WriteTrailer};
 use dfs_transport::connection::PeerConnection;

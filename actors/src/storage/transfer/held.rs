@@ -4,9 +4,9 @@
 //! replies.
 
 use crate::storage::storage_node::StorageNode;
-use dfs_core::id::ChunkId;
-use dfs_core::refusal::Refusal;
-use dfs_core::token::CopyProof;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::CopyProof;
+use dfs_core::types::id::ChunkId;
 use dfs_core::wire::chunk::{HeldChunk, HeldChunkList, HeldChunks};
 use dfs_core::wire::metadata::GroupPlacement;
 use dfs_transport::endpoint::InboundRequest;

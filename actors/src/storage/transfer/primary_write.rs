@@ -29,14 +29,14 @@ use super::forward::{Forward, ForwardEvent, ForwardedChunk};
 use super::{LIMITS, TransferError, on_disk};
 use crate::storage::storage_node::StorageNode;
 use bytes::Bytes;
-use dfs_core::checksum::{ChunkHasher, ChunkSums, Digest};
-use dfs_core::id::{ChunkId, Epoch, NodeId};
 use dfs_core::limit::{
     DISK_PIECE_BYTES, EAGER_CHUNK_BYTES_MAX, FORWARD_STALL_MS, REPLICA_PATIENCE_MAX_MS,
     SMALL_FILE_BYTES_MAX, STALLS_PER_SILENCE, STRAGGLER_WAIT_MS,
 };
-use dfs_core::refusal::Refusal;
-use dfs_core::token::CopyProof;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::CopyProof;
+use dfs_core::types::checksum::{ChunkHasher, ChunkSums, Digest};
+use dfs_core::types::id::{ChunkId, Epoch, NodeId};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{
     ChunkWritten, CopyPermit, ReplicaWritten, WriteAnswer, WriteChunk, WriteReplica, WriteReply,

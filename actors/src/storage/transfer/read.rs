@@ -6,10 +6,10 @@
 use super::read_back::check_unreadable;
 use super::{LIMITS, TransferError, on_disk};
 use crate::storage::storage_node::StorageNode;
-use dfs_core::id::Role;
 use dfs_core::limit::BLOCK_BYTES;
-use dfs_core::refusal::Refusal;
-use dfs_core::token::Permission;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::Permission;
+use dfs_core::types::id::Role;
 use dfs_core::wire::chunk::{FoundBytes, ReadAnswer, ReadChunk, ReadTrailer};
 use dfs_engine::chunk_store::RecordKey;
 use dfs_engine::disk::kind::DiskKind;

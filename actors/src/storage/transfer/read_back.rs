@@ -2,9 +2,9 @@
 
 use super::on_disk;
 use crate::storage::storage_node::StorageNode;
-use dfs_core::checksum::{ChunkHasher, Digest};
-use dfs_core::id::{ChunkId, Epoch};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::checksum::{ChunkHasher, Digest};
+use dfs_core::types::id::{ChunkId, Epoch};
 use dfs_core::wire::membership::Receipt;
 use dfs_engine::chunk_store::{ChunkCheck, ChunkReader, RecordKey, StoreError};
 use std::time::Duration;

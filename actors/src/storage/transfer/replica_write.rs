@@ -11,11 +11,11 @@
 use super::read_back::{read_back, read_back_from_disk};
 use super::{LIMITS, TransferError, on_disk};
 use crate::storage::storage_node::StorageNode;
-use dfs_core::checksum::{BlockCrcs, ChunkHasher, ChunkSums, Digest};
-use dfs_core::id::NodeId;
 use dfs_core::limit::{CHUNK_BYTES_MAX, DISK_PIECE_BYTES};
-use dfs_core::refusal::Refusal;
-use dfs_core::token::Permission;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::Permission;
+use dfs_core::types::checksum::{BlockCrcs, ChunkHasher, ChunkSums, Digest};
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten, WriteAnswer, WriteReplica, WriteTrailer};
 use dfs_engine::chunk_store::{BeginWrite, ChunkWriter, RecordKey, WritePurpose};
 use dfs_transport::endpoint::InboundRequest;

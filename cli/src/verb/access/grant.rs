@@ -11,8 +11,8 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::GrantReport;
 use dfs_client::{Client, ClientError};
-use dfs_core::id::InodeId;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{ChangedGrant, FileTarget, Principal, Right, Rights};
 
 const GRANT_EXAMPLES: &str = "\

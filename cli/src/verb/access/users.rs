@@ -19,12 +19,11 @@ use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{UserReport, UserRightsReport};
 use dfs_client::{Client, ClientError, FileName, World};
-use dfs_core::descent::Ancestor;
-use dfs_core::id::Role;
-use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::ChangeUser;
+use dfs_core::meta::descent::Ancestor;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::{
-    Credential, CredentialState, HOMES, InvitedRole, Maker, MirrorRefusal, Quota,
+    ChangeUser, Credential, CredentialState, HOMES, InvitedRole, Maker, MirrorRefusal, Quota,
 };
 use dfs_machine::client_file::IssuedClientFile;
 use setting::{SettingArgs, allow_buckets};

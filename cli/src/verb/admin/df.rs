@@ -12,9 +12,9 @@ use dfs_client::failure::Failure;
 use dfs_client::failure::FailureKind;
 use dfs_client::report::{SpaceFigures, SpaceReport};
 use dfs_client::report::{own_spaces, reference_usage};
-use dfs_core::id::InodeId;
-use dfs_core::refusal::Refusal;
-use dfs_core::unit::ByteCount;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{FileTarget, ReferenceNames};
 use std::collections::BTreeMap;
 

@@ -195,7 +195,7 @@ fn byte_range(lock: &LockReport) -> String {
 mod tests {
     use super::*;
     use dfs_client::{FileName, InodeId};
-    use dfs_core::time::FileTime;
+    use dfs_core::types::time::FileTime;
     use dfs_core::wire::metadata::{ClaimInfo, Lock, LockKind, LockMode, SessionInfo};
 
     /// A held file is a deleted file that a mount still has open. Its row says `open`.

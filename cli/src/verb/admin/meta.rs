@@ -9,7 +9,7 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::id::{NodeName, Role};
+use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::NodeAddress;
 use std::net::SocketAddr;
 

@@ -12,9 +12,10 @@ use dfs_client::failure::Failure;
 use dfs_client::report::words::{ago, or_unknown};
 use dfs_client::report::{NodeDetail, NodesReport, words};
 use dfs_client::{ClusterNodes, Leaderless, MemberDescriptions};
-use dfs_core::id::{NodeId, NodeName};
-use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Health, MetadataNodeInfo, StorageLoad, StorageNodeInfo};
+use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::types::id::{NodeId, NodeName};
+use dfs_core::types::unit::ByteCount;
+use dfs_core::wire::metadata::{Health, MetadataNodeInfo, StorageNodeInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
 const EXAMPLES: &str = "\

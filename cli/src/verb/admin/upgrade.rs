@@ -10,7 +10,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::UpgradeReport;
 use dfs_client::report::words::names;
 use dfs_client::{Client, UpgradeStatus};
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_transport::world::World;
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -12,7 +12,7 @@ use dfs_client::naming::remote_path::{S3_SCHEME, strip_root};
 use dfs_client::report::WhyReport;
 use dfs_client::why::{chunk, file, node};
 use dfs_client::{Client, FileName, NodeChoice};
-use dfs_core::id::{BlobNumber, ChunkIndex};
+use dfs_core::types::id::{BlobNumber, ChunkIndex};
 use dfs_core::wire::metadata::ExplainChunks;
 
 const EXAMPLES: &str = "\

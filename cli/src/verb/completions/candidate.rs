@@ -12,8 +12,8 @@ use clap_complete::engine::{
 use dfs_client::naming::cluster_name::{CURRENT_CLUSTER, ClusterName, ClusterNames};
 use dfs_client::naming::remote_path::{RemotePath, split_cluster, strip_root};
 use dfs_client::{FileName, InodeId, NameBytes};
-use dfs_core::id::{NodeName, Role};
 use dfs_core::limit::LIST_PAGE_MAX;
+use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::ListLevel;
 use std::any::TypeId;
 use std::ffi::{OsStr, OsString};

@@ -20,9 +20,9 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::location::Location;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, ClientError, FileInfo, Replace, UploadRequest};
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
-use dfs_core::unit::ByteCount;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::name::FileName;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::ListEntry;
 use dfs_transfer::operand::{check_distinct, check_target};
 use dfs_transfer::{

@@ -12,8 +12,8 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{NameBytes, OperationId, Removal, Tree};
-use dfs_core::id::InodeId;
-use dfs_core::name::FileName;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{FileInfo, FileTarget};
 use dfs_transport::world::World;
 

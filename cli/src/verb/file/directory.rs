@@ -9,7 +9,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, of_directory};
 use dfs_client::{Client, ClientError, World};
 use dfs_core::model::IfNotEmpty;
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 
 const MAKE_EXAMPLES: &str = "\
 Examples:

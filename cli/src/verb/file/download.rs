@@ -16,8 +16,8 @@ use dfs_client::local_file::{blocking, directory_of, is_stream, open_stream, syn
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, DownloadRequest, PARALLEL_MAX, Progress};
 use dfs_core::model::EntryKind;
-use dfs_core::name::FileName;
-use dfs_core::range::ByteRange;
+use dfs_core::types::name::FileName;
+use dfs_core::types::range::ByteRange;
 use dfs_core::wire::metadata::FileInfo;
 use dfs_transfer::operand::download::{LocalTarget, Operands};
 use dfs_transfer::{

@@ -17,8 +17,8 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::UsageReport;
 use dfs_client::{ClientError, FileName, NameBytes, Tree};
-use dfs_core::refusal::Refusal;
-use dfs_core::unit::ByteCount;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{Quota, ReferenceNames, SnapshotRefusal, Usage};
 
 /// Number of lines that are printed at a time.

@@ -19,10 +19,10 @@ use dfs_client::report::{
     UploadListReport, chunk_count,
 };
 use dfs_client::{Client, ClientError, NameBytes, Selection, SnapshotCheck};
-use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::limit::{LIST_PAGE_MAX, NAME_BYTES_MAX};
-use dfs_core::name::FileName;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::id::{BlobNumber, InodeId};
+use dfs_core::types::name::FileName;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     DeletedFile, DeletedPage, EntryPage, ListDeleted, ListEntry, ListFiles, ListLevel, ListUploads,
     OpenUpload, RemovalReason,
@@ -476,8 +476,8 @@ mod tests {
     use super::*;
     use crate::view::json::tests::value;
     use dfs_client::sample::{directory_info, file_info, trash_item};
-    use dfs_core::time::WallTime;
-    use dfs_core::unit::ChunkSize;
+    use dfs_core::types::time::WallTime;
+    use dfs_core::types::unit::ChunkSize;
     use dfs_core::wire::metadata::FileInfo;
     use serde_json::json;
 

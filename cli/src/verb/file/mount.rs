@@ -15,8 +15,8 @@ use dfs_client::naming::base_directory::BaseDirectory;
 use dfs_client::naming::location::Location;
 use dfs_client::report::moment;
 use dfs_client::{Client, ClientSettings, FileName, World};
-use dfs_core::task::TaskName;
-use dfs_core::unit::{ByteCount, InvalidByteCount};
+use dfs_core::types::task::TaskName;
+use dfs_core::types::unit::{ByteCount, InvalidByteCount};
 use dfs_machine::interrupt::Interrupt;
 use dfs_mount::{DelegationMode, INODE_CACHE_BYTES, Mount, MountError, MountSettings, NumberWidth};
 use dfs_nodes::logging::Repeats;
@@ -105,9 +105,6 @@ pub struct MountArgs {
     /// Like --dirsync, but each write also waits until it is durable
     #[arg(long)]
     sync: bool,
-    /// Has no effect. Accepted for older scripts
-    #[arg(long, hide = true)]
-    local_excl: bool,
     /// Do not allow programs on the mount to be executed
     #[arg(long)]
     noexec: bool,
@@ -173,9 +170,6 @@ impl MountArgs {
         if !self.detached {
             for name in &self.ignored_option {
                 note(fstab::warning(name));
-            }
-            if self.local_excl {
-                note(fstab::warning("local_excl"));
             }
         }
 

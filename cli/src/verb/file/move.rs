@@ -10,8 +10,8 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind, of_crossing};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, ClientError};
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::MovedName;
 use dfs_transfer::operand::{check_distinct, check_target};
 

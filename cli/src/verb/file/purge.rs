@@ -12,7 +12,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::PurgeReport;
 use dfs_client::{Client, NameBytes, Selection};
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::Purged;
 use dfs_transport::world::World;
 

@@ -12,8 +12,8 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::QuotaReport;
 use dfs_client::{ClientError, ErrorKind, FileName, Tree, World};
-use dfs_core::refusal::Refusal;
-use dfs_core::unit::ByteCount;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{LimitChange, Quota, QuotaChange, QuotaInfo, QuotaKind};
 
 const EXAMPLES: &str = "\

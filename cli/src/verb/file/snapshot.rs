@@ -14,7 +14,7 @@ use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::utc;
 use dfs_client::report::{DifferenceReport, RollbackReport, SnapshotReport, SnapshotRootReport};
 use dfs_client::{Client, FileName, Rollback, RollbackRequest, Snapshots, World};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     Difference, ScheduleChange, SnapshotAction, SnapshotEvent, SnapshotInfo, SnapshotSchedule,
 };

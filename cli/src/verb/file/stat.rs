@@ -20,9 +20,8 @@ use dfs_client::report::moment::utc;
 use dfs_client::report::{
     FileBlob, FileReport, GroupReport, StatReport, chunk_count, for_each_group, group_text, words,
 };
-use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{ACCESS_ACL, posix_mode};
-use dfs_core::wire::metadata::{FileInfo, ListEntry};
+use dfs_core::types::unit::ByteCount;
+use dfs_core::wire::metadata::{ACCESS_ACL, FileInfo, ListEntry, posix_mode};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -133,13 +132,11 @@ mod tests {
     use super::*;
     use crate::view::json::tests::value;
     use dfs_client::sample::file_info;
-    use dfs_core::checksum::Digest;
-    use dfs_core::id::{BlobId, Epoch, NodeId};
-    use dfs_core::id::{BlobNumber, GroupIndex};
-    use dfs_core::mask::ChunkMask;
-    use dfs_core::unit::ChunkSize;
-    use dfs_core::wire::metadata::GroupLocations;
-    use dfs_core::wire::metadata::{ChunkLocation, FileType, GroupHolder};
+    use dfs_core::types::checksum::Digest;
+    use dfs_core::types::id::{BlobId, BlobNumber, Epoch, GroupIndex, NodeId};
+    use dfs_core::types::mask::ChunkMask;
+    use dfs_core::types::unit::ChunkSize;
+    use dfs_core::wire::metadata::{ChunkLocation, FileType, GroupHolder, GroupLocations};
     use serde_json::json;
 
     #[test]

@@ -13,9 +13,9 @@ use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::parse_span;
 use dfs_client::report::moment::{Moment, parse_moment};
 use dfs_client::{Client, ClientError, NameBytes, Replace, RestoreScope};
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
-use dfs_core::unit::ByteCount;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::name::FileName;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{FileInfo, FileTarget, ListEntry};
 use std::time::Duration;
 
@@ -282,7 +282,7 @@ fn explain(error: ClientError) -> Failure {
 mod tests {
     use super::*;
     use dfs_client::sample::file_info;
-    use dfs_core::id::InodeId;
+    use dfs_core::types::id::InodeId;
 
     #[test]
     fn an_id_is_an_inode_number_or_a_revision() {

@@ -19,8 +19,8 @@ use dfs_client::{
     Client, ClientError, FileSource, PARALLEL_MAX, PipeSource, Replace, Resume, UploadRequest,
 };
 use dfs_core::limit::REPLICATION_MAX;
-use dfs_core::name::FileName;
-use dfs_core::unit::{ByteCount, ChunkSize};
+use dfs_core::types::name::FileName;
+use dfs_core::types::unit::{ByteCount, ChunkSize};
 use dfs_core::wire::metadata::{FileInfo, FileType};
 pub use dfs_transfer::operand::upload::base_name;
 use dfs_transfer::operand::upload::{Operands, PlannedUpload, Recursion, is_piped};
@@ -112,7 +112,7 @@ pub struct UploadArgs {
 
 fn chunk_size(text: &str) -> Result<ChunkSize, String> {
     let bytes: ByteCount =
-        text.parse().map_err(|error: dfs_core::unit::InvalidByteCount| error.to_string())?;
+        text.parse().map_err(|error: dfs_core::types::unit::InvalidByteCount| error.to_string())?;
     ChunkSize::try_from(bytes.0).map_err(|error| error.to_string())
 }
 

@@ -16,9 +16,9 @@ use dfs_client::{
     AffectedFile, Client, CopyCounts, NameBytes, Progress, Selection, Verification,
     VerificationReport,
 };
-use dfs_core::id::NodeName;
-use dfs_core::name::FileName;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::id::NodeName;
+use dfs_core::types::name::FileName;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::ListEntry;
 use std::pin::pin;
 use std::time::Duration;
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
     use crate::view::json::tests::value;
     use dfs_client::CopyProblems;
-    use dfs_core::id::NodeId;
+    use dfs_core::types::id::NodeId;
     use dfs_core::wire::metadata::ReferenceRole;
 
     /// Returns a report in which all replicas are on storage node 1.

@@ -12,7 +12,7 @@ use clap::{ArgAction, Args, Subcommand, value_parser};
 use dfs_client::failure::Failure;
 use dfs_client::report::moment::parse_span;
 use dfs_core::limit::PARTS_MAX;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_lab::bench::compare::{Comparison, Runs};
 use dfs_lab::bench::s3::S3Benchmark;
 use dfs_lab::bench::{Benchmark, Kind};

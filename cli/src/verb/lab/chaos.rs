@@ -8,7 +8,7 @@ use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use dfs_client::failure::Failure;
 use dfs_client::report::moment::parse_span;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_lab::chaos::{Chaos, Fault};
 use std::time::Duration;
 

@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::base_directory::BaseDirectory;
 use dfs_client::naming::cluster_name::{ClusterName, ClusterNames};
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_lab::launcher::report::LocalClusterReport;
 use dfs_lab::launcher::{Launcher, LocalNode, RequestedShape};
 use dfs_transport::world::World;

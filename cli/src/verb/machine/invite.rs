@@ -11,7 +11,7 @@ use dfs_client::report::InvitationReport;
 use dfs_client::report::moment::{parse_span, span, utc};
 use dfs_client::{Client, ClientError, FileName};
 use dfs_core::limit::INVITATION_VALIDITY_MAX_MS;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{Home, InvitationInfo, InvitedRole, JoinRefusal, Quota};
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::command::runtime::run_interruptible;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::Failure;
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use dfs_machine::address::AddressChange;
 use dfs_transport::address::HostAddress;
 use std::net::IpAddr;

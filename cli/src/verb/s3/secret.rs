@@ -9,7 +9,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::blocking;
 use dfs_client::secret_file::{decode, encode};
 use dfs_client::{Client, ClientError, World, local_file};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use crate::view::table::count;
 use crate::view::terminal::{shorten, width};
 use dfs_client::report::moment::span;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use std::time::Duration;
 
 /// Width that is reserved for the title. The bar, the rate and the remaining time share the rest.

@@ -2,7 +2,7 @@
 
 use super::Admin;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::{
     AssessCopies, AssessmentProgress, ChunkTotals, CountCopies, CountMethod, FileAtRisk,
     StoredChunks,

@@ -8,10 +8,10 @@ use crate::admin::access_key::AccessKeys;
 use crate::admin::joining::Joining;
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::listing::all_pages;
-use dfs_core::descent::{Ancestor, Descendant, Descent, Fate};
-use dfs_core::id::{KeyId, NodeId, NodeName};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::WallTime;
+use dfs_core::meta::descent::{Ancestor, Descendant, Descent, Fate};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{KeyId, NodeId, NodeName};
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{
     AdmissionWaits, AdmitKey, BucketRefusal, Credential, CredentialId, CredentialInfo, FileTarget,
     Health, JoinRefusal, KeyHolder, ListCredentials, SetKeyHost, ShowAdmission,

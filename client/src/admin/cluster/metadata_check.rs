@@ -5,9 +5,9 @@
 
 use super::{Admin, CopyAssessment};
 use crate::files::error::ClientError;
-use dfs_core::id::{InodeId, NodeName};
-use dfs_core::refusal::Refusal;
-use dfs_core::survival::Survival;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::survival::Survival;
+use dfs_core::types::id::{InodeId, NodeName};
 use dfs_core::wire::metadata::{ChunkTotals, CountMethod, FileAtRisk, Health, StorageNodeInfo};
 use std::collections::{BTreeMap, BTreeSet};
 

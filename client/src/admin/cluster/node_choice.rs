@@ -3,8 +3,8 @@
 
 use super::Admin;
 use crate::files::error::ClientError;
-use dfs_core::id::NodeName;
-use dfs_core::location::Location;
+use dfs_core::placement::location::Location;
+use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::StorageNodeInfo;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;

@@ -1,7 +1,7 @@
 //! Asks nodes about themselves. That also works while the cluster has no leader.
 
 use super::{Admin, ClusterNodes};
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::{Leadership, NodeDescription};
 use futures_util::StreamExt;
 use futures_util::future::join_all;

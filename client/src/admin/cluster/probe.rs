@@ -1,7 +1,7 @@
 //! Finds storage nodes that have crashed too recently for the leader to know.
 
 use super::Admin;
-use dfs_core::id::{NodeId, Role};
+use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire::metadata::{Health, StorageNodeInfo};
 use futures_util::future::join_all;
 use std::cmp::Reverse;

@@ -4,9 +4,8 @@
 
 use super::Admin;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::id::BlobNumber;
-use dfs_core::refusal::Refusal;
-use dfs_core::repair::GroupId;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{BlobNumber, GroupId};
 use dfs_core::wire::metadata::{
     Abandon, BlobReference, CountMethod, FileAtRisk, FindReferences, ReferenceFate,
 };

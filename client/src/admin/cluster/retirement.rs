@@ -3,22 +3,22 @@
 use super::{Admin, ClusterNodes, PrecautionError};
 use crate::admin::joining::Joining;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::capacity::{self, NodeSpace};
-use dfs_core::erasure::SpreadShortage;
-use dfs_core::health::Problem;
-use dfs_core::id::{NodeId, NodeName, Role};
-use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
-use dfs_core::maintenance::{
+use dfs_core::health::maintenance::{
     MaintenanceRisk, check_left, find_member_risk, find_risk, members_on_hosts,
     other_unchecked_node,
 };
-use dfs_core::quorum::{Topology, WriteQuorum};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::{ClusterTime, whole_milliseconds};
+use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::capacity::{self, NodeSpace};
+use dfs_core::placement::erasure::SpreadShortage;
+use dfs_core::placement::quorum::{Topology, WriteQuorum};
+use dfs_core::types::id::{NodeId, NodeName, Role};
+use dfs_core::types::time::{ClusterTime, whole_milliseconds};
 use dfs_core::wire::metadata::{
     AssessCopies, ChunkTotals, ClusterSummary, CountMethod, ExcuseMembers, FileAtRisk, Health,
     MetadataNodeInfo, NodeMode, StorageNodeInfo,
 };
+use dfs_core::wire::problem::Problem;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -547,8 +547,8 @@ fn find(nodes: &[StorageNodeInfo], node: NodeId) -> Result<&StorageNodeInfo, Cli
 mod tests {
     use super::*;
     use crate::sample;
-    use dfs_core::time::WallTime;
-    use dfs_core::wire::metadata::StorageLoad;
+    use dfs_core::placement::capacity::StorageLoad;
+    use dfs_core::types::time::WallTime;
 
     #[test]
     fn after_a_recovery_a_node_is_needed_until_it_has_reported_its_replicas() {

@@ -2,8 +2,8 @@
 
 use super::Admin;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::id::KeyId;
 use dfs_core::limit::REVOCATIONS_PAGE_MAX;
+use dfs_core::types::id::KeyId;
 use dfs_core::wire::metadata::{ListRevocations, RevokeKey, Revoked};
 
 impl Admin<'_> {

@@ -2,9 +2,9 @@
 
 use super::Admin;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::build::Build;
 use dfs_core::format::FormatLevel;
-use dfs_core::id::NodeName;
+use dfs_core::format::build::Build;
+use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::{NodeMode, RaiseLevel, TakeSnapshot};
 use std::time::Duration;
 use tokio::time::sleep;

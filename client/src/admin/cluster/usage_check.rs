@@ -2,7 +2,7 @@
 
 use super::Admin;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::id::InodeId;
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::CheckUsage;
 use std::collections::BTreeSet;
 

@@ -18,14 +18,14 @@ use crate::files::source::ReaderSource;
 use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::transfer::upload;
 use crate::files::transfer::upload::StageRequest;
-use dfs_core::id::InodeId;
 use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
-use dfs_core::merge::uploaded_bytes;
-use dfs_core::mirror::{changed_ranges, cut_ranges};
 use dfs_core::model::IfExists;
-use dfs_core::range::FileSpan;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::FileTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::transfer::merge::uploaded_bytes;
+use dfs_core::transfer::mirror::{changed_ranges, cut_ranges};
+use dfs_core::types::id::InodeId;
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes,
     FileInfo, FilePath, FileTarget, GroupPage, ListEntry, SetMirroredFacts, TracedInode,

@@ -9,12 +9,12 @@ use super::{MirrorError, Mirrors};
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::Snapshots;
-use dfs_core::id::{InodeId, Revision};
 use dfs_core::limit::DIRECTORY_PAIRS_MAX;
 use dfs_core::model::IfExists;
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::FileTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{InodeId, Revision};
+use dfs_core::types::name::{FileName, NameBytes};
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     DeletedSettings, Difference, DifferenceKind, DirectoryInfo, DirectoryPair, FilePath,
     FileTarget, LATEST_SNAPSHOT, ListDeletedSettings, ListEntry, ListMarkedCopies, MarkedCopies,

@@ -4,9 +4,9 @@
 
 use crate::files::error::ClientError;
 use crate::files::tree::Tree;
-use dfs_core::id::Revision;
 use dfs_core::limit::LIST_PAGE_MAX;
-use dfs_core::name::FileName;
+use dfs_core::types::id::Revision;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
     KEPT_ROOTS_ATTRIBUTE, KEPT_ROOTS_DIRECTORY, ListEntry, ListInSnapshot,
 };

@@ -6,10 +6,10 @@
 use super::walk::Walk;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
-use dfs_core::id::InodeId;
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::model::IfNotEmpty;
-use dfs_core::name::{FileName, NameBytes};
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
     Difference, DifferenceKind, FilePath, FileTarget, ListEntry, ListLevel, MirrorGoal,
     SnapshotInfo,

@@ -8,7 +8,7 @@
 
 use super::MirrorError;
 use super::walk::{KnownEntry, Walk};
-use dfs_core::id::InodeId;
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{FileInfo, ListEntry};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,11 +10,11 @@ use crate::admin::mirror::MirrorJob;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, TransferFailure};
 use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision};
-use dfs_core::backoff::Backoff;
-use dfs_core::id::{InodeId, Revision, SnapshotId};
-use dfs_core::name::FileName;
-use dfs_core::range::FileSpan;
-use dfs_core::refusal::Refusal;
+use dfs_core::limit::backoff::Backoff;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{InodeId, Revision, SnapshotId};
+use dfs_core::types::name::FileName;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
     Difference, DifferenceKind, FileInfo, FilePath, FileTarget, GroupPage, ListEntry,
     MirrorRefusal, OpenInSnapshot, Quota, QuotaAmount, SnapshotInfo,
@@ -441,7 +441,7 @@ fn is_lack_of_space(error: &ClientError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId};
+    use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId};
 
     fn at_file(cause: MirrorError) -> MirrorError {
         MirrorError::Name { name: "d/file".into(), cause: Box::new(cause) }

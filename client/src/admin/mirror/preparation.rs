@@ -7,13 +7,13 @@ use crate::admin::access::MembershipChange;
 use crate::admin::deletion::Deletion;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use dfs_core::id::{InodeId, Role};
-use dfs_core::mirror::preparation::{
+use dfs_core::model::refusal::Refusal;
+use dfs_core::transfer::mirror::preparation::{
     PreparationFacts, PreparationOptions, PreparationPlan, PreparationStep, RelatedTree,
     SetupAction, plan_preparation,
 };
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::refusal::Refusal;
+use dfs_core::types::id::{InodeId, Role};
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
     BucketAcl, ChangeBucket, ChangeUser, ClearHome, CreateBucket, Credential, DescribeSetup,
     FileTarget, InvitationInfo, InvitedRole, OutsideRight, Quota, QuotaChange, RecordPrepared,

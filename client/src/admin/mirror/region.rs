@@ -12,8 +12,8 @@ use super::content::has_equal_attributes;
 use super::walk::{DELETED_AT_ONCE, KnownEntry, Walk};
 use crate::files::error::ClientError;
 use crate::files::tree::Tree;
-use dfs_core::id::{InodeId, Revision};
-use dfs_core::name::{FileName, NameBytes};
+use dfs_core::types::id::{InodeId, Revision};
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
     DeleteFile, FilePath, FileTarget, ListEntry, ListLevel, MoveName, OpenInSnapshot, TracedInode,
 };

@@ -17,11 +17,11 @@ use crate::files::session::Sessions;
 use crate::files::transfer::progress::Progress;
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::Snapshots;
-use dfs_core::id::{CommitNumber, Revision, SessionId, SnapshotId};
 use dfs_core::limit::{LIST_PAGE_MAX, MIRROR_SNAPSHOTS_MAX};
-use dfs_core::mirror::{ChangedNames, fencing};
-use dfs_core::name::NameBytes;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::transfer::mirror::{ChangedNames, fencing};
+use dfs_core::types::id::{CommitNumber, Revision, SessionId, SnapshotId};
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{
     AdvanceMirror, ChangeSnapshot, Difference, FileTarget, LATEST_SNAPSHOT, ListUploads,
     MirrorGoal, MirrorRefusal, RecordMirrorCopy, RoundStart, RoundStep, SnapshotAction,

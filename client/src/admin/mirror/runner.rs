@@ -12,11 +12,11 @@ use super::{MirrorError, Mirrors};
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::settings::ClientSettings;
-use dfs_core::backoff::Backoff;
-use dfs_core::id::InodeId;
 use dfs_core::limit::MIRROR_REPORT_INTERVAL_MS;
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
+use dfs_core::limit::backoff::Backoff;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
     FileTarget, MirrorActivity, MirrorFailure, MirrorRefusal, MirrorStatus, MirrorWork,
     ReportMirror, RunnerClaim, ShowTime, TargetRole,

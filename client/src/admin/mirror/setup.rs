@@ -4,8 +4,8 @@ use super::{MirrorError, Mirrors};
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::tree::Tree;
-use dfs_core::id::{CommitNumber, InodeId, SnapshotId};
 use dfs_core::limit::{SETUP_BYTES_MAX, SETUP_CHANGES_MAX, SETUP_ENTRY_BYTES_MAX, SETUP_PAGES_MAX};
+use dfs_core::types::id::{CommitNumber, InodeId, SnapshotId};
 use dfs_core::wire::metadata::{
     DescribeSetup, MirrorSource, RecordSetup, RecordedPage, RecordedPart, SetupCursor, SetupEntry,
     SetupVersion, ShowRecordedSetup,

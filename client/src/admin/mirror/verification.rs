@@ -11,11 +11,11 @@ use super::{MirrorError, Mirrors};
 use crate::files::client::Client;
 use crate::files::error::Subject;
 use crate::files::tree::Tree;
-use dfs_core::id::{InodeId, Revision};
 use dfs_core::limit::LIST_PAGE_MAX;
-use dfs_core::name::NameBytes;
-use dfs_core::range::FileSpan;
-use dfs_core::time::WallTime;
+use dfs_core::types::id::{InodeId, Revision};
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{
     AdvanceMirror, FileInfo, ListEntry, ListInSnapshot, MirrorRefusal, OpenInSnapshot, RoundStep,
 };

@@ -24,12 +24,12 @@ use super::region::Region;
 use super::round::{RoundLimits, RoundProgress};
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
-use dfs_core::id::{CommitNumber, InodeId, Revision};
 use dfs_core::limit::{LINKS_MAX, LIST_PAGE_MAX};
-use dfs_core::mirror::ChangedNames;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{IfExists, IfNotEmpty};
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::refusal::Refusal;
+use dfs_core::transfer::mirror::ChangedNames;
+use dfs_core::types::id::{CommitNumber, InodeId, Revision};
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
     BucketRefusal, DeleteFile, DirectoryInfo, DirectoryPair, FileAttributes, FileInfo, FilePath,
     FileTarget, KEPT_ROOTS_DIRECTORY, ListEntry, ListInSnapshot, ListLevel, MirrorGoal, MoveName,

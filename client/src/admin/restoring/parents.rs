@@ -4,10 +4,10 @@ use super::{TrashListing, is_name_in_use};
 use crate::admin::former_access::{PinnedDirectories, PinnedName, admits_more};
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
-use dfs_core::id::InodeId;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{IfExists, NameMatch};
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{DeletedFile, DirectoryInfo, FileTarget, ListEntry, TrashParent};
 use std::ops::Range;
 

@@ -6,7 +6,7 @@ use crate::files::change::removal::Removal;
 use crate::files::error::ClientError;
 use crate::files::tree::Tree;
 use dfs_core::model::NameMatch;
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{DeletedFile, Purged, RemovalReason};
 use std::time::Duration;
 

@@ -5,8 +5,8 @@
 //! it is back.
 
 use crate::files::connection::ClientContext;
-use dfs_core::id::{NodeId, Role};
 use dfs_core::limit::{COPY_CHECKS_PER_CLIENT_MAX, PEER_BACKOFF};
+use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{CheckCopies, CheckedCopies, CopyState};
 use dfs_transport::exchange::CallError;

@@ -1,11 +1,10 @@
 //! The results of a verification.
 
 use derive_more::{Add, AddAssign, Sum};
-use dfs_core::erasure::CodingStage;
-use dfs_core::id::ChunkIndex;
-use dfs_core::id::{InodeId, NodeId};
-use dfs_core::mask::ChunkMask;
-use dfs_core::name::FileName;
+use dfs_core::placement::erasure::CodingStage;
+use dfs_core::types::id::{ChunkIndex, InodeId, NodeId};
+use dfs_core::types::mask::ChunkMask;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::chunk::CopyState;
 use dfs_core::wire::metadata::{GroupLocations, ParityLocations, ReferenceKind, ReferenceRole};
 use dfs_transport::lock::Mutex;
@@ -424,8 +423,8 @@ impl CheckedGroup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::checksum::Digest;
-    use dfs_core::id::{BlobId, BlobNumber, Epoch, GroupIndex};
+    use dfs_core::types::checksum::Digest;
+    use dfs_core::types::id::{BlobId, BlobNumber, Epoch, GroupIndex};
     use dfs_core::wire::metadata::{ChunkLocation, GroupHolder};
 
     const GOOD: Option<CopyState> = Some(CopyState::Intact { checksum: Digest([1; 32]) });

@@ -5,8 +5,8 @@ use crate::files::commit::{Preserve, Replace};
 use crate::files::error::{ClientError, Subject};
 use crate::files::lease_state::TreeChange;
 use crate::files::tree::Tree;
-use dfs_core::id::InodeId;
 use dfs_core::model::{IfExists, IfNotEmpty};
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     DeleteFile, DirectoryInfo, ExchangeNames, FileAttributes, FileInfo, FilePath, FileTarget,

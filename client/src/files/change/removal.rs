@@ -10,7 +10,7 @@ use dfs_core::limit::{
     CHANGES_IN_FLIGHT_MAX, DELETED_DIRECTORIES_MAX, DELETED_FILES_MAX, DELETED_NAMES_BYTES,
 };
 use dfs_core::model::IfNotEmpty;
-use dfs_core::name::NameBytes;
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{DeleteFile, ListEntry};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};

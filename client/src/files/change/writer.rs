@@ -27,11 +27,11 @@ use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use crate::files::lease::SubqueuePosition;
 use crate::files::transfer::progress::Progress;
-use dfs_core::delegation::SubqueueId;
-use dfs_core::id::{OperationId, RequestId, SessionId};
+use dfs_core::lease::delegation::SubqueueId;
 use dfs_core::limit::{COMMIT_PAUSE_MS, PEER_BACKOFF};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::FileTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{OperationId, RequestId, SessionId};
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     Commit, CommitMode, Committed, Expect, FileInfo, RequestKey, UploadedBytes,
 };

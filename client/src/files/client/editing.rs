@@ -10,7 +10,7 @@ use crate::files::transfer::download::{
 };
 use crate::files::transfer::upload::{self, StageRequest};
 use bytes::Bytes;
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{FileInfo, GroupPage};
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! An upload whose chunks are all durable, but which is not committed yet.
 
 use bytes::Bytes;
-use dfs_core::id::{BlobNumber, History};
+use dfs_core::types::id::{BlobNumber, History};
 use dfs_core::wire::metadata::{AbortUpload, Extent, UploadedBytes};
 use std::fmt::Debug;
 

@@ -11,9 +11,9 @@
 //! - A commit without a reply proves nothing, so the next commit keeps the same `first_tried`.
 
 use crate::files::error::{ClientError, ErrorKind};
-use dfs_core::id::{BlobNumber, RequestId};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::ClusterTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{BlobNumber, RequestId};
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::metadata::{Commit, CommitTarget, UploadedBytes};
 use std::collections::BTreeSet;
 
@@ -132,8 +132,8 @@ impl CommitTries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::{Epoch, GroupIndex, InodeId, UploadNonce};
-    use dfs_core::name::FileName;
+    use dfs_core::types::id::{Epoch, GroupIndex, InodeId, UploadNonce};
+    use dfs_core::types::name::FileName;
     use dfs_core::wire::metadata::{Expect, FinishedUpload, GroupReport};
 
     const NOW: ClusterTime = ClusterTime(1000);

@@ -2,9 +2,9 @@
 
 use super::ClientContext;
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use dfs_core::id::{InodeId, SessionId};
 use dfs_core::limit::SESSION_SLOTS;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{InodeId, SessionId};
 use dfs_core::wire::metadata::{DropUnusedClaims, EndSession, ResumeSession};
 use dfs_transport::lock::Mutex;
 use futures_util::future::BoxFuture;

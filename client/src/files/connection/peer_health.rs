@@ -5,9 +5,9 @@
 //! failed nodes. All records expire, so nodes that have recovered are used again.
 
 use super::hedging::ReadTiming;
-use dfs_core::id::NodeId;
+use dfs_core::health::slowness::{PeerLatencies, is_slow};
 use dfs_core::limit::EXCLUDED_NODES_MAX;
-use dfs_core::slowness::{PeerLatencies, is_slow};
+use dfs_core::types::id::NodeId;
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -219,7 +219,7 @@ impl PeerHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::slowness::{REMEMBERED, SAMPLES_MIN};
+    use dfs_core::health::slowness::{REMEMBERED, SAMPLES_MIN};
     use tokio::time::advance;
 
     const ONE: NodeId = NodeId(1);

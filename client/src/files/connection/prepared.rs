@@ -7,8 +7,8 @@
 use super::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::limit::{EAGER_CHUNK_BYTES_MAX, PREPARED_AHEAD_MAX};
-use dfs_core::refusal::Refusal;
-use dfs_core::unit::ChunkSize;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{PrepareBlob, PreparedBlob, Signer, SmallUpload, UploadedBytes};
 use dfs_transport::gauge::{Gauge, GaugeGuard};
 use dfs_transport::lock::Mutex;

@@ -11,8 +11,8 @@ pub(crate) use renaming::{PathReply, PathRequest};
 
 use super::ClientContext;
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use dfs_core::id::{CommitNumber, Revision};
-use dfs_core::name::{FileName, NameBytes};
+use dfs_core::types::id::{CommitNumber, Revision};
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
     FileTarget, FindEntry, LATEST_SNAPSHOT, ListEntry, ListSnapshots, MIRROR_PREFIX,
     OpenInSnapshot, SNAPSHOTS_DIRECTORY,

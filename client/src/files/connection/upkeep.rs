@@ -2,7 +2,7 @@
 //! certificates.
 
 use crate::files::cluster::ClusterFileStore;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_core::wire::NodeAddress;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
@@ -33,7 +33,7 @@ impl Upkeep {
         seeds: &[HostAddress],
         file: Option<ClusterFileStore>,
     ) -> Option<Upkeep> {
-        if endpoint.identity().role == dfs_core::id::Role::Joiner {
+        if endpoint.identity().role == dfs_core::types::id::Role::Joiner {
             return None;
         }
         let renewer = Arc::new(Renewer::new(endpoint, seeds.to_vec())?);

@@ -1,4 +1,4 @@
-//! Defers a mount's changes under its [delegation](dfs_core::delegation), and stores them later.
+//! Defers a mount's changes under its [delegation](dfs_core::lease::delegation), and stores them later.
 //!
 //! [`ChangeQueue::defer`] predicts a change's reply, and shows its effects in all reads of the
 //! [`LeaseHolder`]. The state machines in `dfs_core` decide what happens next. `lease_state` joins
@@ -20,11 +20,11 @@ use crate::files::connection::ClientContext;
 use crate::files::error::ClientError;
 use crate::files::lease_state::queue::{QueueItem, QueueState, SharedQueue};
 use crate::files::lease_state::{DeferredChange, HolderState};
-use dfs_core::delegation::{SubqueueId, Subqueues};
-use dfs_core::id::InodeId;
+use dfs_core::lease::delegation::{SubqueueId, Subqueues};
 use dfs_core::limit::{
     BURST_REST, DEFERRED_BYTES_MAX, DEFERRED_CHANGES_MAX, DELEGATION_RETURN_MAX,
 };
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{CachedItem, ChangeResult, DelegationMode};
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! recalls, so a lock ends stale leases whatever the holder's clock says.
 
 use super::{ChangeDescription, HolderState};
-use dfs_core::read_lease::{LeaseCache, OwnChange};
+use dfs_core::lease::read_lease::{LeaseCache, OwnChange};
 use dfs_core::wire::metadata::{
     EndLeases, HolderHeader, HolderReply, RenewLeases, ServeHolder, StartLeases,
 };

@@ -3,16 +3,16 @@
 use crate::files::commit::{CommitTries, ContentCache, StagedUpload};
 use crate::files::error::ClientError;
 use bytes::Bytes;
-use dfs_core::delegation::{
+use dfs_core::format::encoding;
+use dfs_core::lease::delegation::{
     BATCH_BYTES_MAX, ChangeNumber, ChangeScope, Confirmation, DelegationHolder, KnownTree, Overlay,
     Prediction, QueuedChange, SubqueueId, Subqueues, fold,
 };
-use dfs_core::encoding;
-use dfs_core::id::{DelegationId, InodeId, OperationId, RequestId, SessionId};
+use dfs_core::lease::read_lease::LeaseCache;
 use dfs_core::limit::DEFERRED_BYTES_MAX;
-use dfs_core::name::FileName;
-use dfs_core::read_lease::LeaseCache;
-use dfs_core::time::FileTime;
+use dfs_core::types::id::{DelegationId, InodeId, OperationId, RequestId, SessionId};
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     CachedItem, Change, ChangeResult, DelegatedDirectory, DelegationMode, Expect, FileOwner,
     FoundEntry, Recalls,

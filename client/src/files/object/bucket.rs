@@ -4,13 +4,13 @@ use super::Objects;
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::listing::all_pages;
-use dfs_core::id::InodeId;
-use dfs_core::name::NameBytes;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{
-    BucketChange, BucketDetails, BucketInfo, BucketName, ChangeBucket, ChangedGrants, CreateBucket,
-    FindBucket, FoundBucket, ListBuckets, RemoveBucket, SetBucketLimit, ShowBucket,
+    BucketChange, BucketDetails, BucketInfo, BucketName, BucketRefusal, ChangeBucket,
+    ChangedGrants, CreateBucket, FindBucket, FoundBucket, KeySelection, ListBuckets, RemoveBucket,
+    SetBucketLimit, SetBucketOwner, ShowBucket,
 };
-use dfs_core::wire::metadata::{BucketRefusal, KeySelection, SetBucketOwner};
 use std::sync::Arc;
 
 /// What happens to a bucket's directory when the bucket is removed.

@@ -12,10 +12,9 @@ use crate::files::source::sparse::SparseLayout;
 use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::transfer::upload::StageRequest;
 use bytes::Bytes;
-use dfs_core::limit::HOLES_MAX;
-use dfs_core::limit::MULTIPART_EXTENTS_MAX;
-use dfs_core::range::FileSpan;
-use dfs_core::refusal::Refusal;
+use dfs_core::limit::{HOLES_MAX, MULTIPART_EXTENTS_MAX};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
     BucketRefusal, Commit, CommitTarget, EditedRange, Expect, OpenedObject, RangeSource,
     StoredObject, UploadTarget,

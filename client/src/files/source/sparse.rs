@@ -4,7 +4,7 @@
 //! cannot report holes, their zeros are read like other bytes.
 
 use dfs_core::limit::{COMMIT_HOLES_MAX, KEPT_HOLE_BYTES_MIN};
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 use std::cmp::Reverse;

@@ -6,8 +6,8 @@ use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use crate::files::source::sparse::{LargestHoles, SparseLayout, gaps};
 use dfs_core::limit::COMMIT_RANGES_MAX;
-use dfs_core::range::FileSpan;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{Commit, EditedRange, FileInfo, MapUpload, UploadedBytes};
 
 impl SparseLayout {

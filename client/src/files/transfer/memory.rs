@@ -1,7 +1,7 @@
 //! Limits the memory that uploads and downloads use for chunks.
 
 use dfs_core::limit::{BLOCK_BYTES, CLIENT_IN_FLIGHT_BYTES};
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::unit::ChunkSize;
 use dfs_transport::world::Killed;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -1,6 +1,6 @@
 //! Reports the progress of an upload to the caller.
 
-use dfs_core::id::ChunkIndex;
+use dfs_core::types::id::ChunkIndex;
 use dfs_core::wire::metadata::UploadDifference;
 use std::fmt;
 

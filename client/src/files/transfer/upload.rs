@@ -37,11 +37,11 @@ use crate::files::source::Source;
 use allocation::allocate;
 use chunk_feed::{ChunkFeed, NextChunk, StoredChecksums};
 use chunker::{Chunk, Chunker};
-use dfs_core::checksum::Digest;
-use dfs_core::erasure::{SHORT_STREAM_BYTES, UNCODED_BYTES_MAX, fitting_chunk_size};
-use dfs_core::id::{BlobNumber, ChunkIndex, UploadNonce};
-use dfs_core::time::FileTime;
-use dfs_core::unit::ChunkSize;
+use dfs_core::placement::erasure::{SHORT_STREAM_BYTES, UNCODED_BYTES_MAX, fitting_chunk_size};
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{BlobNumber, ChunkIndex, UploadNonce};
+use dfs_core::types::time::FileTime;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::chunk::ChunkWritten;
 use dfs_core::wire::metadata::{
     AbortUpload, CreateBlob, CreatedBlob, FinishedUpload, FoundUpload, GroupPlacement,

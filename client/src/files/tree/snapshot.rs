@@ -5,10 +5,10 @@
 use super::{Tree, listing};
 use crate::files::connection::snapshot_pin::{PINNED_TRIES_MAX, SnapshotPin, SnapshotPins};
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use dfs_core::id::{InodeId, Revision};
 use dfs_core::limit::SNAPSHOT_KEEP_ALIVE_MS;
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{InodeId, Revision};
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     ChangeSnapshot, CreateSnapshot, DiffSnapshots, Difference, EntryPage, FileTarget,

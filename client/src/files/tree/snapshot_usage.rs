@@ -2,9 +2,9 @@
 
 use super::Tree;
 use crate::files::error::ClientError;
-use dfs_core::id::{CommitNumber, InodeId, Revision};
 use dfs_core::limit::LIST_PAGE_MAX;
-use dfs_core::name::{FileName, NameBytes};
+use dfs_core::types::id::{CommitNumber, InodeId, Revision};
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
     FileInfo, ListEntry, ListFiles, ListInSnapshot, Quota, Right, Usage,
 };

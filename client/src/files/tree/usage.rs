@@ -2,9 +2,9 @@
 
 use super::Tree;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::limit::PEER_BACKOFF;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{BlobNumber, InodeId};
 use dfs_core::wire::metadata::{
     AbortUpload, FileTarget, ListQuotas, ListUsage, Quota, QuotaChange, QuotaPage, SetQuota,
     ShowSpace, ShowUsage, Space, TargetUsage, UsagePage,

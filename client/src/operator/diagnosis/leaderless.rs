@@ -1,14 +1,14 @@
 //! Explains why a cluster has no metadata leader, or none that answers.
 
 use super::Problem;
-use dfs_core::health;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::{Leadership, NodeDescription};
+use dfs_core::wire::problem;
 
 /// Finds the likely reason why there is no leader. `members` are the nodes that responded.
 pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> Problem {
     let problem = |message: String, advice: &str| Problem {
-        cause: health::Problem::NoLeader,
+        cause: problem::Problem::NoLeader,
         message,
         advice: advice.to_owned(),
         command: None,
@@ -18,7 +18,7 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
         let message =
             format!("{} is the leader, but did not respond in time", NodeName::metadata(leader));
         let advice = "try again, or check its load, its disk and the network";
-        return Problem { cause: health::Problem::Unreachable, ..problem(message, advice) };
+        return Problem { cause: problem::Problem::Unreachable, ..problem(message, advice) };
     }
 
     let responding = members.len();

@@ -4,19 +4,21 @@ use super::Problem;
 use crate::operator::report::moment::span;
 use crate::operator::report::words::{argument, disk_failure};
 use crate::operator::report::{mirror_copy_text, mirror_name, rfc3339};
-use dfs_core::erasure::{PARITY_SHARDS, SHARDS};
-use dfs_core::health::{GatewayLimit, HostOutage, MirrorFault};
-use dfs_core::health::{MACHINES_MIN, Problem as Reported, ProblemKind, SPACE_LOW_PERCENT};
-use dfs_core::id::{NodeId, NodeName};
+use dfs_core::health::{MACHINES_MIN, SPACE_LOW_PERCENT};
 use dfs_core::limit::{REPLICATION_MAX, SESSIONS_MAX};
-use dfs_core::refusal::Refusal;
-use dfs_core::repair::{BalanceState, WaitReason};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::{BalanceState, WaitReason};
+use dfs_core::placement::erasure::{PARITY_SHARDS, SHARDS};
+use dfs_core::placement::survival::Exposure;
 use dfs_core::settings::write_quorum;
-use dfs_core::survival::Exposure;
-use dfs_core::unit::{ByteCount, count};
+use dfs_core::types::id::{NodeId, NodeName};
+use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{
     ClusterSummary, ExpiringKeys, Health, MemberFault, MetadataNodeInfo, MirrorStatus,
     UnhealthyNode,
+};
+use dfs_core::wire::problem::{
+    GatewayLimit, HostOutage, MirrorFault, Problem as Reported, ProblemKind,
 };
 
 /// A message names at most this many nodes.

@@ -4,11 +4,10 @@ use crate::files::cluster::ClusterFileError;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::health::RefusalCause;
-use dfs_core::maintenance::MaintenanceRisk;
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::SnapshotRefusal;
-use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal, MirrorRefusal};
+use dfs_core::health::maintenance::MaintenanceRisk;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::name::FileName;
+use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal, MirrorRefusal, SnapshotRefusal};
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::IdentityError;
 use dfs_transport::peers::CertificateFault;
@@ -369,7 +368,7 @@ pub fn of_upload(error: ClientError, name: &FileName) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::name::FileName;
+    use dfs_core::types::name::FileName;
 
     /// A client error keeps its message when it becomes a `Failure`, and may gain a hint.
     #[test]

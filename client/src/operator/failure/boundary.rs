@@ -2,7 +2,7 @@
 
 use crate::admin::boundary::{BoundaryKind, CrossedBoundary, CrossingDirection, CrossingItem};
 use crate::operator::failure::{Failure, FailureKind};
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 
 /// The command that copies a directory. Unlike `cp -r`, it keeps hard links.
 const COPY_TREE: &str = "sync dfs:SOURCE dfs:TARGET";

@@ -2,7 +2,7 @@
 
 use crate::files::error::ClientError;
 use crate::files::object::bucket::Buckets;
-use dfs_core::id::InodeId;
+use dfs_core::types::id::InodeId;
 
 impl Buckets<'_> {
     /// Returns advice if a bucket's removal failed because of a file that S3 cannot list.

@@ -3,7 +3,7 @@
 use crate::admin::mirror::MirrorError;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::operator::failure::{Failure, FailureKind};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{MirrorFailure, MirrorRefusal};
 
 /// The advice when the source and the target have no identical snapshot to continue from.

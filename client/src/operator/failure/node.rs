@@ -4,7 +4,7 @@
 use crate::admin::cluster::{NodeLookupError, PrecautionError};
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::words::names;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 
 impl From<NodeLookupError> for Failure {
     fn from(error: NodeLookupError) -> Failure {

@@ -7,7 +7,7 @@
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::naming::cluster_name::CURRENT_CLUSTER;
 use crate::operator::naming::remote_path::{RemotePath, S3_SCHEME, split_cluster};
-use dfs_core::name::NameBytes;
+use dfs_core::types::name::NameBytes;
 use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;

@@ -2,7 +2,7 @@
 
 pub use dfs_core::model::UserSettingsReport;
 
-use dfs_core::name::NameBytes;
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{Grant, UserInfo};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -130,8 +130,8 @@ impl From<&InvitationInfo> for InvitationReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::KeyId;
-    use dfs_core::time::WallTime;
+    use dfs_core::types::id::KeyId;
+    use dfs_core::types::time::WallTime;
     use dfs_core::wire::metadata::{CredentialState, KeyExpiry};
 
     #[test]

@@ -7,9 +7,9 @@ use crate::files::client::Client;
 use crate::operator::failure::{Failure, no_such_node};
 use crate::operator::report::moment::{span, span_ms};
 use crate::operator::report::{NodeDetailReport, words};
-use dfs_core::id::{NodeId, NodeName, Role};
-use dfs_core::slowness::SlowPeer;
-use dfs_core::unit::{ByteCount, count};
+use dfs_core::types::id::{NodeId, NodeName, Role};
+use dfs_core::types::unit::{ByteCount, count};
+use dfs_core::wire::membership::SlowPeer;
 use dfs_core::wire::metadata::{MetadataNodeInfo, NodeHealthHistory, StorageNodeInfo};
 
 /// The leader's view of a node, together with the node's own report.
@@ -208,10 +208,10 @@ mod tests {
     use super::*;
     use crate::sample::RaftRole;
     use crate::sample::{metadata_node, no_report, report, storage_node};
-    use dfs_core::id::Incarnation;
-    use dfs_core::liveness::{HealthCause, HealthChange};
-    use dfs_core::slowness::PeerTimes;
-    use dfs_core::time::ClusterTime;
+    use dfs_core::model::{HealthCause, HealthChange};
+    use dfs_core::types::id::Incarnation;
+    use dfs_core::types::time::ClusterTime;
+    use dfs_core::wire::membership::PeerTimes;
     use dfs_core::wire::metadata::Health;
 
     /// Renders the details in two columns.

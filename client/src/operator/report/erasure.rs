@@ -2,14 +2,14 @@
 
 use super::SurvivedFailures;
 use super::moment::span;
-use dfs_core::erasure::{CodingTotals, SHARDS, SpreadLimit, SpreadShortage};
-use dfs_core::health::Problem;
-use dfs_core::location::Domains;
+use dfs_core::placement::erasure::{CodingTotals, SHARDS, SpreadLimit, SpreadShortage};
+use dfs_core::placement::location::Domains;
 use dfs_core::repair::ConversionEstimate;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::whole_milliseconds;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::time::whole_milliseconds;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{ClusterSummary, CodingSurvey, Health, NodeMode, StorageNodeInfo};
+use dfs_core::wire::problem::Problem;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::Duration;

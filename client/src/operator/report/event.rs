@@ -5,8 +5,8 @@ mod disk_labels;
 pub use disk_labels::DiskLabels;
 
 use super::timestamp::rfc3339;
-use dfs_core::id::NodeName;
 use dfs_core::model::{Event, EventDetails};
+use dfs_core::types::id::NodeName;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -2,14 +2,13 @@
 
 use crate::operator::report::moment::{span, span_ms};
 use crate::operator::report::words;
-use dfs_core::id::NodeName;
-use dfs_core::liveness::HealthCause;
-use dfs_core::location::LEVELS;
-use dfs_core::repair::RepairSummary;
+use dfs_core::model::HealthCause;
+use dfs_core::placement::location::LEVELS;
 use dfs_core::settings::SettingKey;
-use dfs_core::time::ClusterTime;
-use dfs_core::unit::{ByteCount, Milliseconds, count};
-use dfs_core::wire::metadata::{ClusterSummary, Health, NodeMode, UnhealthyNode};
+use dfs_core::types::id::NodeName;
+use dfs_core::types::time::ClusterTime;
+use dfs_core::types::unit::{ByteCount, Milliseconds, count};
+use dfs_core::wire::metadata::{ClusterSummary, Health, NodeMode, RepairSummary, UnhealthyNode};
 
 /// Returns the labelled status lines of a cluster, omitting the empty ones.
 ///

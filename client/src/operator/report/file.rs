@@ -1,11 +1,12 @@
 //! Reports about files, directories, open uploads and the trash.
 
 use super::timestamp::rfc3339;
-use dfs_core::id::{BlobNumber, InodeId};
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::unit::{ByteCount, count};
-use dfs_core::wire::metadata::posix_mode;
-use dfs_core::wire::metadata::{DeletedFile, FileInfo, FileType, ListEntry, OpenUpload, Purged};
+use dfs_core::types::id::{BlobNumber, InodeId};
+use dfs_core::types::name::{FileName, NameBytes};
+use dfs_core::types::unit::{ByteCount, count};
+use dfs_core::wire::metadata::{
+    DeletedFile, FileInfo, FileType, ListEntry, OpenUpload, Purged, posix_mode,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -2,7 +2,7 @@
 
 use super::{ReferenceReport, SurvivedFailures};
 use crate::admin::cluster::MetadataCheck;
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
 use schemars::JsonSchema;
 use serde::Serialize;

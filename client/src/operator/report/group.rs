@@ -1,8 +1,8 @@
 //! Reports about where the chunks of a file are.
 
 use super::file::FileReport;
-use dfs_core::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId};
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId};
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::GroupLocations;
 use schemars::JsonSchema;
 use serde::Serialize;

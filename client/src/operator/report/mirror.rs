@@ -3,8 +3,8 @@
 use super::moment::{span, utc};
 use super::rfc3339;
 use crate::admin::mirror::{MirrorVerification, mirror_name};
-use dfs_core::time::whole_milliseconds;
-use dfs_core::unit::{ByteCount, count};
+use dfs_core::types::time::whole_milliseconds;
+use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{MirrorCopy, MirrorCopyState, MirrorRole, MirrorStatus, MirrorWork};
 use schemars::JsonSchema;
 use serde::Serialize;

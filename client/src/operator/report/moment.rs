@@ -2,8 +2,8 @@
 
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::{parse_utc, rfc3339};
-use dfs_core::time::{FileTime, WallTime};
-use dfs_core::unit::{InvalidTime, Milliseconds};
+use dfs_core::types::time::{FileTime, WallTime};
+use dfs_core::types::unit::{InvalidTime, Milliseconds};
 use std::time::Duration;
 
 /// Formats a time in UTC for people, such as `2026-11-22 08:36:05`.
@@ -101,7 +101,7 @@ impl Moment {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::time::WallTime;
+    use dfs_core::types::time::WallTime;
 
     #[test]
     fn times_are_shown_in_utc() {

@@ -2,10 +2,10 @@
 
 use super::process::ProcessReport;
 use crate::admin::cluster::{ClusterNodes, MemberDescriptions};
-use dfs_core::build::Build;
-use dfs_core::id::{Incarnation, NodeId, NodeName};
-use dfs_core::liveness::HealthChange;
-use dfs_core::slowness::SlowPeer;
+use dfs_core::format::build::Build;
+use dfs_core::model::HealthChange;
+use dfs_core::types::id::{Incarnation, NodeId, NodeName};
+use dfs_core::wire::membership::SlowPeer;
 use dfs_core::wire::metadata::{
     GatewayInfo, MemberFault, MetadataNodeInfo, NodeHealthHistory, StorageNodeInfo,
 };

@@ -4,8 +4,8 @@
 
 use super::moment::utc;
 use crate::admin::mirror::Preparation;
-use dfs_core::id::InodeId;
-use dfs_core::mirror::preparation::{PreparationFacts, PreparationStep, SetupAction};
+use dfs_core::transfer::mirror::preparation::{PreparationFacts, PreparationStep, SetupAction};
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{
     BucketChange, LifecycleRule, Locking, ObjectExpiry, SetupItem, SetupKey, Versioning,
 };
@@ -252,7 +252,7 @@ fn describe_rule(rule: &LifecycleRule) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::mirror::preparation::{PreparationOptions, plan_preparation};
+    use dfs_core::transfer::mirror::preparation::{PreparationOptions, plan_preparation};
 
     #[test]
     fn no_invitation_is_advised_for_a_refused_name() {

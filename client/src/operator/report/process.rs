@@ -2,7 +2,7 @@
 
 use super::diagnosis::DiagnosisReport;
 use crate::operator::diagnosis::Diagnosis;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::{ActorInfo, Leadership, NodeDescription};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -2,8 +2,8 @@
 
 use super::rfc3339;
 use crate::admin::cluster::NodeReport;
-use dfs_core::id::NodeName;
-use dfs_core::scan::ScanStatus;
+use dfs_core::model::ScanStatus;
+use dfs_core::types::id::NodeName;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,7 +1,7 @@
 //! The reports about sessions, locks and delegations.
 
 use super::timestamp::rfc3339;
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
     ClaimInfo, DelegationInfo, DelegationMode, Lock, LockKind, LockMode, SessionInfo,
 };

@@ -2,7 +2,7 @@
 
 use super::rfc3339;
 use crate::admin::rollback::Rollback;
-use dfs_core::unit::{count, join_list};
+use dfs_core::types::unit::{count, join_list};
 use dfs_core::wire::metadata::{
     Difference, DifferenceKind, DirectorySetting, RootInfo, SnapshotAuthor, SnapshotInfo,
 };

@@ -3,8 +3,8 @@
 use crate::files::client::Client;
 use crate::files::tree::Tree;
 use crate::operator::failure::Failure;
-use dfs_core::name::NameBytes;
-use dfs_core::unit::{ByteCount, count};
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{ClusterSummary, ReferenceKind, ReferenceNames, Usage};
 use schemars::JsonSchema;
 use serde::Serialize;

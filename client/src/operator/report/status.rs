@@ -3,11 +3,11 @@
 use super::SurvivedFailures;
 use super::diagnosis::DiagnosisReport;
 use crate::operator::diagnosis::Diagnosis;
-use dfs_core::capacity::UsableSpace;
-use dfs_core::id::NodeName;
-use dfs_core::repair::{BalanceSummary, RepairSummary};
-use dfs_core::time::{ClusterTime, whole_milliseconds};
-use dfs_core::wire::metadata::{ClusterSummary, MetadataNodeInfo, UnhealthyNode};
+use dfs_core::model::BalanceSummary;
+use dfs_core::placement::capacity::UsableSpace;
+use dfs_core::types::id::NodeName;
+use dfs_core::types::time::{ClusterTime, whole_milliseconds};
+use dfs_core::wire::metadata::{ClusterSummary, MetadataNodeInfo, RepairSummary, UnhealthyNode};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! The report about the failures that data survives.
 
-use dfs_core::survival::{Survival, Tolerance};
+use dfs_core::placement::survival::{Survival, Tolerance};
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! Formats and parses the timestamps in reports.
 
-use dfs_core::time::{FileTime, WallTime};
+use dfs_core::types::time::{FileTime, WallTime};
 use time::format_description::well_known::Rfc3339;
 use time::{Date, Month, OffsetDateTime, Time};
 

@@ -1,8 +1,8 @@
 //! Reports about uploads and downloads of local files.
 
 use derive_more::AddAssign;
-use dfs_core::id::InodeId;
-use dfs_core::name::FileName;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::FileName;
 use schemars::JsonSchema;
 use serde::Serialize;
 

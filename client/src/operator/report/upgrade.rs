@@ -1,8 +1,8 @@
 //! The report about the builds in a cluster.
 
 use crate::admin::cluster::UpgradeStatus;
-use dfs_core::build::Build;
-use dfs_core::id::NodeName;
+use dfs_core::format::build::Build;
+use dfs_core::types::id::NodeName;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! The reports about usage and quotas.
 
-use dfs_core::name::NameBytes;
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{QuotaInfo, Usage};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -2,8 +2,8 @@
 
 use super::ReferenceReport;
 use crate::admin::verification::{AffectedFile, CopyCounts, VerificationReport};
-use dfs_core::id::{InodeId, NodeName};
-use dfs_core::name::FileName;
+use dfs_core::types::id::{InodeId, NodeName};
+use dfs_core::types::name::FileName;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -2,13 +2,13 @@
 
 use super::moment::{span, span_ms};
 use crate::admin::cluster::NodeReport;
-use dfs_core::host::HostDisk;
-use dfs_core::id::{ChunkIndex, NodeId, NodeName};
-use dfs_core::repair::{BalanceSummary, ChunkExplanation, NodeVerdict, RepairSummary, WaitReason};
-use dfs_core::unit::{ByteCount, count};
+use dfs_core::model::{BalanceSummary, HostDisk, WaitReason};
+use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::types::id::{ChunkIndex, NodeId, NodeName};
+use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{
-    ActorInfo, ExplainChunks, Extent, FileType, GatewayInfo, MetadataNodeInfo, NodeMode,
-    StorageLoad, StorageNodeInfo,
+    ActorInfo, ChunkExplanation, ExplainChunks, Extent, FileType, GatewayInfo, MetadataNodeInfo,
+    NodeMode, NodeVerdict, RepairSummary, StorageNodeInfo,
 };
 use rustix::fs::{major, minor};
 use std::collections::BTreeSet;

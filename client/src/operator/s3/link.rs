@@ -2,7 +2,7 @@
 
 use crate::operator::naming::remote_path::strip_root;
 use crate::operator::report::moment::parse_span;
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::BucketName;
 use std::ops::RangeInclusive;
 use std::time::Duration;

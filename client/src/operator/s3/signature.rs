@@ -3,7 +3,7 @@
 
 use super::{Credentials, Endpoint, REGION};
 use crate::operator::report::moment::utc;
-use dfs_core::time::WallTime;
+use dfs_core::types::time::WallTime;
 use ring::{digest, hmac};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use crate::admin::cluster::MetadataCheck;
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::FsckReport;
-use dfs_core::unit::count;
+use dfs_core::types::unit::count;
 
 impl MetadataCheck {
     /// Returns the report for JSON.

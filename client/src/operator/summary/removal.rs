@@ -3,8 +3,8 @@
 use crate::admin::selection::Selection;
 use crate::files::change::removal::Removal;
 use crate::operator::failure::{Failure, FailureKind, check_complete};
-use dfs_core::name::NameBytes;
-use dfs_core::unit::{ByteCount, count};
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::unit::{ByteCount, count};
 
 impl Removal {
     /// Returns the confirmation prompt for deleting the files counted under `prefixes`.

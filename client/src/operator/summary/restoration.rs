@@ -3,8 +3,8 @@
 use crate::admin::restoring::Restoration;
 use crate::operator::failure::{Failure, FailureKind, check_complete};
 use crate::operator::report::moment::span;
-use dfs_core::name::NameBytes;
-use dfs_core::unit::{ByteCount, count};
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::unit::{ByteCount, count};
 
 /// Maximum number of earlier operations that are listed.
 const EARLIER_SHOWN_MAX: usize = 10;

@@ -3,7 +3,7 @@
 use crate::admin::verification::{AffectedFile, CopyCounts, VerificationReport};
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::moment::span;
-use dfs_core::unit::{ByteCount, count};
+use dfs_core::types::unit::{ByteCount, count};
 use std::time::Duration;
 
 impl VerificationReport {

@@ -1,7 +1,6 @@
 //! Creates, removes and lists buckets, and decides who may do that.
 
 use super::{Access, Permit, bucket_setting, reserved_name, user};
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
 use crate::meta::cluster::{allotment, privilege};
 use crate::meta::commit::multipart;
@@ -15,13 +14,14 @@ use crate::meta::state::{
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::{directory, former_name};
+use crate::model::refusal::Refusal;
 use crate::model::{
     ANONYMOUS, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, CreateBucket, EVERYONE,
     FileTarget, Locking, MakeDirectory, MultipartId, Principal, Privilege, RemoveBucket,
     RemoveDirectory, Right, Rights, SetBucketOwner, Versioning,
 };
-use crate::name::NameBytes;
-use crate::refusal::Refusal;
+use crate::types::id::{CommitNumber, InodeId};
+use crate::types::name::NameBytes;
 use crate::wire::metadata::{BucketDetails, FindBucket, FoundBucket, ListBuckets, ShowBucket};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

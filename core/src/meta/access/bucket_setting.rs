@@ -4,8 +4,7 @@
 //! were granted in other ways.
 
 use super::{grant, user};
-use crate::encoding;
-use crate::id::InodeId;
+use crate::format::encoding;
 use crate::limit::{
     BUCKET_SETTINGS_BYTES_MAX, DIRECTORY_GRANTS_MAX, LIFECYCLE_RULES_MAX, POLICY_GRANTS_MAX,
     RETENTION_DAYS_MAX,
@@ -16,12 +15,13 @@ use crate::meta::record::{PolicyRights, SettingsRecord};
 use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::{directory, policy};
+use crate::model::refusal::Refusal;
 use crate::model::{
     BucketAcl, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, ChangeGrant, ChangedGrant,
     ChangedGrants, FilePath, FileTarget, Locking, MakeDirectory, Parents, PolicyGrant, Principal,
     Privilege, Revoked, Rights, Versioning,
 };
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 
 /// Changes one setting of a bucket. Returns the grants that changed as a result.
 pub fn change(

@@ -5,7 +5,6 @@
 //! parent. A mirror's rounds are exempt within their target.
 
 use super::{Access, Permit, directory_of};
-use crate::id::InodeId;
 use crate::meta::inode::{inodes, mark};
 use crate::meta::record::EntryTarget;
 use crate::meta::table::MetadataError;
@@ -15,6 +14,7 @@ use crate::model::{
     DeleteFiles, ExchangeNames, FilePath, FileTarget, MakeLink, MoveName, Purge, RemoveDirectory,
     Right, SetReplication,
 };
+use crate::types::id::InodeId;
 
 impl Access<'_> {
     /// Checks that the caller has `write` on the parent directory of every file to delete.

@@ -1,7 +1,6 @@
 //! Lists all credentials, and applies the revocations that storage nodes return after a recovery.
 
 use super::{Access, grant, user, withdrawal};
-use crate::id::{InodeId, KeyId};
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::cluster::revocation::{self, RecordRevocations};
 use crate::meta::cluster::{access_key, admission, expiry, invitation, issuer, privilege};
@@ -11,12 +10,13 @@ use crate::meta::state::{
     ACCESS_KEYS, GRANTS, HOLDERS, ORIGINS, Transaction, USED_KEYS, USERS, WAITING_KEYS,
 };
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
     AccessKeyId, ChangeGrant, CredentialId, FileTarget, GroupMembership, JoinRefusal, KeyHolder,
     Maker, Principal, Revoked, Rights,
 };
-use crate::refusal::Refusal;
-use crate::time::WallTime;
+use crate::types::id::{InodeId, KeyId};
+use crate::types::time::WallTime;
 use crate::wire::metadata::{
     Credential, CredentialInfo, CredentialState, Grant, KeyExpiry, ListCredentials,
 };

@@ -1,14 +1,14 @@
 //! Changes and lists grants.
 
 use super::{Access, user};
-use crate::id::InodeId;
 use crate::meta::inode::{description, grants, inodes, mark};
 use crate::meta::record::IndexedGrant;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, PageBudget};
 use crate::meta::tree::{deleted_settings, path};
+use crate::model::refusal::Refusal;
 use crate::model::{ChangeGrant, ChangedGrant, EventPlace, FileTarget, Principal, Right, Rights};
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 use crate::wire::metadata::{Grant, ListGrants, ShowGrants};
 
 /// Changes the rights that a user or group has on a directory.

@@ -8,9 +8,9 @@ use crate::meta::cluster::access_key::{self, AddAccessKey};
 use crate::meta::cluster::revocation;
 use crate::meta::state::{ACCESS_KEYS, Transaction, USER_KEYS};
 use crate::meta::table::MetadataError;
+use crate::model::refusal::Refusal;
 use crate::model::{ANONYMOUS, AccessKeyInfo, BucketRefusal, KeySecret, RevokeAccessKey, Revoked};
-use crate::refusal::Refusal;
-use crate::time::FileTime;
+use crate::types::time::FileTime;
 use crate::wire::metadata::{CreateAccessKey, ListAccessKeys};
 
 /// Adds an access key for an existing user.

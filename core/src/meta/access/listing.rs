@@ -5,14 +5,14 @@
 //! hidden names, so neither its pages nor its timing reveal them.
 
 use super::{Access, Permit, directory_of};
-use crate::id::InodeId;
 use crate::meta::commit::open_upload;
 use crate::meta::state::REMOVED;
 use crate::meta::table::{MetadataError, PageBudget};
 use crate::meta::tree::{deleted, level, listing};
 use crate::model::{NameMatch, Right};
-use crate::name::NameBytes;
-use crate::time::ClusterTime;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
+use crate::types::time::ClusterTime;
 use crate::wire::metadata::{
     DeletedPage, EntryPage, ListDeleted, ListFiles, ListLevel, ListUploads, UploadList,
 };

@@ -1,7 +1,6 @@
 //! Decides who may lock a file, and who sees sessions and their locks.
 
 use super::{Access, Permit};
-use crate::id::{InodeId, SessionId};
 use crate::limit::CHECKED_INODES_MAX;
 use crate::meta::inode::{inodes, reservation};
 use crate::meta::session::cached::{self, CachedClaim};
@@ -9,11 +8,12 @@ use crate::meta::session::{claim, expired, lifetime};
 use crate::meta::state::{CLAIMS, EXPIRED_SESSIONS, SESSIONS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::attribute;
+use crate::model::refusal::Refusal;
 use crate::model::{
     FileTarget, ForgetSessions, ListEntry, Lock, LockMode, ResumeSession, Right, Rights, SetClaim,
 };
-use crate::name::FileName;
-use crate::refusal::Refusal;
+use crate::types::id::{InodeId, SessionId};
+use crate::types::name::FileName;
 use crate::wire::metadata::{
     ClaimInfo, FindConflict, FindUnchanged, FindUnlinked, ListClaims, ListSessions, SessionInfo,
 };

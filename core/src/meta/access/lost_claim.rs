@@ -6,13 +6,13 @@
 
 use super::Access;
 use super::lock::needed_for;
-use crate::id::{InodeId, SessionId};
 use crate::limit::{CLAIMS_CHECKED_AT_ONCE, CLAIMS_PER_PASS_MAX};
 use crate::meta::inode::requester::Requester;
 use crate::meta::session::claim;
 use crate::meta::state::{CLAIMED_BY, CLAIMS, SESSIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Lock, Right};
+use crate::types::id::{InodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
 /// A session, and a file that it locks or holds open.

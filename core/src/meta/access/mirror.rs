@@ -1,7 +1,6 @@
 //! Answers the queries of mirrors.
 
 use super::Access;
-use crate::id::InodeId;
 use crate::meta::cluster::query;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::past_view::{PastView, Snapshot};
@@ -10,8 +9,9 @@ use crate::meta::snapshot::{mirror_copy, root};
 use crate::meta::state::{ROOTS, SNAPSHOTS};
 use crate::meta::table::{MetadataError, StateReader};
 use crate::meta::tree::object;
+use crate::model::refusal::Refusal;
 use crate::model::{FileTarget, MirrorRefusal, MirrorSource, Right};
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 use crate::wire::metadata::{MirrorStatus, RunnerClaim, ShowMirror, TraceInode, TracedInode};
 
 /// Returns the status of every mirror source and target, without their activity.

@@ -4,7 +4,7 @@
 
 use crate::meta::cluster::access_key::is_mirror_user;
 use crate::meta::table::{MetadataError, StateReader};
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
 use crate::wire::metadata::*;
 use crate::wire::request::NAMESPACE;
 use crate::wire::{Request, Requirement};

@@ -3,7 +3,6 @@
 mod listing;
 
 use super::{Access, Permit};
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::inode::past_view::Snapshot;
 use crate::meta::record::SetupEntryRecord;
@@ -11,8 +10,9 @@ use crate::meta::snapshot::{catalog, setup};
 use crate::meta::state::{PREPARED_ITEMS, ROOTS, SETUP_ENTRIES, SETUP_STAMP, SETUPS};
 use crate::meta::table::{MetadataError, PageBudget, Record, StateError, StateReader, Table};
 use crate::meta::tree::path;
+use crate::model::refusal::Refusal;
 use crate::model::{FileTarget, MirrorRefusal, MirrorRole, Right, SetupEntry};
-use crate::refusal::Refusal;
+use crate::types::id::{CommitNumber, InodeId};
 use crate::wire::metadata::{
     DescribeSetup, RecordedPage, RecordedPart, SetupPage, ShowRecordedSetup,
 };

@@ -3,8 +3,7 @@
 //! The mirror's user has no `manage`, so it cannot set a grant or a quota. See ADR 0101.
 
 use super::{Access, bucket, bucket_setting};
-use crate::encoding;
-use crate::id::InodeId;
+use crate::format::encoding;
 use crate::limit::{DIRECTORY_PAIRS_MAX, LIST_PAGE_MAX};
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::past_view::Snapshot;
@@ -14,12 +13,13 @@ use crate::meta::state::{ACCOUNTS, BUCKETS, GRANTS, ORIGINALS, QUOTAS, ROOTS, Tr
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::meta::tree::deleted_settings;
 use crate::meta::tree::path::{self, NameLookup};
+use crate::model::refusal::Refusal;
 use crate::model::{
     BucketChange, ChangeBucket, DeletedSettings, DirectoryPair, FilePath, FileTarget, MakeLink,
     MirrorRefusal, RecordOriginals, RemoveBucket, Right, Rights, TargetRole,
 };
-use crate::name::NameBytes;
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 use crate::wire::metadata::{ListDeletedSettings, ListMarkedCopies, MarkedCopies, MarkedCopy};
 use std::collections::BTreeSet;
 

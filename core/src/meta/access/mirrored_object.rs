@@ -4,7 +4,6 @@
 //! see all its changes at once, when it completes.
 
 use super::Access;
-use crate::id::{InodeId, Revision};
 use crate::meta::cluster::query;
 use crate::meta::inode::past_view::{PastView, Snapshot};
 use crate::meta::inode::{fence, inodes, version};
@@ -13,8 +12,9 @@ use crate::meta::state::BUCKETS;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::object::{self, FoundObject};
 use crate::meta::tree::path;
+use crate::model::refusal::Refusal;
 use crate::model::{BucketInfo, FileTarget, ObjectKey, Right};
-use crate::refusal::Refusal;
+use crate::types::id::{InodeId, Revision};
 
 impl Access<'_> {
     /// Returns the checkpoint that answers for a key or prefix, if the caller has `right` there.

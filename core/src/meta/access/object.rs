@@ -12,10 +12,10 @@ use crate::meta::object::version_scope::VersionScope;
 use crate::meta::state::{PARTS, VERSION_PARTS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::object;
+use crate::model::refusal::Refusal;
 use crate::model::{
     BucketInfo, BucketRefusal, DeleteObjects, ExtendedAttributes, ObjectKey, Right,
 };
-use crate::refusal::Refusal;
 use crate::wire::metadata::{
     GroupLocations, GroupPage, KeyPage, KeySelection, ListMultiparts, ListObjects, ListParts,
     ListVersions, MultipartInfo, ObjectSummary, OpenObject, OpenedObject, PartPage,

@@ -8,7 +8,6 @@
 
 use super::query::NOT_FOUND;
 use super::{Access, Permit, directory_of};
-use crate::id::{CommitNumber, InodeId, Revision};
 use crate::limit::ABSENT_NAMES_PER_PAGE_MAX;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::past_view::{ABSENT, PastView, Snapshot};
@@ -17,11 +16,12 @@ use crate::meta::state::{ROOTS, SNAPSHOT_NAMES, SNAPSHOTS};
 use crate::meta::table::{MetadataError, PageBudget, ReadScope, StateError};
 use crate::meta::tree::listing::TreeWalk;
 use crate::meta::tree::path::{self, NameLookup};
+use crate::model::refusal::Refusal;
 use crate::model::{
     FilePath, FileTarget, ListEntry, NameMatch, Right, Rights, SNAPSHOTS_DIRECTORY,
 };
-use crate::name::{FileName, NameBytes};
-use crate::refusal::Refusal;
+use crate::types::id::{CommitNumber, InodeId, Revision};
+use crate::types::name::{FileName, NameBytes};
 use crate::wire::metadata::{
     EntryPage, FoundEntry, GroupLocations, ListFiles, ListInSnapshot, OpenInSnapshot, PassedName,
 };

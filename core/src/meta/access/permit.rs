@@ -1,8 +1,8 @@
 //! The result of a check: the rights of the caller, and what a reply may show.
 
 use crate::model::{DirectoryInfo, ExtendedAttributes, FileInfo, ListEntry, Right, Rights};
-use crate::name::FileName;
-use crate::time::FileTime;
+use crate::types::name::FileName;
+use crate::types::time::FileTime;
 
 /// What a caller may do with one file or directory.
 ///

@@ -2,27 +2,26 @@
 
 use super::{Access, Permit};
 use crate::format::FormatLevel;
-use crate::id::{GroupIndex, InodeId, NodeId, Revision};
 use crate::limit::{CHUNKS_PER_GROUP, LOCATE_BLOBS_MAX};
-use crate::location::Domains;
 use crate::meta::blob::locations;
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::{event, query};
-use crate::meta::inode::past_file;
 use crate::meta::inode::reference::ReferenceRecord;
-use crate::meta::inode::{bucket, content, fence, inodes, mark};
+use crate::meta::inode::{bucket, content, fence, inodes, mark, past_file};
 use crate::meta::replica::assessment::Assessment;
 use crate::meta::replica::census::CensusView;
 use crate::meta::replica::copy_count;
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::{attribute, path, replication};
+use crate::model::refusal::Refusal;
 use crate::model::{
     Event, FileInfo, FilePath, FileTarget, ListEntry, NameMatch, NodeMode, Replication, Right,
     Rights,
 };
-use crate::refusal::Refusal;
+use crate::placement::location::Domains;
 use crate::repair::DegradedBlobs;
+use crate::types::id::{GroupIndex, InodeId, NodeId, Revision};
 use crate::wire::metadata::{
     AssessCopies, AssessedCopies, CountCopies, CountedCopies, DegradedFiles, ExtentList, FileBlob,
     FoundEntry, GroupLocations, ListExtents, LocateBlobs, LocateGroups,

@@ -9,8 +9,8 @@ use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::reference::{blobs, listing};
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateError};
+use crate::model::refusal::Refusal;
 use crate::model::{BlobReference, ReferenceId, Right, SetReferenceCopies};
-use crate::refusal::Refusal;
 use crate::wire::metadata::{
     FindReferences, GroupLocations, KeptBlobs, ListKeptBlobs, ListReferences, LocateOpenBlob,
     ReferenceCursor, ReferenceNames, ReferencePage,

@@ -3,7 +3,6 @@
 //! This could happen by creating a bucket with that name, or through a grant above a new user's
 //! home.
 
-use crate::id::InodeId;
 use crate::meta::cluster::revocation;
 use crate::meta::inode::{description, fence, grants, inodes, mark};
 use crate::meta::record::EntryTarget;
@@ -11,8 +10,9 @@ use crate::meta::state::{GRANTED_TO, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::former_name;
 use crate::meta::tree::path::{self, NameLookup};
+use crate::model::refusal::Refusal;
 use crate::model::{AddUser, BucketRefusal, CreateBucket, Principal, Revoked, SharedHome};
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 
 /// Refuses a new bucket whose name is reserved. Not called for administrators.
 pub(super) fn check_bucket(

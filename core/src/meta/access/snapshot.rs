@@ -8,11 +8,11 @@ use crate::meta::inode::quota;
 use crate::meta::snapshot::{catalog, diff, root};
 use crate::meta::state::{PAST_BYTES, ROOTS, SNAPSHOTS};
 use crate::meta::table::{MetadataError, PageBudget};
+use crate::model::refusal::Refusal;
 use crate::model::{
     ChangeSnapshot, FileTarget, Right, SNAPSHOTTERS, SnapshotAction, SnapshotAuthor, SnapshotInfo,
     SnapshotRefusal,
 };
-use crate::refusal::Refusal;
 use crate::wire::metadata::{
     DiffPage, DiffSnapshots, ListRoots, ListSnapshots, RootInfo, RootPage,
 };

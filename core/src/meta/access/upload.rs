@@ -4,7 +4,6 @@
 //! The commit decides where the bytes go, so it is checked again.
 
 use super::{Access, Permit, directory_of};
-use crate::id::{BlobNumber, InodeId, Revision, UploadNonce};
 use crate::limit::COMMIT_EXTENTS_MAX;
 use crate::meta::blob::allocation::{self, Allocation, PlacementNeed};
 use crate::meta::commit::checked::{CheckedCommit, CheckedUpload};
@@ -17,13 +16,14 @@ use crate::meta::record::{BlobState, MarkedDirectories, UploadRecord};
 use crate::meta::state::{BLOBS, TRASH, UPLOADS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{path, replication};
+use crate::model::refusal::Refusal;
 use crate::model::{
     AbortUpload, CommitMode, CommitTarget, FileTarget, NewInode, RangeSource, Right, UploadTarget,
 };
-use crate::name::FileName;
-use crate::quorum::WriteQuorum;
-use crate::range::FileSpan;
-use crate::refusal::Refusal;
+use crate::placement::quorum::WriteQuorum;
+use crate::types::id::{BlobNumber, InodeId, Revision, UploadNonce};
+use crate::types::name::FileName;
+use crate::types::range::FileSpan;
 use crate::wire::metadata::{AllocateGroup, CreateBlob, FoundUpload, LocateUpload, PrepareBlob};
 use rangemap::RangeSet;
 use std::collections::BTreeMap;

@@ -5,14 +5,14 @@
 //! or if the directory is on the way to one of its grants.
 
 use super::Access;
-use crate::id::InodeId;
 use crate::meta::inode::inodes;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::recount;
 use crate::meta::tree::usage::{self, WriteLimits};
+use crate::model::refusal::Refusal;
 use crate::model::{FileTarget, NameMatch, Right, SnapshotRefusal};
-use crate::name::{FileName, NameBytes};
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
+use crate::types::name::{FileName, NameBytes};
 use crate::wire::metadata::{
     CheckUsage, CheckedUsage, ListQuotas, ListUsage, QuotaPage, ShowUsage, TargetUsage, UsagePage,
 };

@@ -9,12 +9,12 @@ use crate::meta::state::{LOCK_LIMITS, Transaction, USERS};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::{directory, quota};
+use crate::model::refusal::Refusal;
 use crate::model::{
     ANONYMOUS, AddUser, ChangeUser, ChangedUser, ClearHome, CredentialId, EVERYONE, EventPlace,
     FileTarget, GroupMembership, Home, MakeDirectory, MirrorRefusal, Principal, Privilege, Quota,
     RemoveUser, Revoked, Rights, SetBucketLimit, SetMembership, SetNote, SetQuota, UserSettings,
 };
-use crate::refusal::Refusal;
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
 
 /// The permissions of a new home directory, if its user has a Unix owner.

@@ -3,13 +3,13 @@
 //! The caller needs no right to see these directories, but sees them only as bare directories.
 
 use super::Access;
-use crate::id::InodeId;
 use crate::limit::{DEPTH_MAX, SHORT_WAY_LEVELS_MAX, WAY_READS_MAX, WAY_READS_PER_AUTHOR_MAX};
 use crate::meta::inode::{grants, inodes};
 use crate::meta::record::Link;
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{ANONYMOUS, EVERYONE, FileTarget, Principal, Right};
-use crate::name::NameBytes;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 use std::collections::BTreeMap;
 
 /// The directories on which a caller has grants, and all their ancestors.

@@ -1,15 +1,15 @@
 //! Finds the unfinished writes to the sources of mirrors.
 
 use super::Access;
-use crate::id::InodeId;
 use crate::limit::{CHECKED_INODES_MAX, NAMED_WRITERS_MAX};
 use crate::meta::cluster::query;
 use crate::meta::inode::{inodes, mark, quota};
 use crate::meta::state::{DELEGATED_TREES, ROOTS};
 use crate::meta::table::MetadataError;
+use crate::model::refusal::Refusal;
 use crate::model::{FileTarget, ReferenceKind, Right};
-use crate::name::NameBytes;
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 use crate::wire::metadata::{ListDelegations, ListReferences, ReferenceNames, SourceWriter};
 use std::collections::BTreeSet;
 

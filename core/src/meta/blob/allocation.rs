@@ -1,15 +1,15 @@
 //! Assigns storage nodes to the groups of an open blob. Repeating a command has no further effect.
 
 use super::{charge, report};
-use crate::id::{BlobId, BlobNumber, Epoch, GroupIndex, NodeId, UploadNonce};
 use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, PlacedNode};
 use crate::meta::state::{BLOBS, GROUPS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::GroupReport;
-use crate::quorum::WriteQuorum;
-use crate::refusal::Refusal;
-use crate::unit::ChunkSize;
+use crate::model::refusal::Refusal;
+use crate::placement::quorum::WriteQuorum;
+use crate::types::id::{BlobId, BlobNumber, Epoch, GroupIndex, NodeId, UploadNonce};
+use crate::types::unit::ChunkSize;
 use crate::wire::metadata::AllocateGroup;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -4,14 +4,14 @@
 //! check at once. Only the client's own requests change the charges, because those requests can be
 //! refused. Chunks that storage nodes report in between still count as unreported for the user.
 
-use crate::id::UploadNonce;
 use crate::limit::{CHUNKS_PER_GROUP, UNREPORTED_BYTES_MAX};
 use crate::meta::cluster::allotment;
 use crate::meta::record::{Amount, Charges, OpenBlob, Resource, UploadRecord};
 use crate::meta::state::{Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError};
-use crate::refusal::Refusal;
-use crate::unit::ChunkSize;
+use crate::model::refusal::Refusal;
+use crate::types::id::UploadNonce;
+use crate::types::unit::ChunkSize;
 
 /// Writes an upload's record, and charges the space that its blob needs now.
 ///

@@ -2,13 +2,13 @@
 
 use super::generation::StoreGenerations;
 use super::{allocation, report};
-use crate::id::{BlobNumber, GroupIndex};
 use crate::meta::record::{BlobRecord, BlobState, OpenBlob};
 use crate::meta::state::{BLOBS, GROUPS, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
 use crate::model::FinishedUpload;
-use crate::refusal::Refusal;
-use crate::unit::ChunkSize;
+use crate::model::refusal::Refusal;
+use crate::types::id::{BlobNumber, GroupIndex};
+use crate::types::unit::ChunkSize;
 
 /// Records an upload's last reports, and marks its blob as stored.
 ///

@@ -4,8 +4,6 @@
 //! delete its chunks. When all nodes have done so, the blob leaves the list and its record is
 //! deleted.
 
-use crate::erasure::coded_bytes;
-use crate::id::{BlobNumber, GroupIndex};
 use crate::limit::{
     DISPLACED_BYTES_PER_BACKUP, DISPLACED_PART_PER_BACKUP, FREED_BLOBS_PER_HEARTBEAT_MAX,
     FREED_GROUPS_PER_ENTRY_MAX,
@@ -14,6 +12,8 @@ use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, BlobState, FreedBlob, OpenBlob};
 use crate::meta::state::{BLOBS, FREED, FREED_OFFSETS, GROUPS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::placement::erasure::coded_bytes;
+use crate::types::id::{BlobNumber, GroupIndex};
 use crate::wire::membership::FreedBlobs;
 use std::ops::Range;
 

@@ -3,13 +3,13 @@
 //! A replica counts while its node still has the store (data directory) that it was written to. The
 //! *generation* of a node increases when the node registers with another store.
 
-use crate::erasure::SpreadLimit;
-use crate::id::NodeId;
-use crate::location::Domains;
-use crate::mask::ChunkMask;
 use crate::meta::cluster::query;
 use crate::meta::record::{GroupRecord, NodeCopies, NodeRecord};
 use crate::meta::table::{StateError, StateReader};
+use crate::placement::erasure::SpreadLimit;
+use crate::placement::location::Domains;
+use crate::types::id::NodeId;
+use crate::types::mask::ChunkMask;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 

@@ -10,8 +10,6 @@
 //!   ([`RecordedNeed`]). An upload whose chunks are reported with all replicas never gets such a
 //!   key.
 
-use crate::erasure::{Coding, CodingStage};
-use crate::id::{BlobNumber, GroupIndex, NodeId};
 use crate::limit::REPAIR_PAGE_MAX;
 use crate::meta::cluster::query;
 use crate::meta::record::{GroupRecord, NodeRecord};
@@ -19,7 +17,10 @@ use crate::meta::state::{BLOBS, GROUPS, PLACED_ON, REPAIR_NEEDS, Transaction};
 use crate::meta::table::{
     Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table,
 };
-use crate::repair::{GroupId, GroupScan, RecordedNeed, ScanCursor, ScanRange};
+use crate::placement::erasure::{Coding, CodingStage};
+use crate::repair::{GroupScan, RecordedNeed, ScanRange};
+use crate::types::id::{BlobNumber, GroupId, GroupIndex, NodeId};
+use crate::wire::metadata::ScanCursor;
 use std::ops::RangeInclusive;
 
 /// The lowest possible group id.

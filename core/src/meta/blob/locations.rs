@@ -1,12 +1,12 @@
 //! Finds the storage nodes from which clients can read the chunks of a blob.
 
 use super::generation::StoreGenerations;
-use crate::erasure::Coding;
-use crate::id::{BlobId, GroupIndex};
 use crate::limit::LOCATE_PAGE_MAX;
 use crate::meta::record::{BlobRecord, BlobState};
 use crate::meta::state::GROUPS;
 use crate::meta::table::{StateError, StateReader};
+use crate::placement::erasure::Coding;
+use crate::types::id::{BlobId, GroupIndex};
 use crate::wire::metadata::{
     ChunkLocation, GroupHolder, GroupLocations, LocateGroups, LocateOpenBlob, ParityLocations,
 };

@@ -6,15 +6,15 @@
 //! recovery replays it with a different secret.
 
 use super::generation::StoreGenerations;
-use crate::checksum::Digest;
-use crate::id::{BlobNumber, ChunkId, Epoch, NodeId};
 use crate::meta::cluster::storage_nodes::StorageNodes;
 use crate::meta::record::{BlobState, GroupRecord, PlacedNode};
 use crate::meta::state::{BLOBS, GROUPS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
+use crate::model::token::CopyProof;
 use crate::model::{GroupReport, LateReport, OrderMark, OrderOutcome, Receipt};
-use crate::refusal::Refusal;
-use crate::token::CopyProof;
+use crate::types::checksum::Digest;
+use crate::types::id::{BlobNumber, ChunkId, Epoch, NodeId};
 
 /// Checks the replicas that a client reports for its upload, and removes the proofs.
 ///

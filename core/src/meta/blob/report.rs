@@ -8,18 +8,18 @@
 //! were written. The commit does not accept them.
 
 use super::generation::StoreGenerations;
-use crate::checksum::Digest;
-use crate::id::{BlobNumber, ChunkIndex, Epoch, Incarnation, NodeId};
 use crate::limit::{REPORT_GROUPS_MAX, REPORTS_PER_HEARTBEAT_MAX};
-use crate::mask::ChunkMask;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, ShortChunk};
 use crate::meta::state::{BLOBS, GROUPS, Transaction};
 use crate::meta::table::MetadataError;
+use crate::model::refusal::Refusal;
 use crate::model::{ChunkReport, GroupReport, LateReport};
-use crate::quorum::WriteQuorum;
-use crate::refusal::Refusal;
+use crate::placement::quorum::WriteQuorum;
 use crate::settings::write_quorum;
-use crate::unit::ChunkSize;
+use crate::types::checksum::Digest;
+use crate::types::id::{BlobNumber, ChunkIndex, Epoch, Incarnation, NodeId};
+use crate::types::mask::ChunkMask;
+use crate::types::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -7,16 +7,14 @@
 //! further users need their own rows.
 
 use super::freed;
-use crate::erasure::{Coding, CodingStage, LIKE_COPIES};
-use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId};
 use crate::limit::REPLICATED_GROUPS_MAX;
 use crate::meta::record::{BlobRecord, BlobState, FreedBlob, VersionId};
-use crate::meta::state::{BLOBS, GROUPS, Transaction, USES};
-use crate::meta::state::{PAST_BYTES, PAST_USES};
-use crate::meta::table::KeyRange;
-use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
-use crate::quorum::Redundancy;
-use crate::refusal::Refusal;
+use crate::meta::state::{BLOBS, GROUPS, PAST_BYTES, PAST_USES, Transaction, USES};
+use crate::meta::table::{KeyRange, MetadataError, RowScan, StateError, StateReader};
+use crate::model::refusal::Refusal;
+use crate::placement::erasure::{Coding, CodingStage, LIKE_COPIES};
+use crate::placement::quorum::Redundancy;
+use crate::types::id::{BlobNumber, CommitNumber, GroupIndex, InodeId};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -9,12 +9,12 @@ use crate::limit::{ACCESS_KEYS_PER_USER_MAX, LIST_PAGE_MAX};
 use crate::meta::record::{AccessKeyRecord, SecretRecord};
 use crate::meta::state::{ACCESS_KEYS, SECRETS, Transaction, USER_KEYS, USERS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
+use crate::model::token::{self, TokenSecret};
 use crate::model::{
     AccessKeyId, AccessKeyInfo, AccessSecret, BucketRefusal, CredentialId, ImportKeySecret,
     KeySecret,
 };
-use crate::refusal::Refusal;
-use crate::token::{self, TokenSecret};
 use crate::wire::metadata::AccessKey;
 use hmac::Mac;
 use serde::{Deserialize, Serialize};

@@ -9,17 +9,17 @@
 
 use super::revocation::{self, is_revoked};
 use super::{event, host, issuer, origin, returned_lists};
-use crate::id::{KeyId, Role};
 use crate::limit::WAITING_KEYS_MAX;
 use crate::meta::record::RecoveryRecord;
 use crate::meta::state::{HOLDERS, ORIGINS, RECOVERY, Transaction, USED_KEYS, WAITING_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
     AdmitKey, CredentialId, Decision, JoinRefusal, KeyHolder, Maker, Principal, RecoveryAdmin,
     Revoked,
 };
-use crate::refusal::Refusal;
-use crate::time::WallTime;
+use crate::types::id::{KeyId, Role};
+use crate::types::time::WallTime;
 use crate::wire::metadata::AdmissionWaits;
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@ use crate::limit::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};
 use crate::meta::state::{EVENTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Decision, Event};
-use crate::time::WallTime;
+use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 
 /// Similar events within this many milliseconds are merged. See [`Decision::absorb`].

@@ -4,14 +4,15 @@
 //! for as long as their keys are listed, even through a recovery. See ADR 0108.
 
 use super::admission;
-use crate::health::{EXPIRY_WARNING, Problem};
-use crate::id::{KeyId, Role};
+use crate::health::EXPIRY_WARNING;
 use crate::limit::CERTIFICATE_VALIDITY_MS;
 use crate::meta::state::{HOLDERS, KEY_EXPIRIES, ORIGINS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::CredentialId;
-use crate::time::{WallTime, whole_milliseconds};
+use crate::types::id::{KeyId, Role};
+use crate::types::time::{WallTime, whole_milliseconds};
 use crate::wire::metadata::{ExpiringKeys, KeyExpiry};
+use crate::wire::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 /// Records that keys have certificates that are valid until some time.

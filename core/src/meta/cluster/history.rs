@@ -6,10 +6,10 @@
 //! expires. Only a recovery ends that.
 
 use super::query;
-use crate::id::NodeName;
 use crate::meta::state::{LEADERSHIPS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::position::{LeadershipId, LogPosition};
+use crate::types::id::NodeName;
+use crate::types::position::{LeadershipId, LogPosition};
 use serde::{Deserialize, Serialize};
 
 /// Checks that the state has a position that another node knows to be committed.

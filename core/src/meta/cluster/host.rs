@@ -5,23 +5,22 @@
 
 use super::storage_nodes::StorageNodes;
 use super::{event, invitation, issuer, origin, returned_lists, revocation};
-use crate::id::{KeyId, NodeId, NodeName, Role};
 use crate::limit::{HOST_NODES_MAX, JOINED_NODES_MAX, TROUBLED_NODES_MAX};
-use crate::location::Location;
 use crate::meta::record::HostRecord;
-use crate::meta::state::HOST_DESCRIPTIONS;
 use crate::meta::state::{
-    HOLDERS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction, USED_KEYS, WAITING_KEYS,
+    HOLDERS, HOST_DESCRIPTIONS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction, USED_KEYS,
+    WAITING_KEYS,
 };
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
-    CredentialId, Decision, InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, Maker, NodeMode,
-    RemoveHost, Revoked,
+    CredentialId, Decision, DescribeHost, HostDescription, InvitationInfo, InvitedRole,
+    JoinRefusal, KeyHolder, Maker, NodeMode, RemoveHost, Revoked,
 };
-use crate::model::{DescribeHost, HostDescription};
-use crate::quorum::Topology;
-use crate::refusal::Refusal;
-use crate::time::WallTime;
+use crate::placement::location::Location;
+use crate::placement::quorum::Topology;
+use crate::types::id::{KeyId, NodeId, NodeName, Role};
+use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -2,16 +2,16 @@
 
 use super::origin;
 use super::revocation::is_revoked;
-use crate::id::KeyId;
 use crate::limit::INVITATIONS_MAX;
 use crate::meta::state::{INVITATIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
     CredentialId, InvitationInfo, InvitedRole, JoinRefusal, Maker, Principal, RevokeInvitation,
     Revoked,
 };
-use crate::refusal::Refusal;
-use crate::time::WallTime;
+use crate::types::id::KeyId;
+use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 
 /// Adds an invitation, and drops the expired ones. Returns false if the cluster has it already.

@@ -6,15 +6,15 @@
 
 use super::revocation::{is_revoked, revoke};
 use super::{admission, origin};
-use crate::id::{History, KeyId, NodeId, Role};
 use crate::limit::{ISSUERS_MAX, LIST_PAGE_MAX};
 use crate::meta::record::{IssuerRecord, SecretRecord};
 use crate::meta::state::{HOLDERS, HOSTS, ISSUER, NODES, SECRETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
     CredentialId, IssuerInfo, JoinRefusal, KeyHolder, NodeMode, RevokeIssuers, Revoked, SetIssuer,
 };
-use crate::refusal::Refusal;
+use crate::types::id::{History, KeyId, NodeId, Role};
 
 /// Installs a new issuer: the intermediate authority that signs the cluster's certificates.
 ///

@@ -1,11 +1,11 @@
-//! Records who may have [read leases](crate::read_lease), so that a new leader can wait for them.
+//! Records who may have [read leases](crate::lease::read_lease), so that a new leader can wait for them.
 //!
 //! The leader bounds the number of holders, and removes those that have ended or expired.
 
-use crate::id::HolderId;
 use crate::meta::record::LeaseHolderRecord;
 use crate::meta::state::{LEASE_HOLDERS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::types::id::HolderId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,21 +1,21 @@
 //! Commands about the cluster and its storage nodes.
 
 use super::{privilege, query, upgrade};
-use crate::build::Build;
 use crate::format::FormatLevel;
-use crate::id::{BootId, ClusterId, Incarnation, NodeId, NodeName, Role, StoreId};
+use crate::format::build::Build;
+use crate::health::maintenance;
 use crate::limit::{CHANGED_MEMBERS_MAX, REPLICATION_MAX};
-use crate::location::{Domains, Location};
-use crate::maintenance;
 use crate::meta::record::{ClusterRecord, NodeRecord, SecretRecord};
 use crate::meta::state::{CLUSTER, EXCUSED_MEMBERS, NODES, SECRETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
+use crate::model::token::TokenSecret;
 use crate::model::{ChangeSettings, ExcuseMembers, NodeMode, Privilege, SetNodeMode};
-use crate::quorum::WriteQuorum;
-use crate::refusal::Refusal;
+use crate::placement::location::{Domains, Location};
+use crate::placement::quorum::WriteQuorum;
 use crate::settings::{ClusterSettings, SettingKey};
-use crate::time::ClusterTime;
-use crate::token::TokenSecret;
+use crate::types::id::{BootId, ClusterId, Incarnation, NodeId, NodeName, Role, StoreId};
+use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

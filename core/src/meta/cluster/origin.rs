@@ -1,14 +1,14 @@
 //! Records which key made each credential, and on which host.
 
 use super::revocation::is_revoked;
-use crate::id::KeyId;
 use crate::limit::HOST_USER_KEYS_MAX;
 use crate::meta::record::OriginRecord;
 use crate::meta::state::{HOSTS, MADE_ON, ORIGINS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{CredentialId, JoinRefusal, Maker, Revoked, SetKeyHost};
-use crate::refusal::Refusal;
-use crate::time::WallTime;
+use crate::types::id::KeyId;
+use crate::types::time::WallTime;
 
 /// Records the maker of a credential. Keeps the host that is already recorded for it.
 pub fn set(
@@ -81,7 +81,9 @@ pub fn set_own_host(
     let Some(CredentialId::Key(key)) = tx.request.credential else {
         return Err(Refusal::NotPermitted.into());
     };
-    if !crate::location::Location::is_name(host) || !HOSTS.contains(&tx.state, host.clone())? {
+    if !crate::placement::location::Location::is_name(host)
+        || !HOSTS.contains(&tx.state, host.clone())?
+    {
         return Err(JoinRefusal::UnknownHost.into());
     } else if keys_made_on(&tx.state, host)?.len() >= HOST_USER_KEYS_MAX {
         return Err(Refusal::TooLarge.into());

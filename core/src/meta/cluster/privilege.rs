@@ -7,7 +7,7 @@ use super::{returned_lists, revocation};
 use crate::meta::state::{REVOKED, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Privilege, Revoked};
-use crate::time::ClusterTime;
+use crate::types::time::ClusterTime;
 
 /// The latest entry that the revocation list has for a privilege.
 struct LatestChange {

@@ -1,14 +1,14 @@
 //! Queries on the cluster itself.
 
-use crate::id::{ClusterIdentity, NodeId};
 use crate::limit::STATE_TIME_BEHIND_MAX_MS;
 use crate::meta::record::{ClusterRecord, Counters, NodeRecord};
 use crate::meta::state::{CLUSTER, COUNTERS, NODES, SECRETS};
 use crate::meta::table::{StateError, StateReader};
-use crate::quorum::WriteQuorum;
+use crate::model::token::TokenSecret;
+use crate::placement::quorum::WriteQuorum;
 use crate::settings::ClusterSettings;
-use crate::time::ClusterTime;
-use crate::token::TokenSecret;
+use crate::types::id::{ClusterIdentity, NodeId};
+use crate::types::time::ClusterTime;
 use std::time::Duration;
 
 /// Returns the current write quorum for a chunk that should have `replication` replicas.

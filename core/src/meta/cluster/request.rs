@@ -9,8 +9,7 @@
 //! old. So a user with too many large results is refused as overloaded.
 
 use super::allotment;
-use crate::encoding;
-use crate::id::RequestId;
+use crate::format::encoding;
 use crate::limit::{
     LARGE_RESULT_BYTES_ALLOWED, REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX,
     REQUESTS_KEPT_BYTES_MAX, REQUESTS_KEPT_MAX, SMALL_RESULT_BYTES_MAX, YOUNG_RESULT_MS,
@@ -19,8 +18,9 @@ use crate::meta::record::{RequestRecord, Resource};
 use crate::meta::state::{REQUEST_ORDER, REQUESTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::RequestKey;
-use crate::refusal::Refusal;
-use crate::time::ClusterTime;
+use crate::model::refusal::Refusal;
+use crate::types::id::RequestId;
+use crate::types::time::ClusterTime;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -8,13 +8,13 @@
 //!   storage node needs them.
 
 use super::{event, query};
-use crate::id::{Incarnation, KeyId, NodeId};
 use crate::meta::record::{RecoveryRecord, ReplacedSigners};
 use crate::meta::state::{RECOVERY, REPLACED_SIGNERS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{Decision, NodeMode, SkipRevocationLists};
-use crate::refusal::Refusal;
-use crate::time::WallTime;
+use crate::types::id::{Incarnation, KeyId, NodeId};
+use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

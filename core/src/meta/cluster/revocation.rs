@@ -7,14 +7,14 @@
 //! be merged in any order.
 
 use super::{issuer, origin};
-use crate::id::KeyId;
 use crate::limit::{
     ADMIN_REVOCATIONS_MAX, REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX,
 };
 use crate::meta::state::{REVOCATIONS, REVOKED, Transaction, WAITING_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{CredentialId, JoinRefusal, Revoked};
-use crate::refusal::Refusal;
+use crate::types::id::KeyId;
 use serde::{Deserialize, Serialize};
 
 /// Revokes a key for an admin. Returns false if it was revoked before.

@@ -1,14 +1,13 @@
 //! An in-memory cache of the registered storage nodes, which nearly every request needs.
 
 use super::query;
-use crate::host::DescribedNodes;
-use crate::id::{NodeId, StoreId};
-use crate::location::{DomainKind, Domains};
 use crate::meta::record::NodeRecord;
 use crate::meta::state::{HOST_DESCRIPTIONS, NODES, SECRETS};
 use crate::meta::table::{StateError, StateOverlay, StateReader};
-use crate::model::NodeMode;
-use crate::token::{StoreKey, TokenSecret};
+use crate::model::token::{StoreKey, TokenSecret};
+use crate::model::{DescribedNodes, NodeMode};
+use crate::placement::location::{DomainKind, Domains};
+use crate::types::id::{NodeId, StoreId};
 use std::collections::BTreeMap;
 
 /// All registered storage nodes, with their keys and the descriptions that their hosts sent.

@@ -1,14 +1,14 @@
 //! The cluster's format level. No code in `meta` depends on the levels its own build supports.
 
 use super::query;
-use crate::build::Build;
 use crate::format::FormatLevel;
-use crate::id::NodeName;
+use crate::format::build::Build;
 use crate::meta::record::ClusterRecord;
 use crate::meta::state::{CLUSTER, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{NodeMode, RaiseLevel};
-use crate::refusal::Refusal;
+use crate::types::id::NodeName;
 
 /// Returns the cluster's format level, or the oldest level before initialisation.
 ///

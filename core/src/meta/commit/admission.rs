@@ -1,7 +1,6 @@
 //! Admits uploads, based on the quotas above their targets and the limits of their users.
 
 use super::upload;
-use crate::id::InodeId;
 use crate::meta::blob::allocation::{self, Allocation, PlaceGroup};
 use crate::meta::blob::charge;
 use crate::meta::cluster::query;
@@ -11,6 +10,7 @@ use crate::meta::state::{SESSIONS, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
 use crate::meta::tree::path;
 use crate::model::{Mirror, UploadTarget};
+use crate::types::id::InodeId;
 
 /// The directories whose quotas an upload counts against, and its credit in those quotas.
 pub struct ChargedTarget {

@@ -4,7 +4,6 @@ use super::checked::{CheckedCommit, CheckedUpload};
 use super::new_content::{NewContent, NewVersion};
 use super::new_file::{self, NewFile, NewPlace};
 use super::{extent_map, multipart, small_file, upload};
-use crate::id::{InodeId, Revision};
 use crate::limit::EDITED_FILE_BYTES_MAX;
 use crate::meta::blob::completion;
 use crate::meta::inode::version::ContentChange;
@@ -14,12 +13,13 @@ use crate::meta::session::claim;
 use crate::meta::state::{BLOBS, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::path;
+use crate::model::refusal::Refusal;
 use crate::model::{
     AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileTarget,
     FileType, NewInode,
 };
-use crate::name::FileName;
-use crate::refusal::Refusal;
+use crate::types::id::{InodeId, Revision};
+use crate::types::name::FileName;
 
 /// Creates or edits a file with the content of a commit.
 ///

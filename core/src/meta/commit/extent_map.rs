@@ -4,7 +4,6 @@
 //! target at a constant cost, so readers see all of the file or none of it. Until then the rows
 //! keep no blob, and nothing reads them. See ADR 0077.
 
-use crate::id::{InodeId, UploadNonce};
 use crate::limit::{
     COMMIT_RANGES_MAX, EDITED_FILE_BYTES_MAX, FREED_EXTENTS_PER_ENTRY_MAX, HOLES_MAX,
 };
@@ -14,7 +13,8 @@ use crate::meta::record::{ExtentMap, ExtentRecord, VersionId};
 use crate::meta::state::{DROPPED_MAPS, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError};
 use crate::model::MapUpload;
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
+use crate::types::id::{InodeId, UploadNonce};
 
 /// Adds a page of extents to an upload's map.
 ///

@@ -6,7 +6,6 @@
 use super::checked::CheckedCommit;
 use super::new_content::NewContent;
 use super::new_file::{self, CompletedUpload, NewFile, NewPlace};
-use crate::id::InodeId;
 use crate::limit::{
     COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN, PARTS_MAX,
 };
@@ -20,14 +19,15 @@ use crate::meta::state::{
 };
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::{object, path, versioning};
+use crate::model::refusal::Refusal;
 use crate::model::{
     AbortMultipart, BucketRefusal, CommitTarget, Committed, CompleteMultipart, CreateMultipart,
     Expect, FileAttributes, Multipart, MultipartId, NewObject, NewPart, ObjectKey,
     ObjectProperties, PartInfo, StoredObject,
 };
-use crate::name::NameBytes;
-use crate::range::FileSpan;
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
+use crate::types::range::FileSpan;
 
 /// Returns an upload's key in `MULTIPARTS`.
 fn row_of(upload: &Multipart) -> (InodeId, NameBytes, MultipartId) {

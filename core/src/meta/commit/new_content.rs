@@ -1,7 +1,6 @@
 //! Builds a file's new version from a commit's upload, ranges and base revision.
 
 use super::checked::CheckedCommit;
-use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX};
 use crate::meta::blob::uses;
 use crate::meta::inode::extent_editor::{EditedLayout, ExtentEditor};
@@ -12,10 +11,11 @@ use crate::meta::record::{
 };
 use crate::meta::state::{BLOBS, Transaction};
 use crate::meta::table::MetadataError;
+use crate::model::refusal::Refusal;
 use crate::model::{CommitMode, Digests, EditedRange, RangeSource};
-use crate::quorum::Redundancy;
-use crate::range::FileSpan;
-use crate::refusal::Refusal;
+use crate::placement::quorum::Redundancy;
+use crate::types::id::{BlobNumber, CommitNumber, InodeId};
+use crate::types::range::FileSpan;
 use rangemap::RangeSet;
 
 /// The content that a commit writes to a file.

@@ -2,7 +2,6 @@
 
 use super::checked::CheckedUpload;
 use super::new_content::{NewContent, NewVersion};
-use crate::id::{InodeId, Revision};
 use crate::meta::inode::facts::{self, NewAttributes, Origin};
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::Requester;
@@ -18,15 +17,16 @@ use crate::meta::state::{INODES, Transaction};
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::{entries, object, path, removal, replication, versioning};
+use crate::model::refusal::Refusal;
 use crate::model::{
     ACCESS_ACL, BucketRefusal, CAPABILITY_ATTRIBUTE, CommitMode, Committed, Digests,
     ExtendedAttributes, FileAttributes, FileInfo, FilePath, FileType, MultipartId, NewInode,
     NewObject, ObjectProperties, RemovalReason, Right, S3_ATTRIBUTES,
 };
-use crate::name::FileName;
-use crate::quorum::Redundancy;
-use crate::range::FileSpan;
-use crate::refusal::Refusal;
+use crate::placement::quorum::Redundancy;
+use crate::types::id::{InodeId, Revision};
+use crate::types::name::FileName;
+use crate::types::range::FileSpan;
 
 /// The permissions of a new object whose directory has none.
 const OBJECT_MODE: u32 = 0o644;

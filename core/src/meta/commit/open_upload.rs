@@ -2,15 +2,15 @@
 
 use super::upload;
 use super::upload::UploadRecords;
-use crate::id::BlobNumber;
 use crate::limit::NAME_BYTES_MAX;
 use crate::meta::cluster::query;
 use crate::meta::inode::requester::Requester;
 use crate::meta::state::OPEN_UPLOADS;
 use crate::meta::table::{PageBudget, StateError, StateReader};
 use crate::model::Right;
-use crate::name::NameBytes;
-use crate::time::{ClusterTime, whole_milliseconds};
+use crate::types::id::BlobNumber;
+use crate::types::name::NameBytes;
+use crate::types::time::{ClusterTime, whole_milliseconds};
 use crate::wire::metadata::{ListUploads, OpenUpload, UploadList};
 use std::cmp::Reverse;
 

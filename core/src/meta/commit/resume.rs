@@ -7,7 +7,6 @@
 
 use super::upload;
 use super::upload::UploadRecords;
-use crate::id::{BlobNumber, GroupIndex, UploadNonce};
 use crate::limit::{LOCATE_PAGE_MAX, RESUME_CANDIDATES_MAX};
 use crate::meta::blob::allocation::Allocation;
 use crate::meta::blob::generation::StoreGenerations;
@@ -16,8 +15,9 @@ use crate::meta::record::{BlobRecord, BlobState, OpenBlob, UploadRecord};
 use crate::meta::state::{BLOBS, GROUPS, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateReader};
 use crate::model::UploadTarget;
-use crate::time::FileTime;
-use crate::unit::ChunkSize;
+use crate::types::id::{BlobNumber, GroupIndex, UploadNonce};
+use crate::types::time::FileTime;
+use crate::types::unit::ChunkSize;
 use crate::wire::metadata::{
     FoundUpload, LocateUpload, RecordedChunk, ResumeUpload, ResumedUpload, UploadDifference,
 };
@@ -183,7 +183,7 @@ fn difference(
 /// Chunks with too few replicas are left out, because the client must send them again.
 ///
 /// # Errors
-/// [`UploadGone`](crate::refusal::Refusal::UploadGone) if the caller does not own the upload.
+/// [`UploadGone`](crate::model::refusal::Refusal::UploadGone) if the caller does not own the upload.
 pub fn locate_upload(
     view: &dyn StateReader,
     request: &LocateUpload,

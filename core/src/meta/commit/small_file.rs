@@ -16,7 +16,6 @@
 use super::admission::ChargedTarget;
 use super::checked::CheckedCommit;
 use super::upload;
-use crate::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, NodeId};
 use crate::limit::{
     REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX,
 };
@@ -27,14 +26,14 @@ use crate::meta::cluster::storage_nodes::StorageNodes;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, PlacedNode, ReservedIds};
 use crate::meta::state::{BLOBS, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
-use crate::meta::tree::path;
-use crate::meta::tree::replication;
+use crate::meta::tree::{path, replication};
+use crate::model::refusal::Refusal;
+use crate::model::token::CopyProof;
 use crate::model::{ChunkReport, CommitMode, CommitTarget, ObjectKey, UploadTarget};
-use crate::quorum::{Redundancy, WriteQuorum};
-use crate::refusal::Refusal;
-use crate::time::ClusterTime;
-use crate::token::CopyProof;
-use crate::unit::ChunkSize;
+use crate::placement::quorum::{Redundancy, WriteQuorum};
+use crate::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, NodeId};
+use crate::types::time::ClusterTime;
+use crate::types::unit::ChunkSize;
 use crate::wire::metadata::{PrepareBlob, PreparedBlob, SmallUpload};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

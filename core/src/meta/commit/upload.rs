@@ -2,7 +2,6 @@
 
 use super::admission::ChargedTarget;
 use super::extent_map;
-use crate::id::{BlobNumber, Epoch, GroupIndex, InodeId, NodeId, UploadNonce};
 use crate::limit::CHUNKS_PER_GROUP;
 use crate::meta::blob::allocation::{Allocation, PlacementNeed};
 use crate::meta::blob::{allocation, charge, freed};
@@ -15,12 +14,13 @@ use crate::meta::record::{
 use crate::meta::state::{BLOBS, GROUPS, OPEN_UPLOADS, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::{path, replication};
+use crate::model::refusal::Refusal;
 use crate::model::{AbortUpload, FileType, UploadTarget};
-use crate::name::{FileName, InvalidName, NameBytes};
-use crate::quorum::Redundancy;
-use crate::refusal::Refusal;
-use crate::time::FileTime;
-use crate::unit::ChunkSize;
+use crate::placement::quorum::Redundancy;
+use crate::types::id::{BlobNumber, Epoch, GroupIndex, InodeId, NodeId, UploadNonce};
+use crate::types::name::{FileName, InvalidName, NameBytes};
+use crate::types::time::FileTime;
+use crate::types::unit::ChunkSize;
 use crate::wire::metadata::CreateBlob;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -42,7 +42,7 @@ pub struct CreateUpload {
     pub source_time: Option<FileTime>,
     /// The storage nodes for the first group of chunks; empty if the blob is known to be empty.
     pub nodes: Vec<NodeId>,
-    /// The random part of the new [`BlobId`](crate::id::BlobId), chosen by the leader.
+    /// The random part of the new [`BlobId`](crate::types::id::BlobId), chosen by the leader.
     pub random: u64,
 }
 

@@ -1,6 +1,5 @@
 //! Checks the tables of delegations, for tests and the simulator.
 
-use crate::id::InodeId;
 use crate::meta::cluster::query;
 use crate::meta::inode::{bucket, fence, inodes, mark};
 use crate::meta::record::{TreeDelegations, UserDelegations};
@@ -9,6 +8,7 @@ use crate::meta::state::{
 };
 use crate::meta::table::{DamagedRecord, StateError, StateReader};
 use crate::meta::tree::path;
+use crate::types::id::InodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that the tables of delegations agree with each other, and with the directory tree.

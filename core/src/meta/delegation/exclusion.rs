@@ -6,8 +6,8 @@ use super::write_set::WriteSet;
 use super::{index, lifetime, query};
 use crate::meta::state::{DELEGATED, Transaction};
 use crate::meta::table::MetadataError;
+use crate::model::refusal::Refusal;
 use crate::model::{DelegationConflict, DelegationFence};
-use crate::refusal::Refusal;
 
 /// Runs before a command: checks that its sender still has the delegation that it relies on.
 ///

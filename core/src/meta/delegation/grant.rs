@@ -4,7 +4,6 @@
 //! in which such a change is likely to be refused.
 
 use super::{index, lifetime, query};
-use crate::id::{InodeId, MountId};
 use crate::limit::{
     DELEGATED_DIRECTORIES_MAX, DELEGATION_FREE_BYTES_MIN, DELEGATION_FREE_FILES_MIN,
     INDEXED_DIRECTORIES_MAX,
@@ -14,9 +13,10 @@ use crate::meta::inode::{bucket, description, fence, inodes, mark, quota};
 use crate::meta::record::DelegationRecord;
 use crate::meta::state::{DELEGATED, LEASE_HOLDERS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{DelegatedDirectory, DelegationGrant, DelegationRequest, QuotaKind, Right};
-use crate::refusal::Refusal;
-use crate::time::FileTime;
+use crate::types::id::{InodeId, MountId};
+use crate::types::time::FileTime;
 use std::collections::BTreeSet;
 
 /// Adds those of the requested directories to a mount's delegation that it may have.

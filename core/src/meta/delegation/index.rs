@@ -3,11 +3,11 @@
 //! A delegation is indexed at each of its directories, and at all their ancestors. So one lookup
 //! finds the delegations in a tree. Former ancestors stay indexed, which costs at most a recall.
 
-use crate::id::{DelegationId, InodeId};
 use crate::limit::INDEXED_DIRECTORIES_MAX;
 use crate::meta::state::{DELEGATED, DELEGATED_TREES, DELEGATION_INDEX, DELEGATIONS, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::meta::tree::path;
+use crate::types::id::{DelegationId, InodeId};
 use std::collections::BTreeSet;
 
 /// Returns the delegations that may have directories at or below `root`.

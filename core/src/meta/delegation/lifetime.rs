@@ -4,7 +4,6 @@
 //! mount can still store what it has deferred in the directories that nobody else has touched.
 
 use super::{index, query};
-use crate::id::{DelegationId, InodeId};
 use crate::limit::{
     DELEGATIONS_MAX, INDEXED_DIRECTORIES_MAX, STOP_REASON_CHARS_MAX, USER_DELEGATIONS_MAX,
 };
@@ -13,6 +12,7 @@ use crate::meta::record::DelegationRecord;
 use crate::meta::state::{DELEGATIONS, Transaction, USER_DELEGATIONS};
 use crate::meta::table::{MetadataError, StateError};
 use crate::model::{Decision, ReportStoppedQueue};
+use crate::types::id::{DelegationId, InodeId};
 use serde::{Deserialize, Serialize};
 
 /// Lets others use the directories of a delegation that was not returned in time.

@@ -1,7 +1,6 @@
 //! Finds and lists delegations. Nothing here scans a table.
 
 use super::index;
-use crate::id::{DelegationId, InodeId};
 use crate::limit::DELEGATIONS_PAGE_MAX;
 use crate::meta::access::Access;
 use crate::meta::cluster::query::counters;
@@ -10,7 +9,8 @@ use crate::meta::record::DelegationRecord;
 use crate::meta::state::{DELEGATED, DELEGATIONS};
 use crate::meta::table::{MetadataError, StateError, StateOverlay, StateReader};
 use crate::model::{EventPlace, FileTarget};
-use crate::name::FileName;
+use crate::types::id::{DelegationId, InodeId};
+use crate::types::name::FileName;
 use crate::wire::metadata::{DelegationInfo, ListDelegations};
 use std::collections::BTreeMap;
 

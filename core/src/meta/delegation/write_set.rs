@@ -3,11 +3,11 @@
 //! Its reads do not count, because they may differ between builds that apply the same log. Neither
 //! do grants, quotas and users: withdrawing a right must not wait for the mount that loses it.
 
-use crate::id::InodeId;
 use crate::meta::inode::{fence, inodes};
 use crate::meta::record::{InodeRecord, RootRecord};
 use crate::meta::state::{BUCKETS, ENTRIES, INODES, ROOTS};
 use crate::meta::table::{StateError, StateOverlay};
+use crate::types::id::InodeId;
 use std::collections::BTreeSet;
 
 /// The effects of one command that matter to delegations.

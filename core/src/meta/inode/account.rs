@@ -5,13 +5,13 @@
 
 use super::usage::{self, QuotaUsage};
 use super::{inodes, mark};
-use crate::id::InodeId;
 use crate::meta::record::{AccountRecord, Amount};
 use crate::meta::state::{
     ACCOUNT_DIRECTORIES, ACCOUNTS, BUCKETS, OWNED_BUCKETS, QUOTAS, Transaction, USERS,
 };
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{BucketRefusal, Quota};
+use crate::types::id::InodeId;
 
 /// Maximum number of a user's removed buckets that still have items in the trash.
 const REMOVED_BUCKETS_MAX: usize = 1000;

@@ -6,11 +6,11 @@
 
 use super::past_view::{PastView, Snapshot};
 use super::{fence, grants, inodes, mark, past_file};
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{ArrivalRecord, DirectoryGrants, TrashItem, TrashRecord};
 use crate::meta::state::{ARRIVALS, BUCKET_SETTINGS, INODES, Transaction};
 use crate::meta::table::{StateError, StateReader};
+use crate::types::id::{CommitNumber, InodeId};
 use std::collections::BTreeSet;
 
 /// Records that a round moves a directory. A user's move clears the record instead.

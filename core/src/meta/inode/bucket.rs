@@ -4,11 +4,11 @@
 //! has one name, and keeps it until it is deleted or replaced.
 
 use super::{description, fence, inodes, mark, usage};
-use crate::id::InodeId;
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, MarkedDirectories};
 use crate::meta::state::{BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{BucketInfo, BucketRefusal, ObjectLock, Versioning};
+use crate::types::id::InodeId;
 
 /// Returns the bucket with this directory.
 pub fn existing(view: &dyn StateReader, directory: InodeId) -> Result<BucketInfo, MetadataError> {

@@ -11,7 +11,7 @@ use crate::meta::record::{ExtentRecord, VersionId};
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateReader};
 use crate::model::ReferenceId;
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
 use crate::wire::metadata::{Extent, ExtentList, GroupLocations, ListExtents, LocateGroups};
 
 /// Returns one page of a revision's extents in the requested span.

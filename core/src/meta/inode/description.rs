@@ -1,7 +1,6 @@
 //! Describes inodes for clients, and finds their full paths.
 
 use super::inodes;
-use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{
     DirectoryState, ExtentTotals, InodeBody, InodePlace, InodeRecord, Link, OldVersion,
@@ -13,8 +12,9 @@ use crate::model::{
     DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, ListEntry, PosixPermissions,
     TrashParent,
 };
-use crate::name::{FileName, NameBytes};
-use crate::quorum::Redundancy;
+use crate::placement::quorum::Redundancy;
+use crate::types::id::InodeId;
+use crate::types::name::{FileName, NameBytes};
 
 /// Returns the full path of a directory entry, by walking up to the root.
 pub fn whole_name(view: &dyn StateReader, link: &Link) -> Result<FileName, StateError> {

@@ -7,13 +7,13 @@
 
 use super::past_view::PastView;
 use super::version::FoundVersion;
-use crate::id::CommitNumber;
 use crate::limit::RANGE_BYTES;
 use crate::meta::record::{ExtentRecord, SEVERAL_RANGES, VersionLayout, VersionRecord};
 use crate::meta::state::{DISPLACED, EXTENTS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::range::FileSpan;
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
+use crate::types::id::CommitNumber;
+use crate::types::range::FileSpan;
 
 /// The factor by which each batch of rows in [`overlapping`] is larger than the last.
 const BATCH_GROWTH: usize = 4;

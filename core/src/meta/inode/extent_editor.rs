@@ -6,7 +6,6 @@
 
 use super::past::VersionWriter;
 use super::{extent, trash};
-use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::{
     COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED,
     RANGE_EXTENTS_MAX,
@@ -19,9 +18,10 @@ use crate::meta::record::{
 };
 use crate::meta::state::{BLOBS, CHANGES, DISPLACED, RANGES, SHARES, Transaction};
 use crate::meta::table::MetadataError;
-use crate::quorum::Redundancy;
-use crate::range::FileSpan;
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
+use crate::placement::quorum::Redundancy;
+use crate::types::id::{BlobNumber, CommitNumber, InodeId};
+use crate::types::range::FileSpan;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

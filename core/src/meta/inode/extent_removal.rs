@@ -5,7 +5,6 @@
 
 use super::need;
 use super::past::VersionWriter;
-use crate::id::{BlobNumber, CommitNumber};
 use crate::limit::REPLICATED_GROUPS_MAX;
 use crate::meta::blob::uses;
 use crate::meta::cluster::allotment;
@@ -14,6 +13,7 @@ use crate::meta::state::{
     ABANDONED_VERSIONS, CHANGES, DISPLACED, EXTENTS, RANGES, SHARES, Transaction, VERSION_PARTS,
 };
 use crate::meta::table::{Key, MetadataError, Record, StateError, Table};
+use crate::types::id::{BlobNumber, CommitNumber};
 use std::ops::RangeInclusive;
 
 /// Removes the rows of a version that is no longer readable. Returns false if rows may remain.

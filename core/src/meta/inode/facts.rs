@@ -4,17 +4,17 @@
 //! table.
 
 use super::inodes;
-use crate::id::InodeId;
 use crate::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
 use crate::meta::record::InodeRecord;
 use crate::meta::state::{Transaction, USERS};
 use crate::meta::table::StateError;
+use crate::model::refusal::Refusal;
 use crate::model::{
     ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedAttributes,
     ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, ListEntry, PosixPermissions,
     depends_on_bytes, is_security_label,
 };
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 
 const SET_GROUP_ID: u32 = 0o2000;
 const STICKY: u32 = 0o1000;

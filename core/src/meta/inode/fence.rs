@@ -4,12 +4,12 @@
 //! transaction. These roots are checked after the command, so no command can forget the check.
 
 use super::{past, quota, usage};
-use crate::id::InodeId;
 use crate::limit::OVERDRAWN_QUOTAS_MAX;
 use crate::meta::record::{InodeRecord, MarkedDirectories};
 use crate::meta::state::{COUNTERS, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Mirror, MirrorRole, Principal, QuotaKind, TargetRole};
+use crate::types::id::InodeId;
 
 /// Returns true if a write of an inode changes anything that a mirror copies.
 ///

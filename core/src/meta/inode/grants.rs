@@ -1,14 +1,14 @@
 //! Stores the grants of directories, and their indexes by user and group.
 
 use super::mark;
-use crate::id::InodeId;
 use crate::limit::DIRECTORY_GRANTS_MAX;
 use crate::meta::cluster::{origin, revocation};
 use crate::meta::record::{DirectoryGrants, IndexedGrant, OriginRecord};
 use crate::meta::state::{GRANTED_BY, GRANTED_TO, GRANTS, ORIGINS, Transaction};
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{CredentialId, Principal, Revoked, Rights};
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 
 /// Returns the grants on a directory itself.
 pub fn on(view: &dyn StateReader, directory: InodeId) -> Result<DirectoryGrants, StateError> {

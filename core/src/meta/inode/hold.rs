@@ -2,14 +2,14 @@
 
 use super::trash::{self, RemovalGrace};
 use super::{inodes, mark, reclaimable};
-use crate::id::{InodeId, SessionId};
 use crate::limit::PURGE_DELAY_MS;
 use crate::meta::record::{
     EntryTarget, FileClaims, InodePlace, InodeRecord, Retention, TrashItem, TrashKey, TrashRecord,
 };
 use crate::meta::state::{CACHED_CLAIMS, CLAIMED_BY, CLAIMS, INODES, Transaction};
 use crate::meta::table::{StateError, StateReader};
-use crate::time::ClusterTime;
+use crate::types::id::{InodeId, SessionId};
+use crate::types::time::ClusterTime;
 use std::time::Duration;
 
 /// Returns true if a session has a deleted file open or locked, which keeps the file readable.

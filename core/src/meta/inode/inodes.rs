@@ -1,12 +1,12 @@
 //! Reads and writes inodes, and keeps the cluster's totals and the usage sums up to date.
 
 use super::{arrival, grants, hold, past, reclaimable, usage};
-use crate::id::InodeId;
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord, NameTime};
 use crate::meta::state::{INODES, KEPT_AS, ORIGINALS, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{ExtendedAttributes, FileAttributes, FileType};
-use crate::time::{ClusterTime, FileTime};
+use crate::types::id::InodeId;
+use crate::types::time::{ClusterTime, FileTime};
 
 /// Returns an inode, whether it has a name or not. The root exists even before its first write.
 pub fn get(view: &dyn StateReader, id: InodeId) -> Result<Option<InodeRecord>, StateError> {

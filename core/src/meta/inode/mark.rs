@@ -4,12 +4,12 @@
 //! root reads one inode per level.
 
 use super::{fence, inodes, past};
-use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{InodeBody, InodePlace, InodeRecord, MarkedDirectories, Marks};
 use crate::meta::state::{INODES, ORIGINALS, TRASH, Transaction, USAGE};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
+use crate::types::id::InodeId;
 
 /// Changes a directory's marks: whether it is a bucket, or has grants, a quota or snapshots.
 ///

@@ -10,17 +10,16 @@
 use super::past_file::{self, PAST_USES_READ_MAX};
 use super::reference::{BlobReferences, FoundReference, ReferenceRecord};
 use super::trash::RemovalGrace;
-use crate::id::BlobNumber;
-use crate::id::InodeId;
 use crate::meta::blob::uses::{self, BlobUsers};
 use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, BlobState, VersionId};
 use crate::meta::state::{BLOBS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::ReferenceKind;
-use crate::quorum::Redundancy;
+use crate::placement::quorum::Redundancy;
 use crate::repair::FileStatus;
 use crate::settings::write_quorum;
+use crate::types::id::{BlobNumber, InodeId};
 
 /// Maximum number of versions read for one blob. A blob with this many never has its replica count
 /// lowered.

@@ -9,7 +9,6 @@
 //! sets it.
 
 use super::{account, mark, usage};
-use crate::id::InodeId;
 use crate::limit::{DISPLACED_BYTES_ALLOWED, OVERDRAFT_PART, OVERDRAFT_USERS_MAX};
 use crate::meta::cluster::{allotment, query};
 use crate::meta::record::{
@@ -17,7 +16,8 @@ use crate::meta::record::{
 };
 use crate::meta::state::{ACCOUNTS, OVERDRAFTS, QUOTAS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
+use crate::types::id::InodeId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 

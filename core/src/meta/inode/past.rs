@@ -10,7 +10,6 @@
 
 use super::past_view::{PastView, Snapshot};
 use super::{fence, inodes, reclaimable};
-use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
 use crate::meta::blob::uses;
 use crate::meta::record::{
@@ -21,7 +20,8 @@ use crate::meta::state::{
     ENTRIES, EXTENTS, INODES, PAST, PAST_BY, PAST_NUMBERS, PAST_USES, ROOTS, SHARES, Transaction,
 };
 use crate::meta::table::{Record, StateError, StateReader};
-use crate::name::NameBytes;
+use crate::types::id::{BlobNumber, CommitNumber, InodeId};
+use crate::types::name::NameBytes;
 
 const _: () = {
     let [entries, inodes, extents, shares] = PastKey::TABLES;

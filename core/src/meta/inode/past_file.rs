@@ -7,14 +7,14 @@
 use super::past_view::{PastView, Snapshot};
 use super::requester::Requester;
 use super::{description, inodes, past};
-use crate::id::{BlobNumber, CommitNumber, InodeId, Revision};
 use crate::limit::JUDGED_LINKS_MAX;
 use crate::meta::blob::uses;
 use crate::meta::record::{DirectoryState, InodeRecord, VersionLayout};
 use crate::meta::state::{ENTRIES, INODES, LINKS, ROOTS, SHARES, SNAPSHOTS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{DirectorySetting, ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
-use crate::name::{FileName, NameBytes};
+use crate::types::id::{BlobNumber, CommitNumber, InodeId, Revision};
+use crate::types::name::{FileName, NameBytes};
 use std::collections::BTreeSet;
 
 /// Maximum number of saved snapshot rows that are read to find the references of a blob.

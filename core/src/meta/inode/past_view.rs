@@ -6,11 +6,11 @@
 
 use super::{arrival, inodes, past};
 use crate::format::FormatLevel;
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{EntryTarget, InodeRecord, PastKey, PastNumbers};
 use crate::meta::state::{GRANTS, INODES, PAST, PAST_NUMBERS};
 use crate::meta::table::{Key, Pairs, Record, StateError, StateReader};
+use crate::types::id::{CommitNumber, InodeId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

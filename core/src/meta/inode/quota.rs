@@ -6,16 +6,15 @@
 use super::overdraft::{self, StoredBytes};
 use super::usage::{self, QuotaUsage};
 use super::{account, description, inodes, mark};
-use crate::id::InodeId;
-use crate::limit::DISPLACED_BYTES_ALLOWED;
-use crate::limit::UNUSED_QUOTAS_MAX;
+use crate::limit::{DISPLACED_BYTES_ALLOWED, UNUSED_QUOTAS_MAX};
 use crate::meta::cluster::allotment;
 use crate::meta::record::{AccountRecord, Amount, MarkedDirectories, Resource, saturated};
 use crate::meta::state::{QUOTAS, QuotaAllowance, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{Quota, QuotaExcess, QuotaKind};
-use crate::name::NameBytes;
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 use std::collections::BTreeMap;
 
 /// A transaction's effect on one user's quota.

@@ -10,7 +10,6 @@
 use super::past_view::{PastView, Snapshot};
 use super::reference::ReferenceRecord;
 use super::{hold, past};
-use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::{RECLAIMABLE_USERS_MAX, RECOUNTED_USES_PER_ENTRY};
 use crate::meta::blob::freed;
 use crate::meta::blob::uses::{self, BlobUsers};
@@ -20,6 +19,7 @@ use crate::meta::record::{
 };
 use crate::meta::state::{BLOBS, INODES, RECLAIMABLE, RECOUNTS, ROOTS, SHARES, Transaction};
 use crate::meta::table::{Record, StateError, StateReader};
+use crate::types::id::{BlobNumber, CommitNumber, InodeId};
 
 /// Returns the disk space that deleted data occupies in the cluster, in bytes, with redundancy.
 ///

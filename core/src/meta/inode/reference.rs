@@ -7,22 +7,22 @@ use super::past_file::{self, PAST_USES_READ_MAX, PastFile};
 use super::requester::Requester;
 use super::trash::RemovalGrace;
 use super::{description, inodes};
-use crate::id::{BlobNumber, InodeId, Revision};
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::query;
 use crate::meta::record::{
     BlobRecord, BlobState, InodePlace, InodeRecord, KeptAs, MarkedDirectories, OldVersion,
     Retention, TrashKey, UploadRecord, VersionId, VersionLayout, VersionRecord,
 };
-use crate::meta::state::PAST_ABANDONED;
 use crate::meta::state::{
-    ABANDONED_VERSIONS, BLOBS, BUCKETS, CLAIMS, INODES, KEPT_AS, OLD_VERSIONS, SHARES, UPLOADS,
+    ABANDONED_VERSIONS, BLOBS, BUCKETS, CLAIMS, INODES, KEPT_AS, OLD_VERSIONS, PAST_ABANDONED,
+    SHARES, UPLOADS,
 };
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{
     BlobReference, FileTarget, ObjectLock, ReferenceId, ReferenceKind, ReferenceRole, Right, Rights,
 };
-use crate::name::FileName;
+use crate::types::id::{BlobNumber, InodeId, Revision};
+use crate::types::name::FileName;
 
 /// The record behind a reference to a blob.
 pub enum ReferenceRecord {

@@ -5,16 +5,16 @@
 //! path gives no rights on the files that had it before.
 
 use super::{arrival, inodes, mark};
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::JUDGED_LINKS_MAX;
 use crate::meta::record::{
     InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem, TrashRecord, UserRecord,
 };
 use crate::meta::state::{LINKS, TRASH, Transaction, USERS};
 use crate::meta::table::{StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{ANONYMOUS, EVERYONE, Principal, Right, Rights, UserSettings};
-use crate::name::NameBytes;
-use crate::refusal::Refusal;
+use crate::types::id::{CommitNumber, InodeId};
+use crate::types::name::NameBytes;
 use std::collections::BTreeSet;
 
 /// The user name for requests without a key. No certificate and no grant can have this name.

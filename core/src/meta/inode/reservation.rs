@@ -1,13 +1,13 @@
 //! Reserves inode ids for files that clients will store later. Each id can be used only once.
 
-use crate::id::InodeId;
 use crate::limit::{INODE_RESERVATIONS_MAX, RESERVED_INODES};
 use crate::meta::cluster::allotment;
 use crate::meta::record::{InodeReservation, Resource};
 use crate::meta::state::{INODE_RESERVATIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::ReserveInodes;
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
+use crate::types::id::InodeId;
 use std::ops::Range;
 
 /// The number of ids that each word of a reservation's bitmap covers.

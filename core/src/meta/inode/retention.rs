@@ -5,14 +5,14 @@
 //! that recoveries skip does not count.
 
 use super::trash::RemovalGrace;
-use crate::limit::RETENTION_DAYS_MAX;
+use crate::limit::{DAY_MS, RETENTION_DAYS_MAX};
 use crate::meta::record::{InodeRecord, ObjectRecord};
 use crate::meta::state::{LOCK_LIMITS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError};
 use crate::model::{
     BucketInfo, BucketRefusal, Governance, ObjectLock, ObjectRetention, RetentionMode,
 };
-use crate::time::{DAY_MS, WallTime, whole_milliseconds};
+use crate::types::time::{WallTime, whole_milliseconds};
 
 /// Returns how much cluster time must still pass before a retention can end, in milliseconds.
 fn remaining_ms(tx: &Transaction<'_>, object: &ObjectRecord) -> Result<u64, StateError> {

@@ -12,8 +12,8 @@ use crate::meta::record::{
 use crate::meta::state::{CLUSTER, REMOVED, TRASH, TRASH_BELOW, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::RemovalReason;
-use crate::name::NameBytes;
-use crate::time::ClusterTime;
+use crate::types::name::NameBytes;
+use crate::types::time::ClusterTime;
 use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;

@@ -6,7 +6,6 @@
 //! large the moved tree is.
 
 use super::{account, inodes, overdraft, trash};
-use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{
     Amount, ChargeRecord, Charges, InodeBody, InodePlace, InodeRecord, Link, MarkedDirectories,
@@ -18,6 +17,7 @@ use crate::meta::state::{
 };
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{Quota, QuotaKind};
+use crate::types::id::InodeId;
 use derive_more::{Add, Sub};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

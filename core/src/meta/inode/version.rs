@@ -3,7 +3,6 @@
 use super::past_file::PastFile;
 use super::past_view::Snapshot;
 use super::{inodes, mark, trash};
-use crate::id::{CommitNumber, InodeId, Revision};
 use crate::meta::record::{
     ChangeId, InodeBody, InodeRecord, OldVersion, Retention, TrashItem, TrashRecord, VersionId,
     VersionRecord,
@@ -11,8 +10,9 @@ use crate::meta::record::{
 use crate::meta::state::{CHANGES, OLD_REVISIONS, OLD_VERSIONS, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::RemovalReason;
-use crate::quorum::Redundancy;
-use crate::time::ClusterTime;
+use crate::placement::quorum::Redundancy;
+use crate::types::id::{CommitNumber, InodeId, Revision};
+use crate::types::time::ClusterTime;
 use std::cmp::Reverse;
 
 /// The file version from which a requested revision can be read.

@@ -4,10 +4,10 @@ use super::conflict;
 use super::footprint::{Note, TrackedView};
 use super::row_kind::RowKind;
 use super::scope::covering_lease;
-use crate::id::{InodeId, Role};
 use crate::meta::cluster::{admission, query};
 use crate::meta::delegation::{self, grant};
 use crate::meta::inode::{bucket, description, fence, grants, inodes, mark};
+use crate::meta::lease::invalidation::{AppliedChange, Invalidation};
 use crate::meta::log::command::Command;
 use crate::meta::log::entry::{AppliedEntry, Entry, apply};
 use crate::meta::record::{InodeRecord, MarkedDirectories};
@@ -18,8 +18,8 @@ use crate::meta::state::{
 use crate::meta::table::{StateError, StateOverlay, StateReader};
 use crate::meta::tree::path;
 use crate::model::{KeyHolder, Revoked};
-use crate::name::FileName;
-use crate::read_lease::{AppliedChange, Invalidation};
+use crate::types::id::{InodeId, Role};
+use crate::types::name::FileName;
 use crate::wire::metadata::CachedItem;
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -27,7 +27,7 @@ use std::ops::Bound;
 /// Computes how a log entry changes the state, like [`apply`], and how it affects leases.
 ///
 /// A refusal that depends on another mount's directories becomes
-/// [`Delegated`](crate::refusal::Refusal::Delegated).
+/// [`Delegated`](crate::model::refusal::Refusal::Delegated).
 ///
 /// # Errors
 /// Fails if the state cannot be read.

@@ -1,4 +1,4 @@
-//! Finds the [delegations](crate::delegation) whose deferred changes could alter a reply.
+//! Finds the [delegations](crate::lease::delegation) whose deferred changes could alter a reply.
 //!
 //! | the reply has read | it conflicts with |
 //! |---|---|
@@ -11,19 +11,19 @@
 
 use super::footprint::{Note, TrackedView};
 use super::scope::covering_lease;
-use crate::id::{InodeId, MountId};
 use crate::meta::delegation::query;
 use crate::meta::inode::inodes;
+use crate::meta::lease::invalidation::Footprint;
 use crate::meta::log::command::{Command, Outcome};
 use crate::meta::log::entry::{Entry, apply};
 use crate::meta::record::{Caller, DelegationRecord};
 use crate::meta::state::ENTRIES;
 use crate::meta::table::{Key, ReadScope, StateError, StateReader};
 use crate::meta::tree::path;
+use crate::model::refusal::Refusal;
 use crate::model::{BatchResult, DelegationConflict, DelegationFence, DelegationMode};
-use crate::name::NameBytes;
-use crate::read_lease::Footprint;
-use crate::refusal::Refusal;
+use crate::types::id::{InodeId, MountId};
+use crate::types::name::NameBytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 

@@ -1,10 +1,10 @@
 //! Records the rows on which a reply depends.
 
 use super::row_kind::RowKind;
-use crate::id::InodeId;
+use crate::meta::lease::invalidation::Footprint;
 use crate::meta::state::INODES;
 use crate::meta::table::{self, Key, Pairs, ReadScope, StateError, StateReader};
-use crate::read_lease::Footprint;
+use crate::types::id::InodeId;
 use std::cell::RefCell;
 use std::ops::Bound;
 

@@ -10,20 +10,20 @@
 
 use super::footprint::WithoutNotes;
 use super::scope::{DirectoryScope, DirectoryScopes, covering_lease};
-use crate::encoding;
-use crate::id::InodeId;
+use crate::format::encoding;
 use crate::limit::{
     BATCH_CHANGES_MAX, LEASE_FACTS_BYTES_MAX, LEASE_SEARCH_ROWS_MAX, LISTED_AHEAD_MAX,
 };
 use crate::meta::access::{Access, GrantPaths, Permit};
 use crate::meta::delegation;
 use crate::meta::inode::{description, inodes, requester};
+use crate::meta::lease::invalidation::LeasePath;
 use crate::meta::record::{EntryTarget, InodeRecord};
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
 use crate::meta::tree::{attribute, level, path};
 use crate::model::{FilePath, FileTarget, ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
-use crate::name::{FileName, NameBytes};
-use crate::read_lease::LeasePath;
+use crate::types::id::InodeId;
+use crate::types::name::{FileName, NameBytes};
 use crate::wire::metadata::{
     CachedItem, EntryPage, FoundEntry, GroupLocations, GroupPage, LeaseAnswer, LeaseFacts,
     LeaseQuery, LeasedName, ListLevel, ListedRange, OpenedEntry,

@@ -1,6 +1,5 @@
 //! Finds the lease that covers an inode, and the caller's rights under it.
 
-use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
 use crate::meta::access::{Access, Permit};
 use crate::meta::inode::{bucket, fence, inodes};
@@ -8,6 +7,7 @@ use crate::meta::record::{InodeRecord, MarkedDirectories};
 use crate::meta::state::INODES;
 use crate::meta::table::StateError;
 use crate::model::{ListEntry, Right, Rights};
+use crate::types::id::InodeId;
 use crate::wire::metadata::FoundEntry;
 use std::collections::BTreeMap;
 

@@ -5,8 +5,7 @@
 
 use super::command::{Command, Outcome};
 use super::entry::Entry;
-use crate::encoding;
-use crate::id::InodeId;
+use crate::format::encoding;
 use crate::limit::{
     BATCH_CHANGES_MAX, BATCH_RESULTS_BYTES_MAX, BATCH_ROWS_MAX, REQUESTED_DIRECTORIES_MAX,
 };
@@ -15,10 +14,11 @@ use crate::meta::commit::checked::CheckedUpload;
 use crate::meta::delegation::{grant, lifetime};
 use crate::meta::state::{INODES, Transaction};
 use crate::meta::table::MetadataError;
+use crate::model::refusal::Refusal;
 use crate::model::{
     BatchResult, BatchedChange, Change, ChangeBatch, ChangeResult, DelegationStep, RequestKey,
 };
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 

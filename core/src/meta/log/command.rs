@@ -18,12 +18,14 @@
 use super::batch::{self, CheckedBatch};
 use super::entry::Entry;
 use crate::format::FormatLevel;
-use crate::id::{Incarnation, InodeId, KeyId, NodeId, SessionId};
-use crate::limit::{CLAIMED_FILES_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
-use crate::limit::{DELEGATED_DIRECTORIES_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX};
+use crate::limit::{
+    CLAIMED_FILES_MAX, DELEGATED_DIRECTORIES_MAX, FREED_PARTS_PER_ENTRY_MAX,
+    FREED_VERSIONS_PER_ENTRY_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX,
+};
 use crate::meta::access::lost_claim::TakeClaims;
-use crate::meta::access::mirrored_directory;
-use crate::meta::access::{bucket, bucket_setting, credential, grant, key, lost_claim, user};
+use crate::meta::access::{
+    bucket, bucket_setting, credential, grant, key, lost_claim, mirrored_directory, user,
+};
 use crate::meta::blob::allocation::{Allocation, PlaceGroup};
 use crate::meta::blob::report;
 use crate::meta::blob::report::RecordCopies;
@@ -34,29 +36,24 @@ use crate::meta::cluster::expiry::{self as key_expiry, RecordExpiry};
 use crate::meta::cluster::history::ConfirmPosition;
 use crate::meta::cluster::host::{self, Enrol, Enrolment, RecordHolder};
 use crate::meta::cluster::invitation::{self, AddInvitation};
-use crate::meta::cluster::issuer;
 use crate::meta::cluster::lease_holder::{self, AddLeaseHolder, RemoveLeaseHolders};
 use crate::meta::cluster::membership::{Initialise, RegisterNode};
-use crate::meta::cluster::origin;
 use crate::meta::cluster::request::RecordRequest;
 use crate::meta::cluster::returned_lists::{self, RecordListReport};
 use crate::meta::cluster::revocation::{self, CheckedRevokeKey, RecordRevocations};
-use crate::meta::cluster::{event, history, membership, request, upgrade};
+use crate::meta::cluster::{event, history, issuer, membership, origin, request, upgrade};
 use crate::meta::commit::checked::CheckedCommit;
 use crate::meta::commit::resume::TakeOverUpload;
 use crate::meta::commit::small_file::ReserveIds;
 use crate::meta::commit::upload::{CreateUpload, CreatedUpload};
 use crate::meta::commit::{admission, change, extent_map, multipart, resume, small_file, upload};
-use crate::meta::delegation;
 use crate::meta::delegation::lifetime::{ForgetDelegations, RevokeDelegation};
 use crate::meta::inode::overdraft::{self, SetOverdraftLimit};
 use crate::meta::inode::reservation;
-use crate::meta::object;
 use crate::meta::record::ReservedIds;
 use crate::meta::reference::abandon::AbandonReference;
 use crate::meta::reference::{abandon, copies};
 use crate::meta::replica::census::{self, AdvanceCensus};
-use crate::meta::replica::coding::AdvanceCoding;
 use crate::meta::replica::receipt::RecordReceipts;
 use crate::meta::replica::surplus::UncountCopies;
 use crate::meta::replica::{coding, receipt, surplus};
@@ -72,33 +69,28 @@ use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::scan::{self, RecordScan};
 use crate::meta::upkeep::{reclaim, recovery};
+use crate::meta::{delegation, object};
+use crate::model::token::TokenSecret;
 use crate::model::{
-    AbandonedReference, AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey, BucketInfo,
-    ChangeBucket, ChangeGrant, ChangeObject, ChangeSettings, ChangedGrant, ChangedGrants,
-    ChangedQuota, ChangedReplication, CommitTarget, Committed, CompleteMultipart, CreateBucket,
-    CreateMultipart, DeleteFile, DeleteFiles, DeleteObject, DeleteObjects, DeletionResult,
-    DirectoryInfo, EndSession, EventPlace, ExchangeNames, ExcuseMembers, FileInfo, Home,
-    ImportKeySecret, KeySecret, ListEntry, MakeDirectory, MakeLink, MapUpload, MoveName, MovedName,
-    MultipartId, ObjectVersion, OpenSession, PrivateKey, Purge, Purged, PutDirectory, RaiseLevel,
-    RecordPrepared, RecordSetup, RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, RequestKey,
-    ReserveInodes, RevokeAccessKey, RevokeInvitation, RevokeIssuers, SetAttributes, SetBucketLimit,
-    SetClaim, SetIssuer, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
-    SetReferenceCopies, SetReplication, SkipRevocationLists, StoredObject,
-};
-use crate::model::{
-    AdvanceMirror, ChangeMirror, MirrorGoal, RecordMirrorCopy, SetMirroredFacts, TakeMirrorSnapshot,
-};
-use crate::model::{BatchResult, DelegationStep, RecordOriginals, ReportStoppedQueue};
-use crate::model::{
-    CacheClaim, ChangeUser, ChangedUser, ClearHome, DescribeHost, DropUnusedClaims, ExpireSession,
-    ForgetLocks, ForgetSessions, ResumeSession, SetBucketOwner,
-};
-use crate::model::{
-    ChangeSnapshot, CreateSnapshot, PrepareSnapshots, RootReadiness, SetSnapshotSchedule,
-    SnapshotInfo,
+    AbandonedReference, AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey,
+    AdvanceCoding, AdvanceMirror, BatchResult, BucketInfo, CacheClaim, ChangeBucket, ChangeGrant,
+    ChangeMirror, ChangeObject, ChangeSettings, ChangeSnapshot, ChangeUser, ChangedGrant,
+    ChangedGrants, ChangedQuota, ChangedReplication, ChangedUser, ClearHome, CommitTarget,
+    Committed, CompleteMultipart, CreateBucket, CreateMultipart, CreateSnapshot, DelegationStep,
+    DeleteFile, DeleteFiles, DeleteObject, DeleteObjects, DeletionResult, DescribeHost,
+    DirectoryInfo, DropUnusedClaims, EndSession, EventPlace, ExchangeNames, ExcuseMembers,
+    ExpireSession, FileInfo, ForgetLocks, ForgetSessions, Home, ImportKeySecret, KeySecret,
+    ListEntry, MakeDirectory, MakeLink, MapUpload, MirrorGoal, MoveName, MovedName, MultipartId,
+    ObjectVersion, OpenSession, PrepareSnapshots, PrivateKey, Purge, Purged, PutDirectory,
+    RaiseLevel, RecordMirrorCopy, RecordOriginals, RecordPrepared, RecordSetup, RemoveBucket,
+    RemoveDirectory, RemoveHost, RemoveUser, ReportStoppedQueue, RequestKey, ReserveInodes,
+    ResumeSession, RevokeAccessKey, RevokeInvitation, RevokeIssuers, RootReadiness, SetAttributes,
+    SetBucketLimit, SetBucketOwner, SetClaim, SetIssuer, SetKeyHost, SetMembership,
+    SetMirroredFacts, SetNodeMode, SetNote, SetQuota, SetReferenceCopies, SetReplication,
+    SetSnapshotSchedule, SkipRevocationLists, SnapshotInfo, StoredObject, TakeMirrorSnapshot,
 };
 use crate::settings::ClusterSettings;
-use crate::token::TokenSecret;
+use crate::types::id::{Incarnation, InodeId, KeyId, NodeId, SessionId};
 use crate::wire::membership::DroppedCopies;
 use crate::wire::metadata::{ClaimOutcome, FoundUpload, Once};
 use serde::{Deserialize, Serialize};

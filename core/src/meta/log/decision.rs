@@ -3,7 +3,6 @@
 //! A change and its events are written atomically.
 
 use super::command::{Command, Outcome};
-use crate::id::InodeId;
 use crate::meta::access;
 use crate::meta::cluster::host::Enrolment;
 use crate::meta::record::Caller;
@@ -14,6 +13,7 @@ use crate::model::{
     Decision, EventPlace, Purged, ReferenceFate, Signer, UserSettings,
 };
 use crate::settings::CLUSTER_SETTINGS;
+use crate::types::id::InodeId;
 
 /// A command that may cause events, plus the details that must be read before it runs.
 #[derive(Clone, Debug)]

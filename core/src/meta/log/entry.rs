@@ -1,10 +1,7 @@
 //! Raft log entries, and how they are applied. An entry is a command with its caller and time.
 
 use super::command::{Command, Outcome, Proposal};
-use crate::checksum::Digest;
-use crate::encoding;
-use crate::format::FormatLevel;
-use crate::id::MountId;
+use crate::format::{FormatLevel, encoding};
 use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
 use crate::meta::access::{self, Access, mirrored_directory};
 use crate::meta::blob::allocation::PlaceGroup;
@@ -19,10 +16,12 @@ use crate::meta::snapshot::setup;
 use crate::meta::state::Transaction;
 use crate::meta::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
 use crate::meta::tree::policy;
+use crate::model::refusal::Refusal;
 use crate::model::{CredentialId, MoveName, RemoveDirectory, RequestKey, Revoked, Signer};
-use crate::position::LeadershipId;
-use crate::refusal::Refusal;
-use crate::time::{ClusterTime, FileTime, WallTime};
+use crate::types::checksum::Digest;
+use crate::types::id::MountId;
+use crate::types::position::LeadershipId;
+use crate::types::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

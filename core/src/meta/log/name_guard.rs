@@ -1,14 +1,14 @@
 //! Protects names that are in use, although S3 shows nothing there.
 
 use super::command::Command;
-use crate::id::BlobNumber;
 use crate::meta::record::{Caller, EntryTarget};
 use crate::meta::state::{FORMER_NAMES, OPEN_UPLOADS};
 use crate::meta::table::{MetadataError, StateReader};
 use crate::meta::tree::object;
 use crate::meta::tree::path::{self, NameLookup};
 use crate::model::{BucketName, BucketRefusal, CommitTarget, EtagPattern, ObjectKey};
-use crate::name::NameBytes;
+use crate::types::id::BlobNumber;
+use crate::types::name::NameBytes;
 use std::cmp::Reverse;
 
 impl Command {

@@ -1,7 +1,6 @@
 //! S3 changes that write no data: creating directories, and setting tags and locks.
 
 use super::version_scope::VersionScope;
-use crate::id::InodeId;
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::{bucket, facts, inodes, retention};
 use crate::meta::record::{InodeBody, InodeRecord};
@@ -9,12 +8,13 @@ use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::{directory, object, path};
+use crate::model::refusal::Refusal;
 use crate::model::{
     BucketRefusal, ChangeObject, Governance, MakeDirectory, ObjectChange, ObjectKey, ObjectLock,
     ObjectVersion, PutDirectory, Right, Rights, S3_ATTRIBUTES, StoredObject, TAG_ATTRIBUTE,
     Versioning,
 };
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 
 /// Returns the caller's rights in the deepest existing directory above an object key.
 pub fn rights_above(tx: &Transaction<'_>, key: &ObjectKey) -> Result<Rights, StateError> {

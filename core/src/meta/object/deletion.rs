@@ -12,11 +12,11 @@ use crate::meta::table::MetadataError;
 use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::path::NameLookup;
 use crate::meta::tree::{directory, object, path, removal, versioning};
+use crate::model::refusal::Refusal;
 use crate::model::{
     BucketInfo, BucketRefusal, DeleteFile, DeleteObject, DeleteObjects, DeletionResult, Governance,
     ObjectKey, ObjectVersion, Parents, RemovalReason, RemoveDirectory, Right, Versioning,
 };
-use crate::refusal::Refusal;
 
 /// Deletes the listed objects that the caller may write, and returns one result per object.
 pub fn delete_listed(

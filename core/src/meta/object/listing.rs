@@ -3,7 +3,6 @@
 //! A common prefix costs only one read: the listing then seeks past all keys with that prefix.
 
 use super::version_scope::VersionScope;
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::{NAME_BYTES_MAX, PASSED_KEYS_MAX};
 use crate::meta::inode::past_view::ABSENT;
 use crate::meta::inode::{inodes, mark};
@@ -16,7 +15,8 @@ use crate::meta::tree::object::{self, FoundObject};
 use crate::model::{
     BucketInfo, KEPT_ROOTS_DIRECTORY, MultipartId, ObjectKey, ObjectVersion, WORK_DIRECTORY_PREFIX,
 };
-use crate::name::NameBytes;
+use crate::types::id::{CommitNumber, InodeId};
+use crate::types::name::NameBytes;
 use crate::wire::metadata::{
     KeyItem, KeyPage, KeySelection, ListMultiparts, ListVersions, MultipartInfo, ObjectSummary,
 };

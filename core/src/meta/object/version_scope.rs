@@ -3,7 +3,6 @@
 //! Versions stay at their keys, whereas a mirror round moves grants with their directories. Such a
 //! grant must not cover the versions that the prefix's previous directory left behind.
 
-use crate::id::{CommitNumber, InodeId};
 use crate::meta::inode::requester::Requester;
 use crate::meta::record::{InodePlace, KeptItem};
 use crate::meta::state::ARRIVALS;
@@ -11,6 +10,7 @@ use crate::meta::table::{StateError, StateReader};
 use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::path;
 use crate::model::Right;
+use crate::types::id::{CommitNumber, InodeId};
 use std::collections::BTreeMap;
 
 /// The versions on which a requester has a right.

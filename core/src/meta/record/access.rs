@@ -1,9 +1,9 @@
 //! The records of users and grants.
 
 use crate::format::{Added, FormatLevel};
-use crate::id::InodeId;
 use crate::meta::table::Key;
 use crate::model::{Principal, Rights, UserSettings};
+use crate::types::id::InodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,14 +3,14 @@
 //! A blob is the bytes of one upload. It is immutable and independent of file names.
 
 use super::{MarkedDirectories, UploadCharge, VersionId};
-use crate::erasure::{GroupShape, coded_bytes};
-use crate::id::{BlobId, BlobNumber, ChunkIndex, CommitNumber, GroupIndex, UploadNonce};
 use crate::limit::{CHUNKS_PER_GROUP, GROUPS_AHEAD_MAX};
 use crate::meta::table::Record;
-use crate::name::FileName;
-use crate::quorum::Redundancy;
-use crate::time::{ClusterTime, FileTime};
-use crate::unit::ChunkSize;
+use crate::placement::erasure::{GroupShape, coded_bytes};
+use crate::placement::quorum::Redundancy;
+use crate::types::id::{BlobId, BlobNumber, ChunkIndex, CommitNumber, GroupIndex, UploadNonce};
+use crate::types::name::FileName;
+use crate::types::time::{ClusterTime, FileTime};
+use crate::types::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
 /// The record of a blob.

@@ -1,9 +1,9 @@
 //! The records of the census, which counts all chunks by the failures that they survive.
 
-use crate::erasure::Unsuitable;
-use crate::location::Domains;
-use crate::repair::GroupId;
-use crate::survival::{ChunkClass, SpreadGoal};
+use crate::placement::erasure::Unsuitable;
+use crate::placement::location::Domains;
+use crate::placement::survival::{ChunkClass, SpreadGoal};
+use crate::types::id::GroupId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub struct CensusRecord {
     pub chunks: BTreeMap<ChunkClass, u64>,
     /// The number of data groups with chunks.
     pub groups: u64,
-    /// The number of groups in the index, for each [`Weakness`](crate::survival::Weakness).
+    /// The number of groups in the index, for each [`Weakness`](crate::placement::survival::Weakness).
     pub weak_groups: [u64; 4],
     /// The figures of `erasure status`.
     pub coding: BTreeMap<CodingSum, u64>,

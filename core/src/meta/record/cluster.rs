@@ -1,16 +1,14 @@
 //! The records of the cluster itself: its settings, storage nodes, callers and requests.
 
-use crate::build::Build;
-use crate::checksum::Digest;
 use crate::format::FormatLevel;
-use crate::id::NodeName;
-use crate::id::{
-    BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, KeyId, NodeId, Role, StoreId,
-};
-use crate::location::Location;
-use crate::model::{CopyReason, NodeMode, Signer};
+use crate::format::build::Build;
+use crate::model::{NodeMode, Signer};
+use crate::placement::location::Location;
 use crate::settings::ClusterSettings;
-use crate::time::ClusterTime;
+use crate::types::id::{
+    BlobNumber, BootId, ClusterIdentity, Incarnation, KeyId, NodeId, NodeName, Role, StoreId,
+};
+use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -75,46 +73,10 @@ pub struct RequestRecord {
     /// The caller's name. Only this caller can retrieve the result.
     pub user: String,
     /// The encoded result of the request. See [`RequestRecord::outcome`].
-    #[serde(with = "crate::encoding::bytes")]
+    #[serde(with = "crate::format::encoding::bytes")]
     pub result: Vec<u8>,
     /// The format level at which `result` was encoded.
     pub level: FormatLevel,
-}
-
-/// A change to a chunk's replicas, caused by a repair order or by the discovery of damage.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReceiptRecord {
-    /// When the change was recorded, in cluster time.
-    pub at: ClusterTime,
-    /// The id of the chunk.
-    pub chunk: ChunkId,
-    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
-    /// epoch.
-    pub epoch: Epoch,
-    /// The storage node that read its replica and reported the result.
-    pub source: NodeId,
-    /// How the chunk's replicas changed.
-    pub change: CopyChange,
-}
-
-/// A change to a chunk's recorded replicas. New variants must be added at the end.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CopyChange {
-    /// Repair created a new replica.
-    Made {
-        /// The storage node that has the new replica.
-        target: NodeId,
-        /// The node whose lost replica the new one replaced, if any.
-        replaced: Option<NodeId>,
-        /// Why the replica was created.
-        reason: CopyReason,
-        /// The checksum of the new replica, as read back from disk.
-        read_back: Digest,
-    },
-    /// The node's replica is missing, and no longer counts.
-    Missing,
-    /// The node's replica is damaged, and no longer counts.
-    Damaged,
 }
 
 /// The party on whose behalf the leader writes a log entry.

@@ -1,11 +1,11 @@
 //! Counters and totals of the whole cluster, in one record.
 
 use super::DelegationCounts;
-use crate::erasure::CodingTotals;
-use crate::id::{BlobNumber, CommitNumber, InodeId, NodeName, SessionId};
-use crate::position::LogPosition;
-use crate::quorum::Topology;
-use crate::time::ClusterTime;
+use crate::placement::erasure::CodingTotals;
+use crate::placement::quorum::Topology;
+use crate::types::id::{BlobNumber, CommitNumber, InodeId, NodeName, SessionId};
+use crate::types::position::LogPosition;
+use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 

@@ -1,9 +1,9 @@
 //! The records of credential origins, and of the revocation lists that the cluster waits for.
 
-use crate::id::{InodeId, KeyId, NodeId};
 use crate::meta::table::Key;
 use crate::model::{CredentialId, GroupMembership, Maker, Principal, Rights};
-use crate::time::{ClusterTime, WallTime};
+use crate::types::id::{InodeId, KeyId, NodeId};
+use crate::types::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
-//! The records of [delegations](crate::delegation).
+//! The records of [delegations](crate::lease::delegation).
 
-use crate::id::{DelegationId, HolderId, InodeId, MountId};
 use crate::model::DelegationMode;
-use crate::time::FileTime;
+use crate::types::id::{DelegationId, HolderId, InodeId, MountId};
+use crate::types::time::FileTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

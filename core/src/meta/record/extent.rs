@@ -1,10 +1,10 @@
 //! The records of extents, which map a version's bytes to blobs, and of recent changes to them.
 
 use super::TrashKey;
-use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::RANGE_BYTES;
 use crate::meta::table::{Key, Record};
-use crate::range::FileSpan;
+use crate::types::id::{BlobNumber, CommitNumber, InodeId};
+use crate::types::range::FileSpan;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 

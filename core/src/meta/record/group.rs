@@ -10,11 +10,11 @@
 //! chunk gets a new replica. A missing replica is marked bad only if it is the chunk's last one,
 //! and otherwise removed.
 
-use crate::checksum::Digest;
-use crate::erasure::Coding;
-use crate::id::{Epoch, Incarnation, NodeId};
-use crate::mask::ChunkMask;
 use crate::meta::table::Record;
+use crate::placement::erasure::Coding;
+use crate::types::checksum::Digest;
+use crate::types::id::{Epoch, Incarnation, NodeId};
+use crate::types::mask::ChunkMask;
 use serde::{Deserialize, Serialize};
 
 /// The record of a group of up to 16 consecutive chunks of a file.

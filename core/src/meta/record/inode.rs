@@ -1,12 +1,12 @@
 //! The records of files and directories. An inode keeps its id when its names or contents change.
 
 use super::{MarkedDirectories, Marks, TrashKey, VersionRecord};
-use crate::id::InodeId;
 use crate::limit::RESERVED_INODES;
 use crate::model::{EntryKind, ExtendedAttributes, FileAttributes};
-use crate::name::NameBytes;
-use crate::quorum::Redundancy;
-use crate::time::{ClusterTime, FileTime};
+use crate::placement::quorum::Redundancy;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
+use crate::types::time::{ClusterTime, FileTime};
 use serde::{Deserialize, Serialize};
 
 /// The record of a file or directory.

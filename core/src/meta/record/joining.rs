@@ -1,7 +1,7 @@
 //! The records of hosts, and of the certificate authority that signs their keys.
 
-use crate::id::{History, KeyId, NodeName};
 use crate::model::IssuerInfo;
+use crate::types::id::{History, KeyId, NodeName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

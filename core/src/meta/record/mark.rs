@@ -2,7 +2,7 @@
 //!
 //! A marked directory is a boundary for rights and usage, and is never removed automatically.
 
-use crate::id::InodeId;
+use crate::types::id::InodeId;
 use serde::{Deserialize, Serialize};
 
 /// The properties that make a directory *marked*: a boundary for rights, usage and hard links.

@@ -1,7 +1,7 @@
 //! The records in which a mirror's target keeps its source's setup.
 
-use crate::id::InodeId;
 use crate::model::{SetupEntry, SetupVersion};
+use crate::types::id::InodeId;
 use serde::{Deserialize, Serialize};
 
 /// Describes a target's record of its source's setup.

@@ -1,14 +1,14 @@
 //! The records of buckets, of the versions and multipart uploads in them, and of access keys.
 
 use super::MarkedDirectories;
-use crate::id::{CommitNumber, InodeId};
+use crate::model::token::TokenSecret;
 use crate::model::{
     AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, Maker, MultipartId,
     ObjectLock, ObjectProperties, ObjectVersion, Principal, PrivateKey, ReferenceRole, Rights,
 };
-use crate::name::NameBytes;
-use crate::time::{ClusterTime, FileTime, WallTime};
-use crate::token::TokenSecret;
+use crate::types::id::{CommitNumber, InodeId};
+use crate::types::name::NameBytes;
+use crate::types::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 
 /// A bucket's settings. The record exists only if the bucket has any.

@@ -1,10 +1,10 @@
 //! The records of sessions, and of the files that they lock or hold.
 
-use crate::checksum::Digest;
-use crate::id::{InodeId, SessionId};
 use crate::limit::SESSION_SLOTS;
 use crate::model::Lock;
-use crate::time::{ClusterTime, FileTime};
+use crate::types::checksum::Digest;
+use crate::types::id::{InodeId, SessionId};
+use crate::types::time::{ClusterTime, FileTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -74,7 +74,7 @@ impl FileClaims {
     }
 }
 
-/// A mount that may have [read leases](crate::read_lease).
+/// A mount that may have [read leases](crate::lease::read_lease).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseHolderRecord {
     /// The mount's user. Empty for the placeholder that a recovery leaves.

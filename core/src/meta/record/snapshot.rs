@@ -3,11 +3,11 @@
 //! Taking a snapshot copies nothing. Instead, the first later write to a row saves the old value as
 //! a *past row*.
 
-use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::meta::table::Key;
 use crate::model::{Mirror, MirrorSource, SnapshotSchedule, TargetRole};
-use crate::name::NameBytes;
-use crate::time::{ClusterTime, FileTime, WallTime};
+use crate::types::id::{BlobNumber, CommitNumber, InodeId};
+use crate::types::name::NameBytes;
+use crate::types::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,11 +1,11 @@
 //! The records of the trash: removed names, and replaced versions and extents.
 
 use super::{ChangeId, EntryTarget, MarkedDirectories, VersionId};
-use crate::id::OperationId;
 use crate::meta::table::Key;
 use crate::model::{RemovalReason, TrashParent};
-use crate::name::{FileName, NameBytes};
-use crate::time::ClusterTime;
+use crate::types::id::OperationId;
+use crate::types::name::{FileName, NameBytes};
+use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use strum::VariantArray;

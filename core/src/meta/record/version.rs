@@ -4,11 +4,11 @@
 //! extents, and the file keeps the version. Only a commit that replaces all bytes makes a new one.
 
 use super::{ObjectRecord, TrashKey};
-use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::model::{ExtendedAttributes, FileAttributes};
-use crate::quorum::Redundancy;
-use crate::time::{ClusterTime, FileTime};
-use crate::unit::ChunkSize;
+use crate::placement::quorum::Redundancy;
+use crate::types::id::{BlobNumber, CommitNumber, InodeId};
+use crate::types::time::{ClusterTime, FileTime};
+use crate::types::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
 /// Identifies a version.

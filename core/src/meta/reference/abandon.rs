@@ -4,25 +4,24 @@
 //! returns. A locked version stays in place. Both get a row in `ABANDONED_VERSIONS`, so that they raise no
 //! alarm and block no drain. Repair still maintains every chunk that has a replica.
 
-use crate::id::{InodeId, NodeId};
-use crate::location::Domains;
 use crate::meta::commit::upload;
 use crate::meta::inode::reference::{FoundReference, ReferenceRecord};
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{bucket, retention};
 use crate::meta::record::KeptAs;
 use crate::meta::replica::group_facts;
-use crate::meta::state::PAST_ABANDONED;
-use crate::meta::state::{ABANDONED_VERSIONS, PARTS, QuotaAllowance, Transaction};
+use crate::meta::state::{ABANDONED_VERSIONS, PARTS, PAST_ABANDONED, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{removal, versioning};
+use crate::model::refusal::Refusal;
 use crate::model::{
     Abandon, AbandonedReference, AbortUpload, DeleteFile, EventPlace, Governance, ObjectKey,
     ObjectVersion, ReferenceFate, ReferenceId, ReferenceRole,
 };
-use crate::name::FileName;
-use crate::refusal::Refusal;
+use crate::placement::location::Domains;
 use crate::repair::GroupFacts;
+use crate::types::id::{InodeId, NodeId};
+use crate::types::name::FileName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

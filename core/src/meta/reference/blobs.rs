@@ -1,12 +1,12 @@
 //! Finds the blobs that a reference uses.
 
-use crate::id::BlobNumber;
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::inode::reference::{FoundReference, ReferenceRecord};
 use crate::meta::record::{BlobRecord, BlobState, VersionLayout};
 use crate::meta::state::{BLOBS, SHARES};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::ReferenceId;
+use crate::types::id::BlobNumber;
 use crate::wire::metadata::{KeptBlob, KeptBlobs};
 
 /// Returns the reference's blob, if the reference consists of exactly one whole blob.

@@ -10,9 +10,9 @@ use crate::meta::record::{InodeBody, InodeRecord, OldVersion};
 use crate::meta::state::{BLOBS, OLD_VERSIONS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{path, replication};
+use crate::model::refusal::Refusal;
 use crate::model::{ChangedReplication, EventPlace, Governance, Replication, SetReferenceCopies};
-use crate::quorum::Redundancy;
-use crate::refusal::Refusal;
+use crate::placement::quorum::Redundancy;
 
 /// Changes a reference's replica count. Repair then creates or deletes replicas.
 ///

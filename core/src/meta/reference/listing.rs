@@ -4,7 +4,6 @@
 //! because the cursor would reveal the name.
 
 use super::blobs;
-use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::NAME_BYTES_MAX;
 use crate::meta::cluster::query;
 use crate::meta::inode::inodes;
@@ -13,22 +12,21 @@ use crate::meta::inode::past_view::Snapshot;
 use crate::meta::inode::reference::{FoundReference, ReferenceRecord};
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::record::InodeRecord;
-use crate::meta::record::PastKey;
-use crate::meta::record::{InodePlace, KeptItem, Retention, TrashItem, TrashKey};
-use crate::meta::state::PAST;
+use crate::meta::record::{
+    InodePlace, InodeRecord, KeptItem, PastKey, Retention, TrashItem, TrashKey,
+};
 use crate::meta::state::{
-    BUCKETS, CHANGES, CLAIMS, KEPT_VERSIONS, MULTIPARTS, OPEN_UPLOADS, PARTS, REMOVED, TRASH,
+    BUCKETS, CHANGES, CLAIMS, KEPT_VERSIONS, MULTIPARTS, OPEN_UPLOADS, PARTS, PAST, REMOVED, TRASH,
 };
 use crate::meta::table::{
     Key, MetadataError, PageBudget, Record, RowScan, StateError, StateReader, Table,
 };
 use crate::meta::tree::path;
+use crate::model::refusal::Refusal;
 use crate::model::{BlobReference, MultipartId, ReferenceId, ReferenceKind, Right};
-use crate::name::FileName;
-use crate::name::NameBytes;
-use crate::refusal::Refusal;
-use crate::time::ClusterTime;
+use crate::types::id::{BlobNumber, CommitNumber, InodeId};
+use crate::types::name::{FileName, NameBytes};
+use crate::types::time::ClusterTime;
 use crate::wire::metadata::{ListedReference, ReferenceCursor, ReferenceNames, ReferencePage};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -7,11 +7,9 @@
 use super::census::{CensusView, CountedStore, CountedStores};
 use super::copy_count::{LiveNodes, count_blob};
 use super::group_facts::group_facts;
-use crate::id::NodeId;
 use crate::limit::{
     ASSESSED_GROUPS_MAX, COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX, REPAIR_PAGE_MAX,
 };
-use crate::location::{DomainKind, Domains};
 use crate::meta::blob::group_index::{FIRST, LAST};
 use crate::meta::cluster::query;
 use crate::meta::inode::requester::Requester;
@@ -19,8 +17,10 @@ use crate::meta::record::GroupRecord;
 use crate::meta::state::{GROUPS, PLACED_ON};
 use crate::meta::table::{PageBudget, StateError, StateReader};
 use crate::model::NodeMode;
-use crate::repair::{FileStatus, GroupFacts, GroupId};
-use crate::survival::Weakness;
+use crate::placement::location::{DomainKind, Domains};
+use crate::placement::survival::Weakness;
+use crate::repair::{FileStatus, GroupFacts};
+use crate::types::id::{GroupId, NodeId};
 use crate::wire::metadata::{
     AssessCopies, AssessedCopies, AssessmentCursor, ChunkTotals, CountMethod, GroupSource,
     StoredChunks,

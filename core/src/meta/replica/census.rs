@@ -19,10 +19,9 @@ mod update;
 pub use check::find_census_error;
 pub use query::{CensusView, CountedStore, CountedStores};
 
-use crate::id::{BlobNumber, NodeId};
 use crate::meta::state::{BLOBS, CENSUS, CLUSTER, GROUPS, NODES, RECLAIMABLE, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateOverlay};
-use crate::repair::GroupId;
+use crate::types::id::{BlobNumber, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use update::CensusUpdate;

@@ -11,53 +11,25 @@
 //! No step deletes a chunk. [`surplus`](super::surplus) does that, and checks the stripe again for
 //! each replica.
 
-use crate::checksum::Digest;
-use crate::erasure::{
-    Coding, CodingStage, GroupShape, Holder, SpreadLimit, SpreadShortage, can_replace_stripe,
-    coded_bytes, parity_epoch,
-};
-use crate::id::{BlobNumber, ChunkIndex, GroupIndex, NodeId};
 use crate::limit::{CODING_STEPS_MAX, SURVEYED_BLOBS_MAX};
-use crate::mask::ChunkMask;
 use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::cluster::query;
 use crate::meta::inode::need::BlobNeeds;
 use crate::meta::record::{BlobRecord, GroupRecord};
 use crate::meta::state::{BLOBS, GROUPS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::refusal::Refusal;
-use crate::repair::{FileStatus, GroupId};
+use crate::model::refusal::Refusal;
+use crate::model::{AdvanceCoding, CodingStep};
+use crate::placement::erasure::{
+    Coding, CodingStage, GroupShape, Holder, SpreadLimit, SpreadShortage, can_replace_stripe,
+    coded_bytes, parity_epoch,
+};
+use crate::repair::FileStatus;
+use crate::types::checksum::Digest;
+use crate::types::id::{BlobNumber, ChunkIndex, GroupId, GroupIndex, NodeId};
+use crate::types::mask::ChunkMask;
 use crate::wire::metadata::{CodingSurvey, SurveyCoding};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// Moves groups to their next coding stage. Skips steps whose conditions no longer hold.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AdvanceCoding {
-    /// Groups of data chunks with their steps, at most [`CODING_STEPS_MAX`].
-    pub steps: Vec<(GroupId, CodingStep)>,
-    /// The storage nodes that the leader considers alive and active. Only their replicas count.
-    pub alive: BTreeSet<NodeId>,
-}
-
-/// A transition between a group's coding stages.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CodingStep {
-    /// Records the parity chunks, which have no replicas yet.
-    Begin {
-        /// The storage node that computed the parity.
-        encoder: NodeId,
-        /// The checksums of the parity chunks, in order.
-        checksums: Vec<Digest>,
-    },
-    /// Makes the extra replicas of the data chunks surplus. The leader first checks that metadata
-    /// backups on W hosts include the parity.
-    Complete,
-    /// Starts the return to replication: repair restores the replicas of the data chunks.
-    Leave,
-    /// Deletes the parity's record.
-    Finish,
-}
 
 /// The recorded replicas of one stripe's shards.
 pub(super) struct RecordedStripe {

@@ -1,10 +1,10 @@
 //! Lists all recorded replicas, for tools that compare the metadata with the storage nodes.
 
-use crate::checksum::Digest;
-use crate::id::{BlobId, BlobNumber, ChunkId, Epoch, GroupIndex, NodeId};
 use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::state::{BLOBS, GROUPS};
 use crate::meta::table::{StateError, StateReader};
+use crate::types::checksum::Digest;
+use crate::types::id::{BlobId, BlobNumber, ChunkId, Epoch, GroupIndex, NodeId};
 
 /// A recorded chunk and its replicas. Its blob may be open, committed or deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]

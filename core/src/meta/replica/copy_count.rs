@@ -1,20 +1,18 @@
 //! Counts the live replicas of chunks, and lists the references that have too few.
 
 use super::group_facts;
-use crate::id::NodeId;
 use crate::limit::{COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX};
-use crate::location::{Domains, can_improve};
 use crate::meta::blob::group_index;
 use crate::meta::inode::need::{BlobNeeds, Demand};
 use crate::meta::inode::reference::BlobReferences;
 use crate::meta::inode::requester::Requester;
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{NodeMode, ReferenceRole};
-use crate::refusal::Refusal;
-use crate::repair::{
-    ChunkFacts, DegradedBlobs, FileStatus, GroupFacts, GroupId, GroupScan, ScanRange,
-};
+use crate::placement::location::{Domains, can_improve};
+use crate::repair::{ChunkFacts, DegradedBlobs, FileStatus, GroupFacts, GroupScan, ScanRange};
+use crate::types::id::{GroupId, NodeId};
 use crate::wire::metadata::{
     ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk,
 };

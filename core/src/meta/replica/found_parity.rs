@@ -8,15 +8,15 @@
 //! checked against the data chunk's checksum. It is not enough to delete a replica, and no step
 //! leads from `Leaving` to `Coded`: a later conversion computes the parity again, on two hosts.
 
-use crate::checksum::Digest;
-use crate::erasure::{Coding, CodingStage, GroupShape, LIKE_COPIES, coded_bytes};
-use crate::id::{ChunkIndex, NodeId};
-use crate::mask::ChunkMask;
 use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::record::{BlobRecord, GroupRecord};
 use crate::meta::state::{CLUSTER, GROUPS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::InventoryRecord;
+use crate::placement::erasure::{Coding, CodingStage, GroupShape, LIKE_COPIES, coded_bytes};
+use crate::types::checksum::Digest;
+use crate::types::id::{ChunkIndex, NodeId};
+use crate::types::mask::ChunkMask;
 
 /// Returns the shape of the group that a parity chunk protects.
 ///

@@ -1,15 +1,13 @@
 //! Reads groups of chunks for the repair planner.
 
-use crate::id::{BlobNumber, ChunkId, ChunkIndex, GroupIndex};
 use crate::limit::COUNTED_GROUPS_MAX;
 use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::inode::need::BlobNeeds;
 use crate::meta::record::{BlobRecord, GroupRecord, NodeCopies};
 use crate::meta::state::{BLOBS, GROUPS};
 use crate::meta::table::{StateError, StateReader};
-use crate::repair::{
-    BadCopy, ChunkFacts, CodingFacts, CopyFacts, GroupFacts, GroupId, ParityFacts,
-};
+use crate::repair::{BadCopy, ChunkFacts, CodingFacts, CopyFacts, GroupFacts, ParityFacts};
+use crate::types::id::{BlobNumber, ChunkId, ChunkIndex, GroupId, GroupIndex};
 use crate::wire::metadata::ExplainChunks;
 
 /// Reads these groups for the repair planner. Groups that no longer exist are left out.

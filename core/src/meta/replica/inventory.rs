@@ -17,8 +17,6 @@
 
 use super::found_parity;
 use super::surplus::{OtherCopies, is_surplus, is_unrecorded_parity_surplus};
-use crate::erasure::parity_epoch;
-use crate::id::{BlobNumber, ChunkId, NodeId};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_PAGE_MAX};
 use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::blob::group_index::groups_in_store;
@@ -27,7 +25,8 @@ use crate::meta::record::{BlobRecord, BlobState, ClusterRecord, Counters, GroupR
 use crate::meta::state::{BLOBS, CLUSTER, GROUPS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::InventoryRecord;
-use crate::repair::GroupId;
+use crate::placement::erasure::parity_epoch;
+use crate::types::id::{BlobNumber, ChunkId, GroupId, NodeId};
 use crate::wire::membership::{CheckInventory, CheckWrites, CheckedInventory, CheckedWrites};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -10,20 +10,21 @@
 
 use super::coding::RecordedStripe;
 use super::found_parity;
-use crate::checksum::Digest;
-use crate::erasure::{Coding, CodingStage};
-use crate::id::{ChunkId, Incarnation, NodeId};
 use crate::limit::{RECEIPTS_KEPT_MAX, REPAIR_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
-use crate::location::DomainKind;
-use crate::mask::ChunkMask;
 use crate::meta::blob::generation::StoreGenerations;
-use crate::meta::record::{
-    BlobRecord, CopyChange, GroupRecord, NodeRecord, PlacedNode, ReceiptRecord,
-};
+use crate::meta::record::{BlobRecord, GroupRecord, NodeRecord, PlacedNode};
 use crate::meta::state::{BLOBS, GROUPS, RECEIPTS, Transaction};
 use crate::meta::table::{MetadataError, QueueBounds, StateError, StateReader};
-use crate::model::{CopyOrder, CopyReason, InventoryRecord, OrderMark, OrderOutcome, Receipt};
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
+use crate::model::{
+    CopyChange, CopyOrder, CopyReason, InventoryRecord, OrderMark, OrderOutcome, Receipt,
+    ReceiptRecord,
+};
+use crate::placement::erasure::{Coding, CodingStage};
+use crate::placement::location::DomainKind;
+use crate::types::checksum::Digest;
+use crate::types::id::{ChunkId, Incarnation, NodeId};
+use crate::types::mask::ChunkMask;
 use crate::wire::metadata::{FindReceipts, FoundReceipts, ReceiptFilter};
 use serde::{Deserialize, Serialize};
 

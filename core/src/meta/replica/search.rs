@@ -1,13 +1,13 @@
 //! Reads the pages of the leader's searches for groups to move or to convert.
 
 use super::group_facts::group_facts;
-use crate::erasure::UNCODED_BYTES_MAX;
-use crate::id::{BlobNumber, GroupIndex};
 use crate::limit::REPAIR_PAGE_MAX;
 use crate::meta::record::BlobState;
 use crate::meta::state::{BLOBS, GROUPS};
 use crate::meta::table::{StateError, StateReader};
-use crate::repair::{GroupId, SearchPage};
+use crate::placement::erasure::UNCODED_BYTES_MAX;
+use crate::repair::SearchPage;
+use crate::types::id::{BlobNumber, GroupId, GroupIndex};
 use std::ops::Range;
 
 /// Maximum number of blobs that one page for the converter scans.

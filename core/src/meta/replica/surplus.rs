@@ -14,16 +14,16 @@
 //! receipts of earlier orders obsolete.
 
 use super::coding::RecordedStripe;
-use crate::erasure::{Coding, CodingStage, GroupShape};
-use crate::id::{ChunkId, ChunkIndex, Incarnation, NodeId};
 use crate::limit::DROPPED_COPIES_MAX;
 use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::record::GroupRecord;
 use crate::meta::state::{BLOBS, GROUPS, NODES, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::InventoryRecord;
-use crate::quorum::keeps_spread;
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
+use crate::placement::erasure::{Coding, CodingStage, GroupShape};
+use crate::placement::quorum::keeps_spread;
+use crate::types::id::{ChunkId, ChunkIndex, Incarnation, NodeId};
 use crate::wire::membership::DroppedCopies;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -73,7 +73,7 @@ impl OtherCopies<'_> {
 ///   stripe.
 /// - In the stage `Building`, nothing is surplus.
 /// - In the stage `Coded`, each shard of the stripe needs a disk of its own, within the
-///   [`SpreadLimit`](crate::erasure::SpreadLimit).
+///   [`SpreadLimit`](crate::placement::erasure::SpreadLimit).
 pub fn is_surplus(
     view: &dyn StateReader,
     generations: &mut StoreGenerations,

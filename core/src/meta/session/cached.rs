@@ -2,11 +2,11 @@
 //!
 //! `apply` treats a cached claim like any other, so mutual exclusion never depends on a recall.
 
-use crate::id::{HolderId, InodeId, SessionId};
 use crate::limit::CACHED_CLAIMS_MAX;
 use crate::meta::state::{CACHED_CLAIMS, CLAIMS, SESSIONS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::Lock;
+use crate::types::id::{HolderId, InodeId, SessionId};
 
 /// A claim that may have more locks than programs hold.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,16 +5,16 @@
 //! change the file until it releases the claim.
 
 use super::{expired, lifetime};
-use crate::id::{HolderId, InodeId, SessionId};
 use crate::limit::{CHECKED_INODES_MAX, CLAIMED_FILES_MAX, FILE_LOCKS_MAX, USER_LOCKS_MAX};
 use crate::meta::cluster::allotment;
 use crate::meta::inode::{description, hold, inodes};
 use crate::meta::record::{FileClaims, Resource, SessionRecord};
 use crate::meta::state::{CACHED_CLAIMS, CLAIMED_BY, CLAIMS, LOST_CLAIMS, SESSIONS, Transaction};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{CacheClaim, Lock, SetClaim};
-use crate::name::FileName;
-use crate::refusal::Refusal;
+use crate::types::id::{HolderId, InodeId, SessionId};
+use crate::types::name::FileName;
 use crate::wire::metadata::{ClaimInfo, ClaimOutcome, FindConflict, FindUnlinked, ListClaims};
 
 /// The maximum size of an encoded lock, in bytes.

@@ -4,8 +4,6 @@
 //! result is the same as if its lease had never expired.
 
 use super::{claim, lifetime};
-use crate::checksum::Digest;
-use crate::id::{InodeId, SessionId};
 use crate::limit::{
     CACHED_CLAIMS_MAX, CLAIMED_FILES_MAX, EXPIRED_SESSION_KEPT_MS, FILE_LOCKS_MAX,
     FORGOTTEN_SESSIONS_MAX, USER_LOCKS_MAX,
@@ -17,11 +15,13 @@ use crate::meta::state::{
     ALLOTMENTS, CLAIMED_BY, CLAIMS, EXPIRED_LOCKS, EXPIRED_SESSIONS, SESSIONS, Transaction,
 };
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
     Decision, DropUnusedClaims, EndSession, ExpireSession, ForgetLocks, ForgetSessions, Lock,
     ResumeSession, SetClaim,
 };
-use crate::refusal::Refusal;
+use crate::types::checksum::Digest;
+use crate::types::id::{InodeId, SessionId};
 use crate::wire::metadata::FindConflict;
 
 /// Ends a session whose lease ran out, and remembers its locks so that it can be resumed.

@@ -1,7 +1,6 @@
 //! Opens and ends sessions. The leader decides when one has expired ([`crate::lease`]).
 
 use super::expired;
-use crate::id::{InodeId, SessionId};
 use crate::limit::{
     CLAIMED_FILES_MAX, LIST_PAGE_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS, SESSIONS_MAX,
 };
@@ -10,8 +9,9 @@ use crate::meta::inode::hold;
 use crate::meta::record::{Resource, SessionRecord};
 use crate::meta::state::{CLAIMED_BY, LOST_CLAIMS, SESSIONS, Transaction};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{EndSession, OpenSession};
-use crate::refusal::Refusal;
+use crate::types::id::{InodeId, SessionId};
 use crate::wire::metadata::{ListSessions, SessionInfo};
 use std::time::Duration;
 

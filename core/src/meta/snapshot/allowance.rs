@@ -4,13 +4,13 @@
 //! time. A quota that is *imposed* on the user limits the user's directories together.
 
 use super::root;
-use crate::id::InodeId;
 use crate::limit::{QUOTA_SNAPSHOT_ROOTS_MAX, SNAPSHOT_QUOTAS_MAX, USER_SNAPSHOT_ROOTS_MAX};
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::{inodes, mark, quota};
 use crate::meta::state::{PAST_BYTES, QUOTAS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Right, SnapshotRefusal};
+use crate::types::id::InodeId;
 use std::collections::BTreeSet;
 
 /// A byte quota that the caller cannot change. The lowest one sorts first.

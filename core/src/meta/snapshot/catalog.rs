@@ -1,9 +1,7 @@
 //! Takes, finds, holds and deletes snapshots.
 
 use super::{allowance, deletion, root};
-use crate::checksum::Digest;
-use crate::encoding::encode;
-use crate::id::{CommitNumber, InodeId, SnapshotId};
+use crate::format::encoding::encode;
 use crate::limit::{SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
 use crate::meta::cluster::{event, query};
 use crate::meta::inode::{fence, mark, quota, usage};
@@ -14,7 +12,9 @@ use crate::model::{
     ChangeSnapshot, CreateSnapshot, Decision, EventPlace, MirrorRefusal, SnapshotAction,
     SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal, UNDO_PREFIX,
 };
-use crate::time::FileTime;
+use crate::types::checksum::Digest;
+use crate::types::id::{CommitNumber, InodeId, SnapshotId};
+use crate::types::time::FileTime;
 
 /// Takes a snapshot for a user or an administrator.
 pub fn create(

@@ -4,7 +4,6 @@
 //! decide alike, and an election forgets no reader.
 
 use super::{catalog, deletion};
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::{
     CHECKPOINT_IDLE_MS, CHECKPOINT_READ_INTERVAL_MS, REPLACED_CHECKPOINT_KEPT_MS_MAX,
     REPLACED_CHECKPOINTS_MAX,
@@ -16,8 +15,9 @@ use crate::model::{
     CheckpointReads, LATEST_SNAPSHOT, MIRROR_PREFIX, MirrorGoal, SnapshotAuthor, SnapshotInfo,
     SnapshotRefusal, TargetRole,
 };
-use crate::name::NameBytes;
-use crate::time::ClusterTime;
+use crate::types::id::{CommitNumber, InodeId};
+use crate::types::name::NameBytes;
+use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -5,7 +5,6 @@
 //! it has other references.
 
 use super::root;
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::{REPLICATED_GROUPS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX};
 use crate::meta::blob::freed;
 use crate::meta::inode::past_view::Snapshot;
@@ -13,7 +12,8 @@ use crate::meta::inode::{need, past};
 use crate::meta::record::{InodeRecord, PastKey, PastRow, RootRecord, VersionId};
 use crate::meta::state::{DELETED_SNAPSHOTS, PAST, PAST_ABANDONED, PAST_BY, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, Record, StateError};
-use crate::name::NameBytes;
+use crate::types::id::{CommitNumber, InodeId};
+use crate::types::name::NameBytes;
 
 /// Cleans up one page of the first deleted snapshot. Returns false if there is no such snapshot.
 pub fn advance(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {

@@ -4,7 +4,6 @@
 //! are scanned.
 
 use super::{catalog, root};
-use crate::id::{CommitNumber, InodeId};
 use crate::meta::inode::past;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::past_view::{PastView, Snapshot};
@@ -12,8 +11,9 @@ use crate::meta::record::{InodeRecord, PastKey};
 use crate::meta::state::{ENTRIES, INODES, PAST_BY, ROOTS};
 use crate::meta::table::{MetadataError, PageBudget, ReadScope, StateError, StateReader};
 use crate::model::SnapshotRefusal;
-use crate::name::NameBytes;
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
+use crate::types::id::{CommitNumber, InodeId};
+use crate::types::name::NameBytes;
 use crate::wire::metadata::{DiffCursor, DiffPage, DiffSnapshots, Difference, DifferenceKind};
 
 /// Returns one page of the differences between a snapshot and a later one, or the live tree.

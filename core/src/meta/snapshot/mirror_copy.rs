@@ -10,7 +10,7 @@ use crate::model::{
     Mirror, MirrorCopy, MirrorCopyState, MirrorRefusal, MirrorRole, RecordMirrorCopy,
     SnapshotAuthor, SnapshotInfo, SourceRole,
 };
-use crate::time::{ClusterTime, Timestamp, WallTime};
+use crate::types::time::{ClusterTime, Timestamp, WallTime};
 use std::collections::BTreeMap;
 
 /// Starts to wait for the first copy of a newly allowed user, and forgets former users.

@@ -3,20 +3,20 @@
 //! [`round`](super::round) has the commands that the mirror itself sends.
 
 use super::{catalog, mirror_copy, root, schedule, setup};
-use crate::id::InodeId;
 use crate::limit::MIRROR_USERS_MAX;
 use crate::meta::cluster::privilege;
 use crate::meta::inode::{fence, inodes};
 use crate::meta::record::RootRecord;
 use crate::meta::state::{ROOTS, SNAPSHOTS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError};
+use crate::model::refusal::Refusal;
 use crate::model::{
     ChangeMirror, CreateSnapshot, FileTarget, LATEST_SNAPSHOT, Mirror, MirrorChange,
     MirrorCheckpoint, MirrorGoal, MirrorPace, MirrorRefusal, MirrorRole, MirrorRound, NewTarget,
     Privilege, SetSnapshotSchedule, SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal,
     SourceRole, TargetRole,
 };
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 use std::collections::BTreeSet;
 
 /// Applies an administrator's change to a directory's role as a mirror source or target.

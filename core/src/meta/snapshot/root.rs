@@ -4,20 +4,19 @@
 //! Existing hard links are checked once, before the first snapshot.
 
 use super::allowance;
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::{SNAPSHOT_NESTING_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX};
 use crate::meta::inode::{description, fence, inodes, mark, past, usage};
 use crate::meta::record::{Link, RootRecord};
 use crate::meta::state::{DELETED_SNAPSHOTS, ENTRIES, LINKS, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::meta::tree::deleted_settings;
-use crate::meta::tree::path;
+use crate::meta::tree::{deleted_settings, path};
+use crate::model::refusal::Refusal;
 use crate::model::{
     EntryKind, FileTarget, MirrorRefusal, PrepareSnapshots, RootReadiness, SNAPSHOTS_DIRECTORY,
     SnapshotRefusal, SnapshotSchedule,
 };
-use crate::name::{FileName, NameBytes};
-use crate::refusal::Refusal;
+use crate::types::id::{CommitNumber, InodeId};
+use crate::types::name::{FileName, NameBytes};
 use std::collections::BTreeSet;
 
 /// Maximum number of files that a failed hard link check reports.

@@ -7,19 +7,19 @@
 
 use super::schedule::{self, RunSchedule};
 use super::{catalog, checkpoint, role, root};
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::{HELD_MIRROR_SNAPSHOTS_MAX, MIRROR_SNAPSHOTS_MAX};
 use crate::meta::inode::{bucket, facts, fence, inodes, quota};
 use crate::meta::record::{InodeBody, InodeRecord};
 use crate::meta::state::{ENTRIES, ROOTS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{object, path};
+use crate::model::refusal::Refusal;
 use crate::model::{
     AdvanceMirror, BucketRefusal, Digests, EntryKind, FileTarget, Mirror, MirrorCheckpoint,
     MirrorGoal, MirrorRefusal, MirrorRole, MirrorRound, MirrorVerdict, RoundStep, SetMirroredFacts,
     SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
 };
-use crate::refusal::Refusal;
+use crate::types::id::{CommitNumber, InodeId};
 use std::collections::BTreeSet;
 
 /// The maximum length of an object's checksum in bytes, which is the length of SHA-256.

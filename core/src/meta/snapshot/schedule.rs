@@ -5,7 +5,6 @@
 //! older snapshots.
 
 use super::{catalog, checkpoint, root};
-use crate::id::InodeId;
 use crate::limit::{SCHEDULED_SNAPSHOTS_MAX, SNAPSHOTS_MAX};
 use crate::meta::cluster::query;
 use crate::meta::inode::{fence, past, usage};
@@ -16,7 +15,8 @@ use crate::meta::tree::kept_root;
 use crate::model::{
     SetSnapshotSchedule, SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal,
 };
-use crate::time::{ClusterTime, WallTime};
+use crate::types::id::InodeId;
+use crate::types::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

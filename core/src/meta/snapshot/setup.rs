@@ -2,7 +2,6 @@
 //!
 //! Nothing here changes a user, grant, quota or bucket.
 
-use crate::id::InodeId;
 use crate::limit::{SETUP_BYTES_MAX, SETUP_CHANGES_MAX};
 use crate::meta::inode::past_view::{PastView, Snapshot};
 use crate::meta::inode::{inodes, mark};
@@ -13,9 +12,10 @@ use crate::meta::state::{
 };
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::path;
+use crate::model::refusal::Refusal;
 use crate::model::{MirrorRefusal, RecordPrepared, RecordSetup, SetupEntry};
-use crate::name::FileName;
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
+use crate::types::name::FileName;
 use std::ops::RangeInclusive;
 
 /// Runs after each command, and updates the stamp if the command may have changed a setup.

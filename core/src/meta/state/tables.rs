@@ -5,35 +5,33 @@
 //! its [`FormatLevel`]. The Raft engine uses the numbers from [`ENGINE_TABLES`] upwards.
 
 use crate::format::FormatLevel;
-use crate::id::{
-    BlobNumber, CommitNumber, DelegationId, HolderId, InodeId, KeyId, NodeId, RequestId, SessionId,
-    UploadNonce,
-};
 use crate::meta::record::{
-    AccessKeyRecord, AccountRecord, ArrivalRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord,
-    ChargeRecord, ClusterRecord, Counters, DirectoryGrants, EntryTarget, ExcusedMembers,
-    ExtentRecord, FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexedGrant,
-    InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, MultipartRecord, NodeRecord,
-    OldVersion, OriginRecord, OriginalRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners,
-    RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, SetupEntryRecord,
-    SetupRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
-};
-use crate::meta::record::{
-    CensusRecord, DelegationRecord, ExpiredLocks, ExpiredSession, LeaseHolderRecord, Overdraft,
-    PastKey, PastNumbers, PastRow, RootRecord, StoreCensus, TreeDelegations, UserDelegations,
+    AccessKeyRecord, AccountRecord, ArrivalRecord, BlobRecord, BlobShare, CensusRecord, ChangeId,
+    ChangeRecord, ChargeRecord, ClusterRecord, Counters, DelegationRecord, DirectoryGrants,
+    EntryTarget, ExcusedMembers, ExpiredLocks, ExpiredSession, ExtentRecord, FileClaims,
+    FormerName, FreedBlob, GroupRecord, HostRecord, IndexedGrant, InodeRecord, InodeReservation,
+    IssuerRecord, KeptAs, KeptVersion, LeaseHolderRecord, MultipartRecord, NodeRecord, OldVersion,
+    OriginRecord, OriginalRecord, Overdraft, PastKey, PastNumbers, PastRow, RecoveryRecord,
+    ReplacedSigners, RequestRecord, Resource, RootRecord, SecretRecord, SessionRecord,
+    SettingsRecord, SetupEntryRecord, SetupRecord, StoreCensus, TrashKey, TrashRecord,
+    TreeDelegations, TreeUsage, UploadRecord, UserDelegations, UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
-    BucketInfo, BucketName, CredentialId, DeletedSettings, Event, InvitationInfo, KeyHolder,
-    MultipartId, PartInfo, Principal, Quota, Revoked, Rights, SetupItem,
+    BucketInfo, BucketName, CredentialId, DeletedSettings, Event, HostDescription, InvitationInfo,
+    KeyHolder, MultipartId, PartInfo, Principal, Quota, ReceiptRecord, Revoked, Rights, SetupItem,
+    SnapshotInfo,
 };
-use crate::model::{HostDescription, SnapshotInfo};
-use crate::name::NameBytes;
-use crate::position::{LeadershipId, LogPosition};
-use crate::repair::{GroupId, RecordedNeed};
-use crate::scan::ScanRecord;
-use crate::survival::Weakness;
-use crate::time::ClusterTime;
+use crate::placement::survival::Weakness;
+use crate::repair::RecordedNeed;
+use crate::repair::scan::ScanRecord;
+use crate::types::id::{
+    BlobNumber, CommitNumber, DelegationId, GroupId, HolderId, InodeId, KeyId, NodeId, RequestId,
+    SessionId, UploadNonce,
+};
+use crate::types::name::NameBytes;
+use crate::types::position::{LeadershipId, LogPosition};
+use crate::types::time::ClusterTime;
 use std::cmp::Reverse;
 
 /// The first table number that is reserved for the Raft engine. All state keys sort below it.

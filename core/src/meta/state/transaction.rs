@@ -2,16 +2,16 @@
 
 use super::{CLUSTER, COUNTERS, NODES, UsageChanges};
 use crate::format::FormatLevel;
-use crate::id::{
-    BlobNumber, CommitNumber, Incarnation, InodeId, MountId, NodeId, OperationId, SessionId,
-};
 use crate::meta::record::{ClusterRecord, Counters, NodeRecord, VersionId};
 use crate::meta::table::{
     Changes, Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table,
 };
+use crate::model::refusal::Refusal;
 use crate::model::{CredentialId, DelegationFence};
-use crate::refusal::Refusal;
-use crate::time::{ClusterTime, FileTime, WallTime};
+use crate::types::id::{
+    BlobNumber, CommitNumber, Incarnation, InodeId, MountId, NodeId, OperationId, SessionId,
+};
+use crate::types::time::{ClusterTime, FileTime, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A transaction on the metadata state: the state with uncommitted changes, and the counters.

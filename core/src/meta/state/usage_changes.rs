@@ -1,7 +1,7 @@
 //! The usage differences that a transaction collects, so that it writes each total only once.
 
-use crate::id::InodeId;
 use crate::meta::record::{Amount, Charges, MarkedDirectories, TreeUsage};
+use crate::types::id::InodeId;
 use std::collections::BTreeMap;
 
 /// The usage differences that are not yet applied to the stored totals.

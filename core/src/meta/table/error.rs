@@ -1,7 +1,7 @@
 //! Errors of the metadata state machine.
 
+use crate::model::refusal::Refusal;
 use crate::model::{BucketRefusal, JoinRefusal};
-use crate::refusal::Refusal;
 
 /// Error of a request to the metadata state machine.
 #[derive(Debug, thiserror::Error)]

@@ -1,13 +1,13 @@
 //! The encoding of table keys. Encoded keys sort in the same order as the values that they encode.
 
-use crate::id::{
+use crate::model::{GroupMembership, MultipartId, Principal, Privilege, Revoked, Rights};
+use crate::types::id::{
     BlobNumber, CommitNumber, DelegationId, GroupIndex, History, HolderId, InodeId, KeyId, NodeId,
     RequestId, SessionId, UploadNonce,
 };
-use crate::model::{GroupMembership, MultipartId, Principal, Privilege, Revoked, Rights};
-use crate::name::NameBytes;
-use crate::position::LeadershipId;
-use crate::time::ClusterTime;
+use crate::types::name::NameBytes;
+use crate::types::position::LeadershipId;
+use crate::types::time::ClusterTime;
 use std::cmp::Reverse;
 
 /// A table's key, or a part of one.

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::format::Added;
-use crate::id::InodeId;
 use crate::meta::tests::Memory;
-use crate::name::NameBytes;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 use proptest::prelude::*;
 use serde::Deserialize;
 use std::cmp::Reverse;

@@ -4,7 +4,7 @@
 
 use super::StateError;
 use crate::format::FormatLevel;
-use crate::id::InodeId;
+use crate::types::id::InodeId;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -44,7 +44,7 @@ pub trait StateReader {
     fn note_scope(&self, _scope: ReadScope) {}
 }
 
-/// Which of the changes that mounts have [deferred](crate::delegation) could alter a reply.
+/// Which of the changes that mounts have [deferred](crate::lease::delegation) could alter a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadScope {
     /// Any change at or below this directory. The reply shows its usage, trash or differences.

@@ -3,12 +3,12 @@
 use super::access::user;
 use super::joining::{enrolment, invite, issuer};
 use super::*;
-use crate::id::{History, KeyId, Role, SessionId};
 use crate::limit::*;
-use crate::location::Location;
 use crate::meta::record::Counters;
 use crate::model::{InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, RevokeIssuers};
+use crate::placement::location::Location;
 use crate::settings::{CLUSTER_SETTINGS, InvalidSettings, SettingChange};
+use crate::types::id::{History, KeyId, Role, SessionId};
 use std::ops::Range;
 
 fn key(number: usize) -> KeyId {

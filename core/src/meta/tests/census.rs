@@ -4,11 +4,12 @@ use super::super::inspect::{GroupRecord, PlacedNode, find_census_error};
 use super::super::replica::census::settle;
 use super::domains::{join_at, on_hosts};
 use super::*;
-use crate::health::Problem;
+use crate::health::NodeDoubts;
 use crate::limit::CENSUS_PAGE_GROUPS;
-use crate::location::Location;
-use crate::quorum::Redundancy;
-use crate::survival::{CensusReport, NodeDoubts, Survival};
+use crate::placement::location::Location;
+use crate::placement::quorum::Redundancy;
+use crate::placement::survival::{CensusReport, Survival};
+use crate::wire::problem::Problem;
 use proptest::prelude::*;
 
 /// The hosts of storage nodes 1 to 6.

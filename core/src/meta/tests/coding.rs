@@ -11,19 +11,20 @@ use super::domains::{join_at, on_hosts};
 use super::group_index::{known_nodes, scan};
 use super::receipts::record;
 use super::*;
-use crate::erasure::{CodingObstacle, CodingStage, GroupShape, Margin};
-use crate::health::Problem;
-use crate::location::Location;
+use crate::model::{AdvanceCoding, CodingStep};
+use crate::placement::erasure::{CodingObstacle, CodingStage, GroupShape, Margin};
+use crate::placement::location::Location;
+use crate::placement::survival::{Exposure, Tolerance};
 use crate::repair::{
     Balancer, ChunkFacts, ClusterView, CodingProgress, Converter, GroupFacts, KnownNodes,
     OrderLeases, ScanRange, assess, needs_six_hosts, plan,
 };
-use crate::survival::{Exposure, Tolerance};
 use crate::wire::membership::{
     CheckInventory, CheckedInventory, CopyOrder, CopyReason, InventoryRecord, OrderMark,
     OrderOutcome, OrderTask, Receipt,
 };
 use crate::wire::metadata::CountCopies;
+use crate::wire::problem::Problem;
 use std::ops::Range;
 use std::time::Duration;
 

@@ -7,8 +7,8 @@ mod recovery;
 
 use super::joining::{enrolment, issuer};
 use super::*;
-use crate::descent::{Ancestor, Descent, Fate};
-use crate::id::{KeyId, NodeName, Role};
+use crate::meta::descent::{Ancestor, Descent, Fate};
+use crate::types::id::{KeyId, NodeName, Role};
 
 /// The key of the first administrator.
 const ROOT: u8 = 1;

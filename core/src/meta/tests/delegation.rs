@@ -8,13 +8,13 @@ mod reads;
 use super::access::user;
 use super::recovery::recover;
 use super::*;
-use crate::id::{DelegationId, HolderId, MountId};
 use crate::limit::{
     DELEGATED_DIRECTORIES_MAX, DELEGATION_FREE_BYTES_MIN, DELEGATION_FREE_FILES_MIN,
     DELEGATIONS_MAX, USER_DELEGATIONS_MAX,
 };
+use crate::meta::Invalidation;
 use crate::model::Change;
-use crate::read_lease::Invalidation;
+use crate::types::id::{DelegationId, HolderId, MountId};
 use DelegationFence::{Covers, Holds};
 use DelegationMode::{NewFiles, WriteBack};
 use DelegationStep::{Keep, Return};

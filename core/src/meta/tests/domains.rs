@@ -2,7 +2,7 @@
 
 use super::receipts::copy;
 use super::*;
-use crate::location::Location;
+use crate::placement::location::Location;
 use crate::wire::membership::InventoryRecord;
 
 fn join(machine: &mut Machine, node: u64, host: &str) {

@@ -150,9 +150,12 @@ fn a_revision_that_a_file_never_had_is_not_found() {
         if is_replaced {
             machine.send(rewrite(&second, 1)).unwrap();
         }
-        for commit in
-            [other.commit, later.commit, Default::default(), crate::id::CommitNumber(u64::MAX)]
-        {
+        for commit in [
+            other.commit,
+            later.commit,
+            Default::default(),
+            crate::types::id::CommitNumber(u64::MAX),
+        ] {
             let revision = Revision { inode: first.inode, commit };
             assert_eq!(machine.extents(revision), Err(Refusal::NotFound), "{revision}");
             assert_eq!(machine.find(&FileTarget::Revision(revision)), Ok(None), "{revision}");

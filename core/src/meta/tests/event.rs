@@ -2,7 +2,7 @@
 
 use super::access::user;
 use super::*;
-use crate::id::KeyId;
+use crate::types::id::KeyId;
 
 /// Returns the decisions in the event log.
 fn decisions(machine: &Machine) -> Vec<Decision> {

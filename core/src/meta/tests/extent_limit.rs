@@ -7,7 +7,7 @@ use crate::limit::{
     EXTENTS_PAGE_MAX, FREED_EXTENTS_PER_ENTRY_MAX, RANGE_BYTES, RANGE_EXTENTS_CROWDED,
     RANGE_EXTENTS_MAX,
 };
-use crate::range::FileSpan;
+use crate::types::range::FileSpan;
 
 /// Returns a cluster with a file that has `count` extents of one byte, `distance` bytes apart.
 fn with_extents(count: u64, distance: u64) -> (Machine, FileInfo) {

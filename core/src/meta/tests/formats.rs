@@ -2,20 +2,20 @@
 //!
 //! See `support/formats/README.md`.
 
-use crate::checksum::{ChunkSums, Digest};
-use crate::encoding::encode;
+use crate::format::encoding::encode;
 use crate::format::{FormatLevel, at_level};
-use crate::id::{InodeId, NodeId};
 use crate::limit::{BLOCK_BYTES, CHUNKS_PER_GROUP, RANGE_BYTES};
-use crate::location::Location;
 use crate::meta::record::{NodeCopies, Resource, SecretRecord};
 use crate::meta::state::tables;
 use crate::meta::table::{Key, Queue, Record, Table};
 use crate::meta::{Caller, Command, Entry, Outcome};
-use crate::refusal::Refusal;
-use crate::repair::{GroupId, RecordedNeed};
+use crate::model::refusal::Refusal;
+use crate::model::token::{Permission, StoreKey, TokenSecret};
+use crate::placement::location::Location;
+use crate::repair::RecordedNeed;
 use crate::settings::{CLUSTER_SETTINGS, ClusterSettings};
-use crate::token::{Permission, StoreKey, TokenSecret};
+use crate::types::checksum::{ChunkSums, Digest};
+use crate::types::id::{GroupId, InodeId, NodeId};
 use crate::wire::chunk::*;
 use crate::wire::membership::*;
 use crate::wire::metadata::*;

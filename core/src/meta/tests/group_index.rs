@@ -4,8 +4,9 @@ use super::receipts::{copied_receipt, record, verified_receipt};
 use super::*;
 use crate::limit::REPAIR_PAGE_MAX;
 use crate::repair::{
-    GroupId, GroupScan, KnownNodes, NodeFacts, RecordedNeed, ScanRange, ScanSchedule, assess,
+    GroupScan, KnownNodes, NodeFacts, RecordedNeed, ScanRange, ScanSchedule, assess,
 };
+use crate::types::id::GroupId;
 use crate::wire::membership::{OrderOutcome, Receipt};
 use std::time::Duration;
 

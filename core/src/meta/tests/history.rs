@@ -1,7 +1,7 @@
 //! Tests how log positions reveal that the metadata was rolled back to an old copy.
 
 use super::*;
-use crate::position::LogPosition;
+use crate::types::position::LogPosition;
 
 fn position(machine: &Machine) -> LogPosition {
     counters(&machine.state).unwrap().history.position
@@ -10,7 +10,10 @@ fn position(machine: &Machine) -> LogPosition {
 /// Reports a log position that storage node 2 has seen. Returns false if the metadata never reached
 /// it.
 fn confirm(machine: &mut Machine, position: LogPosition) -> Result<bool, Refusal> {
-    machine.apply(ConfirmPosition { witness: crate::id::NodeName::storage(NodeId(2)), position })
+    machine.apply(ConfirmPosition {
+        witness: crate::types::id::NodeName::storage(NodeId(2)),
+        position,
+    })
 }
 
 /// Returns a cluster, and a copy of its metadata that lacks the last upload.

@@ -1,13 +1,13 @@
 //! Invitations, hosts, the issuer, and a cluster that begins with one disk.
 
 use super::*;
-use crate::id::{KeyId, Role};
 use crate::model::{
     InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, NodeMode, PrivateKey, RemoveHost,
     RevokeInvitation, RevokeIssuers, Revoked, SetIssuer, SetNodeMode,
 };
-use crate::quorum::WriteQuorum;
-use crate::time::WallTime;
+use crate::placement::quorum::WriteQuorum;
+use crate::types::id::{KeyId, Role};
+use crate::types::time::WallTime;
 
 const NOW: WallTime = WallTime(1000);
 

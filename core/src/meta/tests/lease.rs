@@ -7,13 +7,13 @@ pub use coherence::check_last_entries;
 use super::access::user;
 use super::recovery::recover;
 use super::*;
-use crate::encoding;
-use crate::id::HolderId;
+use crate::format::encoding;
+use crate::lease::read_lease::LeaseCache;
 use crate::limit::{LEASE_FACTS_BYTES_MAX, LISTED_AHEAD_MAX, REQUEST_KEPT_MS};
-use crate::meta::Offering;
+use crate::meta::{AppliedChange, Footprint, Invalidation, LeasePath, Offering};
 use crate::model::{ChangeUser, IfNotEmpty};
-use crate::name::NameBytes;
-use crate::read_lease::{AppliedChange, Footprint, Invalidation, LeaseCache, LeasePath};
+use crate::types::id::HolderId;
+use crate::types::name::NameBytes;
 use std::ops::RangeBounds;
 use std::time::Duration;
 

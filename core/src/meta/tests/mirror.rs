@@ -12,9 +12,9 @@ use super::access::user;
 use super::quota::{assert_over_quota, bytes};
 use super::recovery::recover;
 use super::*;
-use crate::id::{SessionId, SnapshotId};
 use crate::limit::MIRROR_SNAPSHOTS_MAX;
 use crate::model::IfNotEmpty;
+use crate::types::id::{SessionId, SnapshotId};
 use MirrorChange::{Allow, Confirm, Demote, Pause, Promote, Remove, Resume};
 use MirrorRefusal::{
     Diverged, IsCheckpoint, NeedsForce, NestedRoot, NotEmpty, NotTarget, OtherUser, Paused,
@@ -675,7 +675,7 @@ fn a_lookup_says_that_a_name_is_read_only() {
 /// running.
 #[test]
 fn a_target_is_late_unless_a_process_fills_it_for_the_first_time() {
-    use crate::health::MirrorFault::{Fails, Late};
+    use crate::wire::problem::MirrorFault::{Fails, Late};
     // Returns the mirror's fault, given its process's activity report (`None` if there is no
     // process).
     let fault = |machine: &Machine, activity| {

@@ -11,8 +11,8 @@ mod policy;
 mod reference;
 
 use super::*;
+use crate::limit::DAY_MS;
 use crate::model::{Governance, IfNotEmpty};
-use crate::time::DAY_MS;
 
 /// A cluster in which alice, who signs all requests, owns the bucket `pics`.
 struct Bucket {

@@ -1,9 +1,9 @@
 //! A mount that predicts, folds and defers its changes sees what one that stores each would see.
 
 use super::*;
-use crate::delegation::{ChangeNumber, KnownTree, Overlay, fold};
-use crate::id::CommitNumber;
-use crate::name::NameBytes;
+use crate::lease::delegation::{ChangeNumber, KnownTree, Overlay, fold};
+use crate::types::id::CommitNumber;
+use crate::types::name::NameBytes;
 use proptest::prelude::*;
 use std::collections::VecDeque;
 

@@ -2,7 +2,7 @@
 
 use super::receipts::{copied_receipt, record, verified_receipt};
 use super::*;
-use crate::token::CopyProof;
+use crate::model::token::CopyProof;
 use crate::wire::membership::{LateReport, OrderOutcome, Receipt};
 
 /// Returns a node's proof for a chunk with content 0. Assumes that its store id equals its node id.

@@ -4,11 +4,11 @@ use super::access::user;
 use super::joining::{enrolment, invite};
 use super::quota::{bytes, files};
 use super::*;
-use crate::id::{KeyId, NodeName, Role, SessionId};
 use crate::limit::UPLOAD_EXPIRY_MIN_MS;
 use crate::model::{
     DescribeHost, ExcuseMembers, HostDescription, InvitedRole, JoinRefusal, KeyHolder, OwnerChange,
 };
+use crate::types::id::{KeyId, NodeName, Role, SessionId};
 
 #[test]
 fn a_write_clears_set_id_bits_and_a_file_of_another_type_inherits_no_mode() {

@@ -4,6 +4,7 @@ use super::super::record::Counters;
 use super::group_index::scan;
 use super::*;
 use crate::limit::{COMMAND_BYTES_MAX, RECEIPTS_KEPT_MAX, REPORTS_PER_HEARTBEAT_MAX};
+use crate::model::{CopyChange, ReceiptRecord};
 use crate::repair::{BadCopy, RecordedNeed, ScanRange};
 use crate::wire::membership::{CopyOrder, CopyReason, OrderMark, OrderOutcome, Receipt};
 

@@ -1,8 +1,8 @@
 //! Recovering the metadata from a backup.
 
 use super::*;
-use crate::id::History;
 use crate::meta::recovery::{begin_history, close_uploads};
+use crate::types::id::History;
 use crate::wire::metadata::Decision;
 
 /// Runs a recovery at a wall time, and returns the number of steps needed to close the open

@@ -7,7 +7,7 @@ use crate::limit::EDITED_FILE_BYTES_MAX;
 
 fn range(offset: u64, length: u64, is_hole: bool) -> EditedRange {
     let source = if is_hole { RangeSource::Hole } else { RangeSource::Upload };
-    EditedRange { span: crate::range::FileSpan { offset, length }, source }
+    EditedRange { span: crate::types::range::FileSpan { offset, length }, source }
 }
 
 /// Returns a commit that creates a file of this type.

@@ -10,8 +10,8 @@ mod recording;
 pub use recording::Recording;
 
 use super::Memory;
-use crate::encoding::{decode, decode_at, encode_at};
 use crate::format::FormatLevel;
+use crate::format::encoding::{decode, decode_at, encode_at};
 use crate::meta::{AppliedEntry, Changes, Entry, apply, extend_digest};
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +31,7 @@ struct RecordedLog {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum RecordedStep {
     /// An encoded entry, and the digests after applying it. Long logs omit most digests.
-    Entry(#[serde(with = "crate::encoding::bytes")] Vec<u8>, Option<LogDigests>),
+    Entry(#[serde(with = "crate::format::encoding::bytes")] Vec<u8>, Option<LogDigests>),
     /// Rows that were written without an entry, by a recovery or by a test that approaches a limit.
     Rows(Changes),
 }

@@ -1,8 +1,8 @@
 //! The revocation list.
 
 use super::*;
-use crate::id::KeyId;
 use crate::limit::{REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX};
+use crate::types::id::KeyId;
 
 fn key(number: u128) -> KeyId {
     KeyId(number.to_be_bytes())

@@ -2,7 +2,8 @@
 
 use super::edit::with_100_byte_file_a;
 use crate::meta::{RecordScan, stored_scan};
-use crate::scan::{ScanKind, ScanRecord};
+use crate::model::ScanKind;
+use crate::repair::scan::ScanRecord;
 
 #[test]
 fn each_scan_keeps_its_own_latest_position() {

@@ -3,9 +3,9 @@
 use super::edit::with_100_byte_file_a;
 use super::recovery::recover;
 use super::*;
-use crate::id::{HolderId, SessionId};
 use crate::limit::{FILE_LOCKS_MAX, PURGE_DELAY_MS, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS};
 use crate::meta::session::cached;
+use crate::types::id::{HolderId, SessionId};
 use LockMode::{Exclusive, Shared};
 use std::ops::Range;
 

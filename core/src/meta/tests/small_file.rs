@@ -4,7 +4,7 @@ use super::super::record::PlacedNode;
 use super::recovery::recover;
 use super::*;
 use crate::limit::{DELETE_GRACE_MIN_MS, REQUEST_KEPT_MS, RESERVED_IDS_MS, SMALL_FILE_MS};
-use crate::token::CopyProof;
+use crate::model::token::CopyProof;
 use crate::wire::NodeAddress;
 use crate::wire::membership::{CheckInventory, CheckedInventory, InventoryRecord};
 
@@ -244,7 +244,7 @@ fn a_client_brings_back_what_the_leader_has_signed() {
         vec![],
     );
     let addresses = (1..=3).map(address).collect();
-    let domains = [1, 1, 2].map(|host| crate::location::Domains([0, 0, host])).to_vec();
+    let domains = [1, 1, 2].map(|host| crate::placement::location::Domains([0, 0, host])).to_vec();
     let placement = GroupPlacement {
         blob,
         group,

@@ -10,8 +10,8 @@ use super::*;
 use crate::limit::{ABSENT_NAMES_PER_PAGE_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOTS_MAX};
 use crate::meta::inode::past_view::{PastView, Snapshot};
 use crate::model::{IfNotEmpty, ScheduleChange};
-use crate::name::NameBytes;
 use crate::repair::FileStatus;
+use crate::types::name::NameBytes;
 use SnapshotRefusal::*;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;

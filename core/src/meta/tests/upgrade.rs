@@ -1,15 +1,15 @@
 //! Commands, records and settings follow the cluster's format level.
 
 use super::*;
-use crate::build::Build;
+use crate::format::build::Build;
 use crate::format::{Added, FormatLevel, LevelRange};
-use crate::id::NodeName;
 use crate::meta::cluster::request;
 use crate::meta::state::{CLUSTER, USERS};
 use crate::model::{
     AddUser, ChangeSettings, NodeMode, RaiseLevel, SetBucketLimit, SetNodeMode, SetNote,
 };
 use crate::settings::{SettingChange, SettingKey};
+use crate::types::id::NodeName;
 
 const RAISE: RaiseLevel = RaiseLevel { level: FormatLevel::TRIAL };
 

@@ -1,14 +1,14 @@
 //! Reads and changes the attributes of files and directories.
 
 use super::path;
-use crate::id::Revision;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::{description, facts, inodes, retention, version};
 use crate::meta::record::InodeBody;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{FileInfo, FileTarget, Governance, ListEntry, SetAttributes, describes_bytes};
-use crate::refusal::Refusal;
+use crate::types::id::Revision;
 
 /// Returns the file or directory that a request names, if there is one.
 ///

@@ -1,7 +1,6 @@
 //! Lists and purges trash items by name.
 
 use super::path;
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_PASSED_MAX};
 use crate::meta::cluster::event;
 use crate::meta::inode::requester::Requester;
@@ -16,10 +15,11 @@ use crate::meta::state::{
     Transaction,
 };
 use crate::meta::table::{MetadataError, PageBudget, ReadScope, RowScan, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{Decision, Event, EventPlace, ListEntry, Purge, Purged, Right};
-use crate::name::NameBytes;
-use crate::refusal::Refusal;
-use crate::time::{ClusterTime, whole_milliseconds};
+use crate::types::id::{CommitNumber, InodeId};
+use crate::types::name::NameBytes;
+use crate::types::time::{ClusterTime, whole_milliseconds};
 use crate::wire::metadata::{DeletedFile, DeletedPage, ListDeleted};
 use std::cmp::Reverse;
 

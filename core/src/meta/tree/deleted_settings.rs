@@ -3,7 +3,6 @@
 //! The records outlast a promotion, and end with the last snapshot of the mirrored directory.
 
 use super::kept_root;
-use crate::id::InodeId;
 use crate::limit::DELETED_SETTINGS_MAX;
 use crate::meta::inode::past_file::{PastFile, prefix_of};
 use crate::meta::inode::past_view::Snapshot;
@@ -11,7 +10,8 @@ use crate::meta::inode::{account, fence, grants, past};
 use crate::meta::state::{BUCKETS, DELETED_SETTINGS, QUOTAS, Transaction, USERS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{DeletedSettings, Principal, Quota, Versioning};
-use crate::name::NameBytes;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 
 /// Records the settings of a directory that is about to be removed, if a round removes it.
 ///

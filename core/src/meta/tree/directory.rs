@@ -2,17 +2,17 @@
 
 use super::path::NameLookup;
 use super::{entries, kept_root, path, removal};
-use crate::id::InodeId;
 use crate::meta::inode::facts::{self, NewAttributes, Origin};
 use crate::meta::inode::inodes::WhenEmpty;
 use crate::meta::inode::{description, fence, inodes, mark, reservation};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord};
 use crate::meta::state::{CLAIMS, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
     AttributeChange, DirectoryInfo, FileAttributes, MakeDirectory, RemovalReason, RemoveDirectory,
 };
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 
 /// Creates a directory, or updates the attributes of an existing one.
 ///

@@ -5,17 +5,16 @@
 //! whether a move could make one too long or too deep.
 
 use super::{former_name, path, policy};
-use crate::id::InodeId;
 use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
 use crate::meta::inode::facts::{NewAttributes, Origin};
-use crate::meta::inode::inodes;
 use crate::meta::inode::inodes::WhenEmpty;
-use crate::meta::inode::past;
+use crate::meta::inode::{inodes, past};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord, Link};
 use crate::meta::state::{INODES, Transaction};
 use crate::meta::table::{MetadataError, StateError};
+use crate::model::refusal::Refusal;
 use crate::model::{FilePath, Parents};
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 
 /// Adds a directory entry for `target`, and returns its link.
 ///

@@ -7,12 +7,12 @@
 //! Names without an owner are kept forever. That is safe because only users with `write` on the
 //! root can add them.
 
-use crate::id::InodeId;
 use crate::limit::FORMER_BUCKETS_PER_OWNER_MAX;
 use crate::meta::record::{FormerName, Link};
 use crate::meta::state::{FORMER_BUCKET_COUNTS, FORMER_BUCKETS, FORMER_NAMES, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{BucketInfo, BucketName, HOMES};
+use crate::types::id::InodeId;
 
 /// Remembers the name of a removed top-level entry, if it is a valid bucket name.
 pub fn remember(tx: &mut Transaction<'_>, link: &Link) {

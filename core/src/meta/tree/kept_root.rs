@@ -5,7 +5,6 @@
 //! above it. That crosses no root's boundary.
 
 use super::{deleted_settings, directory, entries, path, policy};
-use crate::id::InodeId;
 use crate::limit::COMPONENT_BYTES_MAX;
 use crate::meta::inode::past_file::prefix_of;
 use crate::meta::inode::past_view::{PastView, Snapshot};
@@ -13,11 +12,12 @@ use crate::meta::inode::{fence, inodes, past};
 use crate::meta::record::{EntryTarget, InodeBody, InodePlace, Link};
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
     FileAttributes, FilePath, KEPT_ROOTS_ATTRIBUTE, KEPT_ROOTS_DIRECTORY, MakeDirectory, Parents,
 };
-use crate::name::{FileName, NameBytes};
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
+use crate::types::name::{FileName, NameBytes};
 
 /// The mode of [`KEPT_ROOTS_DIRECTORY`]. The former parents' modes no longer protect its entries.
 const PRIVATE_MODE: u32 = 0o700;

@@ -3,7 +3,7 @@
 use super::{listing, path};
 use crate::limit::NAME_BYTES_MAX;
 use crate::meta::table::{MetadataError, PageBudget, StateReader};
-use crate::name::NameBytes;
+use crate::types::name::NameBytes;
 use crate::wire::metadata::{EntryPage, ListLevel};
 use std::ops::Bound;
 
@@ -13,7 +13,7 @@ use std::ops::Bound;
 /// list.
 ///
 /// # Errors
-/// [`DirectoryGone`](crate::refusal::Refusal::DirectoryGone). Also fails if the state cannot be
+/// [`DirectoryGone`](crate::model::refusal::Refusal::DirectoryGone). Also fails if the state cannot be
 /// read.
 pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPage, MetadataError> {
     path::check_start(view, request.start)?;

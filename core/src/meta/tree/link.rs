@@ -2,15 +2,15 @@
 
 use super::path::NameLookup;
 use super::{deleted, entries, path, removal, versioning};
-use crate::id::InodeId;
 use crate::limit::LINKS_MAX;
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{bucket, description, fence, hold, inodes, mark, past, trash, usage};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
+use crate::model::refusal::Refusal;
 use crate::model::{ListEntry, MakeLink, Parents, RemovalReason};
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 
 /// Adds a name to an inode.
 pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, MetadataError> {

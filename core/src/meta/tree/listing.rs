@@ -4,14 +4,14 @@
 //! rest of the batch. Later it continues after this directory with a new batch.
 
 use super::path;
-use crate::id::InodeId;
 use crate::limit::NAME_BYTES_MAX;
 use crate::meta::inode::{description, inodes};
 use crate::meta::record::EntryTarget;
 use crate::meta::state::{ENTRIES, INODES};
 use crate::meta::table::{PageBudget, RowScan, StateError, StateReader};
 use crate::model::{DirectoryInfo, ListEntry};
-use crate::name::{FileName, NameBytes};
+use crate::types::id::InodeId;
+use crate::types::name::{FileName, NameBytes};
 use crate::wire::metadata::{EntryPage, ListFiles};
 use std::ops::Bound;
 

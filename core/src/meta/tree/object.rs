@@ -2,18 +2,18 @@
 
 use super::path::{self, NameLookup};
 use super::versioning::{self, VersionRow};
-use crate::id::{InodeId, Revision};
 use crate::meta::inode::inodes;
 use crate::meta::record::{
     InodeRecord, KeptItem, KeptVersion, NameTime, ObjectRecord, VersionRecord,
 };
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
     BucketInfo, BucketRefusal, Digests, Etag, EtagPattern, FileType, ObjectCondition, ObjectKey,
     ObjectVersion, StoredObject, Versioning,
 };
-use crate::refusal::Refusal;
-use crate::time::{ClusterTime, FileTime, WallTime};
+use crate::types::id::{InodeId, Revision};
+use crate::types::time::{ClusterTime, FileTime, WallTime};
 use crate::wire::metadata::ObjectSummary;
 
 /// A version of an object, or a delete marker.

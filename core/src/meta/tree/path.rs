@@ -1,17 +1,15 @@
 //! Follows paths through the tree of directories.
 
-use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
-use crate::meta::inode::past;
-use crate::meta::inode::{description, inodes};
+use crate::meta::inode::{description, inodes, past};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeRecord, Link};
 use crate::meta::state::{ENTRIES, INODES};
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
-use crate::model::{EntryKind, FilePath, FileTarget};
-use crate::model::{SNAPSHOTS_DIRECTORY, SnapshotRefusal};
-use crate::name::{FileName, NameBytes};
-use crate::refusal::Refusal;
-use crate::time::ClusterTime;
+use crate::model::refusal::Refusal;
+use crate::model::{EntryKind, FilePath, FileTarget, SNAPSHOTS_DIRECTORY, SnapshotRefusal};
+use crate::types::id::InodeId;
+use crate::types::name::{FileName, NameBytes};
+use crate::types::time::ClusterTime;
 use std::ops::Bound;
 
 /// The result of looking up a path.

@@ -5,15 +5,15 @@
 //! happen in the log entry that changes the names.
 
 use super::path;
-use crate::id::InodeId;
 use crate::meta::cluster::{origin, revocation};
 use crate::meta::inode::{description, grants, inodes, mark, past_file};
 use crate::meta::record::{DetachedGrant, EntryTarget, PolicyRights};
 use crate::meta::state::{BUCKET_SETTINGS, GRANTED_TO, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{CredentialId, FilePath, Principal, Revoked, Rights};
-use crate::name::NameBytes;
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 use std::collections::BTreeSet;
 
 /// The directories of a tree on which the policy of its bucket has grants.

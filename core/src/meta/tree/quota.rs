@@ -4,8 +4,8 @@ use super::{deleted_settings, path};
 use crate::meta::inode::{description, mark, usage};
 use crate::meta::state::{QUOTAS, Transaction};
 use crate::meta::table::MetadataError;
+use crate::model::refusal::Refusal;
 use crate::model::{ChangedQuota, EventPlace, Quota, SetQuota};
-use crate::refusal::Refusal;
 
 /// Changes the limits of a directory. Reads nothing below the directory.
 pub fn set(tx: &mut Transaction<'_>, request: &SetQuota) -> Result<ChangedQuota, MetadataError> {

@@ -4,14 +4,14 @@
 //! That rule involves only one directory's entries, so the check works while other directories
 //! change.
 
-use crate::id::InodeId;
 use crate::limit::RECOUNTED_ENTRIES_MAX;
 use crate::meta::inode::{inodes, usage};
 use crate::meta::record::{EntryTarget, TreeUsage};
 use crate::meta::state::{ENTRIES, USAGE};
 use crate::meta::table::{StateError, StateReader};
-use crate::name::NameBytes;
-use crate::time::FileTime;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
+use crate::types::time::FileTime;
 use crate::wire::metadata::{CheckUsage, CheckedUsage, UsageCursor};
 
 /// Counts the next batch of entries, and returns the directories whose totals are wrong.

@@ -4,7 +4,6 @@
 //! with versioning, the file becomes an older version instead, whichever request removes its name.
 
 use super::{deleted_settings, entries, path, policy, versioning};
-use crate::id::InodeId;
 use crate::limit::DELETED_FILES_MAX;
 use crate::meta::inode::{bucket, description, inodes, mark, trash, usage};
 use crate::meta::record::{
@@ -12,12 +11,13 @@ use crate::meta::record::{
 };
 use crate::meta::state::{INODES, LINKS, QuotaAllowance, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
-use crate::model::SnapshotRefusal;
+use crate::model::refusal::Refusal;
 use crate::model::{
     BucketRefusal, DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason,
+    SnapshotRefusal,
 };
-use crate::name::NameBytes;
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 
 /// Removes one name of a file, and returns the metadata of the file afterwards.
 pub fn delete(tx: &mut Transaction<'_>, request: &DeleteFile) -> Result<FileInfo, MetadataError> {

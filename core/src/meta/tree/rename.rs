@@ -4,15 +4,15 @@
 
 use super::path::NameLookup;
 use super::{entries, path, policy, removal};
-use crate::id::InodeId;
 use crate::meta::inode::{arrival, bucket, description, fence, inodes, mark, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
+use crate::model::refusal::Refusal;
 use crate::model::{
     BucketRefusal, ExchangeNames, FilePath, ListEntry, MoveName, MovedName, RemovalReason,
 };
-use crate::refusal::Refusal;
+use crate::types::id::InodeId;
 use std::mem::discriminant;
 
 /// Moves a file or directory.

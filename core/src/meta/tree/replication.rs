@@ -3,7 +3,6 @@
 //! A blob that several files share gets the highest factor among them.
 
 use super::path;
-use crate::id::{BlobNumber, InodeId};
 use crate::limit::{REPLICATED_GROUPS_MAX, REPLICATION_MAX};
 use crate::meta::blob::uses;
 use crate::meta::cluster::query;
@@ -11,11 +10,12 @@ use crate::meta::inode::{description, inodes, need, retention};
 use crate::meta::record::{InodeBody, InodeRecord, VersionLayout, VersionRecord};
 use crate::meta::state::{BLOBS, SHARES, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
     ChangedReplication, EventPlace, FileTarget, Governance, Replication, SetReplication,
 };
-use crate::quorum::Redundancy;
-use crate::refusal::Refusal;
+use crate::placement::quorum::Redundancy;
+use crate::types::id::{BlobNumber, InodeId};
 
 /// Returns the replication factor for new files in a directory.
 ///

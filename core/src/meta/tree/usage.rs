@@ -3,7 +3,6 @@
 //! Only the search for wasteful files reads below a directory.
 
 use super::{path, replication};
-use crate::id::InodeId;
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::inode::quota::ApplyingQuota;
 use crate::meta::inode::usage::{self, QuotaUsage};
@@ -14,7 +13,8 @@ use crate::meta::record::{
 use crate::meta::state::{ACCOUNTS, ENTRIES, QUOTAS, SUBDIRECTORIES};
 use crate::meta::table::{MetadataError, PageBudget, ReadScope, StateError, StateReader};
 use crate::model::EventPlace;
-use crate::name::NameBytes;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 use crate::wire::metadata::{
     ListQuotas, ListUsage, QuotaAmount, QuotaInfo, QuotaPage, ShowUsage, TargetUsage, UnnamedUsage,
     Usage, UsagePage,
@@ -38,7 +38,7 @@ pub struct WriteLimits {
 /// Returns the usage of a directory or file, and the quotas that apply to it.
 ///
 /// # Errors
-/// [`NotFound`](crate::refusal::Refusal::NotFound) if there is no such directory or file.
+/// [`NotFound`](crate::model::refusal::Refusal::NotFound) if there is no such directory or file.
 pub fn show_usage(
     view: &dyn StateReader,
     request: &ShowUsage,
@@ -63,7 +63,7 @@ pub fn show_usage(
 /// Returns one page of the directories in a directory, with their usage.
 ///
 /// # Errors
-/// [`DirectoryGone`](crate::refusal::Refusal::DirectoryGone) if there is no such directory.
+/// [`DirectoryGone`](crate::model::refusal::Refusal::DirectoryGone) if there is no such directory.
 pub fn list_usage(view: &dyn StateReader, request: &ListUsage) -> Result<UsagePage, MetadataError> {
     let ListUsage { directory, after } = *request;
     path::check_start(view, directory)?;

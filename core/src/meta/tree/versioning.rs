@@ -5,7 +5,6 @@
 //! delete marker. A key has at most one null version.
 
 use super::entries;
-use crate::id::{CommitNumber, InodeId};
 use crate::meta::inode::{bucket, description, inodes, mark, retention, trash, usage};
 use crate::meta::record::{
     EntryTarget, InodeBody, InodePlace, InodeRecord, KeptAs, KeptItem, KeptVersion,
@@ -13,11 +12,12 @@ use crate::meta::record::{
 };
 use crate::meta::state::{INODES, KEPT_AS, KEPT_VERSIONS, NULL_VERSIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
     BucketInfo, FilePath, FileType, Governance, ObjectKey, ObjectVersion, RemovalReason, Versioning,
 };
-use crate::name::FileName;
-use crate::refusal::Refusal;
+use crate::types::id::{CommitNumber, InodeId};
+use crate::types::name::FileName;
 use std::cmp::Reverse;
 
 /// Maximum number of a key's rows that [`uncover`] searches for the version to restore.

@@ -4,9 +4,8 @@
 //! It lists the expired items in a log entry, and applying the entry checks each item again. Ages are
 //! measured in cluster time, excluding the time that recoveries skipped.
 
-use crate::id::{CommitNumber, InodeId};
 use crate::limit::{
-    COMMAND_BYTES_MAX, LIFECYCLE_PAGE_MAX, LIFECYCLE_PAUSE_MAX_MS, LIFECYCLE_PAUSE_MS,
+    COMMAND_BYTES_MAX, DAY_MS, LIFECYCLE_PAGE_MAX, LIFECYCLE_PAUSE_MAX_MS, LIFECYCLE_PAUSE_MS,
     MULTIPART_IDLE_DAYS,
 };
 use crate::meta::commit::multipart;
@@ -20,14 +19,15 @@ use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, MULTIPARTS, QuotaAllowance, T
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::object::{self, FoundObject};
 use crate::meta::tree::{path, versioning};
+use crate::model::refusal::Refusal;
 use crate::model::{
     Governance, LifecycleRule, Multipart, MultipartId, ObjectExpiry, ObjectFilter, ObjectKey,
     ObjectVersion, TAG_ATTRIBUTE,
 };
-use crate::name::NameBytes;
-use crate::refusal::Refusal;
-use crate::scan::ScanPace;
-use crate::time::{ClusterTime, DAY_MS, WallTime, whole_milliseconds};
+use crate::repair::scan::ScanPace;
+use crate::types::id::{CommitNumber, InodeId};
+use crate::types::name::NameBytes;
+use crate::types::time::{ClusterTime, WallTime, whole_milliseconds};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

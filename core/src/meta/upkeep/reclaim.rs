@@ -24,7 +24,6 @@
 //! Uploads that a recovery closed are kept until an operator discards them, because they may have
 //! been committed after the backup.
 
-use crate::id::UploadNonce;
 use crate::limit::{
     DELETE_GRACE_MIN_MS, FREED_EXTENTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX,
     UPLOAD_EXPIRY_MIN_MS, UPLOADS_CHECKED_AT_ONCE,
@@ -42,8 +41,9 @@ use crate::meta::snapshot::deletion;
 use crate::meta::state::{INODES, OLD_VERSIONS, QuotaAllowance, TRASH, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::deleted;
-use crate::refusal::Refusal;
-use crate::time::ClusterTime;
+use crate::model::refusal::Refusal;
+use crate::types::id::UploadNonce;
+use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -7,7 +7,6 @@
 //! Chunks that the restored state does not know are kept until an operator discards them
 //! ([`DiscardChunks`]).
 
-use crate::id::{BlobNumber, BootId, CommitNumber, History, Incarnation, InodeId, SessionId};
 use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use crate::meta::blob::freed;
 use crate::meta::cluster::event::RecordEvents;
@@ -24,10 +23,13 @@ use crate::meta::session::lifetime;
 use crate::meta::snapshot::role;
 use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, SECRETS, Transaction, UPLOADS};
 use crate::meta::table::{Changes, MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
+use crate::model::token::TokenSecret;
 use crate::model::{Decision, Event, RecoveryAdmin};
-use crate::refusal::Refusal;
-use crate::time::{ClusterTime, WallTime};
-use crate::token::TokenSecret;
+use crate::types::id::{
+    BlobNumber, BootId, CommitNumber, History, Incarnation, InodeId, SessionId,
+};
+use crate::types::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
-//! Stores the positions of the leader's [paced scans](crate::scan), for the next leader.
+//! Stores the positions of the leader's [paced scans](crate::repair::scan), for the next leader.
 
 use crate::meta::state::{SCANS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::scan::{ScanKind, ScanRecord};
+use crate::model::ScanKind;
+use crate::repair::scan::ScanRecord;
 use serde::{Deserialize, Serialize};
 
 /// Replaces the stored record of one scan.

@@ -2,17 +2,15 @@
 
 use super::StartKind;
 use crate::format::FormatLevel;
-use crate::host::HostDisk;
-use crate::id::{History, KeyId, NodeId, NodeName, SessionId};
-use crate::liveness::{HealthCause, HealthChange};
-use crate::location::Location;
 use crate::model::{
-    AccessKeyId, ChangedGrant, ChangedQuota, EventPlace, InvitedRole, KeyHolder, NodeAddress,
-    NodeMode, Principal, Quota, ReferenceRole, SnapshotEvent, UserSettings, UserSettingsReport,
+    AccessKeyId, BalanceSummary, ChangedGrant, ChangedQuota, EventPlace, HealthCause, HealthChange,
+    HostDisk, InvitedRole, KeyHolder, NodeAddress, NodeMode, Principal, Quota, ReferenceRole,
+    SnapshotEvent, UserSettings, UserSettingsReport, WaitReason,
 };
-use crate::repair::{BalanceSummary, WaitReason};
+use crate::placement::location::Location;
 use crate::settings::SettingChange;
-use crate::time::whole_milliseconds;
+use crate::types::id::{History, KeyId, NodeId, NodeName, SessionId};
+use crate::types::time::whole_milliseconds;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt;

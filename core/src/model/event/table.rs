@@ -10,17 +10,15 @@
 use super::StartKind;
 use super::field::{EventField, NodeLabel};
 use crate::format::FormatLevel;
-use crate::host::HostDisk;
-use crate::id::{History, KeyId, NodeId, NodeName, SessionId};
-use crate::liveness::HealthChange;
-use crate::location::Location;
 use crate::model::{
-    AccessKeyId, ChangedGrant, ChangedQuota, EventPlace, InvitedRole, KeyHolder, NodeAddress,
-    NodeMode, Principal, Quota, ReferenceRole, SnapshotEvent, UserSettings, UserSettingsReport,
+    AccessKeyId, BalanceState, BalanceSummary, ChangedGrant, ChangedQuota, EventPlace,
+    HealthChange, HostDisk, InvitedRole, KeyHolder, NodeAddress, NodeMode, Principal, Quota,
+    ReferenceRole, SnapshotEvent, UserSettings, UserSettingsReport, WaitReason,
 };
-use crate::repair::{BalanceState, BalanceSummary, WaitReason};
+use crate::placement::location::Location;
 use crate::settings::SettingChange;
-use crate::unit::{ByteCount, count};
+use crate::types::id::{History, KeyId, NodeId, NodeName, SessionId};
+use crate::types::unit::{ByteCount, count};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;

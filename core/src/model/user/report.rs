@@ -2,7 +2,7 @@
 
 use super::UserSettings;
 use crate::model::Quota;
-use crate::unit::count;
+use crate::types::unit::count;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,9 +1,9 @@
 //! The balancer terminates, spreads replicas over failure domains, and never loses a replica.
 
 use super::*;
-use crate::disk_errors::DiskErrors;
+use crate::repair::disk_errors::DiskErrors;
 use crate::settings::ClusterSettings;
-use crate::time::WallTime;
+use crate::types::time::WallTime;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
 //! Requests that show users and grants.
 
 use super::{FileTarget, Principal, Rights};
-use crate::id::InodeId;
-use crate::name::NameBytes;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 use serde::{Deserialize, Serialize};
 
 /// Asks which user the cluster takes the caller to be.
@@ -44,7 +44,7 @@ pub struct UserInfo {
     /// The settings of the user.
     pub settings: super::UserSettings,
     /// The user's home directory, which counts against the user's quota.
-    pub home: Option<crate::id::InodeId>,
+    pub home: Option<crate::types::id::InodeId>,
 }
 
 /// Lists a page of the grants of a user or group. An empty page ends the list.

@@ -1,8 +1,7 @@
 //! The request that finds the chunks at risk without reading all of them.
 
 use super::{ChunkTotals, FileAtRisk};
-use crate::id::NodeId;
-use crate::repair::GroupId;
+use crate::types::id::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

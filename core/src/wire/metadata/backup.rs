@@ -1,7 +1,7 @@
 //! Requests that read metadata backups from the leader, and that finish a recovery.
 
 use crate::format::FormatLevel;
-use crate::id::History;
+use crate::types::id::History;
 use serde::{Deserialize, Serialize};
 
 /// Requests the next part of a backup of the metadata.
@@ -47,7 +47,7 @@ impl BackupPosition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupPage {
     /// The bytes to append to the backup file.
-    #[serde(with = "crate::encoding::bytes")]
+    #[serde(with = "crate::format::encoding::bytes")]
     pub bytes: Vec<u8>,
     /// The position of the next part; absent if the backup is complete.
     pub next: Option<BackupPosition>,

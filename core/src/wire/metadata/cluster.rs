@@ -2,25 +2,26 @@
 
 use super::NodeDescription;
 use super::{Health, NodeMode};
-use crate::build::Build;
-use crate::capacity::UsableSpace;
 use crate::format::FormatLevel;
-use crate::health::Problem;
-use crate::host::HostDisk;
-use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, StoreId};
-use crate::limit::CHUNK_BYTES_DEFAULT;
-use crate::liveness::{HealthChange, Unreachable};
-use crate::location::Location;
-use crate::model::DiskFault;
-use crate::repair::RepairSummary;
-use crate::slowness::SlowPeer;
-use crate::time::{ClusterTime, WallTime};
-use crate::traffic::{Traffic, TrafficSample};
+use crate::format::build::Build;
+use crate::model::{DiskFault, HealthChange, HostDisk};
+use crate::placement::capacity::StorageLoad;
+use crate::placement::capacity::UsableSpace;
+use crate::placement::location::Location;
+use crate::types::id::{
+    ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, StoreId,
+};
+use crate::types::time::ClusterTime;
+use crate::types::traffic::TrafficSample;
 use crate::wire::NodeAddress;
+use crate::wire::membership::SlowPeer;
+use crate::wire::metadata::RepairSummary;
+use crate::wire::problem::Problem;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::time::Duration;
 use strum::IntoStaticStr;
 
 /// Asks a metadata node who the leader is. Any metadata node can answer.
@@ -119,7 +120,7 @@ impl GatewayInfo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportOverload {
     /// The limit that caused the latest refusal.
-    pub limit: crate::health::GatewayLimit,
+    pub limit: crate::wire::problem::GatewayLimit,
 }
 
 /// A member of the metadata cluster, as the leader knows it.
@@ -277,70 +278,6 @@ impl StorageNodeInfo {
     }
 }
 
-/// The load of a storage node, sent with every heartbeat.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct StorageLoad {
-    /// Identifies the node's file system, if possible. Nodes with the same id share its space.
-    pub file_system: Option<u64>,
-    /// Size of the node's file system in bytes.
-    pub capacity_bytes: u64,
-    /// Bytes on the node's disk that are free for chunks.
-    pub available_bytes: u64,
-    /// Bytes on disk that the node's chunks use, with their headers and checksums.
-    pub chunk_bytes: u64,
-    /// Number of chunks on the node.
-    pub chunk_count: u64,
-    /// Number of chunk writes in progress on the node.
-    pub writes: u32,
-    /// Number of chunk reads in progress on the node.
-    pub reads: u32,
-    /// True if the node refuses new chunks, because its disk is full, has failed or hangs.
-    pub refuses_chunks: bool,
-    /// True if the node's disk does not respond.
-    pub disk_hangs: bool,
-    /// True if the node has not compared its chunks with the metadata since its start, or since a
-    /// recovery. Some may be missing.
-    pub is_unchecked: bool,
-    /// Size of the node's last backup of the metadata in bytes; zero if its process has not stored
-    /// any.
-    pub backup_bytes: u64,
-    /// True if the node should keep backups of the metadata, and the last one did not fit on its
-    /// disk.
-    pub lacks_space_for_backup: bool,
-    /// Number of replicas that the node still has to make on other nodes, or to report.
-    pub pending_copies: u64,
-    /// Milliseconds since the node last stored a metadata backup; absent if this process has stored
-    /// none.
-    pub backup_age_ms: Option<u64>,
-    /// Number of chunks on the node that a metadata recovery has orphaned. They are kept.
-    pub unknown_chunks: u64,
-    /// The disk space that chunks orphaned by a metadata recovery use, in bytes.
-    pub unknown_bytes: u64,
-    /// When the certificate of the node expires.
-    pub certificate_expires: Option<WallTime>,
-    /// Number of damaged chunks and failed reads since the start of the node.
-    pub disk_errors: u64,
-    /// The transfers that the node has completed since its start.
-    pub traffic: Traffic,
-}
-
-impl StorageLoad {
-    /// Returns true if the node refuses chunks because its disk is full.
-    ///
-    /// A failed disk refuses chunks too, so this also requires less free space than one chunk
-    /// needs.
-    #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.refuses_chunks && !self.disk_hangs && self.available_bytes < CHUNK_BYTES_DEFAULT.into()
-    }
-
-    /// Returns true if the node's disk has failed or hangs, so that deleting files would not help.
-    #[must_use]
-    pub fn is_faulty(&self) -> bool {
-        self.refuses_chunks && !self.is_full()
-    }
-}
-
 /// Requests the latest health changes of a storage node.
 ///
 /// The leader knows only the changes since its election.
@@ -462,9 +399,9 @@ pub struct ClusterSummary {
     /// There are at most [`LISTED_MIRRORS_MAX`](crate::limit::LISTED_MIRRORS_MAX).
     pub mirrors: Vec<super::MirrorStatus>,
     /// The amount of erasure-coded data. Absent if erasure coding is off and no group has parity.
-    pub coding: Option<crate::erasure::CodingTotals>,
+    pub coding: Option<crate::placement::erasure::CodingTotals>,
     /// The failures that the chunks survive, besides the nodes that are offline or in maintenance.
-    pub survival: crate::survival::DataSurvival,
+    pub survival: crate::placement::survival::DataSurvival,
     /// The part of the usable free space that deleted data still occupies, in bytes.
     pub reclaimable_bytes: u64,
 }
@@ -544,3 +481,12 @@ pub struct ShowSettings {}
 /// Asks for the TCP addresses of the S3 gateways, with the running ones first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListGateways {}
+
+/// The reports about a storage node that others cannot reach. It is chosen last for new chunks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unreachable {
+    /// The storage nodes whose probes failed.
+    pub by: Vec<NodeId>,
+    /// Time since this leader received the first of their reports.
+    pub time: Duration,
+}

@@ -1,7 +1,7 @@
 //! The request that shows the state of erasure coding.
 
-use crate::erasure::{CodingTotals, Unsuitable};
-use crate::id::BlobNumber;
+use crate::placement::erasure::{CodingTotals, Unsuitable};
+use crate::types::id::BlobNumber;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,11 +1,11 @@
 //! The list of all credentials: everything that gives access to the cluster. See ADR 0054.
 
 use super::Grant;
-use crate::id::{KeyId, NodeId, Role};
 use crate::model::{
     AccessKeyInfo, CredentialId, GroupMembership, InvitationInfo, KeyHolder, Maker, Principal,
 };
-use crate::time::WallTime;
+use crate::types::id::{KeyId, NodeId, Role};
+use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use strum::IntoStaticStr;

@@ -1,7 +1,7 @@
-//! Lists [delegations](crate::delegation).
+//! Lists [delegations](crate::lease::delegation).
 
-use crate::id::{DelegationId, MountId};
 use crate::model::{DelegationMode, EventPlace};
+use crate::types::id::{DelegationId, MountId};
 use serde::{Deserialize, Serialize};
 
 /// Lists the caller's delegations, or all for an observer. An empty page is the last one.

@@ -1,10 +1,10 @@
 //! The request with which every node describes itself.
 
 use super::MemberFault;
-use crate::build::Build;
-use crate::id::{ClusterIdentity, KeyId, NodeId, Role};
-use crate::scan::ScanStatus;
-use crate::time::WallTime;
+use crate::format::build::Build;
+use crate::model::ScanStatus;
+use crate::types::id::{ClusterIdentity, KeyId, NodeId, Role};
+use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 

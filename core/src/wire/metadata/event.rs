@@ -1,8 +1,8 @@
 //! Requests with which operators find out what the cluster has decided, and why.
 
-use crate::id::{BlobNumber, ChunkIndex, NodeId};
-use crate::meta::ReceiptRecord;
-use crate::repair::ChunkExplanation;
+use crate::model::ReceiptRecord;
+use crate::types::id::{BlobNumber, ChunkIndex, NodeId};
+use crate::wire::metadata::ChunkExplanation;
 use serde::{Deserialize, Serialize};
 
 /// Lists a page of events with their numbers, oldest first. An empty page ends the list.

@@ -1,14 +1,15 @@
 //! Requests about files.
 
 use super::{FileTarget, ListEntry, Rights};
-use crate::checksum::Digest;
-use crate::erasure::{CodingStage, GroupShape, Holder, margin};
-use crate::id::ChunkIndex;
-use crate::id::{BlobId, BlobNumber, Epoch, GroupIndex, InodeId, NodeId, Revision};
-use crate::mask::ChunkMask;
-use crate::range::FileSpan;
-use crate::token::Token;
-use crate::unit::ChunkSize;
+use crate::model::token::Token;
+use crate::placement::erasure::{CodingStage, GroupShape, Holder, margin};
+use crate::types::checksum::Digest;
+use crate::types::id::{
+    BlobId, BlobNumber, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId, Revision,
+};
+use crate::types::mask::ChunkMask;
+use crate::types::range::FileSpan;
+use crate::types::unit::ChunkSize;
 use crate::wire::NodeAddress;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! Client requests that a follower forwards to the metadata leader.
 
-use crate::build::Build;
-use crate::id::{KeyId, Role};
+use crate::format::build::Build;
+use crate::types::id::{KeyId, Role};
 use crate::wire::{self, Request};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ pub struct ForwardRequest {
     /// The version of the request's format.
     pub version: u8,
     /// The encoded request.
-    #[serde(with = "crate::encoding::bytes")]
+    #[serde(with = "crate::format::encoding::bytes")]
     pub message: Vec<u8>,
 }
 

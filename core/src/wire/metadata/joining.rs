@@ -2,11 +2,10 @@
 //!
 //! No request contains its sender's private key.
 
-use crate::encoding;
-use crate::format::FormatLevel;
-use crate::id::{ClusterId, KeyId, Role};
+use crate::format::{FormatLevel, encoding};
 use crate::model::{InvitedRole, KeyHolder, NodeAddress, PublicKey};
-use crate::time::WallTime;
+use crate::types::id::{ClusterId, KeyId, Role};
+use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -123,5 +122,5 @@ pub struct ReportHost {
     /// The machine's nodes. The leader stores the description if it has changed.
     pub description: crate::model::HostDescription,
     /// The gateways that are running on the machine.
-    pub gateways: Vec<crate::id::NodeId>,
+    pub gateways: Vec<crate::types::id::NodeId>,
 }

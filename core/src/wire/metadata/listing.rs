@@ -1,9 +1,9 @@
 //! Requests that list files, directories, or open uploads.
 
 use super::{FileTarget, ListEntry, RemovalReason, Rights, TrashParent};
-use crate::id::{BlobNumber, InodeId, OperationId};
-use crate::name::{FileName, NameBytes};
-use crate::unit::ChunkSize;
+use crate::types::id::{BlobNumber, InodeId, OperationId};
+use crate::types::name::{FileName, NameBytes};
+use crate::types::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
 /// Lists files and explicitly created directories, in the bytewise order of their names.

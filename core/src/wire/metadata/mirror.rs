@@ -1,9 +1,9 @@
 //! Mirror requests that do not write to the Raft log.
 
 use super::{Digests, FileTarget, Mirror, MirrorCopy, MirrorSource};
-use crate::id::{CommitNumber, InodeId, Revision};
-use crate::name::NameBytes;
-use crate::time::{ClusterTime, WallTime};
+use crate::types::id::{CommitNumber, InodeId, Revision};
+use crate::types::name::NameBytes;
+use crate::types::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Requests that read the setup of a mirrored tree, and a target's record of it.
 
 use super::{Principal, SetupEntry, SetupItem, SetupVersion, UserInfo};
-use crate::id::{CommitNumber, InodeId, SnapshotId};
 use crate::model::Quota;
+use crate::types::id::{CommitNumber, InodeId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
 /// Lists a page of a tree's current setup, for the users of its mirrors and for administrators.

@@ -1,7 +1,7 @@
 //! Queries about the directories of a mirror's target.
 
-use crate::id::InodeId;
-use crate::name::NameBytes;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 use serde::{Deserialize, Serialize};
 
 pub use crate::model::{DeletedSettings, DirectoryPair, RecordOriginals};

@@ -8,11 +8,11 @@ use super::{
     ChecksumKind, CorsRule, Digests, ExtendedAttributes, FileInfo, ForwardRequest, GroupPage,
     Multipart, MultipartId, ObjectKey, ObjectLock, ObjectVersion, PartInfo, Rights, Signer,
 };
-use crate::id::InodeId;
 use crate::limit::AWAITED_CHANGE_AGE_MAX_MS;
-use crate::position::LeadershipId;
-use crate::refusal::Refusal;
-use crate::time::{ClusterTime, FileTime};
+use crate::model::refusal::Refusal;
+use crate::types::id::InodeId;
+use crate::types::position::LeaderTime;
+use crate::types::time::FileTime;
 use serde::{Deserialize, Serialize};
 
 /// A request that a gateway sends on behalf of an S3 user.
@@ -32,15 +32,6 @@ pub struct ServeSigned {
     pub seen: Option<LeaderTime>,
     /// The inner request.
     pub request: ForwardRequest,
-}
-
-/// A reading of the clock of one leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaderTime {
-    /// Identifies the leader's term.
-    pub leadership: LeadershipId,
-    /// The cluster time on that leader's clock.
-    pub time: ClusterTime,
 }
 
 impl LeaderTime {
@@ -160,7 +151,7 @@ pub struct ListBuckets {
 
 /// Looks up a version of an object. Needs the `read` right.
 ///
-/// Fails with [`NotFound`](crate::refusal::Refusal::NotFound) if the key has no version at all, or
+/// Fails with [`NotFound`](crate::model::refusal::Refusal::NotFound) if the key has no version at all, or
 /// with [`NoSuchVersion`](super::BucketRefusal::NoSuchVersion).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenObject {
@@ -267,7 +258,7 @@ pub struct KeyPage<T> {
     /// This happens when the page skipped many files that are not objects.
     pub passed: Option<String>,
     /// The first file that the page skipped because it is not an object. See [`ListObjects`].
-    pub hidden: Option<crate::name::NameBytes>,
+    pub hidden: Option<crate::types::name::NameBytes>,
 }
 
 /// Lists the current objects.
@@ -337,6 +328,8 @@ pub struct PartPage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::position::LeadershipId;
+    use crate::types::time::ClusterTime;
 
     /// A gateway's change is accepted only with a recent timestamp from the current leader.
     #[test]

@@ -1,9 +1,9 @@
 //! Requests with which operators find out which files lack replicas, or depend on a storage node.
 
 use super::BlobReference;
-use crate::id::NodeId;
 use crate::limit::REPLICATION_MAX;
-use crate::repair::{GroupId, ScanCursor};
+use crate::types::id::{GroupId, NodeId};
+use crate::wire::metadata::ScanCursor;
 use derive_more::AddAssign;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,9 +1,9 @@
-//! Requests of clients that cache metadata under [read leases](crate::read_lease).
+//! Requests of clients that cache metadata under [read leases](crate::lease::read_lease).
 
 use super::{EntryPage, FileInfo, ForwardRequest, FoundEntry, OpenedEntry};
 use crate::format::FormatLevel;
-use crate::id::{DelegationId, HolderId, InodeId, MountId, RequestId};
-use crate::name::{FileName, NameBytes};
+use crate::types::id::{DelegationId, HolderId, InodeId, MountId, RequestId};
+use crate::types::name::{FileName, NameBytes};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -228,7 +228,7 @@ pub struct ServeHolder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HolderReply {
     /// The encoded reply to the enclosed request.
-    #[serde(with = "crate::encoding::bytes")]
+    #[serde(with = "crate::format::encoding::bytes")]
     pub reply: Vec<u8>,
     /// The format level at which `reply` is encoded.
     pub level: FormatLevel,

@@ -2,9 +2,9 @@
 //! they use.
 
 use super::{BlobReference, MultipartId, ReferenceId, ReferenceKind};
-use crate::id::{BlobNumber, GroupIndex};
-use crate::name::NameBytes;
-use crate::unit::ChunkSize;
+use crate::types::id::{BlobNumber, GroupIndex};
+use crate::types::name::NameBytes;
+use crate::types::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
 /// Lists the items of one kind that reference blobs, such as older versions or open uploads.

@@ -1,10 +1,10 @@
 //! Requests that resume an interrupted upload.
 
 use super::{GroupPlacement, UploadTarget};
-use crate::checksum::Digest;
-use crate::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, UploadNonce};
-use crate::time::FileTime;
-use crate::unit::ChunkSize;
+use crate::types::checksum::Digest;
+use crate::types::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, UploadNonce};
+use crate::types::time::FileTime;
+use crate::types::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
 /// Takes over the newest open upload of the same source file.

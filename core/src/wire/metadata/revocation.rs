@@ -2,7 +2,7 @@
 
 pub use crate::model::Revoked;
 
-use crate::id::KeyId;
+use crate::types::id::KeyId;
 use serde::{Deserialize, Serialize};
 
 /// Revokes a key permanently. The reply is false if the key was already revoked.

@@ -1,9 +1,9 @@
 //! Requests about sessions and locks that change no metadata.
 
 use super::{FileInfo, Lock};
-use crate::id::{InodeId, Revision, SessionId};
-use crate::name::FileName;
-use crate::time::FileTime;
+use crate::types::id::{InodeId, Revision, SessionId};
+use crate::types::name::FileName;
+use crate::types::time::FileTime;
 use serde::{Deserialize, Serialize};
 
 /// The reply to [`SetClaim`](super::SetClaim).

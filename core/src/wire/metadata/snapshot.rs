@@ -4,8 +4,8 @@
 //! [`SNAPSHOTS_DIRECTORY`](super::SNAPSHOTS_DIRECTORY).
 
 use super::{FileTarget, SnapshotSchedule};
-use crate::id::{CommitNumber, InodeId, Revision};
-use crate::name::{FileName, NameBytes};
+use crate::types::id::{CommitNumber, InodeId, Revision};
+use crate::types::name::{FileName, NameBytes};
 use serde::{Deserialize, Serialize};
 
 /// Lists a page of the directories with snapshots that the caller can see, ordered by id.

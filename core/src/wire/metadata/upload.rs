@@ -3,12 +3,12 @@
 //! A [`Commit`](super::Commit) completes the upload.
 
 use super::{ChunkReport, FinishedUpload, GroupReport, UploadTarget};
-use crate::id::{BlobId, BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, UploadNonce};
-use crate::location::Domains;
-use crate::quorum::WriteQuorum;
-use crate::time::FileTime;
-use crate::token::{Permission, Token};
-use crate::unit::ChunkSize;
+use crate::model::token::{Permission, Token};
+use crate::placement::location::Domains;
+use crate::placement::quorum::WriteQuorum;
+use crate::types::id::{BlobId, BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, UploadNonce};
+use crate::types::time::FileTime;
+use crate::types::unit::ChunkSize;
 use crate::wire::NodeAddress;
 use serde::{Deserialize, Serialize};
 

@@ -2,10 +2,10 @@
 //! [`CheckUsage`].
 
 use super::{FileTarget, Quota, QuotaChange, QuotaExcess, QuotaKind};
-use crate::id::InodeId;
 use crate::limit::{BLOCK_BYTES, QUOTA_NEARLY_FULL_PERCENT};
-use crate::name::NameBytes;
-use crate::time::FileTime;
+use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
+use crate::types::time::FileTime;
 use serde::{Deserialize, Serialize};
 
 /// Requests the usage of a directory or file, and the quotas that apply to it.

@@ -1,8 +1,8 @@
 //! Requests about the unfinished writes to a mirror's source. See ADR 0108.
 
 use super::FileTarget;
-use crate::id::InodeId;
-use crate::name::FileName;
+use crate::types::id::InodeId;
+use crate::types::name::FileName;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

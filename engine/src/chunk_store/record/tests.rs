@@ -1,5 +1,5 @@
 use super::*;
-use dfs_core::checksum::crc32c;
+use dfs_core::types::checksum::crc32c;
 use proptest::prelude::*;
 
 const OWNER: Owner = Owner { store: StoreId(0x1111), mark: 0x2222 };

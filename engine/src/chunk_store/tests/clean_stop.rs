@@ -4,7 +4,7 @@ use super::machine::Machine;
 use crate::chunk_store::StoreError;
 use crate::chunk_store::conformance::{chunk, content, open, put};
 use crate::chunk_store::segment::path;
-use dfs_core::id::Epoch;
+use dfs_core::types::id::Epoch;
 use dfs_formats::Catalog;
 use dfs_transport::world::World;
 use std::io::IoSlice;

@@ -7,8 +7,8 @@ use crate::chunk_store::{
     BeginWrite, ChunkStore, StoreError, StoreSettings, forget_index_damage, is_index_damaged,
 };
 use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueView, Pair, Pairs};
-use dfs_core::checksum::ChunkSums;
-use dfs_core::id::{BlobId, ChunkId, Epoch, GroupIndex};
+use dfs_core::types::checksum::ChunkSums;
+use dfs_core::types::id::{BlobId, ChunkId, Epoch, GroupIndex};
 use dfs_core::wire::membership::Report;
 use dfs_transport::world::World;
 use std::io::IoSlice;

@@ -6,8 +6,9 @@ use crate::chunk_store::conformance::{chunk, content, get, open, open_with, put}
 use crate::chunk_store::record::PAGE_BYTES;
 use crate::chunk_store::segment::path;
 use crate::chunk_store::{BeginWrite, ChunkStore, DeletionCounts, StoreError, StoreSettings};
-use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch};
-use dfs_core::scan::{ScanKind, ScanRecord};
+use dfs_core::model::ScanKind;
+use dfs_core::repair::scan::ScanRecord;
+use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch};
 use dfs_transport::world::World;
 
 /// Sizes of the chunks in bytes. The first four belong to one blob, and the others to the next one.

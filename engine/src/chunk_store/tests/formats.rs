@@ -10,10 +10,10 @@ use crate::directory_level;
 use crate::key_value::KeyValueStores;
 use crate::key_value::memory::MemoryStores;
 use crate::revocation_file;
-use dfs_core::checksum::{ChunkSums, Digest};
 use dfs_core::format::FormatLevel;
-use dfs_core::id::StoreId;
-use dfs_core::scan::ScanKind;
+use dfs_core::model::ScanKind;
+use dfs_core::types::checksum::{ChunkSums, Digest};
+use dfs_core::types::id::StoreId;
 use dfs_formats::Catalog;
 use std::ops::Bound::Unbounded;
 

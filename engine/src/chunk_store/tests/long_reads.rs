@@ -5,8 +5,8 @@ use crate::chunk_store::conformance::{chunk, content, get, open_with, put};
 use crate::chunk_store::segment::path;
 use crate::chunk_store::{RecordKey, StoreError, StoreSettings};
 use crate::disk::kind::DiskKind;
-use dfs_core::id::Epoch;
 use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES, LONG_READS_MAX};
+use dfs_core::types::id::Epoch;
 use dfs_transport::world::World;
 use std::io::IoSlice;
 

@@ -8,7 +8,7 @@ use crate::chunk_store::deletion::{BlobDeletion, SEGMENTS_AT_ONCE};
 use crate::chunk_store::record::PAGE_BYTES;
 use crate::chunk_store::segment::{DIRECTORY, Segments};
 use crate::chunk_store::{ChunkStore, StoreSettings};
-use dfs_core::id::Epoch;
+use dfs_core::types::id::Epoch;
 use dfs_transport::world::World;
 
 /// Opens a store, and writes `count` chunks into a segment each. A blob has four chunks.

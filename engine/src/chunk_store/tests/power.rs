@@ -4,7 +4,7 @@ use super::machine::Machine;
 use crate::chunk_store::conformance::{chunk, content, get, open, open_with, put};
 use crate::chunk_store::{BeginWrite, ChunkStore, StoreError, StoreSettings};
 use bytes::Bytes;
-use dfs_core::id::Epoch;
+use dfs_core::types::id::Epoch;
 use dfs_transport::world::World;
 
 /// Chunk sizes in bytes, from tiny to several blocks. Together they exceed one segment.

@@ -8,7 +8,7 @@ use crate::chunk_store::record::{HEADER_BYTES, Layout, PAGE_BYTES, RecordKey};
 use crate::chunk_store::segment::path;
 use crate::chunk_store::{BeginWrite, ChunkStore, StoreError};
 use bytes::Bytes;
-use dfs_core::id::Epoch;
+use dfs_core::types::id::Epoch;
 use dfs_transport::world::World;
 use std::ops::Range;
 

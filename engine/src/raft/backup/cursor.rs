@@ -8,7 +8,7 @@ use crate::raft::codec::{self, CodecError};
 use crate::raft::log_store::decode_entry;
 use crate::raft::snapshot::{END, Frame, HEADER, PAGE, SnapshotFile, decode_frame};
 use crate::raft::types::{LogEntry, Payload};
-use dfs_core::checksum::{crc32c, crc32c_append};
+use dfs_core::types::checksum::{crc32c, crc32c_append};
 use dfs_core::wire::metadata::{BackupPage, BackupPosition};
 use serde::{Deserialize, Serialize};
 use std::io;

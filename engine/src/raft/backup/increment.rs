@@ -3,7 +3,7 @@
 use super::{BackupCursor, ENTRIES, entries_frame};
 use crate::raft::codec;
 use crate::raft::snapshot::decode_frame;
-use dfs_core::checksum::crc32c_append;
+use dfs_core::types::checksum::crc32c_append;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition};
 
 /// The leader's log does not contain the entries with which a backup ends.

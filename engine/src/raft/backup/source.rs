@@ -10,7 +10,7 @@ use crate::disk::DiskFile;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{LogEntry, Payload, StoredMembership};
 use dfs_core::format::{FormatLevel, LevelRange};
-use dfs_core::time::WallTime;
+use dfs_core::types::time::WallTime;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;

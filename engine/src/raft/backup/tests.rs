@@ -6,10 +6,10 @@ use crate::disk::Disk;
 use crate::raft::log_store::encode_entry;
 use crate::raft::snapshot::{SnapshotWriter, StatePosition};
 use crate::raft::types::{LogEntry, Payload, log_id};
-use dfs_core::id::History;
 use dfs_core::meta::{Caller, Entry, Tick};
-use dfs_core::position::LeadershipId;
-use dfs_core::time::ClusterTime;
+use dfs_core::types::id::History;
+use dfs_core::types::position::LeadershipId;
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition};
 use std::io::IoSlice;
 

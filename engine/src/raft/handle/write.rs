@@ -1,11 +1,12 @@
 //! The steps around a write: the leader's checks before it, and the waits for holders after it.
 
 use super::RaftHandle;
-use dfs_core::delegation::Contender;
-use dfs_core::meta::{self, Access, Caller, CheckedBatch, LogCommand, Outcome, Proposal};
+use dfs_core::lease::delegation::Contender;
+use dfs_core::meta::{
+    self, Access, Caller, CheckedBatch, LeasePath, LogCommand, Outcome, Proposal,
+};
+use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{BatchResult, DelegationConflict, DelegationRequest, DelegationStep, Signer};
-use dfs_core::read_lease::LeasePath;
-use dfs_core::refusal::Refusal;
 use futures_util::future::BoxFuture;
 
 impl RaftHandle {

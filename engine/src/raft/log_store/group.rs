@@ -9,7 +9,7 @@
 //! padding is not zero. A zero sector inside a group therefore proves that the write of the group
 //! never finished.
 
-use dfs_core::checksum::crc32c;
+use dfs_core::types::checksum::crc32c;
 use std::collections::BTreeSet;
 
 /// Size of a sector in bytes. A disk writes each sector completely or not at all.

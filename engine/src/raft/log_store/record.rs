@@ -1,7 +1,7 @@
 //! The records in a group of the Raft log: entries, votes, truncations and purges.
 
 use crate::raft::codec::{self, CodecError, LogIdForm, VoteForm};
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The state of the Raft log apart from its entries.

@@ -18,7 +18,7 @@ use crate::disk::buffer::DIRECT_BYTES_MIN;
 use crate::disk::{Disk, DiskFile};
 use crate::raft::codec::{CodecError, LogIdForm};
 use crate::raft::{self, open_directory};
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;

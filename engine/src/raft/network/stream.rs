@@ -7,7 +7,7 @@
 use super::{RaftNetwork, rpc_error};
 use crate::raft::types::{MemberId, TypeConfig};
 use crate::raft::wire::{Append, AppendAnswer};
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_transport::exchange::{CallError, ReceiveHalf, SendHalf};
 use dfs_transport::peers::{ConnectionClass, Destination};
 use dfs_transport::world::OwnedTask;

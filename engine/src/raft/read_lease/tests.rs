@@ -1,8 +1,9 @@
 use super::*;
-use dfs_core::id::{InodeId, MountId};
+use dfs_core::lease::read_lease::ReadLeaseTable;
 use dfs_core::limit::READ_LEASE_TERM_AT_LEADER;
-use dfs_core::read_lease::{AppliedChange, Invalidation, LeasePath, ReadLeaseTable};
-use dfs_core::refusal::Refusal;
+use dfs_core::meta::{AppliedChange, Invalidation, LeasePath};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{InodeId, MountId};
 use dfs_core::wire::metadata::HolderHeader;
 use futures_util::FutureExt;
 use std::pin::pin;

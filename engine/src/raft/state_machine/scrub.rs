@@ -6,10 +6,11 @@
 use super::{SNAPSHOT, StateMachine};
 use crate::disk::Disk;
 use crate::raft::snapshot::{PagePosition, STEP_BYTES};
-use dfs_core::checksum::crc32c;
-use dfs_core::encoding;
-use dfs_core::scan::{PacedScan, ScanKind, ScanPace, ScanRecord, ScanStatus};
-use dfs_core::time::WallTime;
+use dfs_core::format::encoding;
+use dfs_core::model::{ScanKind, ScanStatus};
+use dfs_core::repair::scan::{PacedScan, ScanPace, ScanRecord};
+use dfs_core::types::checksum::crc32c;
+use dfs_core::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::io::{self, IoSlice};

@@ -3,7 +3,7 @@
 use super::*;
 use crate::key_value::{Batch, Durability, KeyValueStores};
 use crate::raft::snapshot::SnapshotFile;
-use dfs_core::build::Version;
+use dfs_core::format::build::Version;
 use dfs_core::meta::inspect::{StateRecord, record};
 
 impl Cluster {

@@ -10,10 +10,10 @@ use super::super::types::{
 use super::super::wire::*;
 use crate::chunk_store::tests::machine::Machine;
 use crate::disk::DiskFile;
-use dfs_core::id::NodeId;
 use dfs_core::meta::{Caller, Entry, Tick};
-use dfs_core::position::LogPosition;
-use dfs_core::time::ClusterTime;
+use dfs_core::types::id::NodeId;
+use dfs_core::types::position::LogPosition;
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::{Request, decode};
 use dfs_fuzz::{Input, Target};
 use openraft::raft::AppendEntriesRequest;

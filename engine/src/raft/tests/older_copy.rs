@@ -1,7 +1,7 @@
 //! Tests the loss of committed entries when a node is restored from an older copy and votes.
 
 use super::*;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::MemberFault;
 
 fn copy_directory(from: &Path, to: &Path) {

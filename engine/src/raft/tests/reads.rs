@@ -4,7 +4,7 @@ use super::*;
 use crate::raft::types::MemberId;
 use crate::raft::wire::ShowTerm;
 use dfs_core::limit::METADATA_SCANS_MAX;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use std::sync::atomic::AtomicU64;
 
 /// Pins a leader, waits until it serves reads, and returns it with the ids of its followers.

@@ -4,7 +4,7 @@
 //! any width without distorting its text.
 
 use crate::history::HISTORY_SPAN;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use maud::{Markup, html};
 use std::time::Duration;
 

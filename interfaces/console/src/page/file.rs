@@ -10,11 +10,9 @@ use crate::route::Route;
 use dfs_client::FileInfo;
 use dfs_client::report::words;
 use dfs_client::report::words::type_text;
-use dfs_core::id::ChunkIndex;
-use dfs_core::id::{NodeId, NodeName};
-use dfs_core::repair::ChunkExplanation;
-use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::Health;
+use dfs_core::types::id::{ChunkIndex, NodeId, NodeName};
+use dfs_core::types::unit::ByteCount;
+use dfs_core::wire::metadata::{ChunkExplanation, Health};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 

@@ -7,8 +7,8 @@ use super::element::{
 };
 use super::tone::{Icon, Tone};
 use crate::route::Route;
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::name::{FileName, NameBytes};
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     DeletedFile, DeletedPage, EntryPage, ListEntry, ReferenceKind, RemovalReason,
 };

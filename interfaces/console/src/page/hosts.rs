@@ -6,8 +6,9 @@ use super::tone::Tone;
 use crate::route::Route;
 use dfs_client::ClusterNodes;
 use dfs_client::report::words::{gateway_state, storage_state};
-use dfs_core::id::NodeName;
-use dfs_core::wire::metadata::{GatewayInfo, MetadataNodeInfo, StorageLoad, StorageNodeInfo};
+use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::types::id::NodeName;
+use dfs_core::wire::metadata::{GatewayInfo, MetadataNodeInfo, StorageNodeInfo};
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 

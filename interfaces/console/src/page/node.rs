@@ -8,8 +8,8 @@ use super::{Context, events};
 use dfs_client::NodeReport;
 use dfs_client::report::moment::span_ms;
 use dfs_client::report::words;
-use dfs_core::id::{NodeName, Role};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::id::{NodeName, Role};
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     Decision, Health, MetadataNodeInfo, NodeDescription, NodeMode, StorageNodeInfo,
 };

@@ -8,10 +8,11 @@ use dfs_client::diagnosis::EXPIRY_WARNING;
 use dfs_client::report::moment::utc;
 use dfs_client::report::words;
 use dfs_client::report::words::{member_role, storage_state};
-use dfs_core::id::NodeName;
-use dfs_core::time::WallTime;
-use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Health, MetadataNodeInfo, NodeMode, StorageLoad, StorageNodeInfo};
+use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::types::id::NodeName;
+use dfs_core::types::time::WallTime;
+use dfs_core::types::unit::ByteCount;
+use dfs_core::wire::metadata::{Health, MetadataNodeInfo, NodeMode, StorageNodeInfo};
 use maud::{Markup, html};
 
 /// A table with more rows than this gets a list of its unhealthy nodes above it.

@@ -10,9 +10,9 @@ use crate::observation::LeaderReport;
 use crate::route::Route;
 use dfs_client::diagnosis::{Diagnosis, Verdict};
 use dfs_client::report::{mirror_line, mirror_name};
-use dfs_core::id::NodeName;
-use dfs_core::traffic::{TrafficRates, TransferRate};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::id::NodeName;
+use dfs_core::types::traffic::{TrafficRates, TransferRate};
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::ClusterSummary;
 use maud::{Markup, html};
 

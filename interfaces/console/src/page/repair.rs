@@ -6,10 +6,10 @@ use super::tone::Tone;
 use crate::observation::LeaderReport;
 use crate::route::Route;
 use dfs_client::report::{survival_text, words};
-use dfs_core::health::ProblemKind;
-use dfs_core::time::{WallTime, whole_milliseconds};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::time::{WallTime, whole_milliseconds};
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::ClusterSummary;
+use dfs_core::wire::problem::ProblemKind;
 use maud::{Markup, html};
 
 /// Renders a histogram of the chunks by their number of live replicas.

@@ -9,20 +9,20 @@ use dfs_client::diagnosis::Diagnosis;
 use dfs_client::sample::{
     RaftRole, directory_info, file_info, metadata_node, no_report, report, storage_node, summary,
 };
-use dfs_core::host::HostDisk;
-use dfs_core::id::{BlobNumber, ChunkIndex, NodeId, OperationId};
-use dfs_core::id::{CommitNumber, InodeId, SnapshotId};
-use dfs_core::location::Location;
-use dfs_core::model::{DiskDescription, DiskFault};
-use dfs_core::name::FileName;
-use dfs_core::traffic::TrafficSample;
-use dfs_core::wire::metadata::GatewayInfo;
+use dfs_core::model::{DiskDescription, DiskFault, HostDisk};
+use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::placement::location::Location;
+use dfs_core::types::id::{
+    BlobNumber, ChunkIndex, CommitNumber, InodeId, NodeId, OperationId, SnapshotId,
+};
+use dfs_core::types::name::FileName;
+use dfs_core::types::traffic::TrafficSample;
 use dfs_core::wire::metadata::{
     BlobReference, Decision, DegradedFile, DegradedFiles, DeletedFile, DeletedPage, EntryPage,
-    Event, Health, LackingChunks, ListEntry, NodeMode, Quota, QuotaAmount, QuotaInfo, ReferenceId,
-    ReferenceRole, RemovalReason, StartKind, StorageLoad, StorageNodeInfo, Usage,
+    Event, GatewayInfo, Health, LackingChunks, ListEntry, NodeMode, Quota, QuotaAmount, QuotaInfo,
+    ReferenceId, ReferenceRole, RemovalReason, RootInfo, SnapshotAuthor, SnapshotInfo, StartKind,
+    StorageNodeInfo, Usage,
 };
-use dfs_core::wire::metadata::{RootInfo, SnapshotAuthor, SnapshotInfo};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -376,7 +376,7 @@ fn a_name_at_the_start_of_a_problem_keeps_its_case() {
     let mut observation = observation(3, "oak");
     for message in ["oak:/mnt/disk1 has failed", "photos is read-only"] {
         observation.diagnosis.problems = vec![dfs_client::diagnosis::Problem {
-            cause: dfs_core::health::Problem::ChunksUnavailable(1),
+            cause: dfs_core::wire::problem::Problem::ChunksUnavailable(1),
             message: message.to_owned(),
             advice: String::new(),
             command: None,

@@ -2,7 +2,7 @@
 //! colour alone.
 
 use dfs_client::diagnosis::Verdict;
-use dfs_core::health::Severity;
+use dfs_core::wire::problem::Severity;
 use maud::{Markup, Render, html};
 use std::fmt::Display;
 use strum::IntoStaticStr;

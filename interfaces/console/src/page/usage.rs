@@ -8,8 +8,8 @@ use super::tone::{Icon, Tone};
 use super::treemap::{Tile, tiles};
 use crate::route::Route;
 use crate::usage_map::UsageMap;
-use dfs_core::name::{FileName, NameBytes};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::name::{FileName, NameBytes};
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{Quota, QuotaInfo, Usage};
 use maud::{Markup, html};
 

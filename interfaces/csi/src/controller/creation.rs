@@ -14,7 +14,7 @@ use crate::volume_id::{Origin, SnapshotId, VolumeId, digest, plain_name};
 use dfs_client::{
     Client, ClientError, ErrorKind, FileName, InodeId, NameBytes, RollbackRequest, World,
 };
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     DirectoryInfo, FileAttributes, FileOwner, ListEntry, ListLevel, Quota,
 };

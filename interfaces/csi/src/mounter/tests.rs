@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::message::Probe;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::ActorInfo;
 use dfs_transport::world::World;
 

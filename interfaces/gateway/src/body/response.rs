@@ -11,7 +11,7 @@ use crate::memory::TransferPermit;
 use bytes::Bytes;
 use dfs_client::{ClientError, DownloadRequest, FileReader};
 use dfs_core::limit::READ_TOKEN_MS;
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{GroupPage, OpenedObject};
 use dfs_transport::world::OwnedTask;
 use futures_util::Stream;

@@ -11,7 +11,7 @@ use crate::limit::{FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use dfs_core::time::WallTime;
+use dfs_core::types::time::WallTime;
 use futures_util::StreamExt;
 use futures_util::stream::iter;
 use http_body::SizeHint;

@@ -5,7 +5,7 @@
 
 use super::digest;
 use crate::error;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{BucketRefusal, Etag, EtagPattern, ObjectCondition};
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderName};

@@ -13,7 +13,7 @@ use crate::checksum::Hasher;
 use crate::context::Context;
 use crate::error;
 use dfs_client::ChunkSize;
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
     ChecksumAlgorithm, ChecksumKind, CommitTarget, Digests, Etag, EtagPattern, ExtendedAttributes,
     HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, NewObject, NewPart, ObjectChecksum, StoredObject,

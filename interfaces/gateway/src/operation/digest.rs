@@ -1,7 +1,7 @@
 //! Converts the ETag, checksum and time of an object or a part into s3s types.
 
 use crate::checksum;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{ChecksumAlgorithm, ChecksumKind, Digests};
 use s3s::dto::{self, ChecksumType, ETag, Timestamp};
 use s3s::{S3Result, s3_error};

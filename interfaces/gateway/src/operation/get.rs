@@ -7,7 +7,7 @@ use super::{Operations, lock, multipart, property, s3cmd, tagging};
 use crate::context::Context;
 use crate::guard::lenient::VerbatimOverrides;
 use crate::{body, error};
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{BucketRefusal, Digests, PartRange};
 use http::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE,

@@ -7,7 +7,7 @@ use super::version::{Lookup, OpenedVersion};
 use super::{Operations, key};
 use crate::context::Context;
 use crate::error;
-use dfs_core::time::WallTime;
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{
     BucketChange, BucketRefusal, ChangeObject, Locking, ObjectChange, ObjectLock, ObjectRetention,
     RetentionMode, RetentionPeriod,

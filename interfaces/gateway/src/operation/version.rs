@@ -3,7 +3,7 @@
 use super::{digest, key};
 use crate::context::Context;
 use crate::error;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     BucketRefusal, Digests, OpenObject, OpenedObject, PartRange, Versioning,
 };

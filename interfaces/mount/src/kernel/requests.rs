@@ -13,9 +13,8 @@ use crate::{
 use dfs_client::SpanKind;
 use dfs_client::mount_point::{FAILED_STATUS, SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE};
 use dfs_core::model::{EntryKind, IfExists};
-use dfs_core::range::FileSpan;
-use dfs_core::wire::metadata::ACCESS_ACL;
-use dfs_core::wire::metadata::{ExtendedChange, FileOwner, LockKind};
+use dfs_core::types::range::FileSpan;
+use dfs_core::wire::metadata::{ACCESS_ACL, ExtendedChange, FileOwner, LockKind};
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, INodeNo, InitFlags,
     KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,

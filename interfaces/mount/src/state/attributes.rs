@@ -6,7 +6,7 @@ use crate::limit::CACHE_TIME;
 use crate::ownership::Ownership;
 use dfs_client::InodeId;
 use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedAttributes,
     ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, ListEntry, OwnerChange,

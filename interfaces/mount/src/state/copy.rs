@@ -2,8 +2,8 @@
 
 use super::InodeState;
 use dfs_client::Revision;
-use dfs_core::range::FileSpan;
-use dfs_core::time::FileTime;
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, RangeSource,
 };

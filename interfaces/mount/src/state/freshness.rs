@@ -5,7 +5,7 @@
 
 use super::{InodeState, Validity};
 use crate::limit::CACHE_TIME;
-use dfs_core::id::CommitNumber;
+use dfs_core::types::id::CommitNumber;
 use dfs_core::wire::metadata::ListEntry;
 use tokio::time::Instant;
 

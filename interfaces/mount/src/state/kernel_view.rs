@@ -10,7 +10,7 @@ use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
 use dfs_client::Revision;
 use dfs_core::limit::KERNEL_LOAN_MAX;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

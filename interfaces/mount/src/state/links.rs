@@ -3,7 +3,7 @@
 use super::{Access, InodeState};
 use crate::names::EntryName;
 use dfs_client::{FileInfo, InodeId, Revision};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{DirectoryInfo, ListEntry};
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ use super::{InodeState, OnFailure};
 use crate::dirty::{DirtyBytes, DirtyRanges};
 use crate::limit::{REQUEST_BYTES_MAX, SPILLED_BYTES_MAX};
 use dfs_client::{FileRevision, SessionId};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{AttributeChange, EditedRange};
 use std::fs::File;
 use std::ops::Range;

@@ -3,7 +3,7 @@
 use super::{Draft, DraftOrigin, InodeState, Lifecycle, NewFile};
 use crate::limit::STREAM_BYTES_MIN;
 use dfs_client::{FileInfo, FilePath, FileRevision};
-use dfs_core::merge::uploaded_bytes;
+use dfs_core::transfer::merge::uploaded_bytes;
 use dfs_core::wire::metadata::{
     Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, NewInode, UploadTarget,
 };

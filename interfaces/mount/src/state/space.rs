@@ -6,7 +6,7 @@
 use super::InodeState;
 use crate::limit::{AMPLE_SPACE, CACHE_TIME, SCARCE_SPACE};
 use dfs_client::InodeId;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{QuotaAmount, QuotaKind, UploadTarget};
 use parking_lot::Mutex;
 use std::sync::Arc;

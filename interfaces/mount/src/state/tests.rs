@@ -6,7 +6,7 @@ use crate::limit::{CACHE_TIME, STREAM_BYTES_MIN};
 use crate::permissions::Credentials;
 use crate::state::WritePosition;
 use dfs_client::{ChunkSize, FileName, FilePath, Revision};
-use dfs_core::id::CommitNumber;
+use dfs_core::types::id::CommitNumber;
 use dfs_core::wire::metadata::CommitMode::{Append, InPlace, Replace};
 use dfs_core::wire::metadata::{
     CommitTarget, Committed, DirectoryInfo, Expect, ExtendedAttributes, FileOwner,

@@ -8,7 +8,7 @@ use crate::error::errno;
 use crate::limit::CACHED_LOCKS_MAX;
 use crate::lock_table::Locker;
 use dfs_client::{InodeId, Right};
-use dfs_core::id::HolderId;
+use dfs_core::types::id::HolderId;
 use dfs_core::wire::metadata::{ListEntry, Lock, LockMode, Recalls};
 use rustix::io::Errno;
 use std::sync::Arc;

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use dfs_client::{
     ClientError, DeferredChange, InodeId, OperationId, QueueSlot, SessionId, SubqueueId, Tree,
 };
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     Change, ChangeResult, DelegationMode, DirectoryInfo, MakeDirectory, QuotaAmount,
 };

@@ -7,7 +7,7 @@ use crate::error::errno;
 use crate::inode::Inode;
 use crate::interface::InodeNumber;
 use dfs_client::{FileTarget, InodeId, Revision};
-use dfs_core::id::CommitNumber;
+use dfs_core::types::id::CommitNumber;
 use dfs_core::wire::metadata::ListEntry;
 use rustix::io::Errno;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use crate::interface::{Caller, HandleNumber};
 use crate::names::EntryName;
 use crate::state::{Author, InodeState, Lifecycle, SpaceEstimate, Validity};
 use dfs_client::{Right, Rights, SubqueueId};
-use dfs_core::id::History;
+use dfs_core::types::id::History;
 use dfs_core::wire::metadata::{AttributeChange, FileAttributes, FileType};
 use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_RDONLY, O_TRUNC, O_WRONLY};
 use rustix::io::Errno;

@@ -8,7 +8,7 @@ use super::{OpenFile, Volume};
 use crate::dirty::DirtyBytes;
 use crate::error::stale_errno;
 use dfs_client::SpanKind;
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use rustix::io::Errno;
 use std::sync::Arc;
 

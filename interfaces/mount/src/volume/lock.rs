@@ -14,7 +14,7 @@ use crate::limit::{FLOCK_RELEASE_TIME, LOCK_BACKOFF, SESSION_TRIES_MAX};
 use crate::lock_table::{LockOwner, Locker};
 use crate::state::Validity;
 use dfs_client::{ClientError, FileInfo, InodeId, SessionId};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{ClaimOutcome, FindConflict, ListEntry, Lock, LockKind, LockMode};
 use rustix::io::Errno;
 use std::ops::Range;

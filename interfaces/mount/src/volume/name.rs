@@ -5,8 +5,8 @@ use crate::error::{errno, stale_errno};
 use crate::inode::{Inode, WriteLock};
 use crate::names::EntryName;
 use dfs_client::{ClientError, FileTarget};
+use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{EntryKind, IfExists, IfNotEmpty};
-use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     BucketRefusal, Change, ChangeResult, DeleteFile, ExchangeNames, FileAttributes, ListEntry,
     MakeDirectory, MoveName, MovedName, RemoveDirectory,

@@ -11,9 +11,9 @@ use crate::state::SpaceReservation;
 use dfs_client::{
     ChangeObserver, ClientError, InodeId, LostChange, NameBytes, SessionId, SubqueueId,
 };
-use dfs_core::delegation::Confirmation;
-use dfs_core::refusal::Refusal;
-use dfs_core::task::TaskName;
+use dfs_core::lease::delegation::Confirmation;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::{Change, CommitTarget, FilePath, FileType, ReportStoppedQueue};
 use rustix::io::Errno;
 use std::convert::Infallible;

@@ -14,7 +14,7 @@ use dfs_client::{
     ClientError, DownloadRequest, FileReader, FileRevision, ReadCache, Right, Source,
 };
 use dfs_core::limit::BLOCK_BYTES;
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use rustix::io::Errno;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -5,8 +5,8 @@
 
 use super::Volume;
 use dfs_client::Revision;
-use dfs_core::id::CommitNumber;
 use dfs_core::limit::SNAPSHOT_KEEP_ALIVE_MS;
+use dfs_core::types::id::CommitNumber;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;

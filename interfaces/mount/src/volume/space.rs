@@ -8,7 +8,7 @@ use crate::interface::SpaceUse;
 use crate::limit::{CACHE_TIME, SPACE_CHECK_INTERVAL, SPACE_WAIT_MAX};
 use crate::state::{CreationRun, SpaceEstimate, SpaceReservation, is_scarce};
 use dfs_client::{ClientError, ErrorKind, FileTarget, InodeId, Right};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{QuotaAmount, QuotaKind, Space};
 use rustix::io::Errno;
 use std::sync::Arc;

@@ -19,7 +19,7 @@ use super::Volume;
 use crate::error::{MountError, WriteBackError};
 use crate::inode::{Inode, WriteLock};
 use crate::limit::MAPPINGS_WAIT_MAX;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_transport::world::{OwnedTask, TaskFailure};
 use futures_util::future::join_all;
 use rustix::io::Errno;

@@ -111,7 +111,7 @@ async fn a_nearly_full_metadata_disk_refuses_an_empty_file_but_not_the_retry_of_
     let problems = client.call(&dfs_core::wire::metadata::ClusterStatus {}).await.unwrap().problems;
     assert_eq!(
         problems.first(),
-        Some(&dfs_core::health::Problem::UploadsRefused(Refusal::MetadataFull))
+        Some(&dfs_core::wire::problem::Problem::UploadsRefused(Refusal::MetadataFull))
     );
 
     assert_eq!(client.call(&first).await.unwrap(), first_reply);

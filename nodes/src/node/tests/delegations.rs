@@ -1,11 +1,11 @@
 //! Tests the leader's side of delegations, with a mount that sends single requests.
 
 use super::*;
-use dfs_core::encoding;
-use dfs_core::id::{BlobNumber, DelegationId, Epoch, MountId};
+use dfs_core::format::encoding;
 use dfs_core::limit::{
     DELEGATION_RETURN_MAX, METADATA_REQUESTS_PER_CLIENT_MAX, STILL_WORKING_INTERVAL_MS,
 };
+use dfs_core::types::id::{BlobNumber, DelegationId, Epoch, MountId};
 use dfs_core::wire::metadata::{
     BatchResult, BatchedChange, Change, ChangeBatch, DelegationFence, DelegationMode,
     DelegationRequest, DelegationStep, ForwardRequest, HolderHeader, Recall, Recalls, RenewLeases,

@@ -5,8 +5,8 @@ use dfs_client::{Client, ClientError, ClientSettings, FileChange, StageRequest, 
 use dfs_core::limit::{
     COMMIT_EXTENTS_MAX, COMMIT_RANGES_MAX, RANGE_BYTES, RANGE_EXTENTS_CROWDED, RANGE_EXTENTS_MAX,
 };
-use dfs_core::merge::uploaded_bytes;
-use dfs_core::range::FileSpan;
+use dfs_core::transfer::merge::uploaded_bytes;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
     Commit, CommitMode, CommitTarget, EditedRange, Expect, FileInfo, RangeSource, UploadTarget,
 };

@@ -1,7 +1,7 @@
 //! Tests requests that a metadata node forwards to the leader for a client.
 
 use super::*;
-use dfs_core::id::KeyId;
+use dfs_core::types::id::KeyId;
 use dfs_core::wire::metadata::{
     BucketRefusal, EntryPage, ForwardRequest, ListBuckets, ListFiles, Right, ServeForwarded,
     ServeSigned, Signer,

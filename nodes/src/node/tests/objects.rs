@@ -5,7 +5,7 @@ use dfs_client::{
     BucketDirectory, Client, ClientError, ClientSettings, DownloadRequest, StageRequest,
 };
 use dfs_core::model::Governance;
-use dfs_core::range::FileSpan;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::*;
 use std::collections::BTreeSet;
 use tokio::io::AsyncWriteExt;
@@ -281,7 +281,7 @@ async fn the_leader_deletes_the_objects_that_a_lifecycle_rule_selects() {
     }
 
     let filter = ObjectFilter { prefix: "old/".to_owned(), ..ObjectFilter::default() };
-    let expiry = Some(ObjectExpiry::Date(dfs_core::time::WallTime(0)));
+    let expiry = Some(ObjectExpiry::Date(dfs_core::types::time::WallTime(0)));
     let rule = LifecycleRule { is_enabled: true, filter, expiry, ..LifecycleRule::default() };
     tenant
         .signed

@@ -3,8 +3,8 @@
 use super::{PATIENCE, TestCluster};
 use crate::GatewayNode;
 use crate::settings::{GatewaySettings, LogFilter, LogFormat};
-use dfs_core::id::{NodeId, Role};
-use dfs_core::task::TaskName;
+use dfs_core::types::id::{NodeId, Role};
+use dfs_core::types::task::TaskName;
 use dfs_gateway::{GatewayOptions, TlsFiles};
 use dfs_transport::world::{Intensity, World};
 use std::net::SocketAddr;

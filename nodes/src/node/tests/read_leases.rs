@@ -1,8 +1,8 @@
 //! Tests the leader's side of read leases, with holders that send single requests.
 
 use super::*;
-use dfs_core::id::{HolderId, MountId};
 use dfs_core::limit::{CONNECTION_WAITERS_MAX, DECLARED_ITEMS_MAX};
+use dfs_core::types::id::{HolderId, MountId};
 use dfs_core::wire::metadata::{
     CachedItem, Declaration, EndLeases, ForwardRequest, HolderHeader, LeaseQuery, ListUsers, Once,
     ReadLeased, Recall, Recalls, RenewLeases, ServeHolder, StartLeases,

@@ -1,7 +1,7 @@
 //! Tests of revoked keys and removed nodes, run against real nodes.
 
 use super::*;
-use dfs_core::id::{KeyId, StoreId};
+use dfs_core::types::id::{KeyId, StoreId};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::membership::{
     CheckInventory, FetchRevocations, ReturnRevocations, SignedRevocations,

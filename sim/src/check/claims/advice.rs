@@ -123,7 +123,7 @@ async fn run_command(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::NodeId;
+    use dfs_core::types::id::NodeId;
 
     #[test]
     fn a_destructive_command_is_not_mistaken_for_a_listing() {

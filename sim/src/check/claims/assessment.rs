@@ -2,7 +2,7 @@
 
 use crate::check::verdict::{Failure, Verdict};
 use crate::workload::checked_user::CheckedUser;
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::{ChunkTotals, CountMethod};
 
 /// Name of the guarantee that a quick check finds every chunk at risk.

@@ -13,8 +13,8 @@
 use super::{Evidence, Invariant};
 use crate::check::oracle::AcknowledgedFile;
 use crate::cluster::inspect::NewestState;
-use dfs_core::id::ChunkIndex;
 use dfs_core::meta::KnownChunk;
+use dfs_core::types::id::ChunkIndex;
 use dfs_engine::chunk_store::inspect::RecordKey;
 
 #[derive(Default)]
@@ -85,7 +85,7 @@ mod tests {
     use super::super::tests::{TestEvidence, acknowledged, damaged, digest, key, record};
     use super::*;
     use crate::cluster::inspect::IntactRecords;
-    use dfs_core::id::NodeId;
+    use dfs_core::types::id::NodeId;
 
     fn check(test: &TestEvidence) -> Result<u64, String> {
         AcknowledgedDataIsKept.check(&test.evidence())

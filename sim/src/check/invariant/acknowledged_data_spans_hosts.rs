@@ -8,8 +8,8 @@
 //! Zones are not checked, because they change during a run.
 
 use super::{Evidence, Invariant};
-use dfs_core::id::ChunkIndex;
 use dfs_core::meta::NodeRecord;
+use dfs_core::types::id::ChunkIndex;
 use dfs_core::wire::metadata::NodeMode;
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::BTreeSet;

@@ -5,11 +5,11 @@
 //! operation, but a leak soon exceeds them.
 
 use super::{Evidence, Invariant};
-use dfs_core::id::{NodeName, Role};
 use dfs_core::limit::{
     COPIES_AT_ONCE_MAX, METADATA_REQUESTS_MAX, PRIMARY_WRITES_MAX, REPLICA_WRITES_MAX,
     REPLICATION_MAX, STORE_READS_MAX, WAITING_REQUESTS_MAX,
 };
+use dfs_core::types::id::{NodeName, Role};
 
 /// A running node's current amount of work.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,7 +105,7 @@ impl Invariant for BoundedQueues {
 mod tests {
     use super::super::tests::TestEvidence;
     use super::*;
-    use dfs_core::id::NodeId;
+    use dfs_core::types::id::NodeId;
 
     #[test]
     fn more_work_than_the_limits_allow_is_a_violation() {

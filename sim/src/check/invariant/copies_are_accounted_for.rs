@@ -8,10 +8,10 @@
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
-use dfs_core::checksum::Digest;
-use dfs_core::id::{ChunkId, Epoch, NodeId};
-use dfs_core::meta::CopyChange;
 use dfs_core::meta::inspect::{GroupRecord, NodeCopies};
+use dfs_core::model::CopyChange;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{ChunkId, Epoch, NodeId};
 use dfs_core::wire::membership::CopyReason;
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -177,9 +177,10 @@ impl Invariant for CopiesAreAccountedFor {
 mod tests {
     use super::super::tests::{TestEvidence, digest, key};
     use super::*;
-    use dfs_core::id::{BlobNumber, GroupIndex, Incarnation};
-    use dfs_core::meta::inspect::{PlacedNode, ReceiptRecord};
-    use dfs_core::time::ClusterTime;
+    use dfs_core::meta::inspect::PlacedNode;
+    use dfs_core::model::ReceiptRecord;
+    use dfs_core::types::id::{BlobNumber, GroupIndex, Incarnation};
+    use dfs_core::types::time::ClusterTime;
 
     const GROUP: (BlobNumber, GroupIndex) = (BlobNumber(1), GroupIndex(0));
 

@@ -52,7 +52,7 @@ mod tests {
     use super::super::tests::{TestEvidence, damaged, digest, key, record};
     use super::*;
     use crate::cluster::inspect::IntactRecords;
-    use dfs_core::id::NodeId;
+    use dfs_core::types::id::NodeId;
 
     fn check(test: &TestEvidence) -> Result<u64, String> {
         CountedCopiesAreDurable.check(&test.evidence())

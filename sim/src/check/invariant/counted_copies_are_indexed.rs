@@ -50,7 +50,7 @@ impl Invariant for CountedCopiesAreIndexed {
 mod tests {
     use super::super::tests::{TestEvidence, key, record};
     use super::*;
-    use dfs_core::id::NodeId;
+    use dfs_core::types::id::NodeId;
     use std::collections::BTreeSet;
 
     #[test]

@@ -5,7 +5,7 @@
 //! excuse only the replicas that it really destroyed.
 
 use crate::cluster::inspect::{IntactRecords, StoredBackup};
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
 

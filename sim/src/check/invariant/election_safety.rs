@@ -7,8 +7,8 @@
 //! entries with the same term and index prove that there were two leaders.
 
 use super::{Evidence, Invariant};
-use dfs_core::checksum::Digest;
-use dfs_core::id::NodeId;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::NodeId;
 use dfs_engine::raft::inspect::LogPlace;
 use std::collections::BTreeMap;
 

@@ -8,8 +8,8 @@
 //! between, but later incarnation numbers must be higher too.
 
 use super::{Evidence, Invariant};
-use dfs_core::id::NodeId;
 use dfs_core::meta::NodeRecord;
+use dfs_core::types::id::NodeId;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl Invariant for IncarnationsRise {
 mod tests {
     use super::super::tests::TestEvidence;
     use super::*;
-    use dfs_core::id::{BootId, Incarnation, StoreId};
+    use dfs_core::types::id::{BootId, Incarnation, StoreId};
 
     /// Returns evidence with a single storage node whose record has these values.
     fn evidence_with_node(

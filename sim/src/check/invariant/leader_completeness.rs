@@ -12,8 +12,8 @@
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::MetadataNodeView;
-use dfs_core::checksum::Digest;
-use dfs_core::id::NodeId;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::NodeId;
 use dfs_engine::raft::inspect::LogPlace;
 use std::collections::BTreeMap;
 

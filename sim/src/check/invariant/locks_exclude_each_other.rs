@@ -5,7 +5,7 @@
 use super::{Evidence, Invariant};
 use crate::check::consistency::claims;
 use crate::cluster::inspect::StateTables;
-use dfs_core::id::SessionId;
+use dfs_core::types::id::SessionId;
 use std::collections::BTreeSet;
 
 #[derive(Default)]
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
     use dfs_core::limit::SESSION_SLOTS;
     use dfs_core::meta::inspect::{InodePlace, SessionRecord};
-    use dfs_core::time::FileTime;
+    use dfs_core::types::time::FileTime;
     use dfs_core::wire::metadata::LockKind::{self, Flock, Record};
     use dfs_core::wire::metadata::LockMode::{Exclusive, Shared};
     use dfs_core::wire::metadata::{Lock, LockMode};

@@ -8,7 +8,7 @@
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::MetadataNodeView;
-use dfs_core::checksum::Digest;
+use dfs_core::types::checksum::Digest;
 use dfs_engine::raft::inspect::{LogPlace, StoredEntry};
 use std::collections::BTreeMap;
 

@@ -9,7 +9,7 @@
 //! Only intact durable records are compared, because others were never acknowledged.
 
 use super::{Evidence, Invariant};
-use dfs_core::checksum::Digest;
+use dfs_core::types::checksum::Digest;
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::BTreeMap;
 

@@ -8,8 +8,8 @@
 //! without the parity, and requires backups that end later.
 
 use super::{Evidence, Invariant};
-use dfs_core::erasure::CodingStage;
-use dfs_core::id::{BlobNumber, Epoch, GroupIndex};
+use dfs_core::placement::erasure::CodingStage;
+use dfs_core::types::id::{BlobNumber, Epoch, GroupIndex};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The write quorum for two or three replicas. Data with other numbers is not coded.

@@ -3,7 +3,7 @@
 //! The operator may still find a newer backup that has those files.
 
 use super::{Evidence, Invariant};
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::BTreeSet;
 

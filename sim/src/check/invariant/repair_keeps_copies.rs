@@ -9,7 +9,7 @@
 //! same epoch. It does not see changes that were undone in between.
 
 use super::{Evidence, Invariant};
-use dfs_core::id::{Incarnation, NodeId, StoreId};
+use dfs_core::types::id::{Incarnation, NodeId, StoreId};
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
 

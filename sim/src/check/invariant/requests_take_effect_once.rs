@@ -14,13 +14,13 @@
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
-use dfs_core::id::{BlobNumber, CommitNumber, InodeId, RequestId, Revision, UploadNonce};
 use dfs_core::meta::Outcome;
 use dfs_core::meta::inspect::{
     BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem, VersionRecord,
 };
-use dfs_core::name::NameBytes;
-use dfs_core::time::{ClusterTime, FileTime};
+use dfs_core::types::id::{BlobNumber, CommitNumber, InodeId, RequestId, Revision, UploadNonce};
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::time::{ClusterTime, FileTime};
 use dfs_core::wire::metadata::{Committed, ListEntry, MovedName, ReferenceFate, RemovalReason};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

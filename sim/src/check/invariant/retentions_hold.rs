@@ -5,9 +5,9 @@
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
-use dfs_core::id::{CommitNumber, InodeId};
 use dfs_core::meta::inspect::{InodeBody, InodePlace, InodeRecord};
-use dfs_core::time::{ClusterTime, WallTime};
+use dfs_core::types::id::{CommitNumber, InodeId};
+use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_core::wire::metadata::RetentionMode;
 use std::collections::BTreeMap;
 

@@ -7,7 +7,7 @@
 //! batches whose effect differs from applying their entries one by one.
 
 use super::{Evidence, Invariant};
-use dfs_core::checksum::Digest;
+use dfs_core::types::checksum::Digest;
 use dfs_engine::raft::inspect::LogPlace;
 use std::collections::BTreeMap;
 

@@ -8,8 +8,8 @@
 use super::{Evidence, Invariant};
 use crate::check::data_layout::{CHUNKS_PER_GROUP, DATA_SHARDS, PARITY_SHARDS};
 use crate::cluster::inspect::{ClusterView, FIRST_PARITY_CHUNK, FIRST_PARITY_GROUP, NewestState};
-use dfs_core::erasure::CodingStage;
-use dfs_core::id::{ChunkIndex, NodeId};
+use dfs_core::placement::erasure::CodingStage;
+use dfs_core::types::id::{ChunkIndex, NodeId};
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
 

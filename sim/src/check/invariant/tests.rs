@@ -4,13 +4,13 @@ pub mod state;
 
 use super::*;
 use crate::cluster::inspect::{MetadataNodeView, NewestState, StateTables, StorageNodeView};
-use dfs_core::checksum::Digest;
-use dfs_core::id::{
-    BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, Epoch, Incarnation, NodeId, StoreId,
-};
 use dfs_core::meta::inspect::PlacedNode;
 use dfs_core::meta::{KnownChunk, NodeRecord};
-use dfs_core::name::FileName;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{
+    BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, Epoch, Incarnation, NodeId, StoreId,
+};
+use dfs_core::types::name::FileName;
 use dfs_engine::chunk_store::inspect::{Position, RecordCondition, RecordKey, StoredRecord};
 use dfs_engine::raft::inspect::{LogPlace, StoredEntry, StoredVote};
 use std::sync::Arc;

@@ -13,12 +13,12 @@ mod revision;
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::{NewestState, StateTables};
-use dfs_core::checksum::Digest;
-use dfs_core::id::{BlobNumber, ChunkId, CommitNumber, Epoch, GroupIndex, InodeId, NodeId};
 use dfs_core::limit::RESERVED_INODES;
 use dfs_core::meta::inspect::{BlobRecord, BlobState, Counters, InodeRecord, InodeReservation};
-use dfs_core::time::FileTime;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{BlobNumber, ChunkId, CommitNumber, Epoch, GroupIndex, InodeId, NodeId};
+use dfs_core::types::time::FileTime;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::FileType;
 use revision::RevisionHistory;
 use std::collections::BTreeMap;

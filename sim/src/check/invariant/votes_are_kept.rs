@@ -12,7 +12,7 @@
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::MetadataNodeView;
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use dfs_engine::raft::inspect::{LogPlace, StoredVote};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

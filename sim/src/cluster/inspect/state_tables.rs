@@ -1,9 +1,9 @@
 //! Keeps the decoded tables of the metadata state up to date, and answers questions about them.
 
 use crate::check::consistency::tables::StateTables;
-use dfs_core::id::{BlobNumber, CommitNumber};
 use dfs_core::meta::inspect::{BlobState, ChangeId, InodePlace, InodeRecord, VersionId};
 use dfs_core::meta::{Pairs, StateError};
+use dfs_core::types::id::{BlobNumber, CommitNumber};
 use dfs_engine::key_value::{KeyValueView, pages};
 use std::cmp::Reverse;
 use std::ops::Bound;

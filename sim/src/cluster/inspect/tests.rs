@@ -11,17 +11,16 @@ use crate::world::trace::Trace;
 use crate::world::{MachineResources, SimWorld, WorldSettings};
 use bytes::Bytes;
 use dfs_client::UploadRequest;
-use dfs_core::checksum::ChunkSums;
-use dfs_core::id::{BlobNumber, ClusterId, Epoch, OperationId, RequestId, UploadNonce};
-use dfs_core::meta::Caller;
 use dfs_core::meta::{
-    self, CheckedCommit, CheckedUpload, CreateUpload, Entry, Initialise, Proposal,
+    self, Caller, CheckedCommit, CheckedUpload, CreateUpload, Entry, Initialise, Proposal,
 };
-use dfs_core::name::FileName;
+use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::{ClusterTime, FileTime, WallTime};
-use dfs_core::token::TokenSecret;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::checksum::ChunkSums;
+use dfs_core::types::id::{BlobNumber, ClusterId, Epoch, OperationId, RequestId, UploadNonce};
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::{ClusterTime, FileTime, WallTime};
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{
     CommitTarget, CreateBlob, DeleteFile, Expect, FileAttributes, FilePath, FinishedUpload,
     RequestKey, UploadTarget,

@@ -6,7 +6,7 @@ use crate::cluster::NodeName;
 use crate::cluster::fault::FaultKind;
 use crate::cluster::inspect::{ByteLocation, RecordByte, locate_byte, read_intact_records};
 use crate::world::disk::Crash;
-use dfs_core::id::{BlobNumber, ChunkIndex};
+use dfs_core::types::id::{BlobNumber, ChunkIndex};
 use dfs_engine::chunk_store::DIRECTORY;
 use dfs_engine::chunk_store::inspect::{segment_path, segments};
 

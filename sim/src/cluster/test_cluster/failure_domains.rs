@@ -5,7 +5,7 @@ use crate::check::verdict::Verdict;
 use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::{NodeName, User};
 use dfs_client::ClientError;
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::StorageNodeInfo;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,8 +7,8 @@ use super::TestCluster;
 use crate::check::verdict::Verdict;
 use crate::cluster::{NodeName, User};
 use crate::world::random::Random;
-use dfs_core::id::NodeId;
 use dfs_core::limit::CHUNK_BYTES_DEFAULT;
+use dfs_core::types::id::NodeId;
 use tokio::time::sleep;
 
 /// The free space below which a disk accepts no new files, in bytes.

@@ -7,7 +7,7 @@ use crate::cluster::inspect::{IntactRecords, read_intact_records};
 use crate::cluster::{Member, NodeName, User};
 use dfs_client::ClientError;
 use dfs_core::model::RecoveryAdmin;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_nodes::RecoverySource;
 
 impl TestCluster {

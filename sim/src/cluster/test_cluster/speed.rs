@@ -6,7 +6,7 @@ use crate::cluster::NodeName;
 use crate::cluster::fault::{Fault, FaultKind};
 use crate::world::network::Link;
 use crate::world::process::Process;
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use std::net::IpAddr;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use super::{DETERMINISM, FeaturePairs, SweepEntry};
 use crate::check::verdict::FailureKind;
 use crate::command::report::{FailureSummary, GroupedNumber, ReadableMillis};
-use dfs_core::time::whole_milliseconds;
+use dfs_core::types::time::whole_milliseconds;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -12,7 +12,7 @@ use crate::world::SimWorld;
 use crate::world::disk::Crash;
 use crate::world::random::Random;
 use crate::world::trace::Trace;
-use dfs_core::id::{NodeName, Role};
+use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::{Health, NodeMode, RecoveryAdmin};
 use dfs_machine::directory::{FILE, HOST};
 use dfs_machine::file::MachineNode;

@@ -3,7 +3,7 @@
 use super::host::{Host, ServiceProcess};
 use crate::check::verdict::{Failure, Tally, Verdict};
 use crate::world::random::Random;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::ActorInfo;
 use std::time::Duration;
 use tokio::time::sleep;

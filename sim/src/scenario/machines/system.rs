@@ -4,8 +4,8 @@
 
 use super::drive::{Drive, SmallFiles};
 use dfs_client::failure::Failure;
-use dfs_core::id::NodeName;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::id::NodeName;
+use dfs_core::types::unit::ByteCount;
 use dfs_engine::disk::unreadable;
 use dfs_machine::file::MachineNode;
 use dfs_machine::label::DiskLabel;

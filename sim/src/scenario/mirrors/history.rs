@@ -10,7 +10,7 @@ use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::world::random::Random;
 use bytes::Bytes;
 use dfs_client::{FileName, Promotion, Replace, TargetOptions, UploadRequest};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     BucketChange, CreateBucket, KeyItem, KeySelection, Locking, MirrorChange, RetentionMode,
     RetentionPeriod, UserSettings, Versioning,

@@ -14,13 +14,13 @@ use dfs_client::{
     Client, ClientError, ComparedBytes, FileName, MirrorError, MirrorJob, Mirrors, Promotion,
     RoundProgress, TargetOptions,
 };
-use dfs_core::health::ProblemKind;
-use dfs_core::id::Revision;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::Revision;
 use dfs_core::wire::metadata::{
     AdvanceMirror, Commit, CommitTarget, Expect, FileInfo, FileTarget, MirrorChange, Once,
     RequestKey, RoundStep, SetMirroredFacts, SnapshotAction, SnapshotInfo, TraceInode,
 };
+use dfs_core::wire::problem::ProblemKind;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 

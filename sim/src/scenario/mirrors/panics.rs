@@ -4,7 +4,7 @@ use super::site::{self, Direction, Site};
 use super::{CATCH_UP_WITHIN, CATCHES_UP, MirrorOperator, SHOWS_FAULTS, serve, write_once};
 use crate::check::verdict::{Failure, Verdict};
 use dfs_core::limit::MIRROR_SILENCE_MS;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::MirrorStatus;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -12,9 +12,9 @@ use dfs_client::{
     Client, ClientError, ClientSettings, FileName, Identity, InodeId, Mirrors, Promotion,
     RoundLimits, RoundProgress, Snapshots, TargetOptions, World,
 };
-use dfs_core::id::History;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::FileTime;
+use dfs_core::types::id::History;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{ListEntry, TargetRole};
 use dfs_machine::mirror::{Connector, SupervisedMirror};
 use std::net::{IpAddr, SocketAddr};

@@ -11,7 +11,7 @@ use dfs_client::{
     ClientSettings, FileName, MirrorRunner, RoundLimits, RoundProgress, TargetOptions,
     UploadRequest,
 };
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::sync::atomic::Ordering;
 use std::time::Duration;

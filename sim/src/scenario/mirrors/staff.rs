@@ -10,7 +10,7 @@ use crate::workload::common_files::COLLEAGUE;
 use crate::world::random::Random;
 use dfs_client::{Client, FileName, MembershipChange, Rights};
 use dfs_core::model::IfNotEmpty;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     BucketChange, CreateBucket, ExchangeNames, ExtendedChange, FileOwner, Principal, Quota, Right,
     SnapshotAction, UserSettings,

@@ -5,11 +5,11 @@ use crate::check::verdict::{AnyError, Failure};
 use crate::world::random::Random;
 use bytes::Bytes;
 use dfs_client::{Client, ClientError, FileName, Replace, UploadRequest};
-use dfs_core::checksum::Digest;
-use dfs_core::id::{InodeId, Revision};
 use dfs_core::model::{IfExists, IfNotEmpty};
-use dfs_core::name::NameBytes;
-use dfs_core::time::FileTime;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{InodeId, Revision};
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     AttributeChange, ExchangeNames, ExtendedChange, FileAttributes, FileOwner, FileType,
     KEPT_ROOTS_DIRECTORY, ListEntry, ListInSnapshot, ListLevel, MoveName, OpenInSnapshot,

@@ -20,10 +20,10 @@ use crate::workload::checked_user::{
 use crate::workload::sleeper::Sleeper;
 use crate::workload::snapshots;
 use async_trait::async_trait;
-use dfs_core::id::History;
 use dfs_core::model::KeyHolder;
-use dfs_core::name::FileName;
 use dfs_core::settings::{SettingChange, SettingKey};
+use dfs_core::types::id::History;
+use dfs_core::types::name::FileName;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -9,7 +9,7 @@ use crate::check::verdict::Verdict;
 use crate::cluster::{NodeName, operator};
 use async_trait::async_trait;
 use dfs_client::ClientError;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::NodeMode;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -11,7 +11,7 @@ use crate::workload::common_files::ClientUser;
 use crate::workload::work_gate::WorkGate;
 use crate::world::random::Random;
 use dfs_core::limit::CHUNKS_PER_GROUP;
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use futures_util::future::try_join_all;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -15,8 +15,8 @@ use crate::workload::mount::hot::{
 };
 use crate::world::random::Random;
 use async_trait::async_trait;
-use dfs_core::id::{MountId, NodeId, Role};
 use dfs_core::settings::{SettingChange, SettingKey};
+use dfs_core::types::id::{MountId, NodeId, Role};
 use futures_util::future::try_join_all;
 use std::ops::RangeInclusive;
 use std::time::Duration;

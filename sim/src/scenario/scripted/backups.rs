@@ -3,8 +3,8 @@
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::Stop;
 use crate::scenario::stage::Nodes::{AllStorage, Leader, Metadata, Storage};
-use dfs_core::id::{NodeId, NodeName};
 use dfs_core::settings::SettingKey::BackupIntervalMs;
+use dfs_core::types::id::{NodeId, NodeName};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![

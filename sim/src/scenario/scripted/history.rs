@@ -4,8 +4,8 @@ use super::space::{SOON, minutes};
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, OlderDisk, Stop};
 use crate::scenario::stage::Nodes::{AllStorage, Metadata};
-use dfs_core::health::Problem;
 use dfs_core::wire::metadata::ClusterSummary;
+use dfs_core::wire::problem::Problem;
 use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

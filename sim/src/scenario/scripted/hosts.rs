@@ -4,13 +4,13 @@ use super::space::minutes;
 use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{EmptyDisk, PowerCut, SlowLink, StallingDisk, Unplug};
 use crate::scenario::stage::Nodes::{Host, Storage};
-use dfs_core::health::Severity;
-use dfs_core::repair::WaitReason;
+use dfs_core::model::WaitReason;
 use dfs_core::settings::SettingKey::{
     BackupIntervalMs, Erasure, ErasureAfterMs, HeartbeatIntervalMs, HostRepairDelayMs,
     RebalanceMibPerS, SuspectAfterMs, WriteDomainsMax,
 };
 use dfs_core::wire::metadata::{ClusterSummary, Health};
+use dfs_core::wire::problem::Severity;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![

@@ -1,4 +1,4 @@
-//! Scenarios about read leases. The rules' numbers are those in [`dfs_core::read_lease`].
+//! Scenarios about read leases. The rules' numbers are those in [`dfs_core::lease::read_lease`].
 //!
 //! The mount `Holder` runs on `User(1)`, and nothing else does. Every read is checked for staleness.
 
@@ -12,10 +12,10 @@ use crate::workload::mount::hot::{
 };
 use crate::workload::mount::{Access, Call, LockCall};
 use crate::world::network::Link;
-use dfs_core::id::MountId;
 use dfs_core::limit::{
     BUSY_LEASE_TIME, KERNEL_LOAN_PAUSE, LEASE_BAN_TIME, LEASE_RENEWAL_WAIT, READ_LEASE_TERM,
 };
+use dfs_core::types::id::MountId;
 use dfs_mount::Errno;
 use std::ops::Range;
 use std::time::Duration;

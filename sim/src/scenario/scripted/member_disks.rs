@@ -4,8 +4,8 @@ use super::member_copies::{has_problem, roles};
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{EmptyDisk, HungSync, RottenSnapshot, SlowSync};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower};
-use dfs_core::id::NodeName;
 use dfs_core::settings::SettingKey::BackupIntervalMs;
+use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::ClusterSummary;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {

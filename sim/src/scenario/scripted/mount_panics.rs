@@ -5,7 +5,7 @@ use crate::cluster::fault::FaultKind::Crash;
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage};
 use crate::workload::mount::Call::{Close, Idle, Open, ReadFile, Sync, Write, WriteFile};
 use crate::workload::mount::{Access, Descriptor, LockCall, Program};
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_mount::Errno;
 use dfs_transport::world::Intensity;
 

@@ -4,9 +4,10 @@ use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, CutOff, EmptyDisk, Isolate};
 use crate::cluster::task_panic::{Reaction, reaction_to, tasks_of};
 use crate::scenario::stage::Nodes::{self, AllStorage, Follower, Holder, Leader, Storage};
-use dfs_core::id::Role;
 use dfs_core::settings::SettingKey;
-use dfs_core::task::TaskName::{self, *};
+use dfs_core::types::id::Role;
+use dfs_core::types::task::TaskName;
+use dfs_core::types::task::TaskName::*;
 use dfs_transport::world::Intensity;
 
 /// The tasks that small uploads do not start. Separate scenarios below cover them.

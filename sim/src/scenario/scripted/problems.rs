@@ -7,12 +7,12 @@ use super::member_copies::roles;
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk, OlderDisk, PowerCut};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Host, Leader, Storage};
-use dfs_core::health::{Problem, ProblemKind};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::settings::SettingKey::{
     BackupIntervalMs, RebalanceMibPerS, Replication, WriteDomainsMax,
 };
 use dfs_core::wire::metadata::{ClusterSummary, Health};
+use dfs_core::wire::problem::{Problem, ProblemKind};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![

@@ -5,11 +5,10 @@ use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk};
 use crate::scenario::stage::BucketKind;
 use crate::scenario::stage::Nodes::{AllStorage, Storage};
-use dfs_core::health::Problem;
 use dfs_core::settings::SettingKey;
-use dfs_core::wire::metadata::ClusterSummary;
 use dfs_core::wire::metadata::NodeMode::{Active, Draining, Removed};
-use dfs_core::wire::metadata::{Health, ReferenceFate, ReferenceKind};
+use dfs_core::wire::metadata::{ClusterSummary, Health, ReferenceFate, ReferenceKind};
+use dfs_core::wire::problem::Problem;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![

@@ -3,8 +3,8 @@
 use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{BadSector, EmptyDisk, Rot};
 use crate::scenario::stage::Nodes::Holder;
-use dfs_core::id::{ChunkIndex, GroupIndex};
 use dfs_core::settings::SettingKey;
+use dfs_core::types::id::{ChunkIndex, GroupIndex};
 
 /// The block of a parity chunk that has the digests. It follows 1 MiB of parity.
 const DIGEST_BLOCK: u32 = 16;

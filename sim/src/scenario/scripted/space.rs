@@ -7,14 +7,14 @@ use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted};
 use crate::cluster::fault::FaultKind::{Crash, OlderDisk, PowerCut};
 use crate::scenario::stage::Nodes::{AllStorage, Holder, Leader, Metadata, Storage};
 use dfs_client::VerificationReport;
-use dfs_core::health::Problem;
 use dfs_core::limit::INVENTORY_PAGE_MAX;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::settings::SettingKey;
 use dfs_core::settings::SettingKey::{
     BackupIntervalMs, DeleteGraceMs, ScrubPeriodMs, UploadExpiryMs,
 };
 use dfs_core::wire::metadata::NodeMode;
+use dfs_core::wire::problem::Problem;
 use std::time::Duration;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {

@@ -7,9 +7,9 @@ use crate::cluster::fault::FaultKind::{
     BadSector, DamagedStores, FilledDisk, FullDisk, HungSync, OlderDisk, Rot, Stop,
 };
 use crate::scenario::stage::Nodes::{AllStorage, Storage};
-use dfs_core::health::Problem;
-use dfs_core::id::{ChunkIndex, NodeId};
+use dfs_core::types::id::{ChunkIndex, NodeId};
 use dfs_core::wire::metadata::{ClusterSummary, FreeingWait};
+use dfs_core::wire::problem::Problem;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![

@@ -4,7 +4,7 @@ use super::{Nodes, Stage, require};
 use crate::cluster::inspect::StoredBackup;
 use crate::cluster::operator;
 use crate::cluster::test_cluster::TestCluster;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_engine::raft::backup;
 use std::io::IoSlice;
 

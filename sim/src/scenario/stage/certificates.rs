@@ -2,7 +2,7 @@
 
 use super::{Nodes, Stage, eventually, require};
 use crate::cluster::test_cluster::TestCluster;
-use dfs_core::time::DAY_MS;
+use dfs_core::limit::DAY_MS;
 use dfs_transport::identity::public_key;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -1,4 +1,4 @@
-//! Steps that measure the [list of jobs](dfs_core::job), and that watch paced scans.
+//! Steps that measure the [list of jobs](dfs_core::types::job), and that watch paced scans.
 
 mod command;
 
@@ -7,10 +7,10 @@ use crate::check::verdict::AnyError;
 use crate::world::meter::{self, Work};
 use command::CommandRunner;
 use dfs_client::{FileName, Verification};
-use dfs_core::id::Role;
-use dfs_core::job::Cost;
-use dfs_core::scan::{ScanKind, ScanStatus};
-use dfs_core::task::TaskName;
+use dfs_core::model::{ScanKind, ScanStatus};
+use dfs_core::types::id::Role;
+use dfs_core::types::job::Cost;
+use dfs_core::types::task::TaskName;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -16,7 +16,7 @@ use dfs_client::{FileName, Principal, Right};
 use dfs_core::limit::{
     BURST_CHANGES, DELEGATED_DIRECTORIES_MAX, DELEGATION_RETURN_MAX, WRITE_BACK_RETURN_MAX,
 };
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{DelegationInfo, DelegationMode, ListDelegations};
 use dfs_mount::{Attributes, MountSettings};
 use std::fmt::Debug;

@@ -6,7 +6,7 @@ use crate::cluster::SETTLE_TIMEOUT;
 use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::test_cluster::TestCluster;
 use dfs_client::{FileTarget, InodeId};
-use dfs_core::id::{ChunkIndex, NodeName};
+use dfs_core::types::id::{ChunkIndex, NodeName};
 use dfs_core::wire::metadata::Quota;
 use dfs_nodes::RecoverySource;
 use std::time::Duration;

@@ -6,9 +6,9 @@ use crate::workload::mount::Program;
 use crate::workload::mount::hot::{
     ChangeKind, HotMachines, HotMount, HotTree, Misconduct, RawHolder, Reader, Subject, Writer,
 };
-use dfs_core::id::MountId;
 use dfs_core::limit::READ_LEASE_TERM;
 use dfs_core::settings::{SettingChange, SettingKey};
+use dfs_core::types::id::MountId;
 use dfs_core::wire::metadata::{BucketChange, Versioning};
 use futures_util::future::try_join_all;
 use std::ops::Range;

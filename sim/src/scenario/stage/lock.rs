@@ -8,7 +8,7 @@ use crate::workload::mount::{
 };
 use crate::workload::work_gate::WorkGate;
 use dfs_client::FileName;
-use dfs_core::id::{NodeName, SessionId};
+use dfs_core::types::id::{NodeName, SessionId};
 use dfs_core::wire::metadata::{ClaimOutcome, FindConflict, Lock, LockKind, LockMode, SetClaim};
 use dfs_mount::Errno;
 use std::time::Duration;

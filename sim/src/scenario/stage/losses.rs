@@ -4,11 +4,11 @@ use super::{Nodes, Stage, eventually, require};
 use crate::cluster::fault::FaultKind;
 use crate::cluster::inspect::RecordByte;
 use crate::cluster::test_cluster::TestCluster;
-use dfs_core::id::{ChunkIndex, GroupIndex, NodeName};
 use dfs_core::limit::BLOCK_BYTES;
-use dfs_core::name::FileName;
-use dfs_core::repair::{NodeVerdict, WaitReason};
-use dfs_core::wire::metadata::ExplainChunks;
+use dfs_core::model::WaitReason;
+use dfs_core::types::id::{ChunkIndex, GroupIndex, NodeName};
+use dfs_core::types::name::FileName;
+use dfs_core::wire::metadata::{ExplainChunks, NodeVerdict};
 
 impl Stage<'_> {
     /// Truncates a segment file on stopped storage nodes, or removes it if `length` is `None`.

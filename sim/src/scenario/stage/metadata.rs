@@ -3,9 +3,9 @@
 use super::{Nodes, STEPS_SUCCEED, Stage, eventually, require};
 use crate::check::verdict::{AnyError, Failure};
 use crate::world::disk::SimDisk;
-use dfs_core::id::NodeName;
 use dfs_core::meta::Command;
 use dfs_core::settings::SettingKey;
+use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::{ClusterSummary, Health, StorageNodeInfo};
 use dfs_engine::raft::inspect::{self, StoredLog};
 use std::collections::BTreeSet;

@@ -2,7 +2,7 @@
 
 use super::{Stage, eventually, require};
 use crate::workload::mount::Program;
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_mount::MountError;
 use dfs_transport::world::{Scope, TaskFailure};
 

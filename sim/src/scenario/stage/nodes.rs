@@ -3,7 +3,7 @@
 use super::{Stage, eventually, require};
 use crate::check::verdict::AnyError;
 use crate::cluster::Member;
-use dfs_core::id::{NodeId, NodeName, Role};
+use dfs_core::types::id::{NodeId, NodeName, Role};
 
 /// Selects nodes of a cluster, by id or by their state when a step begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,10 +6,10 @@ use crate::cluster::operator::RecoverFrom;
 use bytes::Bytes;
 use dfs_client::report::{DiskLabels, EventReport};
 use dfs_client::{ClientSettings, Deletion, FileName, Replace, UploadRequest};
-use dfs_core::id::NodeName;
-use dfs_core::meta::CopyChange;
+use dfs_core::model::CopyChange;
 use dfs_core::settings::{SettingChange, SettingKey};
-use dfs_core::time::WallTime;
+use dfs_core::types::id::NodeName;
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{NodeMode, ReceiptFilter};
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::{Stage, require};
 use bytes::Bytes;
 use dfs_client::{DownloadRequest, FileName, UploadRequest};
 use dfs_core::limit::CHUNK_BYTES_DEFAULT;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use futures_util::future::{join, try_join_all};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

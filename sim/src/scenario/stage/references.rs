@@ -11,8 +11,8 @@ use crate::workload::checked_user::CHUNK_BYTES;
 use crate::workload::content::Content;
 use bytes::Bytes;
 use dfs_client::{ChunkSize, FileInfo, FileName, StageRequest, Verification};
-use dfs_core::id::{BlobNumber, ChunkIndex, InodeId, NodeId, NodeName};
 use dfs_core::model::NameMatch;
+use dfs_core::types::id::{BlobNumber, ChunkIndex, InodeId, NodeId, NodeName};
 use dfs_core::wire::metadata::{
     BucketChange, ChangeObject, CommitTarget, CreateBucket, CreateMultipart, Multipart, NewObject,
     NewPart, ObjectChange, ObjectKey, ObjectVersion, OpenObject, ReferenceFate, ReferenceKind,

@@ -4,7 +4,7 @@ use super::copies::ChunkCopies;
 use super::metadata::SUMMARY_INTERVAL;
 use super::{Stage, eventually, require};
 use crate::check::verdict::AnyError;
-use dfs_core::id::{NodeId, Role};
+use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire::metadata::{FileInfo, Health};
 use std::collections::BTreeSet;
 use std::time::Duration;

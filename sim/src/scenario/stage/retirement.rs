@@ -4,7 +4,7 @@ use super::{Nodes, Stage, require};
 use crate::workload::held_upload::HeldUpload;
 use crate::workload::sleeper::Sleeper;
 use dfs_client::FileName;
-use dfs_core::time::ClusterTime;
+use dfs_core::types::time::ClusterTime;
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::Instant;

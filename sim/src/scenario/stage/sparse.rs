@@ -4,8 +4,8 @@ use super::{Stage, require};
 use bytes::Bytes;
 use dfs_client::{DownloadRequest, FileName, Source, SparseLayout, UploadRequest};
 use dfs_core::limit::COMMIT_HOLES_MAX;
-use dfs_core::range::FileSpan;
-use dfs_core::time::FileTime;
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::time::FileTime;
 use std::io;
 
 /// Number of data bytes in the file. A hole of one byte follows each.

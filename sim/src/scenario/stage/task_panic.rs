@@ -6,8 +6,8 @@ use crate::cluster::Member;
 use crate::cluster::fault::FaultKind;
 use crate::cluster::task_panic::{Reaction, reaction_to};
 use crate::cluster::test_cluster::TestCluster;
-use dfs_core::id::NodeName;
-use dfs_core::task::TaskName;
+use dfs_core::types::id::NodeName;
+use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::{ActorInfo, DescribeNode};
 
 impl Stage<'_> {

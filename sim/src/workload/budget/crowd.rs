@@ -9,7 +9,7 @@ use crate::workload::mount::{Access, Kernel};
 use crate::world::offload::WorkDelays;
 use dfs_client::{ClientSettings, FileName, ReaderSource, UploadRequest};
 use dfs_core::limit::{BURST_CHANGES, CHUNK_BYTES_MIN};
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{DelegationMode, LockMode, WhoLeads};
 use futures_util::future::{FutureExt, try_join_all};
 use std::time::Duration;

@@ -10,7 +10,7 @@ use crate::world::random::Seed;
 use bytes::Bytes;
 use dfs_client::{Client, FileName, UploadRequest};
 use dfs_core::model::EntryKind;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileType};
 use dfs_mount::Errno;
 use futures_util::stream::{self, StreamExt, TryStreamExt};

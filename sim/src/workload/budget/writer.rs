@@ -8,7 +8,7 @@ use super::{FULL_TREE_FILES, HOME, ensure, git, sqlite};
 use crate::check::verdict::Verdict;
 use crate::workload::mount::Access;
 use dfs_client::{Client, FileName};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::DelegationMode::{self, NewFiles, WriteBack};
 use dfs_mount::{AttributeRequest, NewTime};
 use futures_util::future::{FutureExt, LocalBoxFuture};

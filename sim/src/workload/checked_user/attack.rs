@@ -4,18 +4,18 @@ use super::CheckedUser;
 use crate::check::history::Outcome;
 use crate::check::verdict::{Failure, Verdict};
 use crate::world::random::Random;
-use dfs_core::checksum::Digest;
-use dfs_core::id::{
+use dfs_core::limit::CHUNK_BYTES_MAX;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::CopyProof;
+use dfs_core::placement::location::Domains;
+use dfs_core::placement::quorum::WriteQuorum;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{
     ChunkId, ChunkIndex, GroupIndex, NodeId, OperationId, RequestId, Role, UploadNonce,
 };
-use dfs_core::limit::CHUNK_BYTES_MAX;
-use dfs_core::location::Domains;
-use dfs_core::name::FileName;
-use dfs_core::quorum::WriteQuorum;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::FileTime;
-use dfs_core::token::CopyProof;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::FileTime;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
     HeldChunkList, HeldChunks, ReadAnswer, ReadChunk, WriteAnswer, WriteChunk,

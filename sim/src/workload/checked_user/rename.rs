@@ -5,8 +5,8 @@ use crate::check::history::{Operation, Outcome};
 use crate::check::oracle::AcknowledgedFile;
 use crate::check::verdict::{AnyError, Failure};
 use dfs_client::ClientError;
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::MovedName;
 use tokio::time::Instant;
 

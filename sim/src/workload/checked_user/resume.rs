@@ -3,8 +3,8 @@
 use super::{CheckedUser, OperationResult, UploadMode};
 use crate::check::verdict::AnyError;
 use dfs_client::{AlreadyStored, Progress};
-use dfs_core::id::ChunkIndex;
-use dfs_core::name::FileName;
+use dfs_core::types::id::ChunkIndex;
+use dfs_core::types::name::FileName;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Counts how many bytes a resumed upload sends and how many it reuses.

@@ -5,9 +5,9 @@ use crate::check::history::{Operation, Outcome};
 use crate::check::verdict::{AnyError, Failure};
 use crate::world::random::Random;
 use dfs_client::ClientError;
-use dfs_core::name::FileName;
 use dfs_core::settings::SettingKey::{self, DeadAfterMs, HeartbeatIntervalMs, SuspectAfterMs};
 use dfs_core::settings::{ClusterSettings, SettingChange};
+use dfs_core::types::name::FileName;
 
 /// Name of the guarantee that a change of several settings takes effect entirely or not at all.
 pub const SETTINGS_ARE_ATOMIC: &str = "settings-are-atomic";

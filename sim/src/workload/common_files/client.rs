@@ -4,9 +4,9 @@ use super::{CommonUser, Edit, FILE_COUNT, Turn};
 use crate::check::verdict::Verdict;
 use crate::cluster::User;
 use dfs_client::{DownloadRequest, Replace, UploadRequest};
-use dfs_core::range::ByteRange;
-use dfs_core::time::FileTime;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::range::ByteRange;
+use dfs_core::types::time::FileTime;
+use dfs_core::types::unit::ChunkSize;
 
 /// Reads, edits, copies and replaces files.
 pub struct ClientUser<'w> {

@@ -19,7 +19,7 @@ use crate::workload::common_files;
 use crate::world::random::Random;
 use dfs_client::{ClientError, FileName};
 use dfs_core::model::{DelegationMode, IfNotEmpty};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, Quota};
 use dfs_mount::MountSettings;
 use futures_util::future::try_join_all;

@@ -3,8 +3,8 @@
 //! The kernel caches everything for as long as the file system allows, which is the worst case for
 //! consistency.
 
-use dfs_core::range::FileSpan;
-use dfs_core::time::FileTime;
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::time::FileTime;
 use dfs_mount::{Attributes, Entry, InodeNumber, KernelCache};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

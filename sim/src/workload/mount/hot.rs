@@ -19,7 +19,7 @@ use crate::check::verdict::{AnyError, Verdict};
 use crate::cluster::Gateway;
 use crate::workload::checked_user::CheckedUser;
 use dfs_client::{Client, FileName, InodeId, Right};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{CreateBucket, Principal};
 use dfs_mount::{Errno, MountSettings};
 use std::cell::{Cell, RefCell};

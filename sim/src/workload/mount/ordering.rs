@@ -11,7 +11,7 @@ use super::call::{Access, Call, Descriptor, Reply};
 use super::kernel::{LockCall, Program};
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::world::random::Random;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_mount::{AttributeRequest, CACHE_TIME, Errno, NewTime};
 use model::{Change, LocalDisk, Permissions};
 use std::time::Duration;

@@ -8,8 +8,8 @@ use crate::workload::checked_user::{BYTES_ARE_CORRECT, CHUNK_BYTES};
 use crate::workload::content::Content;
 use crate::world::random::Random;
 use bytes::Bytes;
-use dfs_core::checksum::Digest;
-use dfs_core::name::FileName;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{Digests, Etag};
 use std::collections::{BTreeMap, BTreeSet};
 

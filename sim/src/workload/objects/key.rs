@@ -14,9 +14,9 @@ use crate::workload::mount::{Access, Call, Reply, mount};
 use crate::world::random::Random;
 use dfs_client::{Client, ClientError, DownloadRequest, Replace, StageRequest, UploadRequest};
 use dfs_core::model::Governance;
-use dfs_core::name::FileName;
-use dfs_core::time::FileTime;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::FileTime;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{
     BucketInfo, BucketRefusal, CommitTarget, DeleteObject, EtagPattern, KeySelection, NewObject,
     ObjectCondition, ObjectKey, ObjectVersion, OpenObject, OpenedObject, StoredObject,

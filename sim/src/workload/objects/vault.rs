@@ -14,7 +14,7 @@ use crate::workload::planned_commit::PlannedCommit;
 use crate::world::random::Random;
 use dfs_client::{BucketDirectory, Client, ClientError, FileInfo, FileName, FileTarget};
 use dfs_core::model::{Governance, IfExists, NameMatch};
-use dfs_core::time::WallTime;
+use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{
     BucketChange, ChangeObject, Commit, CommitTarget, Expect, LifecycleRule, Locking, MoveName,
     NewObject, ObjectChange, ObjectExpiry, ObjectLock, ObjectProperties, ObjectRetention,

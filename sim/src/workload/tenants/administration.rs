@@ -12,9 +12,9 @@ use super::{
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::scenario::random_run::WORKS_AFTER_FAULTS;
 use crate::world::random::Random;
-use dfs_core::id::InodeId;
-use dfs_core::name::FileName;
-use dfs_core::time::FileTime;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AddUser, ChangeGrant, EVERYONE, ExchangeNames, FilePath, FileTarget, MakeDirectory, OBSERVERS,

@@ -5,9 +5,9 @@ use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::workload::checked_user::CHUNK_BYTES;
 use crate::workload::content::Content;
 use dfs_client::UploadRequest;
-use dfs_core::name::FileName;
-use dfs_core::time::FileTime;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::FileTime;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{
     ChangeGrant, FileTarget, ListEntry, ListFiles, ListUploads, Principal, Quota, Right, Rights,
     SetQuota,

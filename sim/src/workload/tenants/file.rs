@@ -9,13 +9,12 @@ use crate::workload::checked_user::BYTES_ARE_CORRECT;
 use crate::workload::content::Content;
 use crate::world::random::Random;
 use dfs_client::{DownloadRequest, StageRequest};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::Right::{Read, Write};
-use dfs_core::wire::metadata::UploadedBytes;
 use dfs_core::wire::metadata::{
     Commit, CommitTarget, DeleteFile, Expect, FileAttributes, FileInfo, FilePath, FileTarget,
-    MakeLink, MoveName, Once, UploadTarget,
+    MakeLink, MoveName, Once, UploadTarget, UploadedBytes,
 };
 use std::fmt::Debug;
 use std::ops::RangeInclusive;

@@ -10,9 +10,9 @@ use super::tenant::Tenant;
 use crate::check::verdict::{Failure, Verdict};
 use crate::workload::tenants::file::Pick;
 use crate::world::random::Random;
-use dfs_core::id::{GroupIndex, InodeId};
-use dfs_core::name::NameBytes;
-use dfs_core::time::FileTime;
+use dfs_core::types::id::{GroupIndex, InodeId};
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::Right::{List, Manage, Read, Write};
 use dfs_core::wire::metadata::{
     AttributeChange, ChangeGrant, Commit, CommitMode, CommitTarget, EVERYONE, EndSession,

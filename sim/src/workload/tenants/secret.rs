@@ -3,7 +3,7 @@
 //! This detects a leaked name in any field, even in a refusal or a page token.
 
 use super::model::area_of_slot;
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt;

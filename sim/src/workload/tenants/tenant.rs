@@ -9,7 +9,7 @@ use super::{
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::{Rejection, User};
 use crate::world::random::Random;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{Once, Right, SNAPSHOTS_DIRECTORY};
 use dfs_core::wire::request::NAMESPACE;
 use dfs_core::wire::{Request, encode};

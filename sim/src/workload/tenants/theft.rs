@@ -7,10 +7,10 @@ use super::tenant::Tenant;
 use super::{OWNER, STOLEN_IDS_ARE_USELESS};
 use crate::check::verdict::Verdict;
 use crate::world::random::Random;
-use dfs_core::id::{ChunkId, GroupIndex, Role, UploadNonce};
-use dfs_core::name::NameBytes;
-use dfs_core::time::FileTime;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::id::{ChunkId, GroupIndex, Role, UploadNonce};
+use dfs_core::types::name::NameBytes;
+use dfs_core::types::time::FileTime;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::chunk::{ReadAnswer, ReadChunk};
 use dfs_core::wire::metadata::Right::{Manage, Read, Write};
 use dfs_core::wire::metadata::{

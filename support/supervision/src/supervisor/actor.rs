@@ -5,8 +5,8 @@
 
 use super::{Child, GaveUp, Intensity, STOP_WITHIN, Strategy, Tree, TreeStatus, reason};
 use crate::slot::ActorSlot;
-use dfs_core::task::TaskName;
-use dfs_core::time::whole_milliseconds;
+use dfs_core::types::task::TaskName;
+use dfs_core::types::time::whole_milliseconds;
 use dfs_transport::world::{OwnedTask, RestartBudget, Scope};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use super::named::Named;
 use super::task_actor::TaskActor;
 use crate::slot::ActorSlot;
-use dfs_core::backoff::Backoff;
-use dfs_core::task::TaskName;
+use dfs_core::limit::backoff::Backoff;
+use dfs_core::types::task::TaskName;
 use dfs_transport::world::{Entropy, Scope};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;

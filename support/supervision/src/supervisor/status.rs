@@ -1,6 +1,6 @@
 //! Shows which actors of a supervision tree are running, and how they failed.
 
-use dfs_core::time::whole_milliseconds;
+use dfs_core::types::time::whole_milliseconds;
 use dfs_core::wire::metadata::{ActorFailure, ActorInfo};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;

@@ -1,6 +1,6 @@
 //! The actor behind [`Child::task`](super::Child::task).
 
-use dfs_core::task::TaskName;
+use dfs_core::types::task::TaskName;
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::BoxFuture;
 use ractor::{Actor, ActorProcessingErr, ActorRef};

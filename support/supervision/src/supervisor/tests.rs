@@ -1,8 +1,8 @@
 //! Tests the supervisor with children that fail on request.
 
 use super::*;
-use dfs_core::backoff::Backoff;
-use dfs_core::task::TaskName;
+use dfs_core::limit::backoff::Backoff;
+use dfs_core::types::task::TaskName;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, EntropySource, OwnedTask, World};
 use ractor::ActorProcessingErr;

@@ -10,7 +10,7 @@ use super::permissions::{Account, Acl};
 use super::read_acl;
 use bytes::Bytes;
 use dfs_client::{Client, FileName, Principal, Replace, Rights, UploadRequest};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, AttributeChange, DEFAULT_ACL, ExtendedChange, FileAttributes, FileOwner,
 };

@@ -140,7 +140,8 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     // with the reading from the refusal.
     let awaited = |seen, inner| ServeSigned { seen: Some(seen), ..signed(inner) };
     let remove = ForwardRequest::new(
-        &fixture.once(RemoveBucket { bucket: dfs_core::id::InodeId::ROOT, keeps_files: false }),
+        &fixture
+            .once(RemoveBucket { bucket: dfs_core::types::id::InodeId::ROOT, keeps_files: false }),
     );
     let mut answers =
         vec![gateway.call(&metadata, &awaited(LeaderTime::default(), remove.clone())).await];

@@ -6,7 +6,7 @@ use crate::testbed::{ClusterProcess, MEMBERS, Testbed};
 use bytes::Bytes;
 use dfs_client::UploadRequest;
 use dfs_client::failure::Failure;
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use dfs_lab::bench::repeat;
 use dfs_transport::world::World;
 use std::time::Duration;

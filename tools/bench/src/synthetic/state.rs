@@ -6,10 +6,9 @@
 mod mirror;
 
 use crate::synthetic::{self, DIRECTORY_ENTRIES, FILE_BYTES, SyntheticCluster};
-use dfs_core::build::Build;
-use dfs_core::encoding::encode;
 use dfs_core::format::FormatLevel;
-use dfs_core::id::{BootId, ClusterId, Incarnation, InodeId, NodeId, OperationId, RequestId};
+use dfs_core::format::build::Build;
+use dfs_core::format::encoding::encode;
 use dfs_core::limit::RESERVED_IDS;
 use dfs_core::meta::inspect::PlacedNode;
 use dfs_core::meta::{
@@ -17,16 +16,19 @@ use dfs_core::meta::{
     MetadataError, NodeRecord, Pairs, RegisterNode, ReserveIds, SmallBlob, StateError, StateReader,
     apply,
 };
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::TokenSecret;
 use dfs_core::model::{
     ChunkReport, CommitTarget, Expect, FileAttributes, FilePath, MakeDirectory, RequestKey,
 };
-use dfs_core::name::FileName;
-use dfs_core::position::LeadershipId;
-use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::{ClusterTime, WallTime};
-use dfs_core::token::TokenSecret;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::id::{
+    BootId, ClusterId, Incarnation, InodeId, NodeId, OperationId, RequestId,
+};
+use dfs_core::types::name::FileName;
+use dfs_core::types::position::LeadershipId;
+use dfs_core::types::time::{ClusterTime, WallTime};
+use dfs_core::types::unit::ChunkSize;
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -8,10 +8,10 @@ mod disk;
 mod index;
 
 use crate::synthetic::{self, FILE_BYTES, SyntheticCluster};
-use dfs_core::checksum::ChunkSums;
 use dfs_core::format::FormatLevel;
-use dfs_core::id::{ClusterId, Epoch, NodeId};
-use dfs_core::token::StoreKey;
+use dfs_core::model::token::StoreKey;
+use dfs_core::types::checksum::ChunkSums;
+use dfs_core::types::id::{ClusterId, Epoch, NodeId};
 use dfs_engine::chunk_store::index::{ChunkIndex, Location, Totals};
 use dfs_engine::chunk_store::record::{
     Header, Layout, Owner, PAGE_BYTES, Position, RecordKey, State, Trailer,

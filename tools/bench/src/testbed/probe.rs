@@ -3,7 +3,7 @@
 use super::{ClusterProcess, MEMBERS, Testbed};
 use crate::failed;
 use dfs_client::failure::Failure;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use std::convert::Infallible;
 use std::fs;
 use std::io;

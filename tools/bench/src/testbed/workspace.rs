@@ -11,7 +11,7 @@ use crate::failed;
 use crate::synthetic::SyntheticCluster;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_engine::raft::seed::SNAPSHOT_PATH;
 use dfs_machine::certificate::create_private;
 use std::fs::{self, File};

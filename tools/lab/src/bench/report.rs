@@ -5,7 +5,7 @@ use super::json::{BenchReport, LatencyReport, WorkReport};
 use super::usage::{ByRole, Costs};
 use super::work::{Measurement, Task};
 use crate::table::{LayOut, Table};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use hdrhistogram::Histogram;
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use super::work::{SIZE_MAX, delete_all};
 use crate::launcher::{DEV_USER, Launcher};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{BucketDirectory, ClientSettings, World};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{BucketAcl, BucketName, CreateBucket};
 use dfs_machine::interrupt::Interrupt;
 use std::time::Duration;

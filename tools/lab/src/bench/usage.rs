@@ -2,7 +2,7 @@
 //! entries.
 
 use dfs_client::{Client, ClusterNodes, NodeReport};
-use dfs_core::id::{NodeId, NodeName, Role};
+use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::wire::metadata::{NodeWork, ProcessUsage};
 use schemars::JsonSchema;
 use serde::Serialize;

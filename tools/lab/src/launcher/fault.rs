@@ -4,7 +4,7 @@ use super::Launcher;
 use super::stop::not_running;
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_client::local_file;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_nodes::fault::NodeFault;
 use rustix::process::Signal;
 use std::fs::File;

@@ -4,9 +4,9 @@ use super::{Launcher, LocalNode};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::s3::{Credentials, Endpoint};
 use dfs_client::{Client, ClientError, ClientSettings, local_file};
-use dfs_core::id::Role;
 use dfs_core::limit::RETENTION_DAYS_MAX;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::ChangeUser;
 use std::io;
 

@@ -11,7 +11,7 @@
 //! ```
 
 use dfs_client::failure::Failure;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_machine::certificate::create_private;
 use dfs_machine::local;
 use std::io;

@@ -2,7 +2,7 @@
 
 use super::Shape;
 use dfs_client::failure::Failure;
-use dfs_core::id::{NodeName, Role};
+use dfs_core::types::id::{NodeName, Role};
 use std::collections::BTreeMap;
 
 /// Whether the cluster has run before.

@@ -3,7 +3,7 @@
 
 use super::{Launcher, Shape};
 use dfs_client::failure::{Failure, FailureKind, plain};
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -6,7 +6,7 @@
 use super::{Launcher, READY_TIMEOUT};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientSettings, ClusterNodes};
-use dfs_core::id::{NodeName, Role};
+use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::Health;
 use dfs_machine::local::log_file;
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 use super::Shape;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file;
-use dfs_core::id::{ClusterId, NodeName, Role};
+use dfs_core::types::id::{ClusterId, NodeName, Role};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;

@@ -1,9 +1,9 @@
 //! The shape of a local cluster: how many metadata nodes, storage nodes and gateways it has.
 
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::settings::write_quorum;
-use dfs_core::unit::count;
+use dfs_core::types::id::{NodeId, NodeName, Role};
+use dfs_core::types::unit::count;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 

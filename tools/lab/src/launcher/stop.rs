@@ -2,7 +2,7 @@
 
 use super::{DirectoryLock, LOCK_TIMEOUT, Launcher, Process};
 use dfs_client::failure::{Failure, FailureKind, plain};
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_machine::local;
 use rustix::process::Signal;
 use std::io;

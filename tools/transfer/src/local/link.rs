@@ -1,7 +1,7 @@
 //! Symbolic links. A link is stored as a file whose content is the link's target, as in Git.
 
 use dfs_client::local_file::{rename_durably, set_modified_at};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt;

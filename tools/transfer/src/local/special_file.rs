@@ -3,7 +3,7 @@
 
 use crate::local::attribute;
 use dfs_client::local_file::{rename_durably, set_modified_at};
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileMode, FileType};
 use rustix::fs::{CWD, FileType as LocalType, Mode, mknodat};
 use std::fs::Metadata;

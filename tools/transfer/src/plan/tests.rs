@@ -3,7 +3,7 @@ use crate::Direction;
 use crate::preservation::Fidelity;
 use dfs_client::FileInfo;
 use dfs_client::sample::file_info;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::FileAttributes;
 
 const KEEP: Rules = Rules {

@@ -4,7 +4,7 @@ use crate::frame::{FrameHeader, FrameKind, RequestHeader};
 use crate::hello::Hello;
 use crate::identity::{PeerIdentity, TrustDomain};
 use dfs_core::format::FormatLevel;
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use dfs_formats::Catalog;
 
 /// Compares the transport's encodings with the recorded ones.

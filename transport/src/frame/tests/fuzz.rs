@@ -3,8 +3,8 @@
 use crate::frame::{FrameHeader, FrameKind, RequestHeader, encode_frame, encode_request};
 use crate::hello::Hello;
 use crate::identity::{PeerIdentity, TrustDomain};
-use dfs_core::id::{ClusterId, ClusterIdentity, History, Role};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{ClusterId, ClusterIdentity, History, Role};
 use dfs_core::wire;
 
 /// Returns the bytes of a stream with a request and a frame of each kind.

@@ -3,7 +3,7 @@ use crate::endpoint::{Endpoint, EndpointSettings};
 use crate::exchange::{CallError, Exchange, TransferLimits};
 use crate::fixture::{Echo, Fixture, loopback, serve, storage};
 use crate::world::{Network, World};
-use dfs_core::id::Role;
+use dfs_core::types::id::Role;
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
 

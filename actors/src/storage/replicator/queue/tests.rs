@@ -1,5 +1,5 @@
 use super::*;
-use dfs_core::id::{BlobId, BlobNumber, ChunkIndex, Incarnation};
+use dfs_core::types::id::{BlobId, BlobNumber, ChunkIndex, Incarnation};
 use dfs_core::wire::membership::CopyReason;
 
 const PAUSE: Duration = Duration::from_secs(10);

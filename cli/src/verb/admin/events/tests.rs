@@ -1,13 +1,12 @@
 use super::*;
 use crate::view::json::tests::value;
 use dfs_client::sample::{address, storage_node};
-use dfs_core::host::HostDisk;
-use dfs_core::id::{History, NodeId};
-use dfs_core::liveness::{HealthCause, HealthChange};
-use dfs_core::location::Location;
-use dfs_core::model::DiskDescription;
-use dfs_core::repair::{BalanceState, BalanceSummary, WaitReason};
-use dfs_core::time::{ClusterTime, WallTime};
+use dfs_core::model::{
+    BalanceState, BalanceSummary, DiskDescription, HealthCause, HealthChange, HostDisk, WaitReason,
+};
+use dfs_core::placement::location::Location;
+use dfs_core::types::id::{History, NodeId};
+use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
 
 fn event(decision: Decision) -> Event {

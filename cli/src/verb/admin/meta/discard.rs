@@ -7,7 +7,7 @@ use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 
 const EXAMPLES: &str = "\
 Example:

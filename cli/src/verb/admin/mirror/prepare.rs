@@ -8,7 +8,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{PreparationReport, mirror_name};
 use dfs_client::{Client, ErrorKind, FileName, Preparation, World};
-use dfs_core::mirror::preparation::{MissingItems, PreparationOptions};
+use dfs_core::transfer::mirror::preparation::{MissingItems, PreparationOptions};
 use dfs_core::wire::metadata::{MirrorStatus, SetupItem};
 
 const HELP: &str = "\

@@ -4,12 +4,12 @@ use crate::view::json::tests::value;
 use clap::Parser;
 use dfs_client::diagnosis::Verdict;
 use dfs_client::sample::summary;
-use dfs_core::health::Problem;
-use dfs_core::id::{NodeId, NodeName};
-use dfs_core::refusal::Refusal;
-use dfs_core::repair::{RepairSummary, WaitReason};
-use dfs_core::time::WallTime;
-use dfs_core::wire::metadata::{LackingChunks, MemberFault};
+use dfs_core::model::WaitReason;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{NodeId, NodeName};
+use dfs_core::types::time::WallTime;
+use dfs_core::wire::metadata::{LackingChunks, MemberFault, RepairSummary};
+use dfs_core::wire::problem::Problem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -183,16 +183,22 @@ fn every_command_to_copy_is_valid() {
         Problem::MetadataDisksLow(vec![NodeId(1)]),
         Problem::QuotasNearlyFull(1),
         Problem::SnapshotsLate(1),
-        Problem::CodingHeldBack(dfs_core::erasure::CodingObstacle::Space),
+        Problem::CodingHeldBack(dfs_core::placement::erasure::CodingObstacle::Space),
         Problem::ParityDisputed(vec![node]),
-        Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Unconfirmed),
-        Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Differs),
-        Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Late),
-        Problem::GatewayOverloaded("1".to_owned(), dfs_core::health::GatewayLimit::Memory),
+        Problem::MirrorFaulty(
+            dfs_client::InodeId(2),
+            dfs_core::wire::problem::MirrorFault::Unconfirmed,
+        ),
+        Problem::MirrorFaulty(
+            dfs_client::InodeId(2),
+            dfs_core::wire::problem::MirrorFault::Differs,
+        ),
+        Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::wire::problem::MirrorFault::Late),
+        Problem::GatewayOverloaded("1".to_owned(), dfs_core::wire::problem::GatewayLimit::Memory),
         Problem::WastefulFiles(1, Vec::new()),
         Problem::NoSpaceForRepair(
-            dfs_core::location::DomainKind::Host,
-            dfs_core::unit::ByteCount(1),
+            dfs_core::placement::location::DomainKind::Host,
+            dfs_core::types::unit::ByteCount(1),
         ),
         Problem::StorageNodesSlow(vec![node]),
         Problem::UpgradeNotFinalized(Default::default()),

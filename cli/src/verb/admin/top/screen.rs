@@ -3,8 +3,8 @@
 use crate::view::table::Table;
 use crate::view::terminal::TerminalSize;
 use console::truncate_str;
-use dfs_core::id::NodeName;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::id::NodeName;
+use dfs_core::types::unit::ByteCount;
 use std::cmp::Reverse;
 
 const KEYS: &str = "q quit  p pause  j/k scroll  sort: n node, c CPU, m memory, i in, o out, r req";
@@ -156,7 +156,7 @@ impl Screen {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::NodeId;
+    use dfs_core::types::id::NodeId;
 
     /// Returns a reading with one storage node for each CPU value.
     fn reading(cpu_ms: &[u64]) -> Reading {

@@ -2,7 +2,7 @@
 
 use crate::view::table::Table;
 use dfs_client::report::ReferenceUsageReport;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 
 /// Builds a table of stored bytes, with a row for each kind of reference, such as files or the
 /// trash.

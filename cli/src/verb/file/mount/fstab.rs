@@ -59,7 +59,6 @@ fn reason_to_ignore(name: &str) -> Option<&'static str> {
             Some("reads never change access times")
         }
         "lazytime" => Some("times are stored with each change"),
-        "local_excl" => Some("exclusive creates are now fast and apply across all machines"),
         "hard" => Some("calls fail when the cluster does not respond within timeout=TIME"),
         _ => None,
     }

@@ -6,7 +6,7 @@ use crate::command::connect::ClusterChoice;
 use crate::view::output::{Format, failure_text, note};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::cluster_name::ClusterName;
-use dfs_core::id::NodeName;
+use dfs_core::types::id::NodeName;
 use dfs_lab::launcher::{Launcher, ReadyCluster, RequestedShape};
 use dfs_machine::interrupt::Interrupt;
 use std::time::Duration;

@@ -12,9 +12,9 @@ use crate::files::source::sparse::SparseLayout;
 use crate::files::transfer::download::FileRevision;
 use crate::files::transfer::upload::StageRequest;
 use crate::files::tree::Tree;
-use dfs_core::id::InodeId;
 use dfs_core::limit::HOLES_MAX;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{
     AttributeChange, Commit, CommitTarget, Expect, FileInfo, FilePath, UploadTarget,
 };

@@ -1,7 +1,7 @@
 //! Merges a file's extents by uploading their bytes again and committing the upload in their place.
 //!
 //! A merge works in steps, and each step starts from the file's current revision. A merge needs no
-//! lock, and can stop after any step. [`dfs_core::merge`] decides which bytes a step uploads.
+//! lock, and can stop after any step. [`dfs_core::transfer::merge`] decides which bytes a step uploads.
 
 use super::{FileChange, FileWriter, Merging};
 use crate::files::commit::StagedUpload;
@@ -11,10 +11,10 @@ use crate::files::source::ReaderSource;
 use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision, list_page};
 use crate::files::transfer::upload::{self, StageRequest};
 use crate::files::tree::Tree;
-use dfs_core::id::InodeId;
 use dfs_core::limit::{MERGE_PAUSE_FACTOR, MERGE_PAUSE_MAX_MS, RANGE_EXTENTS_CROWDED};
-use dfs_core::merge::{BlobUsage, MergeStep, is_wasteful, plan_join};
-use dfs_core::range::FileSpan;
+use dfs_core::transfer::merge::{BlobUsage, MergeStep, is_wasteful, plan_join};
+use dfs_core::types::id::InodeId;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
     Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, ExtentList, FileInfo,
     FileTarget, GroupPage, UploadTarget,

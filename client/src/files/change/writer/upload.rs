@@ -7,9 +7,9 @@ use crate::files::source::Source;
 use crate::files::source::sparse::SparseLayout;
 use crate::files::transfer::upload::Stager;
 use crate::files::tree::Tree;
-use dfs_core::range::FileSpan;
-use dfs_core::refusal::Refusal;
-use dfs_core::time::FileTime;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes,
     FileInfo, FilePath, FileTarget, NewInode, NewObject,

@@ -1,7 +1,7 @@
 //! Replaces a snapshot's name in the paths of requests and replies.
 
-use dfs_core::id::{CommitNumber, InodeId};
-use dfs_core::name::{FileName, InvalidName, NameBytes};
+use dfs_core::types::id::{CommitNumber, InodeId};
+use dfs_core::types::name::{FileName, InvalidName, NameBytes};
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     DirectoryInfo, EntryPage, FileInfo, FileTarget, FindEntry, FoundEntry, ListEntry, ListFiles,

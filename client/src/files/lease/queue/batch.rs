@@ -3,10 +3,10 @@
 use super::ChangeQueue;
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::lease_state::queue::QueueState;
-use dfs_core::delegation::{ChangeNumber, StepTicket, SubqueueBatch, SubqueueId};
-use dfs_core::id::InodeId;
-use dfs_core::read_lease::{LeaseCache, OwnChange};
-use dfs_core::time::ClusterTime;
+use dfs_core::lease::delegation::{ChangeNumber, StepTicket, SubqueueBatch, SubqueueId};
+use dfs_core::lease::read_lease::{LeaseCache, OwnChange};
+use dfs_core::types::id::InodeId;
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::metadata::{
     BatchResult, BatchedChange, CachedItem, Change, ChangeBatch, FileTarget, LeaseFacts,
     RequestKey, ServeHolder, UploadedBytes,

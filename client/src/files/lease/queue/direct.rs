@@ -13,11 +13,11 @@ use crate::files::lease::LeaseHolder;
 use crate::files::lease_state::queue::{QueueItem, QueueState, entry_bytes};
 use crate::files::lease_state::{ChangeDescription, TreeChange};
 use crate::files::tree::Tree;
-use dfs_core::delegation::{BATCH_BYTES_MAX, ChangeScope, DirectId, SubqueueId};
-use dfs_core::id::InodeId;
+use dfs_core::lease::delegation::{BATCH_BYTES_MAX, ChangeScope, DirectId, SubqueueId};
+use dfs_core::lease::read_lease::LeaseCache;
 use dfs_core::limit::REQUESTED_DIRECTORIES_MAX;
-use dfs_core::read_lease::LeaseCache;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     BatchedChange, CachedItem, Change, ChangeResult, DelegationFence, FileTarget, ListEntry, Once,

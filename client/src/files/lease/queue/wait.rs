@@ -3,8 +3,8 @@
 use super::ChangeQueue;
 use crate::files::error::ClientError;
 use crate::files::lease_state::queue::{LossReport, QueueItem, QueueState};
-use dfs_core::delegation::SubqueueBarrier;
-use dfs_core::refusal::Refusal;
+use dfs_core::lease::delegation::SubqueueBarrier;
+use dfs_core::model::refusal::Refusal;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::files::commit::ContentCache;
 use crate::files::lease_state::queue::QueueState;
 use crate::files::transfer::upload::{self, StageRequest};
 use bytes::Bytes;
-use dfs_core::delegation::UploadTicket;
+use dfs_core::lease::delegation::UploadTicket;
 use dfs_core::wire::metadata::{Change, CommitTarget, UploadTarget};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::convert::Infallible;

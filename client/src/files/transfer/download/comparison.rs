@@ -3,7 +3,7 @@
 //! If the client's own link is slow, all reads are late, and each one slows down the others. So
 //! when reads have run side by side for a while, only the one that will finish first continues.
 
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -4,10 +4,10 @@ use super::replicas::{ReadableNode, Replica, order_replicas};
 use crate::files::connection::ClientContext;
 use crate::files::connection::peer_health::PeerRank;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::checksum::Digest;
-use dfs_core::erasure::{DATA_SHARDS, Stripe};
-use dfs_core::id::{BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId};
 use dfs_core::limit::READ_TOKEN_MS;
+use dfs_core::placement::erasure::{DATA_SHARDS, Stripe};
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId};
 use dfs_core::wire::metadata::{FileTarget, GroupLocations, GroupPage, LocateGroups};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -250,10 +250,10 @@ impl Locations {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::BlobId;
-    use dfs_core::mask::ChunkMask;
-    use dfs_core::time::ClusterTime;
-    use dfs_core::token::Token;
+    use dfs_core::model::token::Token;
+    use dfs_core::types::id::BlobId;
+    use dfs_core::types::mask::ChunkMask;
+    use dfs_core::types::time::ClusterTime;
     use dfs_core::wire::NodeAddress;
     use dfs_core::wire::metadata::{ChunkLocation, GroupHolder};
 

@@ -10,8 +10,8 @@
 
 use super::replicas::Replica;
 use crate::files::connection::hedging::ReadPatience;
-use dfs_core::id::NodeId;
 use dfs_core::limit::READ_STILL_MIN_MS;
+use dfs_core::types::id::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;

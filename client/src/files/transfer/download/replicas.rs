@@ -1,8 +1,8 @@
 //! The replicas of a chunk, and a pure function that chooses the order in which they are tried.
 
 use crate::files::connection::peer_health::PeerRank;
-use dfs_core::id::{BlobNumber, ChunkIndex, NodeId};
-use dfs_core::token::Token;
+use dfs_core::model::token::Token;
+use dfs_core::types::id::{BlobNumber, ChunkIndex, NodeId};
 use dfs_core::wire::metadata::GroupHolder;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -60,7 +60,7 @@ pub(super) struct ReadableNode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::mask::ChunkMask;
+    use dfs_core::types::mask::ChunkMask;
 
     /// Returns a node that holds the chunks whose bits are set in `held`.
     fn holder(node: u64, held: u16) -> GroupHolder {

@@ -4,9 +4,9 @@ use super::segment::{SpanKind, find, segments};
 use crate::files::commit::StagedUpload;
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::id::Revision;
 use dfs_core::limit::{EXTENTS_PAGE_MAX, REVISION_EXTENTS_MAX};
-use dfs_core::range::FileSpan;
+use dfs_core::types::id::Revision;
+use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
     EditedRange, Extent, ExtentList, FileInfo, FileTarget, ListExtents,
 };
@@ -293,8 +293,8 @@ pub(crate) async fn list_all(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::BlobNumber;
-    use dfs_core::unit::ChunkSize;
+    use dfs_core::types::id::BlobNumber;
+    use dfs_core::types::unit::ChunkSize;
 
     #[test]
     fn a_write_splits_and_replaces_the_extents_that_it_covers() {

@@ -1,10 +1,10 @@
 //! Splits ranges of a file into segments: ranges of blobs, and holes.
 
 use crate::files::error::ClientError;
-use dfs_core::id::{BlobNumber, ChunkIndex};
 use dfs_core::limit::{CHUNKS_PER_GROUP, LOCATE_PAGE_MAX};
-use dfs_core::range::FileSpan;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::id::{BlobNumber, ChunkIndex};
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::Extent;
 use std::ops::Range;
 

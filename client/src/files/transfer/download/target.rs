@@ -1,10 +1,10 @@
 //! What one read asks a storage node for, and what its failure means.
 
 use crate::files::error::TransferFailure;
-use dfs_core::erasure::Stripe;
-use dfs_core::id::{BlobNumber, ChunkIndex, InodeId, NodeId};
-use dfs_core::range::ChunkSpan;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::erasure::Stripe;
+use dfs_core::types::id::{BlobNumber, ChunkIndex, InodeId, NodeId};
+use dfs_core::types::range::ChunkSpan;
 use dfs_transport::exchange::CallError;
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -5,7 +5,7 @@
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::limit::OVERLOAD_BACKOFF;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::UploadTarget;
 use tokio::time::sleep;

@@ -6,7 +6,7 @@ use super::resume_state::{self, InterruptedUpload, ResumeState};
 use crate::files::connection::ClientContext;
 use crate::files::error::ClientError;
 use crate::files::source::Source;
-use dfs_core::id::{ChunkIndex, Epoch, GroupIndex};
+use dfs_core::types::id::{ChunkIndex, Epoch, GroupIndex};
 use dfs_core::wire::metadata::UploadGroup;
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Decides how an upload reacts to a failed write: a pure function.
 
 use crate::files::error::TransferFailure;
-use dfs_core::id::NodeId;
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::NodeId;
 use dfs_transport::exchange::CallError;
 
 /// How an upload reacts when the write of a chunk has failed.

@@ -1,7 +1,7 @@
 //! Collects durable chunks until they are reported to the metadata leader.
 
-use dfs_core::id::{Epoch, GroupIndex};
 use dfs_core::limit::REPORT_GROUPS_MAX;
+use dfs_core::types::id::{Epoch, GroupIndex};
 use dfs_core::wire::metadata::{ChunkReport, GroupReport};
 use std::collections::BTreeMap;
 
@@ -36,8 +36,8 @@ impl PendingReports {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::checksum::Digest;
-    use dfs_core::id::{ChunkIndex, NodeId};
+    use dfs_core::types::checksum::Digest;
+    use dfs_core::types::id::{ChunkIndex, NodeId};
 
     fn report(index: u32) -> ChunkReport {
         ChunkReport {

@@ -3,9 +3,9 @@
 use crate::files::commit::{ContentCache, Preserve, Replace};
 use crate::files::transfer::memory::TransferMemory;
 use crate::files::transfer::progress::Progress;
-use dfs_core::name::FileName;
-use dfs_core::time::FileTime;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::FileTime;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{FileAttributes, UploadTarget};
 
 /// The name of the new file, and the options of its upload.

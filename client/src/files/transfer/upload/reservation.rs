@@ -6,7 +6,7 @@
 use super::StageRequest;
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use dfs_core::id::{InodeId, UploadNonce};
+use dfs_core::types::id::{InodeId, UploadNonce};
 use dfs_core::wire::metadata::{AbortUpload, BucketName, CreateBlob, FindEntry, UploadTarget};
 use std::time::Duration;
 

@@ -10,12 +10,12 @@
 
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
-use dfs_core::checksum::Digest;
-use dfs_core::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, Role, UploadNonce};
 use dfs_core::limit::{LOCATE_PAGE_MAX, REPORT_GROUPS_MAX};
-use dfs_core::mask::ChunkMask;
-use dfs_core::resume;
-use dfs_core::unit::ChunkSize;
+use dfs_core::transfer::resume;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, Role, UploadNonce};
+use dfs_core::types::mask::ChunkMask;
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{HeldChunkList, HeldChunks};
 use dfs_core::wire::metadata::{

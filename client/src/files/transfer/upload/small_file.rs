@@ -11,7 +11,7 @@ use crate::files::connection::ClientContext;
 use crate::files::connection::flow::Admission;
 use crate::files::error::ClientError;
 use dfs_core::limit::{SMALL_FILE_BYTES_MAX, SMALL_FILE_MS};
-use dfs_core::refusal::Refusal;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::chunk::{ChunkWritten, WriteChunk};
 use dfs_core::wire::metadata::{ChunkReport, GroupPlacement, PrepareBlob, SmallUpload};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The names that events use for storage nodes.
 
-use dfs_core::host::HostDisk;
-use dfs_core::id::NodeId;
+use dfs_core::model::HostDisk;
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::{Decision, Event, StartKind, StorageNodeInfo};
 use std::collections::BTreeMap;
 

@@ -3,7 +3,6 @@
 //! It scans the tables of grants, quotas, buckets and users, so its cost does not depend on the
 //! number of files.
 
-use crate::id::{CommitNumber, InodeId, Role};
 use crate::limit::{
     LIST_PAGE_BYTES_MAX, LIST_PAGE_MAX, SETUP_ENTRY_OVERHEAD_BYTES, SETUP_PAGE_BYTES_MAX,
 };
@@ -21,7 +20,8 @@ use crate::model::{
     BucketChange, BucketInfo, BucketPolicy, OBSERVERS, PolicyGrant, Principal, Revoked, Rights,
     SNAPSHOTTERS, SetupEntry, SetupItem, Versioning,
 };
-use crate::name::FileName;
+use crate::types::id::{CommitNumber, InodeId, Role};
+use crate::types::name::FileName;
 use crate::wire::metadata::{OutsideRight, SetupCursor, SetupPage, UserInfo};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,12 +3,12 @@
 use super::group::CountedGroup;
 use super::update::{Sign, listing, spread_goal};
 use super::{CensusView, survey};
-use crate::id::{GroupIndex, NodeId};
 use crate::meta::cluster::query;
 use crate::meta::record::{CensusRecord, NodeCopies, StoreCensus};
 use crate::meta::state::{BLOBS, GROUPS, STORE_CENSUS, WEAK_GROUPS};
 use crate::meta::table::{StateError, StateReader};
-use crate::survival::ChunkClass;
+use crate::placement::survival::ChunkClass;
+use crate::types::id::{GroupIndex, NodeId};
 use std::collections::BTreeMap;
 
 /// Describes how the census differs from the groups. Returns `None` if it is right.

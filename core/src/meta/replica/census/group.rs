@@ -1,13 +1,12 @@
 //! Reads a data group together with its parity, and classifies its chunks.
 
-use crate::erasure::Holder;
-use crate::id::ChunkIndex;
-use crate::location::Domains;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, NodeCopies};
 use crate::meta::state::GROUPS;
 use crate::meta::table::{StateError, StateReader};
-use crate::repair::GroupId;
-use crate::survival::ChunkClass;
+use crate::placement::erasure::Holder;
+use crate::placement::location::Domains;
+use crate::placement::survival::ChunkClass;
+use crate::types::id::{ChunkIndex, GroupId};
 
 /// All that the classes of a group's chunks depend on, apart from the failure domains.
 pub struct CountedGroup {

@@ -3,9 +3,7 @@
 use super::group::CountedGroup;
 use super::survey;
 use super::update::{Sign, listing, spread_goal};
-use crate::id::NodeId;
 use crate::limit::{CENSUS_PAGE_GROUPS, REPAIR_PAGE_MAX};
-use crate::location::Domains;
 use crate::meta::blob::group_index::{FIRST, LAST, groups_in_store};
 use crate::meta::cluster::query;
 use crate::meta::inode::need::BlobNeeds;
@@ -13,8 +11,10 @@ use crate::meta::record::{CensusRecord, NodeCopies, StoreCensus};
 use crate::meta::state::{BLOBS, CENSUS, GROUPS, STORE_CENSUS, WEAK_GROUPS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::NodeMode;
-use crate::repair::{FileStatus, GroupId};
-use crate::survival::{CensusReport, ChunkClass, SpreadPage, Weakness};
+use crate::placement::location::Domains;
+use crate::placement::survival::{CensusReport, ChunkClass, SpreadPage, Weakness};
+use crate::repair::FileStatus;
+use crate::types::id::{GroupId, NodeId};
 use crate::wire::metadata::CodingSurvey;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,10 @@
 //! The census's sums of what erasure coding saves.
 
-use crate::id::{BlobNumber, GroupIndex};
 use crate::meta::record::{BlobRecord, CodingSum};
 use crate::meta::replica::coding::survey_groups;
 use crate::meta::state::{GROUPS, RECLAIMABLE};
 use crate::meta::table::{StateError, StateReader};
+use crate::types::id::{BlobNumber, GroupIndex};
 use crate::wire::metadata::CodingSurvey;
 use std::collections::BTreeMap;
 

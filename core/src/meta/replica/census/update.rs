@@ -2,16 +2,15 @@
 
 use super::group::{CountedGroup, counted_replication};
 use super::{CensusChanges, survey};
-use crate::id::{BlobNumber, GroupIndex, NodeId};
 use crate::limit::CENSUS_PAGE_GROUPS;
-use crate::location::Domains;
 use crate::meta::blob::group_index::FIRST;
 use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, CensusRecord, NodeCopies, StoreCensus};
 use crate::meta::state::{BLOBS, CENSUS, GROUPS, STORE_CENSUS, WEAK_GROUPS};
 use crate::meta::table::{Changes, Key, StateError, StateOverlay, StateReader};
-use crate::repair::GroupId;
-use crate::survival::{ChunkClass, SpreadGoal, Weakness};
+use crate::placement::location::Domains;
+use crate::placement::survival::{ChunkClass, SpreadGoal, Weakness};
+use crate::types::id::{BlobNumber, GroupId, GroupIndex, NodeId};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,11 +4,11 @@
 
 use super::super::quota::{assert_over_quota, bytes};
 use super::*;
-use crate::id::SessionId;
 use crate::limit::{
     CLAIMS_CHECKED_AT_ONCE, DEPTH_MAX, FILE_LOCKS_MAX, LARGE_RESULT_BYTES_ALLOWED, PURGE_DELAY_MS,
     REQUESTS_KEPT_BYTES_MAX, USER_LOCKS_MAX, WAY_READS_PER_AUTHOR_MAX, YOUNG_RESULT_MS,
 };
+use crate::types::id::SessionId;
 use LockMode::{Exclusive, Shared};
 use inspect::Resource;
 

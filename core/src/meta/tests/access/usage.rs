@@ -2,7 +2,7 @@
 
 use super::super::quota::{assert_over_quota, bytes};
 use super::*;
-use crate::name::NameBytes;
+use crate::types::name::NameBytes;
 
 #[test]
 fn usage_and_quotas_are_shown_only_to_those_who_may_list() {

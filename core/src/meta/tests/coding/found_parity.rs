@@ -1,8 +1,8 @@
 //! Tests recoveries from a backup that does not know the parity on the disks.
 
 use super::*;
-use crate::id::Epoch;
 use crate::meta::tests::recovery::recover;
+use crate::types::id::Epoch;
 
 impl Leader {
     /// Codes the file, and then recovers the earlier metadata. Returns the shards on the disks.
@@ -202,7 +202,8 @@ fn needed_parity_stays_if_the_lost_history_was_ahead_in_time() {
     leader.report_found(&parity);
 
     // Date the parity after the recovery.
-    parity.epoch = crate::erasure::parity_epoch(counters(&leader.machine.state).unwrap().time);
+    parity.epoch =
+        crate::placement::erasure::parity_epoch(counters(&leader.machine.state).unwrap().time);
     parity.epoch.0 += 1;
     leader.discard_unknown();
 

@@ -1,7 +1,7 @@
 //! Which blobs the converter reads, and when.
 
 use super::*;
-use crate::time::WallTime;
+use crate::types::time::WallTime;
 
 impl Leader {
     /// Replaces the converter with one that knows only the stored position.

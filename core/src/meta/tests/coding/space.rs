@@ -1,8 +1,8 @@
 //! Erasure coding on disks that are full or nearly full.
 
 use super::*;
-use crate::disk_errors::DiskErrors;
 use crate::repair::NodeFacts;
+use crate::repair::disk_errors::DiskErrors;
 
 /// Makes a disk full, with working space for this many chunks.
 fn set_full(facts: &mut NodeFacts, working_chunks: u32) {

@@ -1,8 +1,8 @@
 //! Tests the expiry of keys, and the warnings about it.
 
 use super::*;
-use crate::health::{Problem, ProblemKind};
-use crate::time::DAY_MS;
+use crate::limit::DAY_MS;
+use crate::wire::problem::{Problem, ProblemKind};
 
 fn day(number: u64) -> WallTime {
     WallTime(START.0 + number * DAY_MS)

@@ -1,11 +1,11 @@
 //! Tests when a round keeps, renames or deletes the previous checkpoint.
 
 use super::*;
-use crate::id::CommitNumber;
 use crate::limit::{
     CHECKPOINT_IDLE_MS, CHECKPOINT_READ_INTERVAL_MS, REPLACED_CHECKPOINT_KEPT_MS_MAX,
     REPLACED_CHECKPOINTS_MAX,
 };
+use crate::types::id::CommitNumber;
 
 fn latest(machine: &Machine) -> CommitNumber {
     machine.target().checkpoint.unwrap().number

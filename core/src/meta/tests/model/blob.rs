@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limit::{RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX};
-use crate::mask::ChunkMask;
+use crate::types::mask::ChunkMask;
 use crate::wire::membership::{CopyOrder, LateReport, OrderOutcome, Receipt};
 
 /// A blob that is open or stored.

@@ -2,8 +2,8 @@
 
 use super::content::Origin;
 use super::*;
-use crate::id::CommitNumber;
 use crate::limit::DISPLACED_KEPT_MS;
+use crate::types::id::CommitNumber;
 use std::iter::once;
 use std::ops::Range;
 

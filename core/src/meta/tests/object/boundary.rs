@@ -42,9 +42,10 @@ fn the_settings_of_a_bucket_have_limits() {
     let mut bucket = Bucket::versioned();
     let group = |number: usize| Principal::Group(format!("g{number}"));
     let tagged = |bytes| [("a".to_owned(), "a".repeat(bytes))].into();
-    let overhead =
-        crate::encoding::size(&BucketSettings { tags: tagged(100_000), ..Default::default() })
-            - 100_000;
+    let overhead = crate::format::encoding::size(&BucketSettings {
+        tags: tagged(100_000),
+        ..Default::default()
+    }) - 100_000;
 
     // Each setting is accepted exactly at its limit, and refused one step beyond it.
     for excess in [0, 1] {

@@ -2,10 +2,10 @@
 
 use super::access::user;
 use super::*;
-use crate::id::History;
 use crate::meta::inode::account;
 use crate::meta::tests::quota::bytes;
 use crate::model::ChangeUser;
+use crate::types::id::History;
 
 #[test]
 fn a_user_gets_no_bucket_while_its_removed_ones_have_more_in_the_trash_than_its_quota() {
@@ -174,7 +174,7 @@ fn a_backup_shows_no_secret_and_keys_work_again_with_the_exported_one() {
     let mut restored = Machine { user: ADMIN, ..Machine::default() };
     for mut entry in machine.log.clone() {
         entry.command.hide_secrets();
-        let bytes = crate::encoding::encode(&entry);
+        let bytes = crate::format::encoding::encode(&entry);
         for secret_start in [&imported_secret.as_bytes()[..8], &exported_secret.0[..8]] {
             assert!(!bytes.windows(8).any(|part| part == secret_start));
         }

@@ -187,7 +187,7 @@ fn a_pass_reads_only_the_prefixes_of_its_rules_and_resumes_from_its_stored_posit
     for expired_count in [200, 100] {
         let command = pass.advance(&bucket.machine.state, ClusterTime(2 * DAY_MS), START);
         assert_eq!(command.unwrap().unwrap().versions.len(), expired_count);
-        pass = crate::encoding::decode(&crate::encoding::encode(&pass)).unwrap();
+        pass = crate::format::encoding::decode(&crate::format::encoding::encode(&pass)).unwrap();
     }
     assert_eq!(pass.items(), 301, "the bucket, and the objects under `a` and `c`");
 }

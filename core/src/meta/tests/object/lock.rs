@@ -1,8 +1,8 @@
 //! Retentions and legal holds.
 
 use super::*;
-use crate::id::History;
 use crate::model::Governance;
+use crate::types::id::History;
 
 impl Bucket {
     /// Creates a versioned bucket with object lock enabled.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limit::{FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN};
-use crate::range::FileSpan;
+use crate::types::range::FileSpan;
 
 impl Bucket {
     /// Stores a part of `size` bytes. Only its first 10 bytes are uploaded, and the rest is a hole.

@@ -5,7 +5,7 @@ use super::super::model::path_of;
 use super::super::small_file::small;
 use super::step::{Change, Expectation, NAMES, Place, ReportedChunk, Reports, Step};
 use super::*;
-use crate::id::CommitNumber;
+use crate::types::id::CommitNumber;
 use crate::wire::membership::{
     CopyOrder, CopyReason, LateReport, OrderMark, OrderOutcome, Receipt,
 };

@@ -4,7 +4,7 @@
 use crate::format::FormatLevel;
 use crate::meta::tests::layers::sources;
 use crate::meta::{AppliedEntry, Command, Entry, Outcome};
-use crate::refusal::Refusal;
+use crate::model::refusal::Refusal;
 use dfs_formats::Catalog;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -113,12 +113,18 @@ impl Coverage {
 /// Returns the code that `apply` can run, without comments and tests.
 pub fn code_of_apply() -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let files = ["meta", "model", "name", "settings"]
+    let folders = ["meta", "model", "settings", "types/name"];
+    let modules = ["placement/quorum", "settings", "types/name", "types/range", "types/unit"];
+    // These parts of `meta` and `model` make no decisions for `apply`.
+    let unrelated =
+        ["meta/backup", "meta/descent", "meta/prepared", "model/refusal", "model/token"];
+    let files = folders
         .into_iter()
-        .flat_map(|folder| sources(&root.join(folder)));
-    let files = files.chain(
-        ["name.rs", "quorum.rs", "range.rs", "settings.rs", "unit.rs"].map(|file| root.join(file)),
-    );
+        .flat_map(|folder| sources(&root.join(folder)))
+        .filter(|file| {
+            !unrelated.iter().any(|part| file.with_extension("").starts_with(root.join(part)))
+        })
+        .chain(modules.map(|module| root.join(module).with_extension("rs")));
 
     let mut code = String::new();
     for source in files.map(|file| fs::read_to_string(file).unwrap()) {

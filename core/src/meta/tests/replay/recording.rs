@@ -5,11 +5,11 @@
 
 use super::coverage::{Coverage, variant_name};
 use super::{LOGS, LogDigests, RecordedLog, RecordedStep};
-use crate::checksum::Digest;
-use crate::encoding::{decode, encode, encode_at};
 use crate::format::FormatLevel;
+use crate::format::encoding::{decode, encode, encode_at};
 use crate::meta::tests::Memory;
 use crate::meta::{AppliedEntry, Changes, Command, Entry, Outcome};
+use crate::types::checksum::Digest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;

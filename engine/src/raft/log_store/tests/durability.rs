@@ -10,7 +10,7 @@ use crate::disk::Disk;
 use crate::disk::directory::DirectoryDisk;
 use crate::raft::codec::{LogIdForm, VoteForm};
 use crate::raft::types::MemberId;
-use dfs_core::id::NodeId;
+use dfs_core::types::id::NodeId;
 use std::path::Path;
 use std::sync::Arc;
 use tempfile::TempDir;

@@ -8,7 +8,7 @@ use super::{NODE, tick};
 use crate::chunk_store::tests::machine::Machine;
 use crate::raft::codec::{LogIdForm, VoteForm};
 use crate::raft::types::MemberId;
-use dfs_core::checksum::crc32c;
+use dfs_core::types::checksum::crc32c;
 use dfs_fuzz::Input;
 use std::io::IoSlice;
 use std::ops::Range;

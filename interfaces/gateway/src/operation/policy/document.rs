@@ -6,7 +6,7 @@
 
 use super::action::{self, Action};
 use dfs_core::limit::POLICY_GRANTS_MAX;
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{ANONYMOUS, PolicyGrant, Principal, Rights};
 use s3s::{S3Result, s3_error};
 use serde::Deserialize;

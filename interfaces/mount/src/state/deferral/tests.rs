@@ -2,8 +2,8 @@ use super::*;
 use crate::state::Validity::{Current, Undecided};
 use crate::state::WritePosition;
 use crate::state::tests::{Creation, created, info, stored_file};
-use dfs_core::id::CommitNumber;
-use dfs_core::time::FileTime;
+use dfs_core::types::id::CommitNumber;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::ListEntry;
 
 const TIME: FileTime = FileTime(50);

@@ -3,8 +3,8 @@ use crate::dirty::DirtyBytes;
 use crate::error::WriteBackError::{Final, Temporary};
 use crate::state::tests::{Creation, created, stored_file};
 use crate::state::{Naming, WritePosition};
-use dfs_core::id::RequestId;
-use dfs_core::time::FileTime;
+use dfs_core::types::id::RequestId;
+use dfs_core::types::time::FileTime;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -2,10 +2,6 @@
 
 use super::{digest, node_record, placed};
 use crate::cluster::inspect::StateTables;
-use dfs_core::id::{
-    BlobNumber, CommitNumber, Epoch, GroupIndex, InodeId, NodeId, OperationId, RequestId,
-    UploadNonce,
-};
 use dfs_core::meta::Outcome;
 use dfs_core::meta::inspect::{
     BlobRecord, BlobState, ChangeId, ChangeRecord, Counters, DirectoryState, EntryTarget,
@@ -13,11 +9,15 @@ use dfs_core::meta::inspect::{
     OpenBlob, REQUEST_QUEUE, RequestRecord, Resource, Retention, TrashItem, TrashKey, TrashOrigin,
     TrashRecord, TreeUsage, UploadCharge, UploadRecord, VersionId, VersionLayout, VersionRecord,
 };
-use dfs_core::name::FileName;
-use dfs_core::quorum::Redundancy;
+use dfs_core::placement::quorum::Redundancy;
 use dfs_core::repair::RecordedNeed;
-use dfs_core::time::{ClusterTime, FileTime};
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::id::{
+    BlobNumber, CommitNumber, Epoch, GroupIndex, InodeId, NodeId, OperationId, RequestId,
+    UploadNonce,
+};
+use dfs_core::types::name::FileName;
+use dfs_core::types::time::{ClusterTime, FileTime};
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire;
 use dfs_core::wire::metadata::{Committed, FileInfo, RemovalReason};
 use std::cmp::Reverse;
@@ -51,7 +51,7 @@ pub fn consistent() -> StateTables {
         chunks: 1,
         open_uploads: 1,
         storage_nodes: 4,
-        topology: dfs_core::quorum::Topology::Domains([1; 3]),
+        topology: dfs_core::placement::quorum::Topology::Domains([1; 3]),
         oldest_request: Some(NOW),
         ..Counters::default()
     };

@@ -6,10 +6,10 @@
 //! verify its bytes.
 
 use crate::cluster::inspect::{StateTables, StoredVersion};
-use dfs_core::id::{BlobNumber, CommitNumber, InodeId};
 use dfs_core::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 use dfs_core::meta::inspect::{ExtentRecord, VersionId, VersionRecord};
-use dfs_core::time::ClusterTime;
+use dfs_core::types::id::{BlobNumber, CommitNumber, InodeId};
+use dfs_core::types::time::ClusterTime;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -4,7 +4,7 @@ use super::super::tests::state::{
 use super::super::tests::{TestEvidence, key, placed};
 use super::*;
 use dfs_core::meta::inspect::{ExtentRecord, GroupRecord, Retention};
-use dfs_core::time::ClusterTime;
+use dfs_core::types::time::ClusterTime;
 
 /// Returns whether the invariant fails after `change` is applied to a consistent state.
 fn fails<R>(change: impl FnOnce(&mut NewestState) -> R) -> bool {

@@ -7,8 +7,8 @@ use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::operator::override_settings;
 use crate::scenario::random_run::participant::Run;
 use dfs_client::{ClientSettings, Verification};
-use dfs_core::health::ProblemKind;
 use dfs_core::settings::SettingKey;
+use dfs_core::wire::problem::ProblemKind;
 use std::time::Duration;
 
 /// Inflicts a random loss on a cluster that can hold stripes, and undoes or repairs it.

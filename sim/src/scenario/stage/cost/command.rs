@@ -6,8 +6,8 @@ use crate::check::verdict::{AnyError, Verdict};
 use dfs_client::{
     Client, FileName, InodeId, NameBytes, Principal, Replace, Rights, Verification, WallTime, why,
 };
-use dfs_core::id::{NodeId, NodeName};
 use dfs_core::model::{EVERYONE, IfNotEmpty, NameMatch, SnapshotAction};
+use dfs_core::types::id::{NodeId, NodeName};
 use dfs_core::wire::metadata::{CountMethod, ListLevel, ListUploads, NodeMode};
 use std::collections::BTreeSet;
 use std::time::Duration;

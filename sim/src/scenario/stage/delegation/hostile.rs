@@ -5,9 +5,9 @@ use crate::check::verdict::{AnyError, Verdict};
 use crate::cluster::User;
 use crate::scenario::stage::{Stage, require};
 use dfs_client::{FileName, InodeId, Principal, Right};
-use dfs_core::encoding::decode_at;
-use dfs_core::id::{ClusterId, MountId};
-use dfs_core::time::FileTime;
+use dfs_core::format::encoding::decode_at;
+use dfs_core::types::id::{ClusterId, MountId};
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     BatchResult, BatchedChange, Change, ChangeBatch, DelegationMode, DelegationRequest,
     DelegationStep, ForwardRequest, HolderHeader, MakeDirectory, MirrorChange, MirrorPace,

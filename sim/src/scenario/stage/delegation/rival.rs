@@ -4,9 +4,9 @@ use super::{ROOT, call_durably, full_name};
 use crate::scenario::stage::{Stage, require};
 use crate::workload::mount::{Call, Program};
 use dfs_client::{Client, ClientError, InodeId, Principal, Replace, RestoreScope, Right};
+use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{Governance, IfNotEmpty};
-use dfs_core::refusal::Refusal;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, Acl, CreateBucket, DEFAULT_ACL, DeleteObject, ExtendedChange, KeyItem,
     KeySelection, MoveName, ObjectKey, OpenObject,

@@ -14,7 +14,7 @@ use crate::workload::planned_commit::PlannedCommit;
 use crate::world::random::Random;
 use bytes::Bytes;
 use dfs_client::{Client, ClientError, DownloadRequest, Replace, StageRequest};
-use dfs_core::name::FileName;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
     Commit, CommitMode, CommitTarget, EditedRange, Expect, FileInfo, UploadTarget,
 };

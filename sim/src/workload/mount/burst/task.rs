@@ -7,7 +7,7 @@ use crate::workload::mount::call::{Access, Call, Reply, split};
 use crate::workload::mount::kernel::LockCall;
 use dfs_core::limit::CREATION_DELAY;
 use dfs_core::model::DelegationMode;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_mount::{AttributeRequest, Attributes, Errno, NewTime};
 use std::collections::BTreeSet;
 use std::fmt::Debug;

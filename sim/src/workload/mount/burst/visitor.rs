@@ -13,7 +13,7 @@ use crate::world::random::Random;
 use bytes::Bytes;
 use dfs_client::{Client, ClientError, FileName, InodeId, StageRequest, UploadRequest};
 use dfs_core::model::DelegationMode;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     CommitTarget, FileMode, FileType, ListEntry, ListLevel, NewObject, ObjectKey, OpenObject,
     Quota, SnapshotAction, UploadTarget,

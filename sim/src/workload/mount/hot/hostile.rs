@@ -4,7 +4,7 @@ use super::Subject;
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::User;
 use crate::workload::tenants::STOLEN_IDS_ARE_USELESS;
-use dfs_core::id::MountId;
+use dfs_core::types::id::MountId;
 use dfs_core::wire::metadata::{
     EndLeases, HolderHeader, LeaseQuery, ReadLeased, Recalls, RenewLeases, StartLeases,
 };

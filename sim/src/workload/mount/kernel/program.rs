@@ -9,7 +9,7 @@ use crate::workload::checked_user::{CheckedUser, OPERATION_TIMEOUT};
 use crate::workload::mount::call::{Call, Descriptor, Reply};
 use crate::workload::mount::interface::mount;
 use dfs_client::FileName;
-use dfs_core::time::FileTime;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileOwner, Lock, LockKind, LockMode};
 use dfs_mount::{
     AttributeRequest, Attributes, Caller, Errno, FileSystem, KernelCache, LockRequest,

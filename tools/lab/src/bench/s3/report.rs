@@ -4,7 +4,7 @@ use crate::bench::json::LatencyReport;
 use crate::bench::report::GIB;
 use crate::bench::work::Measurement;
 use crate::table::{LayOut, Table};
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,8 +1,8 @@
 use super::*;
 use crate::preservation::Fidelity;
 use dfs_client::sample::{file_info, names};
-use dfs_core::id::CommitNumber;
-use dfs_core::unit::ChunkSize;
+use dfs_core::types::id::CommitNumber;
+use dfs_core::types::unit::ChunkSize;
 use dfs_transport::world::World;
 use std::fs::Permissions;
 use std::io::{Read, Write};

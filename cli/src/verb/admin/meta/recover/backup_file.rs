@@ -5,7 +5,7 @@ use crate::view::output::{note, print};
 use crate::view::table::Table;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::utc;
-use dfs_core::unit::ByteCount;
+use dfs_core::types::unit::ByteCount;
 use dfs_nodes::{BackupDefect, BackupSource, RestoreProgress, find_backup, list_backups};
 use dfs_transport::lock::Mutex;
 use std::io;

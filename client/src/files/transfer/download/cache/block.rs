@@ -6,9 +6,9 @@
 use super::table::{CacheTable, ENTRY_BYTES, Purpose};
 use crate::files::transfer::download::target::ReadTarget;
 use bytes::Bytes;
-use dfs_core::id::{BlobNumber, ChunkIndex, History};
 use dfs_core::limit::BLOCK_BYTES;
-use dfs_core::range::ChunkSpan;
+use dfs_core::types::id::{BlobNumber, ChunkIndex, History};
+use dfs_core::types::range::ChunkSpan;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct BlockKey {
@@ -133,7 +133,7 @@ pub(super) fn join(mut pieces: Vec<Bytes>) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::InodeId;
+    use dfs_core::types::id::InodeId;
     use std::ops::Range;
 
     const CHUNK_LENGTH: u32 = 200_000;

@@ -1,10 +1,10 @@
 use super::*;
-use dfs_core::checksum::Digest;
-use dfs_core::id::BlobId;
-use dfs_core::mask::ChunkMask;
-use dfs_core::quorum::WriteQuorum;
-use dfs_core::refusal::Refusal;
-use dfs_core::unit::ChunkSize;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::quorum::WriteQuorum;
+use dfs_core::types::checksum::Digest;
+use dfs_core::types::id::BlobId;
+use dfs_core::types::mask::ChunkMask;
+use dfs_core::types::unit::ChunkSize;
 use dfs_transport::exchange::CallError;
 use dfs_transport::world::World;
 

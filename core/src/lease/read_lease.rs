@@ -1,0 +1,36 @@
+//! Read leases: how mounts cache metadata and never show stale data.
+//!
+//! The model is the client cache of Chubby (Burrows, OSDI 2006, section 2.7). A lease covers one
+//! directory: its attributes, its names, its absent names, and the files that have their only name
+//! in it. A file with several names has a lease of its own. Leases exist only in the leader's
+//! memory, in a [`ReadLeaseTable`]. Each *holder* has a [`LeaseCache`].
+//!
+//! 1. The leader notes a read before it starts, and grants no lease on what has changed since.
+//! 2. A change is applied at once. Its reply waits until the holders have acknowledged their
+//!    recalls, or have expired. Until then they count as holders for later changes too.
+//! 3. Any request that reads a row of such a change waits with it, including a retry or a refusal.
+//! 4. Recalls are numbered, and stay until they are acknowledged. No renewal extends the leases
+//!    beyond one term after the oldest pending recall. A holder of another epoch drops all leases.
+//! 5. A holder does not cache a reply that has crossed a recall or its own change. It drops the
+//!    items that its own change affects before it sends that change.
+//! 6. A holder counts its term from *sending* the renewal, which a majority confirms.
+//! 7. A new leader shows and acknowledges no change until the holders in the replicated state have
+//!    dropped their leases, or for one term.
+//! 8. The kernel gets the names of files only briefly, and never beyond the term. A holder
+//!    acknowledges a recall only after these names have expired.
+//!
+//! Times are durations since any fixed moment. The holder's clock must include the time for which
+//! its machine was suspended. The leader's clock may run up to a tenth faster.
+
+mod cache;
+mod journal;
+mod pacing;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use cache::{CacheMiss, KernelLoan, LeaseCache, LoanId, OwnChange, ReadTicket};
+pub use journal::JournalMark;
+pub use pacing::{StartLimiter, renewal_wait};
+pub use table::{Barrier, LeaseCounts, LeaseOwner, ReadLeaseTable};
+pub(crate) use table::{LateRecall, Penalties};

@@ -1,0 +1,200 @@
+//! The leader's record of one holder: its term, its leases and its numbered recalls.
+
+use crate::limit::{
+    DECLARED_ITEMS_MAX, HOLDER_DECLARED_ITEMS_MAX, LISTED_RECALLS_MAX, READ_LEASE_TERM,
+    READ_LEASE_TERM_AT_LEADER,
+};
+use crate::types::id::{InodeId, MountId, RequestId};
+use crate::wire::metadata::{CachedItem, Declaration, HolderHeader, Recall, Recalls};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Holder {
+    pub user: String,
+    pub mount: MountId,
+    /// When the holder's latest term began.
+    renewed_at: Duration,
+    /// True if the holder gets no further term or lease.
+    is_dismissed: bool,
+    /// The leases that are not recalled, by the number of their grant.
+    grants: BTreeMap<u64, InodeId>,
+    /// The recalls after number `acknowledged`, oldest first.
+    pending: VecDeque<PendingRecall>,
+    /// The pending recalls of delegations and claims. The lease tree indexes those of leases.
+    other_recalls: BTreeSet<Recall>,
+    acknowledged: u64,
+    /// The declarations of the holder's running requests.
+    declarations: BTreeMap<RequestId, DeclaredItems>,
+    /// The declarations up to this number are void.
+    abandoned: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct PendingRecall {
+    recall: Recall,
+    issued_at: Duration,
+}
+
+impl PendingRecall {
+    fn lease(&self) -> Option<InodeId> {
+        match self.recall {
+            Recall::Lease(lease) => Some(lease),
+            Recall::Delegation(_) | Recall::Claim(_) => None,
+        }
+    }
+}
+
+/// A [`Declaration`] whose items can be searched.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct DeclaredItems {
+    number: u64,
+    items: BTreeSet<CachedItem>,
+}
+
+impl Holder {
+    pub fn new(user: &str, mount: MountId, now: Duration) -> Holder {
+        Holder {
+            user: user.to_owned(),
+            mount,
+            renewed_at: now,
+            is_dismissed: false,
+            grants: BTreeMap::new(),
+            pending: VecDeque::new(),
+            other_recalls: BTreeSet::new(),
+            acknowledged: 0,
+            declarations: BTreeMap::new(),
+            abandoned: 0,
+        }
+    }
+
+    /// Starts a new term, and returns how much of it is left for the holder.
+    ///
+    /// The term starts no later than the oldest pending recall. So a holder cannot postpone a
+    /// recall, and one that keeps up with a steady stream of recalls does not expire.
+    pub fn renew(&mut self, now: Duration) -> Duration {
+        if self.is_dismissed {
+            return Duration::ZERO;
+        }
+
+        let start = self.awaited_since().unwrap_or(now);
+        self.renewed_at = self.renewed_at.max(start);
+        READ_LEASE_TERM.saturating_sub(now.saturating_sub(start))
+    }
+
+    pub fn has_expired(&self, now: Duration) -> bool {
+        now >= self.renewed_at + READ_LEASE_TERM_AT_LEADER
+    }
+
+    pub fn dismiss(&mut self) {
+        self.is_dismissed = true;
+    }
+
+    pub fn is_dismissed(&self) -> bool {
+        self.is_dismissed
+    }
+
+    /// Returns the recalled leases and then the others, each oldest first.
+    pub fn all_leases(&self) -> impl Iterator<Item = InodeId> {
+        self.pending.iter().filter_map(PendingRecall::lease).chain(self.grants.values().copied())
+    }
+
+    pub fn lease_count(&self) -> usize {
+        self.pending.len() - self.other_recalls.len() + self.grants.len()
+    }
+
+    pub fn pending_count(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Adds a lease, and returns the number of its grant.
+    pub fn add_grant(&mut self, lease: InodeId) -> u64 {
+        let grant = self.grants.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.grants.insert(grant, lease);
+        grant
+    }
+
+    pub fn remove_grant(&mut self, grant: u64) {
+        self.grants.remove(&grant);
+    }
+
+    /// Adds the recall of a lease, and returns its number.
+    pub fn add_recall(&mut self, lease: InodeId, now: Duration) -> u64 {
+        self.pending.push_back(PendingRecall { recall: Recall::Lease(lease), issued_at: now });
+        self.last_recall()
+    }
+
+    /// Adds the recall of a delegation or claim. Returns false if it is already pending.
+    pub fn add_other_recall(&mut self, recall: Recall, now: Duration) -> bool {
+        let is_new = self.other_recalls.insert(recall);
+        if is_new {
+            self.pending.push_back(PendingRecall { recall, issued_at: now });
+        }
+        is_new
+    }
+
+    fn last_recall(&self) -> u64 {
+        self.acknowledged + self.pending.len() as u64
+    }
+
+    pub fn recalls(&self) -> Recalls {
+        let last = self.last_recall();
+        if self.is_dismissed {
+            Recalls::Ended
+        } else if self.pending.len() > LISTED_RECALLS_MAX {
+            Recalls::All { last }
+        } else {
+            Recalls::Listed {
+                last,
+                recalls: self.pending.iter().map(|pending| pending.recall).collect(),
+            }
+        }
+    }
+
+    /// Returns when the oldest pending recall was issued.
+    pub fn awaited_since(&self) -> Option<Duration> {
+        self.pending.front().map(|recall| recall.issued_at)
+    }
+
+    pub fn has_acknowledged(&self, recall: u64) -> bool {
+        recall <= self.acknowledged
+    }
+
+    /// Adopts the holder's progress, and returns the leases whose recalls it has acknowledged.
+    pub fn handle_header(&mut self, header: HolderHeader) -> Vec<InodeId> {
+        self.abandoned = self.abandoned.max(header.abandoned);
+
+        let count = header.acknowledged.min(self.last_recall()).saturating_sub(self.acknowledged);
+        self.acknowledged += count;
+
+        let mut leases = Vec::new();
+        for pending in self.pending.drain(..count as usize) {
+            self.other_recalls.remove(&pending.recall);
+            leases.extend(pending.lease());
+        }
+        leases
+    }
+
+    /// Records a declaration, unless it exceeds a limit. Its change then recalls the items.
+    pub fn declare(&mut self, declaration: Declaration) {
+        let Declaration { number, request, items } = declaration;
+        let item_count: usize = self.declarations.values().map(|other| other.items.len()).sum();
+
+        if items.len() <= DECLARED_ITEMS_MAX.min(HOLDER_DECLARED_ITEMS_MAX - item_count) {
+            let items = items.into_iter().collect();
+            self.declarations.insert(request, DeclaredItems { number, items });
+        }
+    }
+
+    pub fn forget_declaration(&mut self, request: RequestId) {
+        self.declarations.remove(&request);
+    }
+
+    /// Returns true if `request` is this holder's change, and it has dropped `item` for it.
+    pub fn has_declared(&self, request: Option<RequestId>, item: &CachedItem) -> bool {
+        let declaration = request.and_then(|request| self.declarations.get(&request));
+        declaration.is_some_and(|declaration| {
+            declaration.number > self.abandoned && declaration.items.contains(item)
+        })
+    }
+}

@@ -1,0 +1,208 @@
+//! Decides which credentials are revoked along with a key, user or host. See ADR 0054.
+//!
+//! A credential *descends* from the key that created it, and from that key's ancestors. Everything
+//! descends from the first administrator, so most descendants are only listed for the operator, not
+//! revoked.
+//!
+//! Some revocations must not depend on a client, so the state machine performs them itself: the
+//! invitations and access keys of a revoked key or removed user, and the keys of a removed host.
+//! This module predicts those, and decides which other credentials to revoke.
+
+use crate::types::id::{KeyId, NodeName, Role};
+use crate::types::time::WallTime;
+use crate::wire::metadata::{Credential, CredentialInfo};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What an operator revokes or removes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ancestor {
+    /// One key.
+    Key(KeyId),
+    /// All keys with the name of this user.
+    User(String),
+    /// All keys that were made on this host.
+    Host(String),
+}
+
+/// What happens to a descendant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// The cluster revokes it together with its ancestor.
+    EndsWithAncestor,
+    /// It was created at or after [`Descent::made_since`], so a separate request must revoke it.
+    EndsByTime,
+    /// It stays, unless the operator revokes it.
+    Stays,
+    /// It stays, because it is the key of the operator.
+    OwnKey,
+    /// It stays, because its node runs, or may run.
+    RunningNode,
+    /// It stays, because the cluster signs with it.
+    PresentIssuer,
+}
+
+impl Fate {
+    /// Returns true if the credential will be revoked.
+    #[must_use]
+    pub fn ends(self) -> bool {
+        match self {
+            Fate::EndsWithAncestor | Fate::EndsByTime => true,
+            Fate::Stays | Fate::OwnKey | Fate::RunningNode | Fate::PresentIssuer => false,
+        }
+    }
+}
+
+/// A credential that belongs to an ancestor, or descends from it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Descendant {
+    /// The credential.
+    pub info: CredentialInfo,
+    /// What happens to it.
+    pub fate: Fate,
+}
+
+/// The revocation or removal of an ancestor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Descent {
+    /// What is revoked or removed.
+    pub ancestor: Ancestor,
+    /// Descendants that were created at or after this time are revoked too.
+    pub made_since: Option<WallTime>,
+    /// The key of the operator.
+    pub caller: KeyId,
+    /// The running metadata and storage nodes.
+    ///
+    /// Gateways always count as running, because the cluster does not know their state.
+    pub running: BTreeSet<NodeName>,
+}
+
+impl Descent {
+    /// Lists the credentials that descend from the revoked key, user or host (`self.ancestor`).
+    ///
+    /// Each comes with its `fate`: whether it is revoked too. The list includes a user's or host's
+    /// own keys, omits credentials that are no longer valid, and keeps the order of `all`.
+    #[must_use]
+    pub fn plan(&self, all: &[CredentialInfo]) -> Vec<Descendant> {
+        let own_keys = all.iter().filter(|info| self.belongs_to_ancestor(info));
+        let mut roots: BTreeSet<KeyId> =
+            own_keys.filter_map(|info| Some(info.credential.held_key()?.0)).collect();
+        if let Ancestor::Key(key) = self.ancestor {
+            roots.insert(key);
+        }
+
+        // Find the credentials whose creator (`maker`) is one of these keys, or descends from one.
+        let lineage = lineage(all, &roots);
+        let descends = |info: &&CredentialInfo| {
+            self.belongs_to_ancestor(info)
+                || info.maker.key().is_some_and(|maker| lineage.contains(&maker))
+        };
+        let mut descendants: Vec<Descendant> = (all.iter().filter(descends))
+            .map(|info| Descendant { fate: self.fate(info, &roots), info: info.clone() })
+            .collect();
+
+        // Revoking a key because of `made_since` also revokes the invitations and access keys that
+        // it created.
+        let revoked_keys: BTreeSet<KeyId> = descendants
+            .iter()
+            .filter(|descendant| descendant.fate == Fate::EndsByTime)
+            .filter_map(|descendant| Some(descendant.info.credential.held_key()?.0))
+            .collect();
+        for Descendant { info, fate } in &mut descendants {
+            if *fate == Fate::Stays && ends_with_maker(info, &revoked_keys) {
+                *fate = Fate::EndsByTime;
+            }
+        }
+
+        descendants.retain(|descendant| !descendant.info.state.has_ended());
+        descendants
+    }
+
+    /// Returns true if the credential is one of the removed user's or host's own.
+    fn belongs_to_ancestor(&self, info: &CredentialInfo) -> bool {
+        match (&self.ancestor, &info.credential) {
+            (Ancestor::Key(_), _) => false,
+            (Ancestor::Host(host), _) => info.host.as_ref() == Some(host),
+            (Ancestor::User(user), Credential::UserKey(_, holder)) => holder.name == *user,
+            (Ancestor::User(user), Credential::AccessKey(key)) => key.user == *user,
+            (Ancestor::User(user), Credential::Membership(membership)) => membership.user == *user,
+            (
+                Ancestor::User(_),
+                Credential::NodeKey(..)
+                | Credential::HostKey(..)
+                | Credential::Issuer { .. }
+                | Credential::Invitation(_)
+                | Credential::Grant(_),
+            ) => false,
+        }
+    }
+
+    /// Decides whether a credential is revoked along with the key, user or host that it descends
+    /// from.
+    ///
+    /// `roots` are that ancestor's own keys. The operator's key, the keys of running nodes and the
+    /// current certificate issuer are protected from revocation.
+    fn fate(&self, info: &CredentialInfo, roots: &BTreeSet<KeyId>) -> Fate {
+        let may_run = |node: NodeName| node.role == Role::Gateway || self.running.contains(&node);
+        let protection = match &info.credential {
+            Credential::UserKey(key, _) | Credential::HostKey(key, _) => {
+                (*key == self.caller).then_some(Fate::OwnKey)
+            }
+            // Removing a host revokes its node keys even if the nodes are running.
+            Credential::NodeKey(..) if self.belongs_to_ancestor(info) => None,
+            Credential::NodeKey(_, holder) => {
+                holder.node().is_none_or(may_run).then_some(Fate::RunningNode)
+            }
+            Credential::Issuer { is_present, .. } => is_present.then_some(Fate::PresentIssuer),
+            Credential::Invitation(_)
+            | Credential::AccessKey(_)
+            | Credential::Grant(_)
+            | Credential::Membership(_) => None,
+        };
+
+        if let Some(protection) = protection {
+            protection
+        } else if self.belongs_to_ancestor(info) || ends_with_maker(info, roots) {
+            Fate::EndsWithAncestor
+        } else if self.made_since.is_some_and(|since| info.made >= Some(since)) {
+            Fate::EndsByTime
+        } else {
+            Fate::Stays
+        }
+    }
+}
+
+/// Returns true for an invitation or access key that one of `revoked_keys` created.
+fn ends_with_maker(info: &CredentialInfo, revoked_keys: &BTreeSet<KeyId>) -> bool {
+    match info.credential {
+        Credential::Invitation(_) | Credential::AccessKey(_) => {
+            info.maker.key().is_some_and(|maker| revoked_keys.contains(&maker))
+        }
+        Credential::UserKey(..)
+        | Credential::NodeKey(..)
+        | Credential::HostKey(..)
+        | Credential::Issuer { .. }
+        | Credential::Grant(_)
+        | Credential::Membership(_) => false,
+    }
+}
+
+/// Returns `roots` and all keys that descend from them, also through revoked ones.
+fn lineage(all: &[CredentialInfo], roots: &BTreeSet<KeyId>) -> BTreeSet<KeyId> {
+    let mut keys_by_maker = BTreeMap::<KeyId, Vec<KeyId>>::new();
+    for info in all {
+        if let (Some(maker), Some((key, _))) = (info.maker.key(), info.credential.held_key()) {
+            keys_by_maker.entry(maker).or_default().push(key);
+        }
+    }
+
+    let mut keys = roots.clone();
+    let mut pending: Vec<KeyId> = roots.iter().copied().collect();
+    while let Some(maker) = pending.pop() {
+        for key in keys_by_maker.remove(&maker).unwrap_or_default() {
+            if keys.insert(key) {
+                pending.push(key);
+            }
+        }
+    }
+    keys
+}

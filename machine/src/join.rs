@@ -378,11 +378,6 @@ fn explain_connect_error(error: ClientError, invitation: &Invitation) -> Failure
             format!("cannot resolve {addresses}"),
             "check this machine's DNS settings",
         ),
-        UnreachableReason::Hello(Refusal::UnsupportedVersion) => (
-            FailureKind::Refused,
-            "this build is too old or too new for the cluster".to_owned(),
-            "install the release that `dfs-cli nodes` shows there",
-        ),
         UnreachableReason::Silent if let Some(address_warning) = address_warning => (
             FailureKind::Unavailable,
             format!("no response from {addresses}; {address_warning}"),

@@ -37,8 +37,9 @@ fn the_verdict_follows_the_loss_of_copies() {
             ask(&cluster, async |admin| admin.degraded_files().await).expect("the files").files;
         // The file should have 3 replicas, but both its chunks have only two. `lacking.0[n]` counts
         // the chunks with `n` live replicas.
-        let summaries =
-            files.iter().map(|file| (file.name.to_string(), file.copies, file.lacking.0[2]));
+        let summaries = files
+            .iter()
+            .map(|file| (file.reference.name.to_string(), file.copies, file.lacking.0[2]));
         summaries.eq([("photos/cat.jpg".to_owned(), 3, 2)])
     });
 

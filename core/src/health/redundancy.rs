@@ -20,7 +20,7 @@ pub struct NodeDoubts {
     /// The live nodes that have not compared their disks with the metadata yet.
     pub unchecked: Vec<NodeId>,
     /// The domains of each node that does not serve reads, or may be switched off at any moment.
-    pub(crate) offline: Vec<Domains>,
+    offline: Vec<Domains>,
     /// True if a node has not reported to this leader yet.
     awaits_report: bool,
 }
@@ -131,5 +131,24 @@ impl CensusReport {
             problems.push(Problem::CopiesUnchecked);
         }
         problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::placement::survival::Tolerance;
+
+    #[test]
+    fn offline_nodes_are_subtracted_and_unchecked_ones_make_the_claim_unknown() {
+        let recorded = Survival::Tolerates(Tolerance { disks: 2, hosts: 2, racks: 1, zones: 1 });
+
+        // Two disks of one host are offline.
+        let doubts = NodeDoubts { offline: vec![Domains([1, 1, 1]); 2], ..NodeDoubts::default() };
+        let tolerance = doubts.reduce(recorded).tolerance().unwrap();
+        assert_eq!(tolerance.to_string(), "survives the loss of any 1 disk or 1 host");
+
+        let doubts = NodeDoubts { unchecked: vec![NodeId(1)], ..NodeDoubts::default() };
+        assert_eq!(doubts.reduce(recorded), Survival::Unknown);
     }
 }

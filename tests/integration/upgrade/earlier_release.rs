@@ -5,17 +5,16 @@
 //! gateway machine `m3`, the local cluster `local`, a backup and the recovery key. The keys in it
 //! protect nothing.
 
-use dfs_tests::cluster::{CommandResult, wait_until};
+use dfs_tests::cluster::{CommandResult, build, wait_until};
 use dfs_tests::site::Site;
 use std::fs;
-use std::process::Command;
 
-const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/release-0.3.0.tar.gz");
+const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/release-0.3.0.tar.gz");
 const REFUSAL: &str = "belongs to release 0.3.0 or earlier";
 
 /// Runs a shell script in the site's directory, and returns its output.
 fn shell(site: &Site, script: &str) -> String {
-    let mut command = Command::new("sh");
+    let mut command = build("sh");
     command.args(["-ec", script]).env("ARCHIVE", ARCHIVE).current_dir(site.path(""));
     CommandResult::run(command).succeeds().stdout
 }
@@ -28,6 +27,7 @@ fn with_old_data(site: &Site, edit: &str, test: impl FnOnce()) {
     shell(site, &format!("mkdir old; (cd old; {extract}; {edit}); cp -a old original"));
     let describe = || shell(site, r"find old -printf '%p %u %m %C@\n' | sort");
     let description = describe();
+    assert!(description.contains("old/a1/FORMAT"), "{description}");
 
     test();
 
@@ -39,7 +39,9 @@ fn with_old_data(site: &Site, edit: &str, test: impl FnOnce()) {
 #[track_caller]
 fn assert_refused(site: &Site, machine: u8, line: &str) {
     let stderr = site.run(machine, line).fails(2, REFUSAL).stderr;
-    assert_eq!(stderr.lines().count(), 2, "{line}: {stderr}");
+    // `cluster up` first prints which cluster it starts.
+    let refusal = stderr.lines().skip_while(|line| line.starts_with("starting the cluster"));
+    assert_eq!(refusal.count(), 2, "{line}: {stderr}");
 }
 
 #[test]
@@ -88,9 +90,7 @@ fn the_data_directories_and_backups_of_an_earlier_release_are_refused() {
             let options = format!("--data {disk} --same-disk {host}");
             assert_refused(&site, 2, &format!("join {invitation} {options}"));
             assert_refused(&site, 1, &format!("disks add {disk} --same-disk"));
-            for option in ["--force", "--force --keep-data"] {
-                assert_refused(&site, 1, &format!("disks replace a {disk} --same-disk {option}"));
-            }
+            assert_refused(&site, 1, &format!("disks replace a {disk} --same-disk --force"));
         }
 
         let config = |node| format!("--config old/local/nodes/{node}/node.toml");
@@ -128,6 +128,7 @@ fn a_node_waits_while_the_disk_of_an_earlier_release_is_in_place_of_its_own() {
 
         assert!(site.run(1, "disks list").stdout.contains("of an earlier release"));
         assert_refused(&site, 1, "disks replace storage-1 --force");
+        assert_refused(&site, 1, "disks replace storage-1 --force --keep-data");
         assert_eq!(site.log(1).matches(REFUSAL).count(), 1, "the node was restarted");
 
         fs::remove_file(site.path("a")).unwrap();

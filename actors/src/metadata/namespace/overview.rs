@@ -117,7 +117,7 @@ impl NamespaceServer {
         let storage =
             self.storage_nodes(&records, &self.node_status(&records, deadline).await?, described);
         let (metadata, gateways) = match after {
-            None => (self.metadata_nodes(described), self.gateways(described).await?.into()),
+            None => (self.metadata_nodes(described), self.gateways(described).await?),
             Some(_) => Default::default(),
         };
 
@@ -220,8 +220,7 @@ impl NamespaceServer {
         let excused_members = self
             .raft
             .read_local(move |view| meta::excused_members(view, Role::Metadata, now))
-            .await?
-            .into();
+            .await?;
         let registry = self.raft.storage_nodes();
         let described = registry.described();
         let metadata = self.metadata_nodes(described);

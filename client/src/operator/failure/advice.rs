@@ -29,6 +29,11 @@ impl From<ClientError> for Failure {
             ClientError::Settings(_) | ClientError::Name(_) => FailureKind::Usage,
             ClientError::Refused(Refusal::UnknownNode) => FailureKind::NotFound,
             ClientError::Bind(_) | ClientError::Stopped => FailureKind::Other,
+            // Waiting does not help, so commands must not take this for an outage.
+            ClientError::Unreachable {
+                cause: CallError::Unreachable(Hello(Refusal::UnsupportedVersion)),
+                ..
+            } => FailureKind::Refused,
             other => match other.kind() {
                 ErrorKind::Unavailable => FailureKind::Unavailable,
                 ErrorKind::NotFound => FailureKind::NotFound,
@@ -388,6 +393,7 @@ mod tests {
         let tried = vec!["10.0.0.1:7400".parse().unwrap()];
         let failure = Failure::from(ClientError::Unreachable { tried, cause });
 
+        assert_eq!(failure.kind, FailureKind::Refused);
         assert!(failure.message.contains("releases that cannot work together"));
         assert!(failure.hint.is_some_and(|hint| hint.contains("changelog")));
     }

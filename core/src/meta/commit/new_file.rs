@@ -300,8 +300,9 @@ fn attributes_at(
     } else {
         version::find_old(&tx.state, Some(tx.counters.time), revision)?
     };
-    let old_attributes = old_version.and_then(|old_version| {
-        Some(NewAttributes { attributes: old_version.attributes, extended: old_version.extended })
+    let old_attributes = old_version.map(|old_version| NewAttributes {
+        attributes: old_version.attributes,
+        extended: old_version.extended,
     });
     Ok(old_attributes.or(
         file.map(|InodeRecord { attributes, extended, .. }| NewAttributes { attributes, extended })

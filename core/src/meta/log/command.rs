@@ -47,9 +47,11 @@ use crate::meta::commit::resume::TakeOverUpload;
 use crate::meta::commit::small_file::ReserveIds;
 use crate::meta::commit::upload::{CreateUpload, CreatedUpload};
 use crate::meta::commit::{admission, change, extent_map, multipart, resume, small_file, upload};
+use crate::meta::delegation;
 use crate::meta::delegation::lifetime::{ForgetDelegations, RevokeDelegation};
 use crate::meta::inode::overdraft::{self, SetOverdraftLimit};
 use crate::meta::inode::reservation;
+use crate::meta::object;
 use crate::meta::record::ReservedIds;
 use crate::meta::reference::abandon::AbandonReference;
 use crate::meta::reference::{abandon, copies};
@@ -69,7 +71,6 @@ use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::scan::{self, RecordScan};
 use crate::meta::upkeep::{reclaim, recovery};
-use crate::meta::{delegation, object};
 use crate::model::token::TokenSecret;
 use crate::model::{
     AbandonedReference, AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey,

@@ -192,8 +192,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), 
         SnapshotAction::Hold | SnapshotAction::Release => {
             // A hold turns a replaced checkpoint into an ordinary snapshot, which never expires.
             let is_held = request.action == SnapshotAction::Hold;
-            let reads =
-                if is_held && info.is_replaced_checkpoint() { None.into() } else { info.reads };
+            let reads = if is_held && info.is_replaced_checkpoint() { None } else { info.reads };
             tx.put(SNAPSHOTS, info.number, &SnapshotInfo { is_held, reads, ..info });
             Ok(())
         }

@@ -99,7 +99,7 @@ impl Machine {
 
     fn mount_entry(&self, mount: TestMount, command: impl Into<Proposal>) -> Entry {
         let caller = Caller::Client(mount.user.to_owned());
-        Entry { caller, mount: Some(MountId(mount.number)).into(), ..self.entry(command) }
+        Entry { caller, mount: Some(MountId(mount.number)), ..self.entry(command) }
     }
 
     /// Builds a batch with fresh request keys, which keeps the delegation.

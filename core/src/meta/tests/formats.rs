@@ -53,7 +53,7 @@ fn encodings_are_as_recorded() {
     };
 
     let mut catalog = catalog_at(FormatLevel::BASE, add_all);
-    for level in FormatLevel::BASE.0..FormatLevel::NEWEST.0 {
+    for level in (FormatLevel::BASE.0..).take_while(|level| *level < FormatLevel::NEWEST.0) {
         let earlier = catalog_at(FormatLevel(level), add_all);
         let later = catalog_at(FormatLevel(level + 1), add_all);
         catalog.add_changes(&earlier, &later, &format!("at level {}", level + 1));

@@ -1,7 +1,6 @@
 //! Tests what follows from the classes of chunks. `meta::tests::census` tests how they are counted.
 
 use super::*;
-use crate::health::NodeDoubts;
 use crate::placement::location::can_improve;
 use crate::types::id::NodeId;
 use crate::wire::problem::Problem;
@@ -37,19 +36,6 @@ fn a_chunk_in_one_of_several_domains_is_a_problem() {
         [Problem::ChunksOnOneHost(1)]
     );
     assert_eq!(problems([[1, 1, 1]; 4]), []);
-}
-
-#[test]
-fn offline_nodes_are_subtracted_and_unchecked_ones_make_the_claim_unknown() {
-    let recorded = Survival::Tolerates(Tolerance { disks: 2, hosts: 2, racks: 1, zones: 1 });
-
-    // Two disks of one host are offline.
-    let doubts = NodeDoubts { offline: vec![Domains([1, 1, 1]); 2], ..NodeDoubts::default() };
-    let tolerance = doubts.reduce(recorded).tolerance().unwrap();
-    assert_eq!(tolerance.to_string(), "survives the loss of any 1 disk or 1 host");
-
-    let doubts = NodeDoubts { unchecked: vec![NodeId(1)], ..NodeDoubts::default() };
-    assert_eq!(doubts.reduce(recorded), Survival::Unknown);
 }
 
 proptest! {

@@ -54,7 +54,7 @@ async fn after_finalizing_no_member_needs_the_old_level() {
     cluster.finalize().await;
 
     cluster.replace_builds(AFTER_TRIAL).await;
-    cluster.write(register(1)).await;
+    cluster.write(RegisterNode { build: cluster.build, ..register(1) }).await;
     cluster.wait_for_equal_states().await;
     assert!(cluster.nodes.values().all(|node| registered(&node.raft) == 1));
 }

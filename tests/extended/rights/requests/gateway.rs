@@ -1,6 +1,7 @@
 //! Sends every type of request as a gateway: on its own behalf, and for each kind of S3 user.
 
 use super::*;
+use dfs_core::types::position::LeaderTime;
 use dfs_core::wire;
 use serde_json::Value;
 use std::fs;

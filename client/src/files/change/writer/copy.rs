@@ -90,7 +90,7 @@ impl<'a> FileCopy<'a> {
         // Release the upload's quota, unless an unanswered commit may still take effect.
         let is_refused = result.as_ref().is_err_and(|error| error.kind() != ErrorKind::Unavailable);
         if is_refused && let Some(upload) = &self.staged {
-            client.abort_staged(&upload).await;
+            client.abort_staged(upload).await;
         }
         Ok(result?.file)
     }

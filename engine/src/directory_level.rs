@@ -19,8 +19,10 @@ const COPY: &str = "FORMAT.copy";
 /// The files with the level, in the order in which they are written.
 const PATHS: [&str; 2] = ["FORMAT", COPY];
 const UNFINISHED: &str = "FORMAT.new";
-/// The entries of a data directory in which nodes store their data.
-const DATA_NAMES: [&str; 5] = ["raft", "stores", "segments", "STORE", "backups"];
+/// The entries that show that a node has stored data in a directory.
+const DATA_NAMES: [&str; 3] = ["raft", "STORE", "STORE.copy"];
+/// Entries that show this only beside a node's lock file, because their names are common.
+const COMMON_DATA_NAMES: [&str; 2] = ["stores", "segments"];
 
 /// The format level of a data directory.
 pub struct DirectoryLevel {
@@ -110,6 +112,9 @@ pub fn check_entries(
 ) -> io::Result<Option<FormatLevel>> {
     let exists = |path: &str| names.iter().any(|name| name == path);
 
+    let has_data = DATA_NAMES.into_iter().any(exists)
+        || (exists("LOCK") && COMMON_DATA_NAMES.into_iter().any(exists));
+
     let mut level = None;
     for path in PATHS.into_iter().filter(|path| exists(path)) {
         level = level.max(decode(&read(path)?));
@@ -119,7 +124,7 @@ pub fn check_entries(
         Some(level) => level,
         // Both files are damaged. The cluster sends the level again, and refuses an unfit build.
         None if exists(COPY) => supported.oldest,
-        None if DATA_NAMES.into_iter().any(exists) => FormatLevel::UNRECORDED,
+        None if has_data => FormatLevel::UNRECORDED,
         None => return Ok(None),
     };
     supported.check(level).map_err(into_io)?;
@@ -233,6 +238,7 @@ mod tests {
             &[("FORMAT", "damaged"), ("STORE", "")],
             &[("STORE", "")],
             &[("raft", "")],
+            &[("LOCK", ""), ("segments", "")],
         ] {
             let directory = directory_with(files);
             let error = open(&directory, LevelRange::default()).err().unwrap();
@@ -246,6 +252,7 @@ mod tests {
         let line = encode(FormatLevel::OLDEST);
         for files in [
             &[("LOCK", ""), (UNFINISHED, "lev")][..],
+            &[("LOCK", ""), ("backups", "")],
             &[("FORMAT", line.as_str())],
             &[(COPY, line.as_str()), ("STORE", "")],
             &[("FORMAT", "damaged"), (COPY, "damaged"), ("STORE", "")],

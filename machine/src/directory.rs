@@ -17,7 +17,7 @@ use crate::system::{Linux, System};
 use crate::{Program, format, local};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, local_file};
-use dfs_core::types::id::{ClusterId, NodeName};
+use dfs_core::types::id::ClusterId;
 use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
 use dfs_transport::identity::Identity;
 use dfs_transport::key::{OwnKey, certificates_pem};
@@ -76,23 +76,18 @@ impl MachineDirectory {
 
     /// Fails if an unsupported release wrote the directory. Leaves other errors to later reads.
     fn check_release(&self) -> Result<(), Failure> {
-        if let Ok(Some(text)) = read_text(&*self.system, &self.path(FILE)) {
-            return self.check_format(&text);
-        }
-
-        // A machine that left its cluster still has the data of its metadata node.
-        let names = self.file_names("", "").unwrap_or_default();
-        for name in names.iter().filter(|name| name.parse::<NodeName>().is_ok()) {
-            self.check_data(&self.path(name))?;
-        }
-        self.check_data(self.root())
+        format::check_directory(&*self.system, self.root())?;
+        let text = read_text(&*self.system, &self.path(FILE)).ok().flatten();
+        self.check_format(&text.unwrap_or_default())
     }
 
     /// Fails if `text` is a `machine.toml` of another format. A damaged file passes.
     fn check_format(&self, text: &str) -> Result<(), Failure> {
         let table: toml::Table = toml::from_str(text).unwrap_or_default();
         match table.get("format").map(toml::Value::as_integer) {
-            None if table.contains_key("cluster") => Err(format::earlier_release(self.root())),
+            None if format::is_earlier_machine_file(&table) => {
+                Err(format::earlier_release(self.root()))
+            }
             Some(Some(number)) if number != i64::from(FORMAT) => {
                 let path = self.path(FILE);
                 let message = format!("{} has the unknown format {number}", path.display());
@@ -113,6 +108,8 @@ impl MachineDirectory {
     pub fn create(path: PathBuf, program: Program) -> Result<MachineDirectory, Failure> {
         let caller = Owner::of_process();
         if !path.exists() {
+            format::check_directory(&Linux, &path)?;
+
             let is_system_install = caller.user == 0 && path == Path::new(DEFAULT);
             let owner = match Owner::named(SERVICE_USER) {
                 Some(service_user) if is_system_install => service_user,

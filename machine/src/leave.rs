@@ -3,6 +3,7 @@
 
 use crate::directory::MachineDirectory;
 use crate::file::{MachineFile, MachineNode};
+use crate::format;
 use crate::retirement::{Removal, Retirement, retire};
 use crate::{original, serve};
 use dfs_client::failure::{Failure, FailureKind};
@@ -68,6 +69,11 @@ pub async fn leave(
     file: MachineFile,
     departure: Departure,
 ) -> Result<Vec<LeftData>, Failure> {
+    // Check the directories that are renamed below. The other disks may hang.
+    for data in file.nodes_of(Role::Metadata).filter_map(|node| directory.data_of(node)) {
+        format::check_directory(&*directory.system, &data)?;
+    }
+
     let (retirement, file) = if departure == Departure::Forced {
         let (lock, file) = directory.lock_and_read(&file).await?;
         (Retirement { removals: BTreeMap::new(), locks: vec![lock] }, file)

@@ -8,7 +8,6 @@ use super::space::DiskSpace;
 use crate::format;
 use crate::system::{FileSystem, Linux, System};
 use dfs_client::failure::plain;
-use dfs_core::format::LevelRange;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -106,8 +105,7 @@ pub fn respond(request: &str) -> DiskCondition {
 
 /// Checks the directory's release and label, and then measures its free space and fsync latency.
 fn examine(directory: &Path, expected: Option<DiskLabel>) -> io::Result<DiskCondition> {
-    let unsupported = format::unsupported_level(&Linux, directory, LevelRange::default());
-    if unsupported.is_some_and(|unsupported| unsupported.predates_upgrades()) {
+    if format::is_earlier_data(&Linux, directory) {
         return Ok(DiskCondition::OfEarlierRelease);
     }
 

@@ -94,7 +94,8 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
         cluster.run(&["meta", "recover", "--dry-run", "--from", path.to_str().unwrap()])
     };
     check_backup(&backup).succeeds();
-    check_backup(&scratch.path().join("after-level-5.backup")).fails(2, "needs its own release");
+    check_backup(&scratch.path().join("backup-after-level-5.backup"))
+        .fails(2, "needs its own release");
 
     assert_eq!(cluster.json(&["upgrade", "status"])["level"], 5);
     assert_eq!(cluster.get("a"), b"content", "a client of the release before keeps working");

@@ -6,12 +6,15 @@ use crate::view::output::note;
 use clap::Args;
 use dfs_client::cluster::FILE_NAME;
 use dfs_client::failure::Failure;
+use dfs_client::local_file;
 use dfs_client::naming::base_directory::local_cluster;
 use dfs_client::naming::cluster_name::ClusterName;
 use dfs_client::report::moment;
 use dfs_client::{Client, ClientSettings};
 use dfs_core::model::refusal::Refusal;
 use dfs_machine::directory::HOST;
+use dfs_machine::format;
+use dfs_machine::system::Linux;
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -199,6 +202,12 @@ impl ClusterArgs {
 /// The file holds the addresses and certificates that a client needs. The client does not connect
 /// yet.
 pub fn open(world: &World, path: &Path, settings: ClientSettings) -> Result<Client, Failure> {
+    // A stopped local cluster of an earlier release would only seem not to respond.
+    let directory = if path.is_dir() { path } else { local_file::directory_of(path) };
+    if directory.join(format::LOCAL_CLUSTER_FILE).exists() {
+        format::check_directory(&Linux, directory)?;
+    }
+
     let client = Client::from_file(world, path, settings)?;
     client.on_space_wait(note_space_wait);
     Ok(client)

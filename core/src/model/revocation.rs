@@ -85,8 +85,6 @@ impl fmt::Display for Privilege {
     }
 }
 
-impl Revoked {}
-
 impl fmt::Display for Revoked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

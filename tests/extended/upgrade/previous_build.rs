@@ -618,7 +618,7 @@ fn the_backups_of_both_levels_are_recovered() {
     }
 
     let old_backup = cluster.path().join("old.backup");
-    let new_backup = cluster.path().join(format!("after-level-{NEW_LEVEL}.backup"));
+    let new_backup = cluster.path().join(format!("old-after-level-{NEW_LEVEL}.backup"));
     cluster.run(&["upgrade", "finalize", "--backup", text(&old_backup)]).succeeds();
 
     for (backup, level) in [(new_backup, NEW_LEVEL), (old_backup, NEW_LEVEL - 1)] {

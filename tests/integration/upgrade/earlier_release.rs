@@ -39,9 +39,7 @@ fn with_old_data(site: &Site, edit: &str, test: impl FnOnce()) {
 #[track_caller]
 fn assert_refused(site: &Site, machine: u8, line: &str) {
     let stderr = site.run(machine, line).fails(2, REFUSAL).stderr;
-    // `cluster up` first prints which cluster it starts.
-    let refusal = stderr.lines().skip_while(|line| line.starts_with("starting the cluster"));
-    assert_eq!(refusal.count(), 2, "{line}: {stderr}");
+    assert_eq!(stderr.lines().count(), 2, "{line}: {stderr}");
 }
 
 #[test]
@@ -111,6 +109,43 @@ fn the_data_directories_and_backups_of_an_earlier_release_are_refused() {
         }
         assert!(!site.path("m3").exists());
     });
+}
+
+#[test]
+fn an_old_directory_of_any_kind_is_refused_for_any_purpose_and_so_is_a_path_inside_it() {
+    let site = Site::new();
+    with_old_data(&site, "true", || {
+        let init = format!("init --same-disk --client-file client.toml {}", site.host(1));
+        let node = "node storage --join --config old/local/nodes/storage-1/node.toml";
+
+        for old in ["old/a1", "old/m3", "old/local"] {
+            for path in [old, &format!("{old}/new")] {
+                assert_refused(&site, 1, &format!("{init} --data new --dir {path}"));
+                assert_refused(&site, 1, &format!("{init} --data {path}"));
+                assert_refused(&site, 1, &format!("{node} --data {path}"));
+                assert_refused(&site, 1, &format!("cluster up -d --dir {path}"));
+            }
+        }
+
+        for cluster in ["old/local", "old/local/client.toml"] {
+            assert_refused(&site, 0, &format!("status --cluster {cluster}"));
+        }
+
+        // Names that nodes use prove nothing in other directories.
+        shell(&site, "mkdir -p backups m1/backups own/backups own/stores own/segments");
+        site.run(1, &format!("{init} --data own")).fails(4, "is not empty");
+        site.run(1, &format!("{init} --data new")).succeeds();
+    });
+}
+
+#[test]
+fn leaving_does_not_rename_the_metadata_of_an_earlier_release() {
+    let site = Site::new();
+    site.run(1, &format!("init --data a --same-disk {}", site.host(1))).succeeds();
+    shell(&site, "mv m1/metadata-1 own; ln -s ../old/m1/metadata-1 m1/metadata-1");
+
+    with_old_data(&site, "true", || assert_refused(&site, 1, "leave --force --yes"));
+    assert!(site.path("m1/metadata-1").exists() && site.path("m1/machine.toml").exists());
 }
 
 #[test]

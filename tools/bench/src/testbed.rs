@@ -13,11 +13,13 @@ use crate::synthetic::{SyntheticCluster, SyntheticState};
 use crate::{CLI_NAME, failed};
 use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientSettings, local_file};
+use dfs_core::format::FormatLevel;
 use dfs_core::format::build::Build;
 use dfs_core::meta::{SECRET_KEY, StateReader};
 use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{ClusterId, NodeId, NodeName, Role};
+use dfs_engine::directory_level;
 use dfs_engine::raft::seed;
 use dfs_machine::Program;
 use dfs_machine::certificate::{CertificateDirectory, create_private};
@@ -171,6 +173,8 @@ impl Testbed {
         let [first, others @ ..] = MEMBERS.map(NodeName::metadata);
         let snapshot = self.data(first).join(seed::SNAPSHOT_PATH);
         create_private(local_file::directory_of(&snapshot))?;
+        let disk = DirectoryDisk::open(&self.data(first)).map_err(failed)?;
+        directory_level::write(&disk, FormatLevel::NEWEST).map_err(failed)?;
         fs::hard_link(self.generated_snapshot(), &snapshot)
             .map_err(|cause| Failure::local_file("create", &snapshot, &cause))?;
 

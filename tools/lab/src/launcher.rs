@@ -23,8 +23,9 @@ mod shape;
 mod stop;
 
 use crate::launcher::missing::Start;
-use dfs_machine::Program;
 use dfs_machine::local::{Process, log_file};
+use dfs_machine::system::Linux;
+use dfs_machine::{Program, format};
 pub use gateway::{DEV_USER, LocalS3};
 pub use layout::Layout;
 pub use port::PortReservations;
@@ -115,6 +116,7 @@ impl Launcher {
         let executable = std::env::current_exe()
             .map_err(|cause| Failure::local_file("find", own_path, &cause))?;
         let layout = Layout::of(directory)?;
+        format::check_directory(&Linux, layout.root())?;
 
         Ok(Launcher {
             world: world.clone(),
@@ -143,9 +145,9 @@ impl Launcher {
     /// user [`DEV_USER`]. After an error or a cancellation, some nodes may be running: see
     /// [`Launcher::stop_started`].
     pub async fn up(&self, requested: RequestedShape) -> Result<ReadyCluster, Failure> {
-        // Refuse invalid node counts and other releases' clusters before changing anything.
+        // Refuse invalid node counts before creating the directory.
         let new_shape = requested.or(Shape::default());
-        if ClusterRecord::read(&self.layout.record())?.is_none() {
+        if !self.layout.record().exists() {
             new_shape.clone()?;
         }
 

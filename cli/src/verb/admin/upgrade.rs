@@ -10,10 +10,11 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::UpgradeReport;
 use dfs_client::report::words::names;
 use dfs_client::{Client, UpgradeStatus};
+use dfs_core::format::FormatLevel;
 use dfs_core::types::id::NodeName;
 use dfs_transport::world::World;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -34,8 +35,8 @@ Examples:
   dfs-cli upgrade finalize --backup /srv/backups/before-upgrade.backup
 
 The command saves a metadata backup, raises the format level, and then saves a full backup of the \
-new level as after-level-N.backup in the same directory. Afterwards, nodes running the previous \
-release can no longer start, but older clients keep working.";
+new level beside the first, with -after-level-N added to its name. Afterwards, nodes running the \
+previous release can no longer start, but older clients keep working.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -105,6 +106,7 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
             .hint("start them with the new release, or remove them from the cluster"));
     }
 
+    let new_backup = backup_after(backup.as_deref(), next_level);
     let old_backup = backup.unwrap_or_else(|| format!("before-level-{next_level}.backup").into());
     back_up(world, client, &old_backup).await?;
 
@@ -112,7 +114,6 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
     note(format_args!("the cluster is at format level {next_level}"));
 
     // The release after this one restores only backups that begin at the new level.
-    let new_backup = old_backup.with_file_name(format!("after-level-{next_level}.backup"));
     let save_new_backup = async {
         note("taking a Raft snapshot of the metadata");
         client.admin().take_raft_snapshot().await?;
@@ -121,6 +122,17 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
     save_new_backup.await.map_err(|failure| {
         failure.hint("the upgrade is finalized; save a new backup with `dfs-cli meta backup FILE`")
     })
+}
+
+/// Returns the path of the backup of the new `level`. `given` is the path in `--backup`.
+fn backup_after(given: Option<&Path>, level: FormatLevel) -> PathBuf {
+    let Some(given) = given else { return format!("after-level-{level}.backup").into() };
+
+    let has_extension = given.extension().is_some_and(|extension| extension == "backup");
+    let stem = if has_extension { given.with_extension("") } else { given.to_owned() };
+    let mut path = stem.into_os_string();
+    path.push(format!("-after-level-{level}.backup"));
+    path.into()
 }
 
 /// Formats the nodes grouped by build, and the next step of the upgrade.

@@ -13,7 +13,7 @@
 use dfs_client::failure::Failure;
 use dfs_core::types::id::NodeName;
 use dfs_machine::certificate::create_private;
-use dfs_machine::local;
+use dfs_machine::{format, local};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -36,7 +36,7 @@ impl Layout {
 
     /// Returns the file with the ports and the id of the cluster.
     pub fn record(&self) -> PathBuf {
-        self.0.join("cluster.toml")
+        self.0.join(format::LOCAL_CLUSTER_FILE)
     }
 
     /// Returns the cluster file for clients.

@@ -53,9 +53,6 @@ impl ClusterRecord {
         let format = toml::from_str(&text)
             .ok()
             .and_then(|table: toml::Table| table.get("format")?.as_integer());
-        if format.is_some_and(|format| format < i64::from(FORMAT)) {
-            return Err(dfs_machine::format::earlier_release(local_file::directory_of(path)));
-        }
         if let Some(format) = format
             && format != i64::from(FORMAT)
         {

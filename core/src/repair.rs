@@ -2,7 +2,8 @@
 //!
 //! [`plan`] makes all decisions. Its input is the replicated state, the health of the nodes and the
 //! orders in progress ([`OrderLeases`]). It returns new orders, starting with the chunks that have
-//! the fewest live replicas, and a [`WaitReason`] for every chunk that has to wait.
+//! the fewest live replicas, and a [`WaitReason`](crate::model::WaitReason) for every chunk that
+//! has to wait.
 //! [`ScanSchedule`] selects the groups of chunks to check, [`RepairBacklog`] contains the groups
 //! that need repair, and [`OrderOutbox`] stores orders until the next heartbeat of the node that
 //! executes them.

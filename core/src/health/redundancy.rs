@@ -72,7 +72,7 @@ fn is_offline(node: &StorageNodeInfo) -> bool {
 
 /// Returns a problem if repair would run out of space after the loss of a host, zone or rack.
 ///
-/// Call [`divide_shared`] first.
+/// Call [`divide_shared`](crate::placement::capacity::divide_shared) first.
 #[must_use]
 pub fn repair_problem(nodes: &[NodeSpace], replication: u8, has_stripes: bool) -> Option<Problem> {
     let stripe_domains = if has_stripes { SHARDS / PARITY_SHARDS } else { 0 };

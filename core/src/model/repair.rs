@@ -144,7 +144,8 @@ pub struct BalanceLeft {
 /// Moves groups to their next coding stage. Skips steps whose conditions no longer hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceCoding {
-    /// Groups of data chunks with their steps, at most [`CODING_STEPS_MAX`].
+    /// Groups of data chunks with their steps, at most
+    /// [`CODING_STEPS_MAX`](crate::limit::CODING_STEPS_MAX).
     pub steps: Vec<(GroupId, CodingStep)>,
     /// The storage nodes that the leader considers alive and active. Only their replicas count.
     pub alive: BTreeSet<NodeId>,

@@ -1,8 +1,8 @@
 //! Says which failures the stored data survives, from where its replicas are. See ADR 0074.
 //!
 //! A [`Tolerance`] is computed for one chunk. The census counts the chunks of each [`ChunkClass`],
-//! its [`CensusReport`] has the lowest tolerance, and [`NodeDoubts`] subtracts the disks that cannot
-//! be counted on now. Every tool shows the resulting [`Survival`].
+//! its [`CensusReport`] has the lowest tolerance, and [`NodeDoubts`](crate::health::NodeDoubts)
+//! subtracts the disks that cannot be counted on now. Every tool shows the resulting [`Survival`].
 //!
 //! Deliberately absent: the metadata nodes, whose majority [`health`](crate::health) checks.
 

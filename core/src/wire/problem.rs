@@ -61,7 +61,8 @@ pub enum Problem {
     FewHosts(u64),
     /// The setting `write_domains_max` has this value, which weakens acknowledgements.
     WriteDomainsLowered(u64),
-    /// The cluster has fewer than [`MACHINES_MIN`] metadata nodes or hosts with storage nodes.
+    /// The cluster has fewer than [`MACHINES_MIN`](crate::health::MACHINES_MIN) metadata nodes or
+    /// hosts with storage nodes.
     Incomplete {
         /// Number of metadata nodes.
         metadata_nodes: u64,
@@ -78,9 +79,11 @@ pub enum Problem {
     NoLeader,
     /// No metadata node responds, or the leader does not answer in time.
     Unreachable,
-    /// This node's certificate is the next to expire, within [`EXPIRY_WARNING`].
+    /// This node's certificate is the next to expire, within
+    /// [`EXPIRY_WARNING`](crate::health::EXPIRY_WARNING).
     CertificateExpires(NodeName, WallTime),
-    /// The certificate of the authority expires within [`EXPIRY_WARNING`].
+    /// The certificate of the authority expires within
+    /// [`EXPIRY_WARNING`](crate::health::EXPIRY_WARNING).
     AuthorityExpires(WallTime),
     /// This many replicated chunks have all replicas on one host, although other hosts exist.
     ChunksOnOneHost(u64),
@@ -110,7 +113,8 @@ pub enum Problem {
     FewMetadataNodes(u64),
     /// New or existing files have a replication factor of 1.
     SingleCopies,
-    /// Less than [`SPACE_LOW_PERCENT`] of the usable space is free.
+    /// Less than [`SPACE_LOW_PERCENT`](crate::health::SPACE_LOW_PERCENT) of the usable space is
+    /// free.
     SpaceLow,
     /// This many quotas are nearly used up.
     QuotasNearlyFull(u64),
@@ -139,7 +143,8 @@ pub enum Problem {
     WastefulFiles(u64, Vec<EventPlace>),
     /// The schedules of this many directories have missed a snapshot.
     SnapshotsLate(u64),
-    /// The mirror of this directory has a fault. [`ClusterSummary::mirrors`] has its status.
+    /// The mirror of this directory has a fault.
+    /// [`ClusterSummary::mirrors`](super::metadata::ClusterSummary::mirrors) has its status.
     MirrorFaulty(InodeId, MirrorFault),
     /// No data is converted to or from stripes, for this reason.
     CodingHeldBack(CodingObstacle),
@@ -159,7 +164,8 @@ pub enum Problem {
     GatewayOverloaded(String, GatewayLimit),
     /// The disks of these metadata nodes will be nearly full if the metadata grows by a fifth.
     MetadataDisksLow(Vec<NodeId>),
-    /// Keys of administrators or mirrors are within [`EXPIRY_WARNING`] of their expiry.
+    /// Keys of administrators or mirrors are within
+    /// [`EXPIRY_WARNING`](crate::health::EXPIRY_WARNING) of their expiry.
     KeysExpire(Box<ExpiringKeys>),
     /// Keys of other users are near their expiry, or keys of the above expired long ago.
     IdleKeys(Box<ExpiringKeys>),

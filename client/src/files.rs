@@ -4,7 +4,7 @@
 //! went wrong.
 //!
 //! Each module imports only from those before it: `settings`, `cluster`, `error`, `source`,
-//! `commit`, `lease_state`, `connection`, `transfer`, `tree`, `lease`, `session`, `change`,
+//! `commit`, `holder_state`, `connection`, `transfer`, `tree`, `lease_holder`, `session`, `change`,
 //! `object`, `client`.
 //!
 //! Deliberately absent: administration, and advice that names a command.
@@ -15,8 +15,8 @@ pub mod cluster;
 pub(crate) mod commit;
 pub(crate) mod connection;
 pub(crate) mod error;
-pub(crate) mod lease;
-pub(crate) mod lease_state;
+pub(crate) mod holder_state;
+pub(crate) mod lease_holder;
 pub(crate) mod object;
 pub(crate) mod session;
 pub(crate) mod settings;

@@ -251,8 +251,8 @@ impl NamespaceServer {
         let raft = self.raft.clone().for_request(request);
 
         match inbound.method {
-            // The reply describes the declared files, whatever the enclosed request is.
-            _ if envelope.is_some_and(|envelope| envelope.declaration.is_some()) => raft,
+            // The reply describes the announced files, whatever the enclosed request is.
+            _ if envelope.is_some_and(|envelope| envelope.intent.is_some()) => raft,
             method if skips_barriers(method) => raft.without_barriers(),
             method if STORED_STATE_METHODS.contains(&method) => raft.ignoring_delegations(),
             _ => raft,

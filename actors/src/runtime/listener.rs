@@ -20,7 +20,7 @@ mod permits;
 pub(crate) use permits::RequestPermits;
 
 use crate::runtime::meter::{Meter, RequestMeasurement};
-use dfs_core::limit::{DECLARED_ITEMS_MAX, WAITING_REQUESTS_MAX};
+use dfs_core::limit::{INTENT_ITEMS_MAX, WAITING_REQUESTS_MAX};
 use dfs_core::meta::Caller;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::task::TaskName;
@@ -380,7 +380,7 @@ fn unwrap_signed(inbound: &mut InboundRequest) -> Result<(), Refusal> {
 
 /// Unwraps a mount's request.
 fn unwrap_holder(inbound: &mut InboundRequest) -> Result<(), Refusal> {
-    let ServeHolder { mount, holder, declaration, request } = inbound.decode()?;
+    let ServeHolder { mount, holder, intent, request } = inbound.decode()?;
 
     let is_wrapper = matches!(
         request.method,
@@ -388,12 +388,12 @@ fn unwrap_holder(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     );
     let is_about_leases =
         matches!(request.method, StartLeases::METHOD | RenewLeases::METHOD | EndLeases::METHOD);
-    let item_count = declaration.as_ref().map_or(0, |declaration| declaration.items.len());
-    if is_wrapper || is_about_leases || item_count > DECLARED_ITEMS_MAX {
+    let item_count = intent.as_ref().map_or(0, |intent| intent.items.len());
+    if is_wrapper || is_about_leases || item_count > INTENT_ITEMS_MAX {
         return Err(Refusal::Malformed);
     }
 
-    inbound.envelope = Some(Box::new(HolderEnvelope { mount, holder, declaration }));
+    inbound.envelope = Some(Box::new(HolderEnvelope { mount, holder, intent }));
     inbound.method = request.method;
     inbound.version = request.version;
     inbound.message = request.message.into();

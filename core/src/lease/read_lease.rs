@@ -29,7 +29,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use cache::{CacheMiss, KernelLoan, LeaseCache, LoanId, OwnChange, ReadTicket};
+pub use cache::{CacheMiss, KernelLease, KernelLeaseId, LeaseCache, OwnChange, ReadTicket};
 pub use journal::JournalMark;
 pub use pacing::{StartLimiter, renewal_wait};
 pub use table::{Barrier, LeaseCounts, LeaseOwner, ReadLeaseTable};

@@ -48,10 +48,10 @@ pub const LEASES_MAX: usize = 1024 * 1024;
 pub const LISTED_RECALLS_MAX: usize = 4096;
 /// Number of recent invalidations that are remembered. A read that crosses more is not cached.
 pub const LEASE_JOURNAL_MAX: usize = 4096;
-/// Maximum number of cached items that a holder can declare for one change.
-pub const DECLARED_ITEMS_MAX: usize = 8 * super::BATCH_CHANGES_MAX;
+/// Maximum number of cached items that a holder can announce for one change.
+pub const INTENT_ITEMS_MAX: usize = 8 * super::BATCH_CHANGES_MAX;
 /// Maximum number of items that the leader records for all running changes of one holder.
-pub const HOLDER_DECLARED_ITEMS_MAX: usize = 8 * DECLARED_ITEMS_MAX;
+pub const HOLDER_INTENT_ITEMS_MAX: usize = 8 * INTENT_ITEMS_MAX;
 
 /// Maximum number of requests that wait for holders. One user can have half.
 ///
@@ -67,9 +67,9 @@ pub const KERNEL_NAME_TIME: Duration = Duration::from_millis(100);
 /// How much later the kernel may expire such a name: two ticks of its slowest clock.
 pub const KERNEL_TIMER_SLACK: Duration = Duration::from_millis(20);
 /// How long a recall waits for such names if the kernel is not known to have received them.
-pub const KERNEL_LOAN_MAX: Duration = Duration::from_millis(700);
-/// How long a holder lends no names after a recall had to wait for some.
-pub const KERNEL_LOAN_PAUSE: Duration = Duration::from_secs(3);
+pub const KERNEL_LEASE_MAX: Duration = Duration::from_millis(700);
+/// How long a holder leases no names after a recall had to wait for some.
+pub const KERNEL_LEASE_PAUSE: Duration = Duration::from_secs(3);
 
 /// The second miss in a directory with at most this many entries lists it; in a walk, the first.
 pub const SMALL_DIRECTORY_ENTRIES: u64 = 256;
@@ -88,18 +88,18 @@ const _: () = {
     assert!(LEASE_FACTS_BYTES_MAX + 2 * super::LIST_PAGE_BYTES_MAX < super::MESSAGE_BYTES_MAX);
     assert!(READ_LEASE_TERM_AT_LEADER.as_millis() * 10 == READ_LEASE_TERM.as_millis() * 11);
     assert!(
-        2 * LEASE_RENEWAL_WAIT.as_millis() + KERNEL_LOAN_MAX.as_millis()
+        2 * LEASE_RENEWAL_WAIT.as_millis() + KERNEL_LEASE_MAX.as_millis()
             < READ_LEASE_TERM.as_millis(),
-        "a healthy holder can always lend names to the kernel"
+        "a healthy holder can always lease names to the kernel"
     );
     assert!(
         KERNEL_NAME_TIME.as_millis() + KERNEL_TIMER_SLACK.as_millis()
             < PROMPT_ACKNOWLEDGEMENT.as_millis(),
-        "confirmed loans alone never lead to a ban"
+        "confirmed kernel leases alone never lead to a ban"
     );
     assert!(READ_LEASE_TERM_AT_LEADER.as_millis() < MOUNT_DELAY_MAX.as_millis());
     assert!(
-        4 * DECLARED_ITEMS_MAX <= LEASE_JOURNAL_MAX && 4 * DECLARED_ITEMS_MAX <= LISTED_RECALLS_MAX,
+        4 * INTENT_ITEMS_MAX <= LEASE_JOURNAL_MAX && 4 * INTENT_ITEMS_MAX <= LISTED_RECALLS_MAX,
         "several batches fit, even if each of their items has another lease"
     );
     assert!(HOLDER_LEASES_MAX <= USER_LEASES_MAX && USER_LEASES_MAX < LEASES_MAX);

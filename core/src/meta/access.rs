@@ -122,7 +122,7 @@ impl<'v> Access<'v> {
         Access { view, requester, mount: None }
     }
 
-    /// Names the caller's mount, which is offered leases on its own delegated directories.
+    /// Names the caller's mount, which may get leases on its own delegated directories.
     #[must_use]
     pub fn through_mount(self, mount: Option<MountId>) -> Access<'v> {
         Access { mount, ..self }

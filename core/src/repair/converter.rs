@@ -9,7 +9,7 @@
 //! previous one.
 
 use super::conversion_estimate::conversion_traffic;
-use super::lease::NodeProcess;
+use super::order_lease::NodeProcess;
 use super::search::{GroupSearch, SearchPage};
 use super::stripe::{StripeFacts, strictest_limit};
 use super::stripe_plan::sources;

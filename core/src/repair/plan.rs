@@ -1,6 +1,6 @@
 //! The repair planner: a pure function that decides which replicas to make and which to check.
 
-use super::lease::{NodeProcess, NodeWorkload, data_group};
+use super::order_lease::{NodeProcess, NodeWorkload, data_group};
 use super::salvage::{self, SalvageNeed};
 use super::spread::CONFINED_LIKE_LIVE;
 use super::stripe_plan::{StripeNeed, order_rebuild, verify_stripes};

@@ -5,7 +5,7 @@
 //! limit: it is copied if a holder responds, and rebuilt from the stripe otherwise. If no disk
 //! meets the limit, a shard without any replica gets a *temporary replica* next to other shards.
 
-use super::lease::{NodeProcess, NodeWorkload};
+use super::order_lease::{NodeProcess, NodeWorkload};
 use super::plan::{
     Destination, can_store, choose_source, has_capacity, order_copy, placement_candidate,
     readable_replicas, replica_to_replace, seed, verify,

@@ -10,7 +10,7 @@
 //! a dead zone or rack. They may fill three quarters of a disk. See ADR 0073.
 
 use super::fill::Fill;
-use super::lease::NodeWorkload;
+use super::order_lease::NodeWorkload;
 use super::{ChunkFacts, KnownNodes, NodeFacts};
 use crate::limit::{CHUNK_BYTES_DEFAULT, TEMPORARY_REPLICA_DELAY_MS};
 use crate::model::WaitReason;

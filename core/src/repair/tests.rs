@@ -3,7 +3,7 @@
 mod audit;
 mod backlog;
 mod balancer;
-mod lease;
+mod order_lease;
 mod outbox;
 mod pace;
 mod plan;

@@ -24,7 +24,7 @@ use crate::batcher::{BatchWaits, Batcher};
 use dfs_core::lease::delegation::Contender;
 use dfs_core::limit::METADATA_SCANS_MAX;
 use dfs_core::meta;
-use dfs_core::meta::Footprint;
+use dfs_core::meta::ReadSet;
 use dfs_core::model::DelegationConflict;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{DelegationId, Role};
@@ -363,15 +363,15 @@ impl ConfirmedReader {
             return Ok(FinishedRead { result, barrier, conflicts: Vec::new(), newest_delegation });
         }
 
-        let footprint = Arc::new(Mutex::new(Footprint::default()));
-        let result = self.local.run(read, view.clone().tracked(footprint.clone())).await;
-        let footprint = std::mem::take(&mut *footprint.lock());
-        let barrier = leases.barrier_for(&footprint);
+        let read_set = Arc::new(Mutex::new(ReadSet::default()));
+        let result = self.local.run(read, view.clone().tracked(read_set.clone())).await;
+        let read_set = std::mem::take(&mut *read_set.lock());
+        let barrier = leases.barrier_for(&read_set);
 
-        let conflicts = if checks_delegations && !footprint.is_empty() {
+        let conflicts = if checks_delegations && !read_set.is_empty() {
             let mount = policy.mount().cloned();
             let search = query::lookup(move |view| {
-                meta::delegation_conflicts(view, &footprint, mount.as_ref())
+                meta::delegation_conflicts(view, &read_set, mount.as_ref())
             });
             query::restore(self.local.run(search, view).await)?
         } else {

@@ -4,7 +4,7 @@ use super::inspect;
 use super::state_machine::StateStore;
 use crate::key_value::{KeyValueError, KeyValueView};
 use dfs_core::meta::{
-    Footprint, Pairs, ReadScope, StateError, StateReader, StorageNodes, TrackedView,
+    Pairs, ReadScope, ReadSet, StateError, StateReader, StorageNodes, TrackedView,
 };
 use dfs_core::types::id::InodeId;
 use dfs_transport::lock::Mutex;
@@ -20,7 +20,7 @@ pub struct StateView {
     snapshot: Option<StateSnapshot>,
     storage_nodes: Arc<StorageNodes>,
     /// If present, collects the keys that this view and its clones read.
-    footprint: Option<Arc<Mutex<Footprint>>>,
+    read_set: Option<Arc<Mutex<ReadSet>>>,
 }
 
 #[derive(Clone)]
@@ -38,24 +38,24 @@ impl StateView {
     ) -> StateView {
         let snapshot =
             store.map(|store| StateSnapshot { view: store.store.snapshot(), _store: store });
-        StateView { snapshot, storage_nodes, footprint: None }
+        StateView { snapshot, storage_nodes, read_set: None }
     }
 
-    /// Returns a view of the same state that adds the keys which it reads to `footprint`.
-    pub(super) fn tracked(self, footprint: Arc<Mutex<Footprint>>) -> StateView {
-        StateView { footprint: Some(footprint), ..self }
+    /// Returns a view of the same state that adds the keys which it reads to `read_set`.
+    pub(super) fn tracked(self, read_set: Arc<Mutex<ReadSet>>) -> StateView {
+        StateView { read_set: Some(read_set), ..self }
     }
 
-    /// Runs `read` on `source`, and adds its keys to the footprint if this view is tracked.
+    /// Runs `read` on `source`, and adds its keys to the read set if this view is tracked.
     fn track<T>(&self, source: &dyn StateReader, read: impl FnOnce(&dyn StateReader) -> T) -> T {
-        let Some(footprint) = &self.footprint else { return read(source) };
+        let Some(read_set) = &self.read_set else { return read(source) };
         let tracked_view = TrackedView::new(source);
         let output = read(&tracked_view);
 
-        let Footprint { keys, ranges } = tracked_view.into_footprint();
-        let mut footprint = footprint.lock();
-        footprint.keys.extend(keys);
-        footprint.ranges.extend(ranges);
+        let ReadSet { keys, ranges } = tracked_view.into_read_set();
+        let mut read_set = read_set.lock();
+        read_set.keys.extend(keys);
+        read_set.ranges.extend(ranges);
         output
     }
 

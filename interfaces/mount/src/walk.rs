@@ -11,7 +11,7 @@
 use crate::limit::{CACHE_TIME, REMOVALS_PER_LISTING, THREADS_MAX};
 use crate::names::EntryName;
 use dfs_client::InodeId;
-use dfs_core::lease::read_lease::LoanId;
+use dfs_core::lease::read_lease::KernelLeaseId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -43,8 +43,8 @@ struct Walker {
     /// The last lookup that a cached listing answered, until a request verifies it.
     guess: Option<Guess>,
     run: Option<RemovalRun>,
-    /// The loan in the thread's last listing, until its next request shows that it has arrived.
-    loan: Option<LoanId>,
+    /// The kernel lease in the thread's last listing, until its next request shows that it has arrived.
+    kernel_lease: Option<KernelLeaseId>,
     /// When the kernel was asked to retry the current system call. It retries only once.
     retried_at: Option<Instant>,
     used_at: Instant,
@@ -113,17 +113,17 @@ impl WalkTable {
         run.walk.clone()
     }
 
-    /// Records that the reply to a thread's listing lends names to the kernel.
-    pub fn handle_loan(&mut self, thread: u32, loan: LoanId, now: Instant) {
+    /// Records that the reply to a thread's listing leases names to the kernel.
+    pub fn handle_kernel_lease(&mut self, thread: u32, kernel_lease: KernelLeaseId, now: Instant) {
         // A request of an unknown thread says nothing about an earlier one.
         if thread != 0 {
-            self.walker(thread, now).loan = Some(loan);
+            self.walker(thread, now).kernel_lease = Some(kernel_lease);
         }
     }
 
-    /// Takes the loan in a thread's last listing.
-    pub fn take_loan(&mut self, thread: u32) -> Option<LoanId> {
-        self.0.get_mut(&thread)?.loan.take()
+    /// Takes the kernel lease in a thread's last listing.
+    pub fn take_kernel_lease(&mut self, thread: u32) -> Option<KernelLeaseId> {
+        self.0.get_mut(&thread)?.kernel_lease.take()
     }
 
     /// Records that a listing answered a thread's lookup.
@@ -221,7 +221,7 @@ impl WalkTable {
         }
 
         let new_walker =
-            Walker { guess: None, run: None, loan: None, retried_at: None, used_at: now };
+            Walker { guess: None, run: None, kernel_lease: None, retried_at: None, used_at: now };
         self.0
             .entry(thread)
             .or_insert(Walker { used_at: now, ..existing_walker.unwrap_or(new_walker) })

@@ -15,11 +15,11 @@ const FILES_MODULES: [&str; 14] = [
     "error",
     "source",
     "commit",
-    "lease_state",
+    "holder_state",
     "connection",
     "transfer",
     "tree",
-    "lease",
+    "lease_holder",
     "session",
     "change",
     "object",
@@ -202,8 +202,16 @@ fn each_kind_of_violation_is_found() {
         ("files/tree.rs", "use super::client::Client;", "leaves its layer with super"),
         ("files/client.rs", "client.admin();", "calls admin, a method of a higher layer"),
         ("admin/new.rs", "leaderless.diagnosis();", "calls diagnosis, a method of a higher layer"),
-        ("files/tree.rs", "use crate::files::lease::LeaseHolder;", "uses crate::files::lease"),
-        ("files/lease.rs", "tree.move_name(a, b);", "calls move_name, a method of a higher layer"),
+        (
+            "files/tree.rs",
+            "use crate::files::lease_holder::LeaseHolder;",
+            "uses crate::files::lease_holder",
+        ),
+        (
+            "files/lease_holder.rs",
+            "tree.move_name(a, b);",
+            "calls move_name, a method of a higher layer",
+        ),
         ("admin/new.rs", "// See `dfs-cli status`.", "names dfs-cli"),
     ] {
         let file = SourceFile { path: path.to_owned(), text: text.to_owned() };

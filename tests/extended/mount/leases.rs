@@ -8,7 +8,7 @@ use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
 
 /// Each case has its own directory, because a busy one gets no lease. It also has its own reader,
-/// because a mount pauses its loans after they have delayed a change.
+/// because a mount pauses its kernel leases after they have delayed a change.
 #[test]
 fn names_that_a_listing_gave_to_the_kernel_are_never_stale() {
     needs!();

@@ -623,7 +623,7 @@ fn lease_cases(fixture: &Fixture) -> Vec<Case> {
         case(By::Nothing, EndLeases { holder: holder.id }),
         case(
             By::Nothing,
-            ServeHolder { mount: MountId(1), holder: Some(holder), declaration: None, request },
+            ServeHolder { mount: MountId(1), holder: Some(holder), intent: None, request },
         ),
         case(By::Id, ReadLeased { holder, query }),
     ]
@@ -651,7 +651,7 @@ fn delegation_cases(fixture: &Fixture, user: &str) -> Vec<Case> {
 /// Wraps a batch as a mount sends it. The refusal of a change counts as that of the request.
 fn batch_case(batch: ChangeBatch) -> Case {
     let request = ForwardRequest::new(&batch);
-    let envelope = ServeHolder { mount: MountId(1), holder: None, declaration: None, request };
+    let envelope = ServeHolder { mount: MountId(1), holder: None, intent: None, request };
     let Case { service, method, by, send: send_plain } = case(By::Name, batch);
 
     let send: Send = Box::new(move |peer, node, signer| {

@@ -10,7 +10,7 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{ClusterIdentity, Incarnation, KeyId, MountId};
 use dfs_core::types::position::LeaderTime;
 use dfs_core::types::time::WallTime;
-use dfs_core::wire::metadata::{Declaration, HolderHeader};
+use dfs_core::wire::metadata::{HolderHeader, WriteIntent};
 use dfs_core::wire::{self, Request, Service};
 use std::net::SocketAddr;
 use tokio::sync::OwnedSemaphorePermit;
@@ -94,7 +94,7 @@ pub struct HolderEnvelope {
     /// The mount's epoch. Absent between two epochs.
     pub holder: Option<HolderHeader>,
     /// The cached items that the request changes.
-    pub declaration: Option<Declaration>,
+    pub intent: Option<WriteIntent>,
 }
 
 /// A peer with the key that it has presented.

@@ -8,13 +8,13 @@ use super::dispatch::PendingReply;
 use dfs_core::lease::read_lease::{JournalMark, renewal_wait};
 use dfs_core::limit::{LEASE_FACTS_BYTES_MAX, MESSAGE_BYTES_MAX, READ_LEASE_TERM};
 use dfs_core::meta::{
-    Access, AddLeaseHolder, Caller, LeaseOffer, LeasedResult, Offering, StateReader,
+    Access, AddLeaseHolder, Caller, CandidateMode, LeaseCandidate, LeasedResult, StateReader,
 };
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{HolderId, RequestId};
 use dfs_core::wire::metadata::{
-    CachedItem, Declaration, EndLeases, HolderHeader, HolderReply, LeaseAnswer, LeaseFacts,
-    LeaseQuery, LeaseRenewal, LeasedRead, ReadLeased, Recalls, RenewLeases, StartLeases,
+    CachedItem, EndLeases, HolderHeader, HolderReply, LeaseAnswer, LeaseFacts, LeaseQuery,
+    LeaseRenewal, LeasedRead, ReadLeased, Recalls, RenewLeases, StartLeases, WriteIntent,
 };
 use dfs_engine::raft::TermLeases;
 use dfs_transport::endpoint::HolderEnvelope;
@@ -31,8 +31,8 @@ struct OwnHolder {
     header: HolderHeader,
 }
 
-/// Withdraws a declaration when its request ends or is cancelled.
-struct DeclarationGuard<'h> {
+/// Withdraws a write intent when its request ends or is cancelled.
+struct IntentGuard<'h> {
     holder: &'h OwnHolder,
     request: RequestId,
 }
@@ -110,44 +110,44 @@ impl NamespaceServer {
             stop_listing_ahead(&mut query);
         }
 
-        let LeasedResult { mut answer, groups, offers } =
+        let LeasedResult { mut answer, groups, candidates } =
             self.answer_query(query, holder.is_some(), client).await?;
         if let LeaseAnswer::Entry(entry) = &mut answer {
             entry.locations = self.with_tokens(groups, client)?;
         }
-        let facts = holder.zip(mark).map(|(holder, mark)| holder.grant(mark, offers));
+        let facts = holder.zip(mark).map(|(holder, mark)| holder.grant(mark, candidates));
         Ok(LeasedRead { answer, facts: facts.unwrap_or_default() })
     }
 
-    /// Answers a query. Omits the offers if they would need a recall, or a wait for a holder.
+    /// Answers a query. Omits the candidates if they would need a recall, or a wait for a holder.
     ///
-    /// Offers cover more rows than the answer, and must not make it wait for an unrelated change.
+    /// Candidates cover more rows than the answer, and must not make it wait for an unrelated change.
     async fn answer_query(
         &self,
         query: LeaseQuery,
-        wants_offers: bool,
+        wants_candidates: bool,
         client: &Caller,
     ) -> Result<LeasedResult, Refusal> {
         let mut plain_query = query.clone();
         stop_listing_ahead(&mut plain_query);
 
-        if wants_offers {
+        if wants_candidates {
             // The obstacle may be in a directory ahead, so that this one can still be leased.
             let fallback = (query != plain_query).then(|| plain_query.clone());
             for query in std::iter::once(query).chain(fallback) {
-                if let Some(result) = self.try_with_offers(query, client.clone()).await? {
+                if let Some(result) = self.try_with_candidates(query, client.clone()).await? {
                     return Ok(result);
                 }
             }
         }
 
         let is_scan = lists_entries(&plain_query);
-        let read = move |access: &Access<'_>| access.read_leased(&plain_query, Offering::Skip);
+        let read = move |access: &Access<'_>| access.read_leased(&plain_query, CandidateMode::Skip);
         if is_scan { self.read(client, read).await } else { self.look_up(client, read).await }
     }
 
-    /// Answers a query with offers, unless some holder is in the way.
-    async fn try_with_offers(
+    /// Answers a query with candidates, unless some holder is in the way.
+    async fn try_with_candidates(
         &self,
         query: LeaseQuery,
         caller: Caller,
@@ -155,7 +155,9 @@ impl NamespaceServer {
         let is_scan = lists_entries(&query);
         let mount = self.raft.mount().map(|origin| origin.mount);
         let read = move |view: &dyn StateReader| {
-            Access::of(view, &caller)?.through_mount(mount).read_leased(&query, Offering::Collect)
+            Access::of(view, &caller)?
+                .through_mount(mount)
+                .read_leased(&query, CandidateMode::Collect)
         };
 
         if is_scan {
@@ -165,7 +167,7 @@ impl NamespaceServer {
         }
     }
 
-    /// Runs a holder's enclosed request, and adds the new state of the items that it has declared.
+    /// Runs a holder's enclosed request, and adds the new state of the items that it has announced.
     pub(super) async fn serve_holder(
         &self,
         envelope: HolderEnvelope,
@@ -180,13 +182,13 @@ impl NamespaceServer {
             return Ok(HolderReply { reply, level, facts: Vec::new(), recalls: Recalls::Ended });
         };
 
-        let guard = holder.declare(envelope.declaration.clone())?;
+        let guard = holder.record_intent(envelope.intent.clone())?;
         let (reply, level) = enclosed.await?.into_content();
         drop(guard);
 
         // The request has succeeded, so nothing below may fail it.
-        let declaration = envelope.declaration.filter(|_| reply.len() <= DESCRIBED_REPLY_BYTES_MAX);
-        let items = declaration.map(|declaration| declaration.items).unwrap_or_default();
+        let intent = envelope.intent.filter(|_| reply.len() <= DESCRIBED_REPLY_BYTES_MAX);
+        let items = intent.map(|intent| intent.items).unwrap_or_default();
         let facts = self.describe_items(&holder, items, client).await.unwrap_or_default();
         let recalls = holder.recalls().unwrap_or(Recalls::Ended);
         Ok(HolderReply { reply, level, facts, recalls })
@@ -208,13 +210,13 @@ impl NamespaceServer {
         let mark = holder.begin_read()?;
         let caller = client.clone();
         let mount = self.raft.mount().map(|origin| origin.mount);
-        let offers = self
+        let candidates = self
             .raft
             .try_look_up_unconfirmed(move |view| {
                 Access::of(view, &caller)?.through_mount(mount).describe_items(&items)
             })
             .await?;
-        Ok(holder.grant(mark, offers.unwrap_or_default()))
+        Ok(holder.grant(mark, candidates.unwrap_or_default()))
     }
 
     /// Returns the holder that `header` names, if this leader knows it as one of `client`'s.
@@ -249,34 +251,35 @@ impl OwnHolder {
     }
 
     /// Asks for the leases of a read that began at `mark`, and returns the facts of those granted.
-    fn grant(&self, mark: JournalMark, offers: Vec<LeaseOffer>) -> Vec<LeaseFacts> {
-        let paths = offers.iter().map(|offer| &offer.path);
+    fn grant(&self, mark: JournalMark, candidates: Vec<LeaseCandidate>) -> Vec<LeaseFacts> {
+        let paths = candidates.iter().map(|candidate| &candidate.path);
         let inodes = self.leases.update(|table, now| table.grant(self.header.id, mark, paths, now));
         let inodes = inodes.unwrap_or_default();
 
-        let granted_offers = offers.into_iter().filter(|offer| inodes.contains(&offer.path.inode));
-        granted_offers.map(|offer| offer.facts).collect()
+        let granted_candidates =
+            candidates.into_iter().filter(|candidate| inodes.contains(&candidate.path.inode));
+        granted_candidates.map(|candidate| candidate.facts).collect()
     }
 
-    /// Takes the holder's acknowledgements, and records its declaration until the guard is dropped.
-    fn declare(
+    /// Takes the holder's acknowledgements, and records its write intent until the guard is dropped.
+    fn record_intent(
         &self,
-        declaration: Option<Declaration>,
-    ) -> Result<Option<DeclarationGuard<'_>>, Refusal> {
-        let request = declaration.as_ref().map(|declaration| declaration.request);
-        self.leases.update(|table, _| match declaration {
-            Some(declaration) => table.declare(self.header, declaration),
+        intent: Option<WriteIntent>,
+    ) -> Result<Option<IntentGuard<'_>>, Refusal> {
+        let request = intent.as_ref().map(|intent| intent.request);
+        self.leases.update(|table, _| match intent {
+            Some(intent) => table.record_intent(self.header, intent),
             None => table.handle_header(self.header),
         })?;
-        Ok(request.map(|request| DeclarationGuard { holder: self, request }))
+        Ok(request.map(|request| IntentGuard { holder: self, request }))
     }
 }
 
-impl Drop for DeclarationGuard<'_> {
+impl Drop for IntentGuard<'_> {
     fn drop(&mut self) {
         let OwnHolder { leases, header } = self.holder;
-        // This fails only if the table is gone, with all its declarations.
-        let _ = leases.update(|table, _| table.forget_declaration(header.id, self.request));
+        // This fails only if the table is gone, with all its write intents.
+        let _ = leases.update(|table, _| table.forget_intent(header.id, self.request));
     }
 }
 

@@ -3,7 +3,7 @@
 use super::writer::FileCopy;
 use crate::files::commit::{Preserve, Replace};
 use crate::files::error::{ClientError, Subject};
-use crate::files::lease_state::TreeChange;
+use crate::files::holder_state::TreeChange;
 use crate::files::tree::Tree;
 use dfs_core::model::{IfExists, IfNotEmpty};
 use dfs_core::types::id::InodeId;

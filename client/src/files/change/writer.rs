@@ -25,7 +25,7 @@ pub(crate) use upload::{Destination, SourceUpload};
 use crate::files::commit::{CommitTries, StagedUpload};
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
-use crate::files::lease::SubqueuePosition;
+use crate::files::lease_holder::SubqueuePosition;
 use crate::files::transfer::progress::Progress;
 use dfs_core::lease::delegation::SubqueueId;
 use dfs_core::limit::{COMMIT_PAUSE_MS, PEER_BACKOFF};

@@ -4,7 +4,7 @@
 use super::leader_share::LeaderShare;
 use super::waiter::{Waiter, while_waiting};
 use crate::files::error::{ClientError, Subject};
-use crate::files::lease_state::{ChangeDescription, Enclosure, HolderState, RunningRequest};
+use crate::files::holder_state::{ChangeDescription, Enclosure, HolderState, RunningRequest};
 use crate::files::settings::ClientSettings;
 use dfs_core::limit::{CLUSTER_TIME_KEPT_MS, METADATA_ATTEMPT_MS, METADATA_WORK_MS};
 use dfs_core::model::refusal::Refusal;
@@ -146,14 +146,14 @@ impl LeaderClient {
         .map(decode)
     }
 
-    /// Sends a holder's change, and declares the cached items that it affects.
-    pub(crate) fn ask_declared<'a, R: Request>(
+    /// Sends a holder's change, and announces the cached items that it affects.
+    pub(crate) fn ask_with_intent<'a, R: Request>(
         &'a self,
         request: &R,
         description: &'a ChangeDescription,
         subject: Subject<'a>,
     ) -> impl Future<Output = Result<R::Reply, ClientError>> + use<'a, R> {
-        let enclosure = Enclosure::Declared(description);
+        let enclosure = Enclosure::WithIntent(description);
         self.ask_encoded(EncodedRequest::new(request), enclosure, subject, None).map(decode)
     }
 

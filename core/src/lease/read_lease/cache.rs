@@ -3,22 +3,22 @@
 //! An answer from the cache is as good as the leader's answer to a request that took no time.
 
 mod content;
-mod loan;
+mod kernel;
 mod names;
 mod prefetch;
 
-pub use loan::{KernelLoan, LoanId};
+pub use kernel::{KernelLease, KernelLeaseId};
 
 use super::journal::{Journal, JournalMark};
-use crate::limit::{DECLARED_ITEMS_MAX, KERNEL_LOAN_MAX, READ_LEASE_TERM};
+use crate::limit::{INTENT_ITEMS_MAX, KERNEL_LEASE_MAX, READ_LEASE_TERM};
 use crate::types::id::{HolderId, InodeId, RequestId};
 use crate::types::name::{FileName, NameBytes};
 use crate::wire::metadata::{
-    CachedItem, Declaration, EntryPage, FileInfo, FileTarget, FoundEntry, HolderHeader, LeaseFacts,
-    LeaseQuery, LeaseRenewal, LeasedName, ListEntry, ListedRange, Recall, Recalls, Right,
+    CachedItem, EntryPage, FileInfo, FileTarget, FoundEntry, HolderHeader, LeaseFacts, LeaseQuery,
+    LeaseRenewal, LeasedName, ListEntry, ListedRange, Recall, Recalls, Right, WriteIntent,
 };
 use content::CacheContent;
-use loan::KernelLoans;
+use kernel::KernelLeases;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -39,8 +39,8 @@ pub struct ReadTicket {
 pub struct OwnChange {
     /// The header for the request.
     pub header: HolderHeader,
-    /// The declaration for the request.
-    pub declaration: Declaration,
+    /// The write intent for the request.
+    pub intent: WriteIntent,
     mark: JournalMark,
 }
 
@@ -60,9 +60,9 @@ struct Epoch {
 pub struct LeaseCache {
     epoch: Option<Epoch>,
     content: CacheContent,
-    loans: KernelLoans,
+    kernel_leases: KernelLeases,
     journal: Journal<CachedItem>,
-    /// The declared items of the running changes, by the numbers of their declarations.
+    /// The announced items of the running changes, by the numbers of their write intents.
     running_changes: BTreeMap<u64, Vec<CachedItem>>,
     last_change: u64,
     /// The highest number of a change that failed, or whose outcome is unknown.
@@ -76,7 +76,7 @@ impl LeaseCache {
         LeaseCache {
             epoch: None,
             content: CacheContent::new(bytes_max),
-            loans: KernelLoans::default(),
+            kernel_leases: KernelLeases::default(),
             journal: Journal::default(),
             running_changes: BTreeMap::new(),
             last_change: 0,
@@ -106,7 +106,7 @@ impl LeaseCache {
     /// Returns the header for a request, or `None` between two epochs.
     pub fn header(&mut self, now: Duration) -> Option<HolderHeader> {
         let epoch = self.epoch.as_mut()?;
-        if self.loans.recall_wait(now).is_zero() {
+        if self.kernel_leases.recall_wait(now).is_zero() {
             epoch.acknowledged = epoch.received;
         }
 
@@ -119,10 +119,10 @@ impl LeaseCache {
 
     /// Returns how much longer the kernel may use names under leases that were dropped.
     ///
-    /// Their recalls are acknowledged only afterwards. [`LeaseCache::confirm_loan`] shortens it.
+    /// Their recalls are acknowledged only afterwards. [`LeaseCache::confirm_kernel_lease`] shortens it.
     #[must_use]
     pub fn kernel_wait(&self, now: Duration) -> Duration {
-        self.loans.recall_wait(now)
+        self.kernel_leases.recall_wait(now)
     }
 
     /// Applies the reply to a renewal of holder `id` that was first sent at `sent_at`.
@@ -167,7 +167,7 @@ impl LeaseCache {
                 for recall in &recalls {
                     let Recall::Lease(lease) = recall else { continue };
                     self.invalidate(CachedItem::Lease(*lease));
-                    self.loans.recall(*lease);
+                    self.kernel_leases.recall(*lease);
                 }
             }
             Recalls::All { last } => {
@@ -197,8 +197,8 @@ impl LeaseCache {
 
     /// Returns true if the kernel may still use names from a listing of the directory.
     #[must_use]
-    pub fn is_lent(&self, directory: InodeId, now: Duration) -> bool {
-        self.loans.is_lent(directory, now)
+    pub fn is_cached_by_kernel(&self, directory: InodeId, now: Duration) -> bool {
+        self.kernel_leases.is_cached_by_kernel(directory, now)
     }
 
     /// Describes an inode. The name in the result is not meaningful.
@@ -277,9 +277,9 @@ impl LeaseCache {
 
     /// Drops the items that a change of `targets` affects. Returns `None` between two epochs.
     ///
-    /// A missing target only costs time: the leader recalls what was not declared.
+    /// A missing target only costs time: the leader recalls what was not announced.
     ///
-    /// The change does not wait for the kernel's loans of the declared items. The caller must keep
+    /// The change does not wait for the kernel leases of the announced items. The caller must keep
     /// its kernel from using them, also if the change is abandoned.
     pub fn begin_change(
         &mut self,
@@ -287,7 +287,7 @@ impl LeaseCache {
         targets: &[FileTarget],
         now: Duration,
     ) -> Option<OwnChange> {
-        let items = self.items_to_declare(targets, now);
+        let items = self.intent_items(targets, now);
         self.begin_batch(request, items, now)
     }
 
@@ -301,7 +301,7 @@ impl LeaseCache {
         let header = self.header(now)?;
         items.sort_unstable();
         items.dedup();
-        items.truncate(DECLARED_ITEMS_MAX);
+        items.truncate(INTENT_ITEMS_MAX);
 
         for item in &items {
             self.invalidate(item.clone());
@@ -312,13 +312,13 @@ impl LeaseCache {
 
         self.last_change += 1;
         self.running_changes.insert(self.last_change, items.clone());
-        let declaration = Declaration { number: self.last_change, request, items };
-        Some(OwnChange { header, declaration, mark: self.journal.mark() })
+        let intent = WriteIntent { number: self.last_change, request, items };
+        Some(OwnChange { header, intent, mark: self.journal.mark() })
     }
 
     /// Applies the reply to a change that has succeeded. Handle the reply's recalls first.
     pub fn finish_change(&mut self, change: OwnChange, facts: Vec<LeaseFacts>) {
-        self.running_changes.remove(&change.declaration.number);
+        self.running_changes.remove(&change.intent.number);
         if let Some(stale_items) = self.stale_since(change.mark) {
             self.content.insert(facts, &stale_items, None);
         }
@@ -335,7 +335,7 @@ impl LeaseCache {
         unapplied_items: Vec<CachedItem>,
     ) {
         if !unapplied_items.is_empty() {
-            self.last_abandoned_change = self.last_abandoned_change.max(batch.declaration.number);
+            self.last_abandoned_change = self.last_abandoned_change.max(batch.intent.number);
         }
         for unapplied_item in unapplied_items {
             self.journal.push(unapplied_item);
@@ -347,17 +347,17 @@ impl LeaseCache {
 
     /// Ends a change that was refused, failed or was cancelled. A delayed attempt may still apply.
     pub fn abandon_change(&mut self, change: OwnChange) {
-        self.running_changes.remove(&change.declaration.number);
-        self.last_abandoned_change = self.last_abandoned_change.max(change.declaration.number);
+        self.running_changes.remove(&change.intent.number);
+        self.last_abandoned_change = self.last_abandoned_change.max(change.intent.number);
         self.outdate_running_reads(change);
     }
 
     /// Allows the kernel to cache the names in one reply to a listing, if the term is long enough.
     ///
     /// It applies only to files that the cache [covers](LeaseCache::covers) at the same moment.
-    pub fn lend(&mut self, directory: InodeId, now: Duration) -> Option<KernelLoan> {
-        let is_leased = self.valid_content(now + KERNEL_LOAN_MAX)?.has_lease(directory);
-        is_leased.then(|| self.loans.lend(directory, now))
+    pub fn lease_to_kernel(&mut self, directory: InodeId, now: Duration) -> Option<KernelLease> {
+        let is_leased = self.valid_content(now + KERNEL_LEASE_MAX)?.has_lease(directory);
+        is_leased.then(|| self.kernel_leases.lease_to_kernel(directory, now))
     }
 
     /// Returns true if a directory's lease covers a listed file, which has not changed since.
@@ -366,9 +366,9 @@ impl LeaseCache {
         self.content.covers(directory, file)
     }
 
-    /// Records that the kernel has received the names of a loan, and so has started their timers.
-    pub fn confirm_loan(&mut self, loan: LoanId, now: Duration) {
-        self.loans.confirm(loan, now);
+    /// Records that the kernel has received the names of a kernel lease, and so has started their timers.
+    pub fn confirm_kernel_lease(&mut self, kernel_lease: KernelLeaseId, now: Duration) {
+        self.kernel_leases.confirm(kernel_lease, now);
     }
 
     fn valid_content(&mut self, now: Duration) -> Option<&mut CacheContent> {
@@ -384,7 +384,7 @@ impl LeaseCache {
 
     /// Keeps the requests that were sent during a change from caching its items.
     fn outdate_running_reads(&mut self, change: OwnChange) {
-        for item in change.declaration.items {
+        for item in change.intent.items {
             self.journal.push(item);
         }
     }
@@ -397,17 +397,17 @@ impl LeaseCache {
     fn drop_all(&mut self) {
         self.content.clear();
         self.journal.invalidate_all();
-        self.loans.recall_all();
+        self.kernel_leases.recall_all();
     }
 
     /// Returns the cached items that a change of `targets` is expected to affect.
     #[must_use]
-    pub fn items_to_declare(&self, targets: &[FileTarget], now: Duration) -> Vec<CachedItem> {
+    pub fn intent_items(&self, targets: &[FileTarget], now: Duration) -> Vec<CachedItem> {
         // A rename or a link can put a file under another lease, whose recall would not wait for a
-        // loan under the old one. Leave such a target out, so that the change itself waits for it.
-        let is_lent = |target: &FileTarget| match self.content.lease_of(target) {
-            Some(lease) => self.loans.is_lent(lease, now),
-            None => self.loans.is_any_lent(now),
+        // kernel lease under the old one. Leave such a target out, so that the change itself waits for it.
+        let is_cached_by_kernel = |target: &FileTarget| match self.content.lease_of(target) {
+            Some(lease) => self.kernel_leases.is_cached_by_kernel(lease, now),
+            None => self.kernel_leases.has_any(now),
         };
         let is_within_directory = match targets {
             [FileTarget::Path(from), FileTarget::Path(to)] => from.start == to.start,
@@ -415,7 +415,9 @@ impl LeaseCache {
         };
 
         let mut items = BTreeSet::new();
-        for target in targets.iter().filter(|target| is_within_directory || !is_lent(target)) {
+        for target in
+            targets.iter().filter(|target| is_within_directory || !is_cached_by_kernel(target))
+        {
             match target {
                 FileTarget::Inode(inode) => items.extend([CachedItem::Inode(*inode)]),
                 FileTarget::Revision(_) => {}
@@ -429,7 +431,9 @@ impl LeaseCache {
                     items.insert(CachedItem::Inode(inode));
 
                     // The inode's own lease can end without a recall, unless the kernel relies on it.
-                    if !self.loans.is_lent(inode, now) || self.content.is_empty_directory(inode) {
+                    if !self.kernel_leases.is_cached_by_kernel(inode, now)
+                        || self.content.is_empty_directory(inode)
+                    {
                         items.insert(CachedItem::Lease(inode));
                     }
                 }

@@ -15,9 +15,9 @@ use crate::limit::{
     HOLDER_LEASES_MAX, LEASE_HOLDERS_MAX, LEASES_MAX, PROMPT_ACKNOWLEDGEMENT,
     READ_LEASE_TERM_AT_LEADER, USER_LEASES_MAX,
 };
-use crate::meta::{AppliedChange, Footprint, Invalidation, LeasePath};
+use crate::meta::{AppliedChange, Invalidation, LeasePath, ReadSet};
 use crate::types::id::{HolderId, InodeId, MountId, RequestId};
-use crate::wire::metadata::{CachedItem, Declaration, HolderHeader, Recall, Recalls};
+use crate::wire::metadata::{CachedItem, HolderHeader, Recall, Recalls, WriteIntent};
 use holder::Holder;
 use penalty::BusyLeases;
 use std::collections::{BTreeMap, BTreeSet};
@@ -368,24 +368,24 @@ impl ReadLeaseTable {
         leases
     }
 
-    /// Records a holder's declaration, before its change is proposed.
-    pub fn declare(&mut self, header: HolderHeader, declaration: Declaration) {
+    /// Records a holder's write intent, before its change is proposed.
+    pub fn record_intent(&mut self, header: HolderHeader, intent: WriteIntent) {
         self.handle_header(header);
         if let Some(holder) = self.holders.get_mut(&header.id) {
-            holder.declare(declaration);
+            holder.record_intent(intent);
         }
     }
 
-    /// Forgets a declaration, once its request has ended in any way.
-    pub fn forget_declaration(&mut self, id: HolderId, request: RequestId) {
+    /// Forgets a write intent, once its request has ended in any way.
+    pub fn forget_intent(&mut self, id: HolderId, request: RequestId) {
         if let Some(holder) = self.holders.get_mut(&id) {
-            holder.forget_declaration(request);
+            holder.forget_intent(request);
         }
     }
 
     /// Recalls the leases that a log entry has made stale. Returns the barrier for its reply.
     pub fn handle_change(&mut self, change: AppliedChange, now: Duration) -> Barrier {
-        let mut barrier = self.barrier_for(&change.footprint);
+        let mut barrier = self.barrier_for(&change.read_set);
         barrier.awaits_former_holders |=
             !change.invalidations.is_empty() && !self.former_holders.is_empty();
 
@@ -397,7 +397,8 @@ impl ReadLeaseTable {
                     if stale_leases.insert(lease) {
                         self.journal.push(StaleScope::Lease(lease));
                     }
-                    let is_author = |_, holder: &Holder| holder.has_declared(change.request, &item);
+                    let is_author =
+                        |_, holder: &Holder| holder.has_intent_on(change.request, &item);
                     self.recall_lease(lease, is_author, &mut barrier, now);
                 }
                 Invalidation::Delegated { directory, grantee } => {
@@ -433,12 +434,12 @@ impl ReadLeaseTable {
 
     /// Returns the barrier for the reply to a finished read, which may be a refusal.
     #[must_use]
-    pub fn barrier_for(&self, footprint: &Footprint) -> Barrier {
-        let awaits_former_holders = !footprint.is_empty() && !self.former_holders.is_empty();
+    pub fn barrier_for(&self, read_set: &ReadSet) -> Barrier {
+        let awaits_former_holders = !read_set.is_empty() && !self.former_holders.is_empty();
         let mut barrier = Barrier { recalls: BTreeMap::new(), awaits_former_holders };
 
-        let key_barriers = footprint.keys.iter().filter_map(|key| self.hidden_rows.get(key));
-        let range_barriers = footprint.ranges.iter().flat_map(|range| {
+        let key_barriers = read_set.keys.iter().filter_map(|key| self.hidden_rows.get(key));
+        let range_barriers = read_set.ranges.iter().flat_map(|range| {
             // Compare the end separately, because a reversed range makes `BTreeMap` panic.
             let rows =
                 self.hidden_rows.range::<Vec<u8>, _>((range.start_bound(), Bound::Unbounded));
@@ -518,7 +519,7 @@ impl ReadLeaseTable {
             for (id, state) in self.tree.holders_of(lease) {
                 let holder = self.holders.get_mut(&id).expect("each lease has a holder");
                 if let LeaseState::Held { grant } = state
-                    && holder.has_declared(request, &CachedItem::Lease(lease))
+                    && holder.has_intent_on(request, &CachedItem::Lease(lease))
                 {
                     holder.remove_grant(grant);
                     let user = holder.user.clone();

@@ -7,15 +7,15 @@ mod table;
 
 use super::*;
 use crate::limit::*;
-use crate::meta::{AppliedChange, Footprint, Invalidation, LeasePath};
+use crate::meta::{AppliedChange, Invalidation, LeasePath, ReadSet};
 use crate::types::id::{CommitNumber, HolderId, InodeId, MountId, RequestId};
 use crate::types::name::{FileName, NameBytes};
 use crate::types::time::FileTime;
 use crate::types::unit::ChunkSize;
 use crate::wire::metadata::{
-    CachedItem, Declaration, DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, FilePath,
-    FileTarget, FileType, FoundEntry, HolderHeader, LeaseFacts, LeaseQuery, LeaseRenewal,
-    LeasedName, ListEntry, ListedRange, Recalls, Rights,
+    CachedItem, DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, FilePath, FileTarget,
+    FileType, FoundEntry, HolderHeader, LeaseFacts, LeaseQuery, LeaseRenewal, LeasedName,
+    ListEntry, ListedRange, Recalls, Rights, WriteIntent,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -97,6 +97,6 @@ fn first_page(directory: InodeId) -> LeaseQuery {
     LeaseQuery::Page { directory, after: NameBytes::default(), limit: 1000, walk_root: None }
 }
 
-fn footprint_of(key: Vec<u8>) -> Footprint {
-    Footprint { keys: BTreeSet::from([key]), ranges: Vec::new() }
+fn read_set_of(key: Vec<u8>) -> ReadSet {
+    ReadSet { keys: BTreeSet::from([key]), ranges: Vec::new() }
 }

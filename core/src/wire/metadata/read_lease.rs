@@ -49,7 +49,7 @@ pub struct HolderHeader {
     pub id: HolderId,
     /// The holder has carried out all recalls up to this number. The first has the number 1.
     pub acknowledged: u64,
-    /// The [declarations](Declaration) up to this number are void.
+    /// The [write intents](WriteIntent) up to this number are void.
     ///
     /// The holder has stopped waiting for that change, which may still be applied.
     pub abandoned: u64,
@@ -200,12 +200,12 @@ pub enum CachedItem {
 ///
 /// That change then need not recall them from this holder.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Declaration {
+pub struct WriteIntent {
     /// Increases with each change of the holder, from 1.
     pub number: u64,
     /// The id in the change's request key, or in that of a batch's first change.
     pub request: RequestId,
-    /// At most [`DECLARED_ITEMS_MAX`](crate::limit::DECLARED_ITEMS_MAX) items.
+    /// At most [`INTENT_ITEMS_MAX`](crate::limit::INTENT_ITEMS_MAX) items.
     pub items: Vec<CachedItem>,
 }
 
@@ -219,7 +219,7 @@ pub struct ServeHolder {
     /// The mount's epoch. Absent between two epochs.
     pub holder: Option<HolderHeader>,
     /// The cached items that the change affects. Absent for a request without a request key.
-    pub declaration: Option<Declaration>,
+    pub intent: Option<WriteIntent>,
     /// The enclosed request.
     pub request: ForwardRequest,
 }
@@ -232,7 +232,7 @@ pub struct HolderReply {
     pub reply: Vec<u8>,
     /// The format level at which `reply` is encoded.
     pub level: FormatLevel,
-    /// The state of the declared items after the change.
+    /// The state of the announced items after the change.
     pub facts: Vec<LeaseFacts>,
     /// The leases that the holder must drop before it uses the reply.
     pub recalls: Recalls,

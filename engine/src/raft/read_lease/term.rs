@@ -3,7 +3,7 @@
 use super::clock::LeaseClock;
 use dfs_core::lease::delegation::{Contender, DelegationStatistics, DelegationTable};
 use dfs_core::lease::read_lease::{Barrier, LeaseCounts, ReadLeaseTable, StartLimiter};
-use dfs_core::meta::{AppliedChange, DelegationRecord, Footprint};
+use dfs_core::meta::{AppliedChange, DelegationRecord, ReadSet};
 use dfs_core::model::DelegationConflict;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{DelegationId, HolderId, MountId};
@@ -318,8 +318,8 @@ impl TermLeases {
     }
 
     /// Returns the barrier for the reply to a finished read.
-    pub(in crate::raft) fn barrier_for(self: &Arc<Self>, footprint: &Footprint) -> ReplyBarrier {
-        self.inspect(|table| self.bind(table.barrier_for(footprint))).unwrap_or_default()
+    pub(in crate::raft) fn barrier_for(self: &Arc<Self>, read_set: &ReadSet) -> ReplyBarrier {
+        self.inspect(|table| self.bind(table.barrier_for(read_set))).unwrap_or_default()
     }
 
     /// Recalls the leases that `changes` make stale, and returns the barrier of each change.

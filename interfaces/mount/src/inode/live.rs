@@ -261,9 +261,9 @@ impl LiveInodes {
     /// may still have cached.
     pub fn compare(&self, name: &EntryName, entry: &ListEntry, asked_at: Instant) -> FoundName {
         let inode = self.id_of(entry);
-        let has_lent_name = matches!(entry, ListEntry::File(file) if file.links == 1)
+        let has_leased_name = matches!(entry, ListEntry::File(file) if file.links == 1)
             && self.get(inode).is_some_and(|file| {
-                file.state.lock().kernel().lent_name(asked_at).is_some_and(|other| other != name)
+                file.state.lock().kernel().cached_name(asked_at).is_some_and(|other| other != name)
             });
         let names = self.names.lock();
 
@@ -281,7 +281,7 @@ impl LiveInodes {
         FoundName {
             inode,
             is_replaced: names.get(name).is_some_and(|cached_id| cached_id != inode),
-            has_cached_name: has_lent_name
+            has_cached_name: has_leased_name
                 || (matches!(entry, ListEntry::Directory(_)) && siblings.any(is_cached)),
         }
     }

@@ -202,7 +202,7 @@ impl InodeState {
         // bits, and a commit changes the times of a directory, or of a file that needs no lookup.
         let may_change = self.has_set_id()
             || self.has_set_group_id()
-            || (self.has_changes() && self.kernel.lent_name(now).is_some())
+            || (self.has_changes() && self.kernel.cached_name(now).is_some())
             || (self.is_directory() && self.attributes.has_newer_local_change());
 
         // Do not cache the size of an open file that was rolled back. The kernel would report an

@@ -9,7 +9,7 @@ use crate::job::JobFlag;
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
 use dfs_client::Revision;
-use dfs_core::limit::KERNEL_LOAN_MAX;
+use dfs_core::limit::KERNEL_LEASE_MAX;
 use dfs_core::types::time::FileTime;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,12 +37,12 @@ pub struct KernelView {
     requests: Arc<()>,
     /// Set while a job makes the kernel drop its cache.
     drop_job: JobFlag,
-    lent_name: Option<LentName>,
+    cached_name: Option<CachedName>,
 }
 
 /// A name under which the kernel may find a file without a lookup.
 #[derive(Debug)]
-struct LentName {
+struct CachedName {
     name: EntryName,
     until: Instant,
 }
@@ -77,8 +77,11 @@ impl KernelView {
     }
 
     /// Returns the name under which the kernel may find the file without a lookup at `time`.
-    pub fn lent_name(&self, time: Instant) -> Option<&EntryName> {
-        self.lent_name.as_ref().filter(|loan| time < loan.until).map(|loan| &loan.name)
+    pub fn cached_name(&self, time: Instant) -> Option<&EntryName> {
+        self.cached_name
+            .as_ref()
+            .filter(|kernel_lease| time < kernel_lease.until)
+            .map(|kernel_lease| &kernel_lease.name)
     }
 
     /// Counts a lookup or a request for the attributes as running, until the result is dropped.
@@ -175,21 +178,21 @@ impl InodeState {
     ///
     /// The lookup of an open or changed file has more to do: it drops pages, or combines changes.
     /// In a versioned bucket, a commit gives the name to an inode that the kernel does not know.
-    pub fn can_be_lent(&self, revision: Revision) -> bool {
+    pub fn can_be_leased(&self, revision: Revision) -> bool {
         self.clean_revision() == Some(revision)
             && !self.handles.is_open()
             && !self.access.is_sealed()
     }
 
     /// Records that the kernel may briefly find this file under `name` without a lookup.
-    pub fn handle_lent(&mut self, name: EntryName, now: Instant) {
-        self.kernel.lent_name = Some(LentName { name, until: now + KERNEL_LOAN_MAX });
+    pub fn handle_kernel_lease(&mut self, name: EntryName, now: Instant) {
+        self.kernel.cached_name = Some(CachedName { name, until: now + KERNEL_LEASE_MAX });
     }
 
-    /// Records this mount's rename of the file. The kernel moves a lent name along with it.
-    pub fn move_lent_name(&mut self, name: &EntryName) {
-        if let Some(loan) = &mut self.kernel.lent_name {
-            loan.name = name.clone();
+    /// Records this mount's rename of the file. The kernel moves a leased name along with it.
+    pub fn move_cached_name(&mut self, name: &EntryName) {
+        if let Some(kernel_lease) = &mut self.kernel.cached_name {
+            kernel_lease.name = name.clone();
         }
     }
 

@@ -51,8 +51,8 @@ pub enum Durability {
     Stored,
 }
 
-/// A change that the mount offers to its queue.
-struct OfferedChange {
+/// A change that the mount submits to its queue.
+struct SubmittedChange {
     change: Change<()>,
     content: Bytes,
     time: FileTime,
@@ -63,9 +63,9 @@ struct OfferedChange {
     reservation: Option<SpaceReservation>,
 }
 
-impl OfferedChange {
-    fn new(change: Change<()>, inodes: Vec<Arc<Inode>>, time: FileTime) -> OfferedChange {
-        OfferedChange {
+impl SubmittedChange {
+    fn new(change: Change<()>, inodes: Vec<Arc<Inode>>, time: FileTime) -> SubmittedChange {
+        SubmittedChange {
             change,
             content: Bytes::new(),
             time,
@@ -104,7 +104,7 @@ impl Volume {
             && directory.is_some_and(|id| self.queue.is_delegated(id))
     }
 
-    /// Returns true if the commit of a file's pending changes should be offered to the queue.
+    /// Returns true if the commit of a file's pending changes should be submitted to the queue.
     pub(super) fn may_defer_commit(&self, inode: &Inode, durability: Durability) -> bool {
         // A commit that is awaited gains only from being folded into a queued one.
         let can_fold = inode.state.lock().provisional_bytes().is_some();
@@ -172,7 +172,7 @@ impl Volume {
         }
 
         let slot = self.queue.reserve(0).await;
-        self.offer(slot, OfferedChange::new(change, inodes, self.now()), requester)
+        self.submit(slot, SubmittedChange::new(change, inodes, self.now()), requester)
     }
 
     /// Defers the creation of a directory. After `None`, the caller must send it directly.
@@ -191,11 +191,11 @@ impl Volume {
         let slot = self.queue.reserve(0).await;
 
         let change = Change::MakeDirectory { request, id: Some(id) };
-        let offer = OfferedChange {
+        let submitted = SubmittedChange {
             reservation: Some(reservation),
-            ..OfferedChange::new(change, Vec::new(), self.now())
+            ..SubmittedChange::new(change, Vec::new(), self.now())
         };
-        match self.offer(slot, offer, requester)? {
+        match self.submit(slot, submitted, requester)? {
             ChangeResult::MakeDirectory(directory) => Some(directory),
             _ => unreachable!("a prediction has the kind of its change"),
         }
@@ -223,7 +223,7 @@ impl Volume {
             session: state.pending().session(),
             operation: None,
         };
-        let offer = OfferedChange {
+        let submitted = SubmittedChange {
             change: Change::Commit(Box::new(commit)),
             content: content.clone(),
             time: change_time.unwrap_or_else(|| self.now()),
@@ -236,7 +236,7 @@ impl Volume {
         };
         drop(state);
 
-        let ChangeResult::Commit(committed) = self.offer(slot, offer, requester)? else {
+        let ChangeResult::Commit(committed) = self.submit(slot, submitted, requester)? else {
             unreachable!("a prediction has the kind of its change")
         };
         let creation_time = committed.file.changed;
@@ -250,13 +250,14 @@ impl Volume {
     /// Queues a change if it is sure to succeed, and returns its predicted result.
     ///
     /// The caller must adopt that result before it awaits anything, or the observer may run first.
-    fn offer(
+    fn submit(
         self: &Arc<Self>,
         slot: QueueSlot,
-        offer: OfferedChange,
+        submitted: SubmittedChange,
         requester: Requester,
     ) -> Option<ChangeResult> {
-        let OfferedChange { change, content, time, is_exclusive, inodes, reservation } = offer;
+        let SubmittedChange { change, content, time, is_exclusive, inodes, reservation } =
+            submitted;
         let Requester { subqueue, session, operation } = requester;
         if self.is_stopping()
             || self.check_subqueue(subqueue).and(self.session.check(session)).is_err()

@@ -12,7 +12,7 @@ use crate::position::{self, AFTER_DOT, AFTER_DOT_DOT};
 use crate::settings::NumberWidth;
 use crate::walk::Walk;
 use dfs_client::NameBytes;
-use dfs_core::lease::read_lease::{KernelLoan, LoanId};
+use dfs_core::lease::read_lease::{KernelLease, KernelLeaseId};
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::wire::metadata::ListEntry;
 use rustix::io::Errno;
@@ -40,8 +40,8 @@ pub struct OpenDirectory {
     asked_at: Instant,
     /// The name after which the next page begins, or `None` at the end of the directory.
     after: Option<NameBytes>,
-    /// The loan in the last reply, until the next request shows that it has arrived.
-    loan: Option<LoanId>,
+    /// The kernel lease in the last reply, until the next request shows that it has arrived.
+    kernel_lease: Option<KernelLeaseId>,
 }
 
 struct ListedName {
@@ -147,7 +147,7 @@ impl Volume {
             next: 0,
             asked_at: Instant::now(),
             after: None,
-            loan: None,
+            kernel_lease: None,
         };
         Ok(self.directories.insert(directory.into()))
     }
@@ -171,8 +171,8 @@ impl Volume {
 
     /// Records that the kernel has processed a handle's last reply, at its next request.
     fn confirm_last_reply(&self, directory: &mut OpenDirectory) {
-        if let Some(loan) = directory.loan.take() {
-            self.leases.confirm_loan(loan);
+        if let Some(kernel_lease) = directory.kernel_lease.take() {
+            self.leases.confirm_kernel_lease(kernel_lease);
         }
     }
 
@@ -326,7 +326,7 @@ impl Volume {
     /// Passes the page's entries to `add`, until it returns true because its buffer is full.
     ///
     /// `add` receives the position after the entry, the name and the entry. The reply must be sent
-    /// at once, because it may lend the names of leased files to the kernel.
+    /// at once, because it may lease the names of leased files to the kernel.
     pub fn list(
         &self,
         directory: &mut OpenDirectory,
@@ -339,7 +339,7 @@ impl Volume {
         // Cached names would let other programs enter a successor without the mount's check.
         let can_cache_names = !is_outdated && parent.number() == directory.number;
         let lease = self.leases.cached(parent.id).filter(|_| parent.number() == directory.number);
-        let mut loan: Option<KernelLoan> = None;
+        let mut kernel_lease: Option<KernelLease> = None;
 
         for ListedName { position, name, entry } in self.entries(directory) {
             let entry = entry.as_ref();
@@ -375,15 +375,16 @@ impl Volume {
             let remaining_time = (directory.asked_at + CACHE_TIME).saturating_duration_since(now);
             let mut name_valid = if is_cached { remaining_time } else { Duration::ZERO };
 
-            // Lend it a leased file's name. No lookup then brings the rights for an `open`.
+            // Lease it a leased file's name. No lookup then brings the rights for an `open`.
             if let Some((file, lease)) = leased_file.zip(lease.as_ref()) {
                 let mut state = inode.state.lock();
                 state.adopt_access(lease);
-                if inode.id == file.inode && state.can_be_lent(file.revision()) && !needs_lookup {
-                    loan = loan.or_else(|| self.leases.lend(parent.id));
-                    name_valid = loan.map_or(Duration::ZERO, |loan| loan.validity);
-                    if loan.is_some() {
-                        state.handle_lent(entry_name.clone(), now);
+                if inode.id == file.inode && state.can_be_leased(file.revision()) && !needs_lookup {
+                    kernel_lease = kernel_lease.or_else(|| self.leases.lease_to_kernel(parent.id));
+                    name_valid =
+                        kernel_lease.map_or(Duration::ZERO, |kernel_lease| kernel_lease.validity);
+                    if kernel_lease.is_some() {
+                        state.handle_kernel_lease(entry_name.clone(), now);
                     }
                 }
             }
@@ -410,9 +411,9 @@ impl Volume {
             }
         }
 
-        if let Some(KernelLoan { id, .. }) = loan {
-            directory.loan = Some(id);
-            self.walks.lock().handle_loan(thread, id, now);
+        if let Some(KernelLease { id, .. }) = kernel_lease {
+            directory.kernel_lease = Some(id);
+            self.walks.lock().handle_kernel_lease(thread, id, now);
         }
     }
 

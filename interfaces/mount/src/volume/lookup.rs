@@ -44,8 +44,8 @@ impl Volume {
         number: InodeNumber,
         caller: Caller,
     ) -> Result<Arc<Inode>, Errno> {
-        if let Some(loan) = self.walks.lock().take_loan(caller.thread) {
-            self.leases.confirm_loan(loan);
+        if let Some(kernel_lease) = self.walks.lock().take_kernel_lease(caller.thread) {
+            self.leases.confirm_kernel_lease(kernel_lease);
         }
 
         self.follow(self.load(self.live.id(number)?).await?, caller).await

@@ -253,7 +253,7 @@ impl Volume {
             self.handle_relinked(replaced_inode);
         }
 
-        inode.state.lock().move_lent_name(&new);
+        inode.state.lock().move_cached_name(&new);
         inode.state.lock().expire_space_estimate(now);
         match reply {
             MovedName::File(file) => {
@@ -307,7 +307,7 @@ impl Volume {
         for ((name, inode), entry) in new_names.into_iter().zip(entries) {
             inode.state.lock().handle_changed(&entry, Instant::now());
             self.handle_relinked(&inode);
-            inode.state.lock().move_lent_name(&name);
+            inode.state.lock().move_cached_name(&name);
             inode.state.lock().expire_space_estimate(Instant::now());
             self.live.record_name(name, Some(&inode), None);
         }

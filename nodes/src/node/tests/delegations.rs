@@ -41,7 +41,7 @@ impl TestClient {
         delegation: DelegationStep,
     ) -> BatchResult {
         let request = ForwardRequest::new(&ChangeBatch { changes, delegation });
-        let envelope = ServeHolder { mount: MOUNT, holder: None, declaration: None, request };
+        let envelope = ServeHolder { mount: MOUNT, holder: None, intent: None, request };
         let reply = self.call(&envelope).await.unwrap();
         encoding::decode_at(reply.level, &reply.reply).unwrap()
     }

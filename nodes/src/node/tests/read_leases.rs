@@ -1,11 +1,11 @@
 //! Tests the leader's side of read leases, with holders that send single requests.
 
 use super::*;
-use dfs_core::limit::{CONNECTION_WAITERS_MAX, DECLARED_ITEMS_MAX};
+use dfs_core::limit::{CONNECTION_WAITERS_MAX, INTENT_ITEMS_MAX};
 use dfs_core::types::id::{HolderId, MountId};
 use dfs_core::wire::metadata::{
-    CachedItem, Declaration, EndLeases, ForwardRequest, HolderHeader, LeaseQuery, ListUsers, Once,
-    ReadLeased, Recall, Recalls, RenewLeases, ServeHolder, StartLeases,
+    CachedItem, EndLeases, ForwardRequest, HolderHeader, LeaseQuery, ListUsers, Once, ReadLeased,
+    Recall, Recalls, RenewLeases, ServeHolder, StartLeases, WriteIntent,
 };
 use futures_util::future::join_all;
 
@@ -122,17 +122,17 @@ async fn waiting_requests_leave_a_permit_for_the_acknowledgement() {
 }
 
 #[tokio::test]
-async fn a_declared_change_brings_facts_instead_of_a_recall() {
+async fn a_announced_change_brings_facts_instead_of_a_recall() {
     within_one_term(async |cluster| {
         let client = cluster.client();
         let holder = client.lease_root().await?;
 
         let items =
             vec![CachedItem::Name(InodeId::ROOT, "file".into()), CachedItem::Inode(InodeId::ROOT)];
-        let declaration = Some(Declaration { number: 1, request: create_file().key.id, items });
+        let intent = Some(WriteIntent { number: 1, request: create_file().key.id, items });
         let request = ForwardRequest::new(&create_file());
         let reply = client
-            .call(&ServeHolder { mount: MountId(1), holder: Some(holder), declaration, request })
+            .call(&ServeHolder { mount: MountId(1), holder: Some(holder), intent, request })
             .await
             .unwrap();
         if reply.recalls == Recalls::Ended {
@@ -152,23 +152,19 @@ async fn a_holder_can_enclose_only_one_request_that_it_may_send_itself() {
     let metadata = cluster.metadata_node().await;
     let client = cluster.client_as(Role::Client, "alice");
     let holder = HolderHeader { id: HolderId(1), acknowledged: 0, abandoned: 0 };
-    let enclose = |request| ServeHolder {
-        mount: MountId(1),
-        holder: Some(holder),
-        declaration: None,
-        request,
-    };
+    let enclose =
+        |request| ServeHolder { mount: MountId(1), holder: Some(holder), intent: None, request };
 
     let for_admins = enclose(ForwardRequest::new(&ListUsers { after: None }));
     assert_eq!(client.call(&for_admins).await, Err(Refusal::NotPermitted.into()));
 
     let change = enclose(ForwardRequest::new(&create_file()));
-    let items = vec![CachedItem::Inode(InodeId::ROOT); DECLARED_ITEMS_MAX + 1];
-    let declaration = Some(Declaration { number: 1, request: RequestId(1), items });
+    let items = vec![CachedItem::Inode(InodeId::ROOT); INTENT_ITEMS_MAX + 1];
+    let intent = Some(WriteIntent { number: 1, request: RequestId(1), items });
     for request in [
         enclose(ForwardRequest::new(&change)),
         enclose(ForwardRequest::new(&RenewLeases { holder })),
-        ServeHolder { declaration, ..change },
+        ServeHolder { intent, ..change },
     ] {
         assert_eq!(client.call(&request).await, Err(Refusal::Malformed.into()));
     }

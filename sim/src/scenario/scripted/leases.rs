@@ -13,7 +13,7 @@ use crate::workload::mount::hot::{
 use crate::workload::mount::{Access, Call, LockCall};
 use crate::world::network::Link;
 use dfs_core::limit::{
-    BUSY_LEASE_TIME, KERNEL_LOAN_PAUSE, LEASE_BAN_TIME, LEASE_RENEWAL_WAIT, READ_LEASE_TERM,
+    BUSY_LEASE_TIME, KERNEL_LEASE_PAUSE, LEASE_BAN_TIME, LEASE_RENEWAL_WAIT, READ_LEASE_TERM,
 };
 use dfs_core::types::id::MountId;
 use dfs_mount::Errno;
@@ -98,7 +98,7 @@ async fn recalled(stage: &Stage<'_>) {
             let writers = subject.kind.writers();
             stage.warm_up(&tree, subject).await;
             stage.change_subject(&tree, writers[turn % writers.len()], subject, PROMPTLY).await;
-            stage.wait(KERNEL_LOAN_PAUSE).await;
+            stage.wait(KERNEL_LEASE_PAUSE).await;
         }
         stage.wait(BUSY_LEASE_TIME).await;
     }

@@ -1,11 +1,11 @@
 //! The leader's record of one holder: its term, its leases and its numbered recalls.
 
 use crate::limit::{
-    DECLARED_ITEMS_MAX, HOLDER_DECLARED_ITEMS_MAX, LISTED_RECALLS_MAX, READ_LEASE_TERM,
+    HOLDER_INTENT_ITEMS_MAX, INTENT_ITEMS_MAX, LISTED_RECALLS_MAX, READ_LEASE_TERM,
     READ_LEASE_TERM_AT_LEADER,
 };
 use crate::types::id::{InodeId, MountId, RequestId};
-use crate::wire::metadata::{CachedItem, Declaration, HolderHeader, Recall, Recalls};
+use crate::wire::metadata::{CachedItem, HolderHeader, Recall, Recalls, WriteIntent};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -24,9 +24,9 @@ pub(super) struct Holder {
     /// The pending recalls of delegations and claims. The lease tree indexes those of leases.
     other_recalls: BTreeSet<Recall>,
     acknowledged: u64,
-    /// The declarations of the holder's running requests.
-    declarations: BTreeMap<RequestId, DeclaredItems>,
-    /// The declarations up to this number are void.
+    /// The write intents of the holder's running requests.
+    intents: BTreeMap<RequestId, IntentItems>,
+    /// The write intents up to this number are void.
     abandoned: u64,
 }
 
@@ -45,9 +45,9 @@ impl PendingRecall {
     }
 }
 
-/// A [`Declaration`] whose items can be searched.
+/// A [`WriteIntent`] whose items can be searched.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct DeclaredItems {
+struct IntentItems {
     number: u64,
     items: BTreeSet<CachedItem>,
 }
@@ -63,7 +63,7 @@ impl Holder {
             pending: VecDeque::new(),
             other_recalls: BTreeSet::new(),
             acknowledged: 0,
-            declarations: BTreeMap::new(),
+            intents: BTreeMap::new(),
             abandoned: 0,
         }
     }
@@ -175,26 +175,24 @@ impl Holder {
         leases
     }
 
-    /// Records a declaration, unless it exceeds a limit. Its change then recalls the items.
-    pub fn declare(&mut self, declaration: Declaration) {
-        let Declaration { number, request, items } = declaration;
-        let item_count: usize = self.declarations.values().map(|other| other.items.len()).sum();
+    /// Records a write intent, unless it exceeds a limit. Its change then recalls the items.
+    pub fn record_intent(&mut self, intent: WriteIntent) {
+        let WriteIntent { number, request, items } = intent;
+        let item_count: usize = self.intents.values().map(|other| other.items.len()).sum();
 
-        if items.len() <= DECLARED_ITEMS_MAX.min(HOLDER_DECLARED_ITEMS_MAX - item_count) {
+        if items.len() <= INTENT_ITEMS_MAX.min(HOLDER_INTENT_ITEMS_MAX - item_count) {
             let items = items.into_iter().collect();
-            self.declarations.insert(request, DeclaredItems { number, items });
+            self.intents.insert(request, IntentItems { number, items });
         }
     }
 
-    pub fn forget_declaration(&mut self, request: RequestId) {
-        self.declarations.remove(&request);
+    pub fn forget_intent(&mut self, request: RequestId) {
+        self.intents.remove(&request);
     }
 
     /// Returns true if `request` is this holder's change, and it has dropped `item` for it.
-    pub fn has_declared(&self, request: Option<RequestId>, item: &CachedItem) -> bool {
-        let declaration = request.and_then(|request| self.declarations.get(&request));
-        declaration.is_some_and(|declaration| {
-            declaration.number > self.abandoned && declaration.items.contains(item)
-        })
+    pub fn has_intent_on(&self, request: Option<RequestId>, item: &CachedItem) -> bool {
+        let intent = request.and_then(|request| self.intents.get(&request));
+        intent.is_some_and(|intent| intent.number > self.abandoned && intent.items.contains(item))
     }
 }

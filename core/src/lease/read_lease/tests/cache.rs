@@ -1,4 +1,4 @@
-//! The cache's prefetching, eviction and loans, and its handling of unusual replies.
+//! The cache's prefetching, eviction and kernel leases, and its handling of unusual replies.
 
 use super::*;
 use crate::wire::metadata::Recall;
@@ -47,8 +47,8 @@ fn recall(cache: &mut LeaseCache, last: u64, lease: InodeId) {
     cache.handle_recalls(HOLDER, &Recalls::Listed { last, recalls: vec![Recall::Lease(lease)] });
 }
 
-fn declared_items(cache: &LeaseCache, targets: &[FileTarget], now: Duration) -> Vec<CachedItem> {
-    cache.clone().begin_change(RequestId(1), targets, now).unwrap().declaration.items
+fn intent_items(cache: &LeaseCache, targets: &[FileTarget], now: Duration) -> Vec<CachedItem> {
+    cache.clone().begin_change(RequestId(1), targets, now).unwrap().intent.items
 }
 
 #[test]
@@ -142,40 +142,38 @@ fn a_renewal_cannot_give_more_than_a_term() {
 }
 
 #[test]
-fn a_confirmed_loan_delays_an_acknowledgement_only_until_the_names_expire() {
+fn a_confirmed_kernel_lease_delays_an_acknowledgement_only_until_the_names_expire() {
     let mut cache = new_cache(usize::MAX);
     receive_listing(&mut cache, DIRECTORY, 1);
-    let loan = cache.lend(DIRECTORY, START).unwrap();
+    let kernel_lease = cache.lease_to_kernel(DIRECTORY, START).unwrap();
     recall(&mut cache, 1, OTHER_DIRECTORY);
     assert_eq!(cache.header(START).unwrap().acknowledged, 1);
 
     recall(&mut cache, 2, DIRECTORY);
-    assert_eq!(cache.kernel_wait(START), KERNEL_LOAN_MAX);
-    cache.confirm_loan(loan.id, START);
+    assert_eq!(cache.kernel_wait(START), KERNEL_LEASE_MAX);
+    cache.confirm_kernel_lease(kernel_lease.id, START);
     assert_eq!(cache.header(KERNEL_NAME_TIME).unwrap().acknowledged, 1);
     assert_eq!(cache.header(KERNEL_NAME_TIME + KERNEL_TIMER_SLACK).unwrap().acknowledged, 2);
 }
 
 #[test]
-fn a_lent_file_does_not_move_to_another_lease_without_a_recall() {
+fn a_file_in_the_kernel_does_not_move_to_another_lease_without_a_recall() {
     let mut cache = new_cache(usize::MAX);
     receive_listing(&mut cache, DIRECTORY, 1);
-    cache.lend(DIRECTORY, START).unwrap();
+    cache.lease_to_kernel(DIRECTORY, START).unwrap();
 
     let file = file_in(DIRECTORY, 0).inode;
     let rename = [path_target(DIRECTORY, "f0"), path_target(OTHER_DIRECTORY, "new")];
     let link = [FileTarget::Inode(file), path_target(OTHER_DIRECTORY, "new")];
     for targets in [&rename, &link] {
-        assert!(!declared_items(&cache, targets, START).contains(&CachedItem::Inode(file)));
-        assert!(
-            declared_items(&cache, targets, KERNEL_LOAN_MAX).contains(&CachedItem::Inode(file))
-        );
+        assert!(!intent_items(&cache, targets, START).contains(&CachedItem::Inode(file)));
+        assert!(intent_items(&cache, targets, KERNEL_LEASE_MAX).contains(&CachedItem::Inode(file)));
     }
 
     // After a refused change, the cache no longer knows which lease covers the file.
     let change = cache.begin_change(RequestId(2), &[FileTarget::Inode(file)], START).unwrap();
     cache.abandon_change(change);
-    assert!(!declared_items(&cache, &link, START).contains(&CachedItem::Inode(file)));
+    assert!(!intent_items(&cache, &link, START).contains(&CachedItem::Inode(file)));
 }
 
 #[test]

@@ -165,10 +165,10 @@ impl Run {
     fn advance(&mut self, stage: Stage) -> Option<Stage> {
         match stage {
             Stage::Apply(operation, change) => {
-                let request = change.declaration.request;
-                self.table.declare(change.header, change.declaration.clone());
+                let request = change.intent.request;
+                self.table.record_intent(change.header, change.intent.clone());
                 let is_applied = self.apply(&operation, Some(request));
-                self.table.forget_declaration(HOLDER, request);
+                self.table.forget_intent(HOLDER, request);
 
                 if !is_applied {
                     self.cache.abandon_change(self.running_changes.remove(&request)?);
@@ -187,7 +187,7 @@ impl Run {
                 let mut facts = match &purpose {
                     Purpose::Query(_, query) => view.facts_for_query(query),
                     Purpose::Change(change) => {
-                        let items = change.declaration.items.iter();
+                        let items = change.intent.items.iter();
                         items.flat_map(|item| view.facts_for_item(item)).collect()
                     }
                 };
@@ -202,7 +202,7 @@ impl Run {
                 None
             }
             Stage::Reply(Purpose::Change(change), facts) => {
-                self.running_changes.remove(&change.declaration.request)?;
+                self.running_changes.remove(&change.intent.request)?;
                 self.cache.handle_recalls(change.header.id, &self.table.recalls(HOLDER));
                 self.cache.finish_change(change, facts);
                 None

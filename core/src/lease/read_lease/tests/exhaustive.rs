@@ -58,7 +58,7 @@ enum Action {
     OwnWrite(MountName, File),
     /// The mount stops waiting for its write.
     Abandon(MountName),
-    /// The mount lends the files' names to its kernel.
+    /// The mount leases the files' names to its kernel.
     Lend(MountName),
     /// The mount ends its epoch without being asked.
     Resign(MountName),
@@ -441,7 +441,7 @@ fn a_holder_starts_again_at_a_new_leader() {
 
 #[test]
 #[ignore = "needs an optimised build; .ci/nightly runs it"]
-fn two_holders_and_two_writes_cross_a_kernel_loan() {
+fn two_holders_and_two_writes_cross_a_kernel_lease() {
     explore(&Configuration {
         warm_mounts: &[A, B],
         actions: &[OwnWrite(A, X), Write(Y, Scope::Item), Lend(B), Renew(B), Renew(B)],

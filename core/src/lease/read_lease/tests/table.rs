@@ -41,7 +41,7 @@ impl Leader {
             request: Some(REQUEST),
             invalidations: BTreeSet::from([invalidation]),
             rows: vec![b"row".to_vec()],
-            footprint: Footprint::default(),
+            read_set: ReadSet::default(),
         };
         self.table.handle_change(change, self.now)
     }
@@ -56,9 +56,9 @@ impl Leader {
         self.invalidate(Invalidation::Tree(DIRECTORY));
     }
 
-    fn declare(&mut self, id: HolderId, items: Vec<CachedItem>) {
-        let declaration = Declaration { number: 1, request: REQUEST, items };
-        self.table.declare(header(id, 0), declaration);
+    fn record_intent(&mut self, id: HolderId, items: Vec<CachedItem>) {
+        let intent = WriteIntent { number: 1, request: REQUEST, items };
+        self.table.record_intent(header(id, 0), intent);
     }
 
     fn acknowledge_all(&mut self, id: HolderId) {
@@ -127,16 +127,16 @@ fn a_pending_recall_blocks_a_new_grant() {
 }
 
 #[test]
-fn a_holders_declared_changes_neither_wait_nor_make_a_lease_busy() {
+fn a_holders_announced_changes_neither_wait_nor_make_a_lease_busy() {
     let mut leader = Leader::new();
     leader.grant(HOLDER, below_root(DIRECTORY));
-    leader.declare(HOLDER, vec![CachedItem::Inode(DIRECTORY)]);
+    leader.record_intent(HOLDER, vec![CachedItem::Inode(DIRECTORY)]);
     for _ in 0..3 {
         assert!(leader.touch(DIRECTORY).is_empty());
     }
     assert!(!leader.table.is_busy(DIRECTORY, leader.now));
 
-    leader.table.forget_declaration(HOLDER, REQUEST);
+    leader.table.forget_intent(HOLDER, REQUEST);
     assert!(!leader.touch(DIRECTORY).is_empty());
 }
 
@@ -251,19 +251,19 @@ fn a_row_stays_hidden_when_it_is_overwritten_under_another_lease() {
     leader.touch(directory(1));
 
     leader.acknowledge_all(OTHER_HOLDER);
-    assert!(!leader.table.barrier_for(&footprint_of(b"row".to_vec())).is_empty());
+    assert!(!leader.table.barrier_for(&read_set_of(b"row".to_vec())).is_empty());
 }
 
 #[test]
 fn a_row_that_is_derived_from_a_hidden_row_is_hidden_too() {
     let mut leader = Leader::new();
     leader.cause_recall(HOLDER);
-    let footprint = footprint_of(b"row".to_vec());
-    let copy = AppliedChange { rows: vec![b"copy".to_vec()], footprint, ..Default::default() };
+    let read_set = read_set_of(b"row".to_vec());
+    let copy = AppliedChange { rows: vec![b"copy".to_vec()], read_set, ..Default::default() };
     leader.table.handle_change(copy, leader.now);
 
-    assert!(!leader.table.barrier_for(&footprint_of(b"copy".to_vec())).is_empty());
-    assert!(leader.table.barrier_for(&footprint_of(b"other".to_vec())).is_empty());
+    assert!(!leader.table.barrier_for(&read_set_of(b"copy".to_vec())).is_empty());
+    assert!(leader.table.barrier_for(&read_set_of(b"other".to_vec())).is_empty());
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn a_scan_of_an_empty_range_waits_for_nothing() {
     leader.cause_recall(HOLDER);
     let bound = |key: &str| Bound::Excluded(key.into());
     let ranges = vec![(bound("z"), bound("a")), (bound("a"), bound("a"))];
-    assert!(leader.table.barrier_for(&Footprint { keys: BTreeSet::new(), ranges }).is_empty());
+    assert!(leader.table.barrier_for(&ReadSet { keys: BTreeSet::new(), ranges }).is_empty());
 }
 
 #[test]
@@ -372,38 +372,38 @@ fn an_unknown_holder_gets_nothing_and_changes_nothing() {
     assert_eq!(leader.table.recalls(OTHER_HOLDER), Recalls::Ended);
     assert!(!leader.grant(OTHER_HOLDER, path(&[0])));
     assert!(!leader.start(HOLDER, "eve"));
-    leader.declare(OTHER_HOLDER, Vec::new());
+    leader.record_intent(OTHER_HOLDER, Vec::new());
     leader.table.handle_end(OTHER_HOLDER);
     assert_eq!(leader.table, table_before);
 }
 
 #[test]
-fn a_declaration_spares_no_other_holder() {
+fn a_write_intent_spares_no_other_holder() {
     let mut leader = Leader::new();
     leader.start(OTHER_HOLDER, "eve");
-    leader.declare(OTHER_HOLDER, vec![CachedItem::Lease(DIRECTORY)]);
+    leader.record_intent(OTHER_HOLDER, vec![CachedItem::Lease(DIRECTORY)]);
     leader.cause_recall(HOLDER);
     assert_eq!(leader.recalled_leases(HOLDER), [DIRECTORY]);
 }
 
 #[test]
-fn an_oversized_declaration_is_ignored() {
+fn an_oversized_intent_is_ignored() {
     let mut leader = Leader::new();
-    leader.declare(HOLDER, vec![CachedItem::Lease(DIRECTORY); DECLARED_ITEMS_MAX + 1]);
+    leader.record_intent(HOLDER, vec![CachedItem::Lease(DIRECTORY); INTENT_ITEMS_MAX + 1]);
     leader.cause_recall(HOLDER);
     assert_eq!(leader.recalled_leases(HOLDER), [DIRECTORY]);
 }
 
 #[test]
-fn the_declarations_of_one_holder_are_bounded() {
+fn the_intents_of_one_holder_are_bounded() {
     let mut leader = Leader::new();
-    for request in 0..HOLDER_DECLARED_ITEMS_MAX / DECLARED_ITEMS_MAX {
-        let items = (0..DECLARED_ITEMS_MAX).map(directory).map(CachedItem::Inode).collect();
+    for request in 0..HOLDER_INTENT_ITEMS_MAX / INTENT_ITEMS_MAX {
+        let items = (0..INTENT_ITEMS_MAX).map(directory).map(CachedItem::Inode).collect();
         let request = RequestId((100 + request as u32).into());
-        leader.table.declare(header(HOLDER, 0), Declaration { number: 1, request, items });
+        leader.table.record_intent(header(HOLDER, 0), WriteIntent { number: 1, request, items });
     }
 
-    leader.declare(HOLDER, vec![CachedItem::Lease(DIRECTORY)]);
+    leader.record_intent(HOLDER, vec![CachedItem::Lease(DIRECTORY)]);
     leader.cause_recall(HOLDER);
     assert_eq!(leader.recalled_leases(HOLDER), [DIRECTORY]);
 }

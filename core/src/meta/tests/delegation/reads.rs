@@ -1,7 +1,7 @@
 //! Which reads recall a delegation, and how delegations and read leases affect each other.
 
 use super::*;
-use crate::meta::Offering;
+use crate::meta::CandidateMode;
 
 impl Machine {
     /// Returns true if a mount's read must wait for a delegation.
@@ -11,8 +11,8 @@ impl Machine {
         let access = Access::of(&view, &Caller::Client(origin.user.clone())).unwrap();
         read(&access.through_mount(Some(origin.mount)));
 
-        let footprint = view.into_footprint();
-        !delegation_conflicts(&self.state, &footprint, Some(&origin)).unwrap().is_empty()
+        let read_set = view.into_read_set();
+        !delegation_conflicts(&self.state, &read_set, Some(&origin)).unwrap().is_empty()
     }
 }
 
@@ -120,7 +120,7 @@ fn a_change_that_only_reads_a_delegated_directory_recalls_it() {
 }
 
 #[test]
-fn offers_skip_the_directories_of_other_mounts() {
+fn candidates_skip_the_directories_of_other_mounts() {
     let (machine, _) = with_delegation(WriteBack);
     let top = machine.inode("top");
     let directory = machine.inode("top/d");
@@ -133,11 +133,14 @@ fn offers_skip_the_directories_of_other_mounts() {
         CachedItem::Inode(machine.inode("top/d/f")),
     ];
 
-    for (mount, is_offered) in [(ALICE, true), (BOB, false)] {
+    for (mount, is_candidate) in [(ALICE, true), (BOB, false)] {
         let recalls = machine.read_recalls(mount, |access| {
-            let read = access.read_leased(&lookup, Offering::Collect).unwrap();
-            for offers in [read.offers, access.describe_items(&items).unwrap()] {
-                assert_eq!(offers.iter().any(|offer| offer.path.inode == directory), is_offered);
+            let read = access.read_leased(&lookup, CandidateMode::Collect).unwrap();
+            for candidates in [read.candidates, access.describe_items(&items).unwrap()] {
+                assert_eq!(
+                    candidates.iter().any(|candidate| candidate.path.inode == directory),
+                    is_candidate
+                );
             }
         });
         assert!(!recalls);
@@ -153,7 +156,7 @@ fn a_grant_recalls_the_leases_of_others_and_its_retry_waits_too() {
     assert_eq!(grant.invalidations, [invalidation].into());
 
     let retry = machine.lease_effect(|machine| machine.ask_for(ALICE, NewFiles, "top/d"));
-    assert!(grant.rows.iter().any(|row| retry.footprint.keys.contains(row)));
+    assert!(grant.rows.iter().any(|row| retry.read_set.keys.contains(row)));
 }
 
 #[test]
@@ -165,9 +168,9 @@ fn the_author_of_a_batch_gets_complete_listings_of_its_new_directories() {
 
     machine.user = "alice";
     let access = machine.access().through_mount(Some(MountId(ALICE.number)));
-    let offers = access.describe_items(&[CachedItem::Lease(machine.inode("top/d/a"))]).unwrap();
-    assert_eq!(offers[0].facts.names.len(), 1);
-    assert_eq!(offers[0].facts.listed, Some(ListedRange { after: "".into(), through: None }));
+    let candidates = access.describe_items(&[CachedItem::Lease(machine.inode("top/d/a"))]).unwrap();
+    assert_eq!(candidates[0].facts.names.len(), 1);
+    assert_eq!(candidates[0].facts.listed, Some(ListedRange { after: "".into(), through: None }));
 }
 
 #[test]

@@ -126,7 +126,7 @@ impl<'w> Hoarder<'w> {
         let envelope = ServeHolder {
             mount: MOUNT,
             holder: Some(self.header),
-            declaration: None,
+            intent: None,
             request: ForwardRequest::new(&batch),
         };
         let reply = self.user.ask(&envelope).await.map_err(|rejection| rejection.error)?;

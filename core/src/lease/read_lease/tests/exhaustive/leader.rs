@@ -9,7 +9,7 @@ pub enum Message {
     End(HolderId),
     Renewal { header: HolderHeader, sent_at: Duration },
     ConfirmedRenewal { id: HolderId, sent_at: Duration, term: Duration },
-    DeclaredWrite(File, OwnChange),
+    WriteWithIntent(File, OwnChange),
     Proposal { file: File, scope: Scope, author: Option<HolderHeader> },
     RefusedProposal(File),
     Read(Reader),
@@ -127,8 +127,8 @@ impl Leader {
                 Message::Reply(Reply::Renewed { id, sent_at, renewal }).into()
             }
 
-            Message::DeclaredWrite(file, change) => {
-                self.table.declare(change.header, change.declaration);
+            Message::WriteWithIntent(file, change) => {
+                self.table.record_intent(change.header, change.intent);
                 Message::Proposal { file, scope: Scope::Item, author: Some(change.header) }.into()
             }
             Message::Proposal { file, scope, author } => {
@@ -139,13 +139,13 @@ impl Leader {
             }
             Message::RefusedProposal(file) => {
                 let change =
-                    AppliedChange { footprint: footprint_of(file.row()), ..Default::default() };
+                    AppliedChange { read_set: read_set_of(file.row()), ..Default::default() };
                 let barrier = self.table.handle_change(change, now);
                 hold(barrier, file.only(self.versions[file as usize]), None)
             }
 
             Message::Read(reader) => {
-                self.table.forget_declaration(reader.header().id, request);
+                self.table.forget_intent(reader.header().id, request);
                 Message::BegunRead(reader, self.table.begin_read(reader.header())).into()
             }
             Message::BegunRead(reader, mark) => {
@@ -177,8 +177,8 @@ impl Leader {
     /// Writes a file without reading it. A retry only reads the kept result.
     fn apply(&mut self, request: RequestId, file: File, scope: Scope) -> AppliedChange {
         let result_row = vec![b'r', request.0 as u8];
-        let footprint = footprint_of(result_row.clone());
-        let mut change = AppliedChange { request: Some(request), footprint, ..Default::default() };
+        let read_set = read_set_of(result_row.clone());
+        let mut change = AppliedChange { request: Some(request), read_set, ..Default::default() };
 
         self.kept_results.entry(request).or_insert_with(|| {
             change.rows = vec![file.row(), result_row];
@@ -198,6 +198,6 @@ impl Leader {
 
     fn listing_barrier(&self) -> Barrier {
         let range = (Bound::Included(X.row()), Bound::Included(Y.row()));
-        self.table.barrier_for(&Footprint { keys: BTreeSet::new(), ranges: vec![range] })
+        self.table.barrier_for(&ReadSet { keys: BTreeSet::new(), ranges: vec![range] })
     }
 }

@@ -20,9 +20,9 @@ pub struct Mount {
 /// A reply to a listing, with names that the kernel may cache.
 #[derive(Clone, Hash)]
 struct KernelListing {
-    loan: KernelLoan,
+    kernel_lease: KernelLease,
     answers: Answers,
-    lent_at: Duration,
+    leased_at: Duration,
     /// Absent until the kernel has started its timers.
     expires_at: Option<Duration>,
     is_confirmed: bool,
@@ -55,10 +55,10 @@ impl Mount {
             });
 
         // The protocol assumes that the kernel starts its timers within this time, or never.
-        let delay_max = KERNEL_LOAN_MAX - KERNEL_NAME_TIME - KERNEL_TIMER_SLACK;
+        let delay_max = KERNEL_LEASE_MAX - KERNEL_NAME_TIME - KERNEL_TIMER_SLACK;
         self.listing.take_if(|listing| match listing.expires_at {
             Some(end) => now >= end,
-            None => now > listing.lent_at + delay_max,
+            None => now > listing.leased_at + delay_max,
         });
     }
 
@@ -75,29 +75,29 @@ impl Mount {
     }
 
     /// Replies to the kernel from a listing that was read at the start.
-    pub fn lend(&mut self, now: Duration) {
-        let Some(loan) = self.cache.lend(DIRECTORY, now) else { return };
+    pub fn lease_to_kernel(&mut self, now: Duration) {
+        let Some(kernel_lease) = self.cache.lease_to_kernel(DIRECTORY, now) else { return };
         let answers = FILES.map(|file| self.cache.covers(DIRECTORY, &file.info(0)).then_some(0));
         self.listing = Some(KernelListing {
-            loan,
+            kernel_lease,
             answers,
-            lent_at: now,
+            leased_at: now,
             expires_at: None,
             is_confirmed: false,
         });
     }
 
-    pub fn has_unconfirmed_loan(&self) -> bool {
+    pub fn has_unconfirmed_kernel_lease(&self) -> bool {
         self.listing.as_ref().is_some_and(|listing| !listing.is_confirmed)
     }
 
     /// Starts the kernel's timers, or confirms that they were started.
-    pub fn advance_loan(&mut self, now: Duration) {
+    pub fn advance_kernel_lease(&mut self, now: Duration) {
         let listing = self.listing.as_mut().unwrap();
         if listing.expires_at.is_none() {
-            listing.expires_at = Some(now + listing.loan.validity + KERNEL_TIMER_SLACK);
+            listing.expires_at = Some(now + listing.kernel_lease.validity + KERNEL_TIMER_SLACK);
         } else {
-            self.cache.confirm_loan(listing.loan.id, now);
+            self.cache.confirm_kernel_lease(listing.kernel_lease.id, now);
             listing.is_confirmed = true;
         }
     }

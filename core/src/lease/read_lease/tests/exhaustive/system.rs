@@ -10,7 +10,7 @@ use std::hash::{Hash, Hasher};
 pub enum Step {
     Begin { action: usize },
     Deliver { request: usize, leader: usize },
-    AdvanceLoan(MountName),
+    AdvanceKernelLease(MountName),
     AdvanceTime { has_tick: bool },
 }
 
@@ -98,7 +98,7 @@ impl<'c> System<'c> {
                 Message::Renewal { .. } | Message::End(_) => 0..=current,
                 // Raft lets a deposed leader neither commit nor begin a client's read.
                 Message::Start { .. }
-                | Message::DeclaredWrite(..)
+                | Message::WriteWithIntent(..)
                 | Message::Proposal { .. }
                 | Message::Read(Reader::Listing(_)) => current..=current,
                 _ => request.leader..=request.leader,
@@ -106,8 +106,9 @@ impl<'c> System<'c> {
             steps.extend(leaders.map(|leader| Step::Deliver { request: index, leader }));
         }
 
-        let lenders = [A, B].into_iter().filter(|name| self.mount(*name).has_unconfirmed_loan());
-        steps.extend(lenders.map(Step::AdvanceLoan));
+        let lenders =
+            [A, B].into_iter().filter(|name| self.mount(*name).has_unconfirmed_kernel_lease());
+        steps.extend(lenders.map(Step::AdvanceKernelLease));
         if self.next_time().is_some() {
             steps.push(Step::AdvanceTime { has_tick: true });
             if self.configuration.skips_ticks {
@@ -126,7 +127,7 @@ impl<'c> System<'c> {
                 let message = request.progress.next.as_ref().unwrap();
                 format!("{:?}, leader {leader}: {message:?}", actions[request.action])
             }
-            Step::AdvanceLoan(_) => format!("{step:?}"),
+            Step::AdvanceKernelLease(_) => format!("{step:?}"),
             Step::AdvanceTime { .. } => format!("{step:?} to {:?}", self.next_time().unwrap()),
         }
     }
@@ -142,7 +143,7 @@ impl<'c> System<'c> {
                     message => self.serve(request.action, leader, message),
                 }
             }
-            Step::AdvanceLoan(name) => self.update_mount(name, Mount::advance_loan),
+            Step::AdvanceKernelLease(name) => self.update_mount(name, Mount::advance_kernel_lease),
             Step::AdvanceTime { has_tick } => self.advance_time(has_tick),
         }
 
@@ -192,14 +193,14 @@ impl<'c> System<'c> {
                 let change =
                     self.update_mount(name, |mount, now| mount.begin_change(action, file, now));
                 for _ in 0..self.configuration.attempts {
-                    self.send(action, Message::DeclaredWrite(file, change.clone()));
+                    self.send(action, Message::WriteWithIntent(file, change.clone()));
                 }
             }
             Abandon(name) => self.update_mount(name, |mount, _| {
                 let (_, change) = mount.changes.pop_last().unwrap();
                 mount.cache.abandon_change(change);
             }),
-            Lend(name) => self.update_mount(name, Mount::lend),
+            Lend(name) => self.update_mount(name, Mount::lease_to_kernel),
             Resign(name) => self.update_mount(name, |mount, _| mount.cache.end()),
             End(name) => {
                 let id = self.update_mount(name, |mount, _| mount.holder.take()).unwrap();

@@ -2,7 +2,7 @@
 
 use super::ChangeQueue;
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use crate::files::lease_state::queue::QueueState;
+use crate::files::holder_state::queue::QueueState;
 use dfs_core::lease::delegation::{ChangeNumber, StepTicket, SubqueueBatch, SubqueueId};
 use dfs_core::lease::read_lease::{LeaseCache, OwnChange};
 use dfs_core::types::id::InodeId;
@@ -34,7 +34,7 @@ pub(super) struct RunningBatch<'q> {
     started_at: Duration,
     /// The cached items that each change affects.
     items: Vec<Vec<CachedItem>>,
-    declaration: Option<OwnChange>,
+    intent: Option<OwnChange>,
 }
 
 impl<'q> RunningBatch<'q> {
@@ -57,7 +57,7 @@ impl<'q> RunningBatch<'q> {
             is_step_finished: false,
             started_at: now,
             items: Vec::new(),
-            declaration: None,
+            intent: None,
         }
     }
 
@@ -141,10 +141,10 @@ impl<'q> RunningBatch<'q> {
         let mut cache = self.queue.holder().cache.lock();
         if let Some(trailing) = trailing {
             changes.push(trailing.change);
-            self.items.push(cache.items_to_declare(trailing.targets, now));
+            self.items.push(cache.intent_items(trailing.targets, now));
         }
         if let Some(first) = changes.first() {
-            self.declaration = cache.begin_batch(first.key.id, self.items.concat(), now);
+            self.intent = cache.begin_batch(first.key.id, self.items.concat(), now);
         }
         Some(ChangeBatch { changes, delegation: self.ticket.step.clone() })
     }
@@ -155,12 +155,12 @@ impl<'q> RunningBatch<'q> {
         request: &ChangeBatch,
     ) -> Result<(BatchResult, Vec<LeaseFacts>), ClientError> {
         let holder = self.queue.holder();
-        let declared_header = self.declaration.as_ref().map(|change| change.header);
-        let header = declared_header.or_else(|| holder.with_cache(LeaseCache::header));
+        let intent_header = self.intent.as_ref().map(|change| change.header);
+        let header = intent_header.or_else(|| holder.with_cache(LeaseCache::header));
         let envelope = ServeHolder {
             mount: holder.mount,
             holder: header,
-            declaration: self.declaration.as_ref().map(|change| change.declaration.clone()),
+            intent: self.intent.as_ref().map(|change| change.intent.clone()),
             request: EncodedRequest::new(request).enclosed(),
         };
 
@@ -179,9 +179,9 @@ impl<'q> RunningBatch<'q> {
         let mut reports = Vec::new();
 
         holder.with_queue(|state, now| {
-            if let Some(declaration) = self.declaration.take() {
+            if let Some(intent) = self.intent.take() {
                 let unapplied_items = self.items[applied_count..].concat();
-                holder.cache.lock().finish_batch(declaration, facts, unapplied_items);
+                holder.cache.lock().finish_batch(intent, facts, unapplied_items);
             }
             if applied_count == self.items.len() {
                 let old_delegation = state.holder.active();
@@ -216,8 +216,8 @@ impl<'q> RunningBatch<'q> {
 impl Drop for RunningBatch<'_> {
     fn drop(&mut self) {
         let holder = self.queue.holder();
-        if let Some(declaration) = self.declaration.take() {
-            holder.cache.lock().abandon_change(declaration);
+        if let Some(intent) = self.intent.take() {
+            holder.cache.lock().abandon_change(intent);
         }
 
         holder.with_queue(|state, now| {

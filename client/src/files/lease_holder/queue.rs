@@ -1,7 +1,7 @@
 //! Defers a mount's changes under its [delegation](dfs_core::lease::delegation), and stores them later.
 //!
 //! [`ChangeQueue::defer`] predicts a change's reply, and shows its effects in all reads of the
-//! [`LeaseHolder`]. The state machines in `dfs_core` decide what happens next. `lease_state` joins
+//! [`LeaseHolder`]. The state machines in `dfs_core` decide what happens next. `holder_state` joins
 //! them under one lock. Here, `worker` uploads, `batch` sends, `failure` retries or drops, and
 //! `direct` orders the changes that are not deferred (ADR 0093).
 //!
@@ -18,8 +18,8 @@ pub(crate) use direct::SubqueuePosition;
 use super::LeaseHolder;
 use crate::files::connection::ClientContext;
 use crate::files::error::ClientError;
-use crate::files::lease_state::queue::{QueueItem, QueueState, SharedQueue};
-use crate::files::lease_state::{DeferredChange, HolderState};
+use crate::files::holder_state::queue::{QueueItem, QueueState, SharedQueue};
+use crate::files::holder_state::{DeferredChange, HolderState};
 use dfs_core::lease::delegation::{SubqueueId, Subqueues};
 use dfs_core::limit::{
     BURST_REST, DEFERRED_BYTES_MAX, DEFERRED_CHANGES_MAX, DELEGATION_RETURN_MAX,
@@ -102,10 +102,10 @@ impl ChangeQueue {
         let holder = self.holder();
 
         // Keep a declined change out here, so that its observer is not dropped under the lock.
-        let mut offer = Some(change);
+        let mut submitted = Some(change);
         let result = holder.with_queue(|state, now| {
-            let admission = state.admit(&mut holder.cache.lock(), offer.as_ref()?, now)?;
-            Some(state.add(&holder.world, offer.take()?, admission, permit, now))
+            let admission = state.admit(&mut holder.cache.lock(), submitted.as_ref()?, now)?;
+            Some(state.add(&holder.world, submitted.take()?, admission, permit, now))
         })?;
 
         *holder.used_at.lock() = tokio::time::Instant::now();

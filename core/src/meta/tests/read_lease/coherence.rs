@@ -39,12 +39,13 @@ fn check_entry(state: &Memory, entry: &Entry) {
             continue;
         }
 
-        let mut offers = Vec::new();
+        let mut candidates = Vec::new();
         for query in &queries {
-            for offer in read(&before, user, query).map(|result| result.offers).unwrap_or_default()
+            for candidate in
+                read(&before, user, query).map(|result| result.candidates).unwrap_or_default()
             {
-                if !offers.contains(&offer) {
-                    offers.push(offer);
+                if !candidates.contains(&candidate) {
+                    candidates.push(candidate);
                 }
             }
 
@@ -53,15 +54,19 @@ fn check_entry(state: &Memory, entry: &Entry) {
             if !change.invalidations.is_empty()
                 && answer(&view, user, query) != answer(&before, user, query)
             {
-                assert!(meets(&view.into_footprint(), &change), "{query:?} shows {user}: {entry}");
+                assert!(meets(&view.into_read_set(), &change), "{query:?} shows {user}: {entry}");
             }
         }
 
-        for offer in offers {
-            assert_eq!(false_items(&before, user, &offer.facts), [], "{user} gets {offer:?}");
-            for item in false_items(&after, user, &offer.facts) {
-                let is_recalled = invalidates(&change, &offer.path, &item);
-                assert!(is_recalled, "{user} keeps {item:?} of {offer:?} after: {entry}");
+        for candidate in candidates {
+            assert_eq!(
+                false_items(&before, user, &candidate.facts),
+                [],
+                "{user} gets {candidate:?}"
+            );
+            for item in false_items(&after, user, &candidate.facts) {
+                let is_recalled = invalidates(&change, &candidate.path, &item);
+                assert!(is_recalled, "{user} keeps {item:?} of {candidate:?} after: {entry}");
             }
         }
     }

@@ -9,9 +9,9 @@ use super::batch::{RunningBatch, TrailingChange};
 use super::wait::Predecessors;
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use crate::files::lease::LeaseHolder;
-use crate::files::lease_state::queue::{QueueItem, QueueState, entry_bytes};
-use crate::files::lease_state::{ChangeDescription, TreeChange};
+use crate::files::holder_state::queue::{QueueItem, QueueState, entry_bytes};
+use crate::files::holder_state::{ChangeDescription, TreeChange};
+use crate::files::lease_holder::LeaseHolder;
 use crate::files::tree::Tree;
 use dfs_core::lease::delegation::{BATCH_BYTES_MAX, ChangeScope, DirectId, SubqueueId};
 use dfs_core::lease::read_lease::LeaseCache;
@@ -79,7 +79,7 @@ impl ClientContext {
 
         Box::pin(direct.wait_for_all()).await?;
         direct.is_undecided = true;
-        let reply = self.leader.ask_declared(request, &description, subject).await;
+        let reply = self.leader.ask_with_intent(request, &description, subject).await;
         direct.is_undecided =
             reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable);
         reply

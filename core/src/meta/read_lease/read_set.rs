@@ -1,7 +1,7 @@
 //! Records the rows on which a reply depends.
 
 use super::row_kind::RowKind;
-use crate::meta::lease::invalidation::Footprint;
+use crate::meta::read_lease::invalidation::ReadSet;
 use crate::meta::state::INODES;
 use crate::meta::table::{self, Key, Pairs, ReadScope, StateError, StateReader};
 use crate::types::id::InodeId;
@@ -11,20 +11,20 @@ use std::ops::Bound;
 /// A view of the state that records the reads of all rows that a change can hide.
 pub struct TrackedView<'v> {
     base: &'v dyn StateReader,
-    footprint: RefCell<Footprint>,
+    read_set: RefCell<ReadSet>,
 }
 
 impl<'v> TrackedView<'v> {
-    /// Wraps a view. The footprint starts empty.
+    /// Wraps a view. The read set starts empty.
     #[must_use]
     pub fn new(base: &'v dyn StateReader) -> TrackedView<'v> {
-        TrackedView { base, footprint: RefCell::default() }
+        TrackedView { base, read_set: RefCell::default() }
     }
 
     /// Returns the keys and ranges that were read.
     #[must_use]
-    pub fn into_footprint(self) -> Footprint {
-        self.footprint.into_inner()
+    pub fn into_read_set(self) -> ReadSet {
+        self.read_set.into_inner()
     }
 }
 
@@ -37,7 +37,7 @@ impl StateReader for TrackedView<'_> {
             kind => kind.is_some_and(RowKind::can_be_hidden),
         };
 
-        let keys = &mut self.footprint.borrow_mut().keys;
+        let keys = &mut self.read_set.borrow_mut().keys;
         if can_reveal_change && !keys.contains(key) {
             keys.insert(key.to_vec());
         }
@@ -67,19 +67,19 @@ impl StateReader for TrackedView<'_> {
 
         if can_reveal_change && limit > 0 && !table::is_empty(start, end) {
             let range = (start.map(<[u8]>::to_vec), end.map(<[u8]>::to_vec));
-            self.footprint.borrow_mut().ranges.push(range);
+            self.read_set.borrow_mut().ranges.push(range);
         }
         Ok(pairs)
     }
 
     fn note_summary(&self, inode: InodeId) {
         self.base.note_summary(inode);
-        self.footprint.borrow_mut().keys.insert(Note::Summary(inode).key());
+        self.read_set.borrow_mut().keys.insert(Note::Summary(inode).key());
     }
 
     fn note_scope(&self, scope: ReadScope) {
         self.base.note_scope(scope);
-        self.footprint.borrow_mut().keys.insert(Note::Scope(scope).key());
+        self.read_set.borrow_mut().keys.insert(Note::Scope(scope).key());
     }
 }
 
@@ -101,7 +101,7 @@ impl StateReader for WithoutNotes<'_> {
     }
 }
 
-/// A part of a footprint that is not a row.
+/// A part of a read set that is not a row.
 #[derive(Clone, Copy)]
 pub(super) enum Note {
     /// An inode's [summary](StateReader::note_summary).

@@ -43,7 +43,7 @@ pub enum Invalidation {
 ///
 /// It has only keys that can appear in [`AppliedChange::rows`], or that matter to delegations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Footprint {
+pub struct ReadSet {
     /// The keys that were read, whether or not they exist.
     pub keys: BTreeSet<Vec<u8>>,
     /// The ranges that were scanned.
@@ -52,7 +52,7 @@ pub struct Footprint {
 
 type KeyRange = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
-impl Footprint {
+impl ReadSet {
     /// Returns true if the reply shows nothing that a holder could have cached.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -60,7 +60,7 @@ impl Footprint {
     }
 }
 
-/// The effect of one log entry on leases. A refused entry has only a footprint.
+/// The effect of one log entry on leases. A refused entry has only a read set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct AppliedChange {
     /// The id in the entry's request key, or in that of a batch's first change.
@@ -70,5 +70,5 @@ pub struct AppliedChange {
     /// The written keys that would reveal the change to a reader.
     pub rows: Vec<Vec<u8>>,
     /// The keys that the entry has read.
-    pub footprint: Footprint,
+    pub read_set: ReadSet,
 }

@@ -3,7 +3,7 @@
 use super::ChangeQueue;
 use super::batch::RunningBatch;
 use crate::files::commit::ContentCache;
-use crate::files::lease_state::queue::QueueState;
+use crate::files::holder_state::queue::QueueState;
 use crate::files::transfer::upload::{self, StageRequest};
 use bytes::Bytes;
 use dfs_core::lease::delegation::UploadTicket;

@@ -30,7 +30,7 @@ const FOLDED_CHANGES_MAX: usize = 16;
 /// Estimated size of a change's key, fence and small upload in a log entry, in bytes.
 const CHANGE_OVERHEAD_BYTES: usize = 512;
 
-/// A change that is offered to [`ChangeQueue::defer`](crate::ChangeQueue::defer).
+/// A change that is submitted to [`ChangeQueue::defer`](crate::ChangeQueue::defer).
 pub struct DeferredChange {
     /// The subqueue, whose earlier changes are stored first.
     pub subqueue: SubqueueId,
@@ -142,7 +142,7 @@ pub(crate) struct PendingChange {
     /// True once a commit has found its upload unusable.
     pub has_lost_upload: bool,
     pub cache: Arc<dyn ContentCache>,
-    /// The cached items to declare.
+    /// The cached items to announce.
     pub items: Vec<CachedItem>,
     pub time: FileTime,
     pub operation: OperationId,
@@ -185,25 +185,26 @@ impl QueueState {
     pub fn admit(
         &mut self,
         cache: &mut LeaseCache,
-        offer: &DeferredChange,
+        submitted: &DeferredChange,
         now: Duration,
     ) -> Option<ChangeAdmission> {
         let delegation = self.holder.active()?;
 
         // The cluster would raise this ctime to the time of the grant, after programs have seen it.
-        if offer.time < self.delegated_at {
+        if submitted.time < self.delegated_at {
             return None;
         }
 
-        // The recall of the new directory would not wait for the kernel's loan under the old one.
-        let moves_lent_file = matches!(&offer.change, Change::MoveName(request)
-            if request.from.start != request.to.start && cache.is_lent(request.from.start, now));
-        if moves_lent_file || entry_bytes(&offer.change) > BATCH_BYTES_MAX {
+        // The recall of the new directory would not wait for the kernel lease under the old one.
+        let moves_cached_file = matches!(&submitted.change, Change::MoveName(request)
+            if request.from.start != request.to.start && cache.is_cached_by_kernel(request.from.start, now));
+        if moves_cached_file || entry_bytes(&submitted.change) > BATCH_BYTES_MAX {
             return None;
         }
 
         let mut tree = LeasedTree { cache, holder: &self.holder, now, missing_directory: None };
-        let Some(prediction) = self.overlay.predict(&mut tree, &offer.change, offer.time) else {
+        let Some(prediction) = self.overlay.predict(&mut tree, &submitted.change, submitted.time)
+        else {
             self.contended_directory = tree.missing_directory.or(self.contended_directory);
             return None;
         };
@@ -217,7 +218,7 @@ impl QueueState {
             scope.parents.insert(self.overlay.parent_of(id).or_else(|| tree.directory_of(id))?);
         }
 
-        if !self.subqueues.admits(offer.subqueue, &scope, now) {
+        if !self.subqueues.admits(submitted.subqueue, &scope, now) {
             let busy = scope.parents.iter().copied().find(|id| self.subqueues.has_direct_in(*id));
             self.contended_directory = busy.or(self.contended_directory);
             return None;
@@ -229,16 +230,16 @@ impl QueueState {
     pub fn add(
         &mut self,
         world: &World,
-        offer: DeferredChange,
+        submitted: DeferredChange,
         admission: ChangeAdmission,
         slot: OwnedSemaphorePermit,
         now: Duration,
     ) -> ChangeResult {
         let ChangeAdmission { delegation, prediction, scope } = admission;
-        let subqueue = offer.subqueue;
-        let is_lock = offer.is_exclusive && !self.subqueues.is_write_back();
-        let has_content = !offer.content.is_empty();
-        let payload = PendingChange::new(world, offer, &prediction, slot);
+        let subqueue = submitted.subqueue;
+        let is_lock = submitted.is_exclusive && !self.subqueues.is_write_back();
+        let has_content = !submitted.content.is_empty();
+        let payload = PendingChange::new(world, submitted, &prediction, slot);
         let bytes = entry_bytes(&payload.change);
         let item = QueuedChange { subqueue, scope, delegation, is_lock, bytes, payload };
 
@@ -307,12 +308,12 @@ impl QueueState {
 impl PendingChange {
     fn new(
         world: &World,
-        offer: DeferredChange,
+        submitted: DeferredChange,
         prediction: &Prediction,
         slot: OwnedSemaphorePermit,
     ) -> PendingChange {
         // The prediction has checked the revision, which may be provisional.
-        let mut change = offer.change;
+        let mut change = submitted.change;
         if let Change::Commit(commit) = &mut change
             && matches!(commit.expect, Expect::Revision(_))
         {
@@ -324,18 +325,18 @@ impl PendingChange {
 
         PendingChange {
             change,
-            content: offer.content,
+            content: submitted.content,
             upload: StagedUpload::default(),
             has_lost_upload: false,
-            cache: offer.cache,
+            cache: submitted.cache,
             items: prediction.items().chain(lease).collect(),
             time: prediction.time,
-            operation: offer.operation.unwrap_or_else(|| OperationId(world.entropy.number())),
-            session: offer.session,
+            operation: submitted.operation.unwrap_or_else(|| OperationId(world.entropy.number())),
+            session: submitted.session,
             tries: CommitTries::new(RequestId(world.entropy.wide_number())),
             failures: 0,
             failed_for: Duration::ZERO,
-            observers: vec![offer.observer],
+            observers: vec![submitted.observer],
             loss: LossReport::default(),
             _slot: slot,
         }

@@ -2,7 +2,7 @@
 
 use super::ChangeQueue;
 use crate::files::error::ClientError;
-use crate::files::lease_state::queue::{LossReport, QueueItem, QueueState};
+use crate::files::holder_state::queue::{LossReport, QueueItem, QueueState};
 use dfs_core::lease::delegation::SubqueueBarrier;
 use dfs_core::model::refusal::Refusal;
 use std::sync::Arc;

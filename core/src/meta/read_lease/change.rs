@@ -1,15 +1,15 @@
 //! Derives a log entry's effect on leases by comparing its rows with their old values.
 
 use super::conflict;
-use super::footprint::{Note, TrackedView};
+use super::read_set::{Note, TrackedView};
 use super::row_kind::RowKind;
 use super::scope::covering_lease;
 use crate::meta::cluster::{admission, query};
 use crate::meta::delegation::{self, grant};
 use crate::meta::inode::{bucket, description, fence, grants, inodes, mark};
-use crate::meta::lease::invalidation::{AppliedChange, Invalidation};
 use crate::meta::log::command::Command;
 use crate::meta::log::entry::{AppliedEntry, Entry, apply};
+use crate::meta::read_lease::invalidation::{AppliedChange, Invalidation};
 use crate::meta::record::{InodeRecord, MarkedDirectories};
 use crate::meta::state::{
     ACCOUNTS, BUCKETS, DELEGATED, ENTRIES, GRANTED_BY, GRANTED_TO, GRANTS, INODES, QUOTAS,
@@ -43,11 +43,11 @@ pub fn apply_tracked(
     let request = request_keys.first().map(|key| key.id);
     let own_results: BTreeSet<_> =
         request_keys.iter().map(|key| REQUESTS.encode(&key.id)).collect();
-    let mut footprint = tracked_view.into_footprint();
-    footprint
+    let mut read_set = tracked_view.into_read_set();
+    read_set
         .keys
         .retain(|key| RowKind::of(key) != Some(RowKind::Request) || own_results.contains(key));
-    conflict::review_refusal(view, entry, &footprint, &mut applied.outcome)?;
+    conflict::review_refusal(view, entry, &read_set, &mut applied.outcome)?;
 
     let is_batch = matches!(entry.command, Command::CheckedBatch(_));
     let relevant_rows =
@@ -55,7 +55,7 @@ pub fn apply_tracked(
     let mut after = StateOverlay::new(view);
     after.extend(relevant_rows.cloned().collect());
 
-    let change = AppliedChange { request, footprint, ..AppliedChange::default() };
+    let change = AppliedChange { request, read_set, ..AppliedChange::default() };
     let mut comparison = Comparison { before: view, after: &after, change };
     for (key, value) in &applied.changes {
         match RowKind::of(key) {
@@ -137,7 +137,7 @@ impl Comparison<'_> {
             RowKind::Snapshot => {
                 // A new snapshot shows all earlier changes, although it reads none of their rows.
                 if self.before.get(key)?.is_none() {
-                    self.change.footprint.ranges = vec![(Bound::Unbounded, Bound::Unbounded)];
+                    self.change.read_set.ranges = vec![(Bound::Unbounded, Bound::Unbounded)];
                 }
                 self.hide(key);
             }
@@ -244,7 +244,7 @@ impl Comparison<'_> {
     /// Recalls the files that may have names inside and outside a directory that gets other grants.
     ///
     /// Such a file's lease is filed under its first name. If its other names matter for the rights,
-    /// it was offered only while all were below the same grants. So that tree contains it.
+    /// it was leased only while all were below the same grants. So that tree contains it.
     fn invalidate_shared_files(&mut self, directory: InodeId) -> Result<(), StateError> {
         if USAGE.get(self.before, directory)?.is_some_and(|usage| usage.linked > 0) {
             self.invalidate(Invalidation::Tree(nearest_with_grants(self.before, directory)?));

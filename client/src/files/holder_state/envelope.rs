@@ -19,12 +19,12 @@ pub(crate) enum Enclosure<'c> {
     Bare,
     /// In an envelope that names the mount.
     Named,
-    /// In an envelope that also declares the cached items that this change affects.
-    Declared(&'c ChangeDescription),
+    /// In an envelope that also announces the cached items that this change affects.
+    WithIntent(&'c ChangeDescription),
 }
 
 impl Enclosure<'_> {
-    /// Returns how a request without a declaration is sent.
+    /// Returns how a request without a write intent is sent.
     pub(crate) fn of<R: Request>() -> Self {
         let bare_methods =
             [StartLeases::METHOD, RenewLeases::METHOD, EndLeases::METHOD, ServeHolder::METHOD];
@@ -50,12 +50,12 @@ impl HolderState {
         let change = match enclosure {
             Enclosure::Bare => return None,
             Enclosure::Named => None,
-            Enclosure::Declared(ChangeDescription { key, targets, .. }) => {
+            Enclosure::WithIntent(ChangeDescription { key, targets, .. }) => {
                 self.with_cache(|cache, now| cache.begin_change(key.id, targets, now))
             }
         };
-        let declared_header = change.as_ref().map(|change| change.header);
-        let header = declared_header.or_else(|| self.with_cache(LeaseCache::header));
+        let intent_header = change.as_ref().map(|change| change.header);
+        let header = intent_header.or_else(|| self.with_cache(LeaseCache::header));
         Some(RunningRequest { state: self, header, change })
     }
 }
@@ -66,7 +66,7 @@ impl RunningRequest<'_> {
         EncodedRequest::new(&ServeHolder {
             mount: self.state.mount,
             holder: self.header,
-            declaration: self.change.as_ref().map(|change| change.declaration.clone()),
+            intent: self.change.as_ref().map(|change| change.intent.clone()),
             request: request.enclosed(),
         })
     }

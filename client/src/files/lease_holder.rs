@@ -1,7 +1,7 @@
 //! Answers reads of metadata from a cache that [read leases](dfs_core::lease::read_lease) keep coherent.
 //!
 //! [`LeaseCache`] has the rules. This module sends the requests: reads that miss the cache, and
-//! the start, renewals and end of each epoch (`epoch`). Its state is in `lease_state`.
+//! the start, renewals and end of each epoch (`epoch`). Its state is in `holder_state`.
 //! All reads show the changes that the holder has deferred (`queue`).
 
 mod epoch;
@@ -11,10 +11,10 @@ pub(crate) use queue::SubqueuePosition;
 pub use queue::{ChangeQueue, QueueSlot};
 
 use crate::files::error::{ClientError, Subject};
-use crate::files::lease_state::{HolderState, RecallHook};
+use crate::files::holder_state::{HolderState, RecallHook};
 use crate::files::tree::Tree;
-use dfs_core::lease::read_lease::{CacheMiss, KernelLoan, LeaseCache, LoanId};
-use dfs_core::limit::KERNEL_LOAN_PAUSE;
+use dfs_core::lease::read_lease::{CacheMiss, KernelLease, KernelLeaseId, LeaseCache};
+use dfs_core::limit::KERNEL_LEASE_PAUSE;
 use dfs_core::types::id::{HolderId, InodeId};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
@@ -163,18 +163,18 @@ impl LeaseHolder {
         files
     }
 
-    /// Allows the kernel to cache the names in one reply to a listing. See [`LeaseCache::lend`].
+    /// Allows the kernel to cache the names in one reply to a listing. See [`LeaseCache::lease_to_kernel`].
     ///
-    /// Declines for a while after a loan has delayed a recall. Otherwise a program that lists and
+    /// Declines for a while after a kernel lease has delayed a recall. Otherwise a program that lists and
     /// changes one directory after another, like `cp -al`, would wait in each of them.
     #[must_use]
-    pub fn lend(&self, directory: InodeId) -> Option<KernelLoan> {
+    pub fn lease_to_kernel(&self, directory: InodeId) -> Option<KernelLease> {
         let delayed_at = self.state.recent_recalls.lock().delayed_at;
-        if delayed_at.is_some_and(|time| time.elapsed() < KERNEL_LOAN_PAUSE) {
+        if delayed_at.is_some_and(|time| time.elapsed() < KERNEL_LEASE_PAUSE) {
             return None;
         }
 
-        self.state.with_cache(|cache, now| cache.lend(directory, now))
+        self.state.with_cache(|cache, now| cache.lease_to_kernel(directory, now))
     }
 
     /// Returns true if a directory's lease covers a listed file, which has not changed since.
@@ -184,10 +184,10 @@ impl LeaseHolder {
         !is_queued && self.state.cache.lock().covers(directory, file)
     }
 
-    /// Records that the kernel has received the names of a loan, which shortens their recall.
-    pub fn confirm_loan(&self, loan: LoanId) {
-        self.state.with_cache(|cache, now| cache.confirm_loan(loan, now));
-        self.state.confirmed_loans.notify_waiters();
+    /// Records that the kernel has received the names of a kernel lease, which shortens their recall.
+    pub fn confirm_kernel_lease(&self, kernel_lease: KernelLeaseId) {
+        self.state.with_cache(|cache, now| cache.confirm_kernel_lease(kernel_lease, now));
+        self.state.confirmed_kernel_leases.notify_waiters();
     }
 
     /// Returns a receiver that is notified after leases were dropped, but not when they expire.

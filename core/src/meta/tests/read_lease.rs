@@ -1,4 +1,4 @@
-//! What read leases offer, which changes recall them, and which requests wait for a recall.
+//! What read leases cover, which changes recall them, and which requests wait for a recall.
 
 mod coherence;
 
@@ -10,7 +10,7 @@ use super::*;
 use crate::format::encoding;
 use crate::lease::read_lease::LeaseCache;
 use crate::limit::{LEASE_FACTS_BYTES_MAX, LISTED_AHEAD_MAX, REQUEST_KEPT_MS};
-use crate::meta::{AppliedChange, Footprint, Invalidation, LeasePath, Offering};
+use crate::meta::{AppliedChange, CandidateMode, Invalidation, LeasePath, ReadSet};
 use crate::model::{ChangeUser, IfNotEmpty};
 use crate::types::id::HolderId;
 use crate::types::name::NameBytes;
@@ -30,7 +30,7 @@ fn listing(directory: InodeId, walk_root: Option<InodeId>) -> LeaseQuery {
 }
 
 fn read(view: &dyn StateReader, user: &str, request: &LeaseQuery) -> Result<LeasedResult, Refusal> {
-    query(query(Access::of(view, &caller(user)))?.read_leased(request, Offering::Collect))
+    query(query(Access::of(view, &caller(user)))?.read_leased(request, CandidateMode::Collect))
 }
 
 fn answer(
@@ -38,13 +38,14 @@ fn answer(
     user: &str,
     request: &LeaseQuery,
 ) -> Result<LeaseAnswer, Refusal> {
-    Ok(query(query(Access::of(view, &caller(user)))?.read_leased(request, Offering::Skip))?.answer)
+    Ok(query(query(Access::of(view, &caller(user)))?.read_leased(request, CandidateMode::Skip))?
+        .answer)
 }
 
-/// Returns true if a reply with this footprint waits for the recalls of `change`.
-fn meets(footprint: &Footprint, change: &AppliedChange) -> bool {
+/// Returns true if a reply with this read set waits for the recalls of `change`.
+fn meets(read_set: &ReadSet, change: &AppliedChange) -> bool {
     change.rows.iter().any(|row| {
-        footprint.keys.contains(row) || footprint.ranges.iter().any(|range| range.contains(row))
+        read_set.keys.contains(row) || read_set.ranges.iter().any(|range| range.contains(row))
     })
 }
 
@@ -74,10 +75,10 @@ impl Machine {
         .unwrap();
     }
 
-    /// Returns the leases that a user is offered with a query.
-    fn offered_leases(&self, user: &str, request: &LeaseQuery) -> Vec<InodeId> {
-        let offers = read(&self.state, user, request).unwrap().offers;
-        offers.iter().map(|offer| offer.path.inode).collect()
+    /// Returns the leases that a user can get with a query.
+    fn candidate_leases(&self, user: &str, request: &LeaseQuery) -> Vec<InodeId> {
+        let candidates = read(&self.state, user, request).unwrap().candidates;
+        candidates.iter().map(|candidate| candidate.path.inode).collect()
     }
 }
 
@@ -117,7 +118,7 @@ fn a_new_file_delays_only_the_requests_that_reveal_it() {
     let waits = |text| {
         let view = TrackedView::new(&machine.state);
         answer(&view, ADMIN, &lookup(InodeId::ROOT, name(text))).unwrap();
-        meets(&view.into_footprint(), &creation)
+        meets(&view.into_read_set(), &creation)
     };
     assert_eq!(["d", "d/the-longest-name"].map(waits), [true; 2]);
     assert_eq!(["d/other", "d/absent", "d/sub", "d/sub/x"].map(waits), [false; 4]);
@@ -126,8 +127,8 @@ fn a_new_file_delays_only_the_requests_that_reveal_it() {
     let refusal =
         machine.lease_effect(|machine| machine.remove_directory(1, "d", IfNotEmpty::Fail));
     let change_below = machine.lease_effect(|machine| machine.add_empty_file("d/sub/y"));
-    assert!(meets(&retry.footprint, &creation) && meets(&refusal.footprint, &creation));
-    assert!(!meets(&change_below.footprint, &creation));
+    assert!(meets(&retry.read_set, &creation) && meets(&refusal.read_set, &creation));
+    assert!(!meets(&change_below.read_set, &creation));
 }
 
 #[test]
@@ -138,7 +139,7 @@ fn checks_of_callers_and_the_expiry_of_results_wait_for_nothing() {
     let view = TrackedView::new(&machine.state);
     Access::of(&view, &caller("alice")).unwrap();
     session_lease(&view, session, ADMIN).unwrap();
-    assert!(view.into_footprint().is_empty());
+    assert!(view.into_read_set().is_empty());
 
     let expiry = machine.lease_effect(|machine| machine.wait(2 * REQUEST_KEPT_MS));
     assert_eq!(expiry, AppliedChange::default());
@@ -149,15 +150,15 @@ fn a_snapshot_recalls_nothing_and_waits_for_earlier_changes() {
     let mut machine = with_files(&["home/bob/d/a"]);
     let creation = machine.lease_effect(|machine| machine.add_empty_file("home/bob/d/b"));
     let snapshot = machine.lease_effect(|machine| machine.take_snapshot("home/bob", "s").unwrap());
-    assert!(snapshot.invalidations.is_empty() && meets(&snapshot.footprint, &creation));
+    assert!(snapshot.invalidations.is_empty() && meets(&snapshot.read_set, &creation));
 
     for text in [".snapshots", ".snapshots/s/d/b"] {
         let request = lookup(machine.inode("home/bob"), name(text));
-        assert_eq!(machine.offered_leases("bob", &request), []);
+        assert_eq!(machine.candidate_leases("bob", &request), []);
 
         let view = TrackedView::new(&machine.state);
         answer(&view, "bob", &request).unwrap();
-        assert!(meets(&view.into_footprint(), &snapshot), "{text}");
+        assert!(meets(&view.into_read_set(), &snapshot), "{text}");
     }
 }
 
@@ -165,7 +166,7 @@ fn a_snapshot_recalls_nothing_and_waits_for_earlier_changes() {
 fn the_path_to_a_home_is_leased_until_it_is_no_longer_visible() {
     let mut machine = with_files(&[]);
     let [homes, own_home] = ["home", "home/alice"].map(|text| machine.inode(text));
-    assert_eq!(machine.offered_leases("alice", &listing(homes, Some(homes))), [own_home, homes]);
+    assert_eq!(machine.candidate_leases("alice", &listing(homes, Some(homes))), [own_home, homes]);
 
     machine.withdraw_all("home/alice", "alice");
     machine.rename(1, "home/bob", "other/bob").unwrap();
@@ -215,7 +216,7 @@ fn a_grant_above_a_second_name_recalls_the_file() {
     let file = machine.inode("d/one/a");
     machine.link(file, "d/two/b").unwrap();
     machine.grant("d", user("bob"), "list").unwrap();
-    assert_eq!(machine.offered_leases("bob", &LeaseQuery::Inode(file)), [file]);
+    assert_eq!(machine.candidate_leases("bob", &LeaseQuery::Inode(file)), [file]);
 
     machine.grant("d/two", user("bob"), "read").unwrap();
     machine.withdraw_all("d/two", "bob");
@@ -234,8 +235,8 @@ fn a_removed_user_and_the_setting_recall_whole_caches() {
     assert_eq!(change.invalidations, [Invalidation::All].into());
 }
 
-/// Asserts that a mount with a warm cache declares all that its change invalidates.
-fn assert_declared<R, T>(machine: &mut Machine, targets: &[FileTarget], request: R)
+/// Asserts that a mount with a warm cache announces all that its change invalidates.
+fn assert_announced<R, T>(machine: &mut Machine, targets: &[FileTarget], request: R)
 where
     Once<R>: LogCommand<Outcome = T>,
 {
@@ -243,24 +244,28 @@ where
     let mut cache = LeaseCache::new(usize::MAX);
     cache.handle_started(HolderId(1), now);
     let walk = listing(InodeId::ROOT, Some(InodeId::ROOT));
-    let offers = read(&machine.state, ADMIN, &walk).unwrap().offers;
+    let candidates = read(&machine.state, ADMIN, &walk).unwrap().candidates;
     let ticket = cache.begin_read(now).unwrap();
-    cache.finish_read(ticket, &walk, offers.into_iter().map(|offer| offer.facts).collect());
+    cache.finish_read(
+        ticket,
+        &walk,
+        candidates.into_iter().map(|candidate| candidate.facts).collect(),
+    );
 
-    let items = cache.begin_change(RequestId(1), targets, now).unwrap().declaration.items;
+    let items = cache.begin_change(RequestId(1), targets, now).unwrap().intent.items;
     for invalidation in machine.lease_effect(|machine| machine.once(request).unwrap()).invalidations
     {
-        let is_declared = match &invalidation {
+        let has_intent = match &invalidation {
             Invalidation::Item { item, .. } => items.contains(item),
             Invalidation::Tree(root) => items.contains(&CachedItem::Lease(*root)),
             Invalidation::Delegated { .. } | Invalidation::User(_) | Invalidation::All => false,
         };
-        assert!(is_declared, "{invalidation:?} is not among {items:?}");
+        assert!(has_intent, "{invalidation:?} is not among {items:?}");
     }
 }
 
 #[test]
-fn the_changes_of_a_mount_invalidate_only_what_it_declares() {
+fn the_changes_of_a_mount_invalidate_only_what_it_announces() {
     let machine = &mut with_files(&["top/d/old"]);
     let file = machine.stat("top/d/old").unwrap();
     let directory = machine.inode("top/d");
@@ -269,30 +274,30 @@ fn the_changes_of_a_mount_invalidate_only_what_it_declares() {
     let by_id = || FileTarget::Inode(file.inode);
 
     let commit = machine.stage(rewrite(&file, 9));
-    assert_declared(machine, &[by_id()], commit);
+    assert_announced(machine, &[by_id()], commit);
     let change = AttributeChange { mode: Some(0o700.into()), ..AttributeChange::default() };
-    assert_declared(
+    assert_announced(
         machine,
         &[by_id()],
         SetAttributes { target: by_id(), change, owner: None, extended: None },
     );
 
     let creation = new_file_at(at("a-longer-name"), Expect::Absent, 0);
-    assert_declared(machine, &[target("a-longer-name")], creation);
+    assert_announced(machine, &[target("a-longer-name")], creation);
     let rename =
         MoveName { from: at("a-longer-name"), to: at("old"), replaces: true, expected: None };
-    assert_declared(machine, &[target("a-longer-name"), target("old")], rename);
-    assert_declared(machine, &[target("old")], DeleteFile { path: at("old"), expected: None });
+    assert_announced(machine, &[target("a-longer-name"), target("old")], rename);
+    assert_announced(machine, &[target("old")], DeleteFile { path: at("old"), expected: None });
 
     let mkdir = MakeDirectory { path: at("sub"), attributes: START.into(), is_exclusive: true };
-    assert_declared(machine, &[target("sub")], mkdir);
+    assert_announced(machine, &[target("sub")], mkdir);
     let rmdir = RemoveDirectory { path: at("sub"), when_empty: false, expected: None };
-    assert_declared(machine, &[target("sub")], rmdir);
+    assert_announced(machine, &[target("sub")], rmdir);
     check_last_entries(machine, 7);
 }
 
 #[test]
-fn declared_items_are_described_only_to_those_who_may_see_them() {
+fn announced_items_are_described_only_to_those_who_may_see_them() {
     let mut machine = with_files(&["home/alice/pay"]);
     let new = machine.make_directory(1, "home/alice/new").unwrap();
     let file = machine.inode("home/alice/pay");
@@ -308,8 +313,8 @@ fn declared_items_are_described_only_to_those_who_may_see_them() {
     assert_eq!(machine.access().describe_items(&items).unwrap(), []);
 
     machine.user = "alice";
-    let offers = machine.access().describe_items(&items).unwrap();
-    let [parent, child] = &offers[..] else { panic!("{offers:?}") };
+    let candidates = machine.access().describe_items(&items).unwrap();
+    let [parent, child] = &candidates[..] else { panic!("{candidates:?}") };
     assert_eq!(parent.facts.names.len(), 3);
     assert_eq!(child.facts.listed, Some(ListedRange { after: "".into(), through: None }));
 }
@@ -320,7 +325,7 @@ fn a_walk_continues_below_and_after_a_directory_up_to_its_root() {
     let request = listing(machine.inode("r/b/b"), Some(machine.inode("r")));
 
     let leases = ["r/b/b", "r/b/b/c", "r/b/c", "r/c"].map(|text| machine.inode(text));
-    assert_eq!(machine.offered_leases(ADMIN, &request), leases);
+    assert_eq!(machine.candidate_leases(ADMIN, &request), leases);
 }
 
 #[test]
@@ -332,8 +337,10 @@ fn a_walk_is_limited_in_entries_and_bytes() {
         }
 
         let root = machine.inode("r");
-        let offers = read(&machine.state, ADMIN, &listing(root, Some(root))).unwrap().offers;
-        let facts: Vec<_> = offers.into_iter().skip(1).map(|offer| offer.facts).collect();
+        let candidates =
+            read(&machine.state, ADMIN, &listing(root, Some(root))).unwrap().candidates;
+        let facts: Vec<_> =
+            candidates.into_iter().skip(1).map(|candidate| candidate.facts).collect();
         let name_count: usize = facts.iter().map(|facts| facts.names.len()).sum();
         assert!(name_count <= LISTED_AHEAD_MAX as usize);
         assert!(encoding::size(&facts) < LEASE_FACTS_BYTES_MAX + 1024);

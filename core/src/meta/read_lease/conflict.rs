@@ -9,13 +9,13 @@
 //!
 //! Other reads of inodes conflict with nothing. They find rights, paths and immutable revisions.
 
-use super::footprint::{Note, TrackedView};
+use super::read_set::{Note, TrackedView};
 use super::scope::covering_lease;
 use crate::meta::delegation::query;
 use crate::meta::inode::inodes;
-use crate::meta::lease::invalidation::Footprint;
 use crate::meta::log::command::{Command, Outcome};
 use crate::meta::log::entry::{Entry, apply};
+use crate::meta::read_lease::invalidation::ReadSet;
 use crate::meta::record::{Caller, DelegationRecord};
 use crate::meta::state::ENTRIES;
 use crate::meta::table::{Key, ReadScope, StateError, StateReader};
@@ -70,11 +70,11 @@ impl DirectoryReads {
 /// Fails if the state cannot be read.
 pub fn delegation_conflicts(
     view: &dyn StateReader,
-    footprint: &Footprint,
+    read_set: &ReadSet,
     origin: Option<&MountOrigin>,
 ) -> Result<Vec<DelegationConflict>, StateError> {
     let mut conflicts = Vec::new();
-    if footprint.keys.contains(&Note::Scope(ReadScope::NoLiveFiles).key())
+    if read_set.keys.contains(&Note::Scope(ReadScope::NoLiveFiles).key())
         || !query::has_delegations(view)?
     {
         return Ok(conflicts);
@@ -83,7 +83,7 @@ pub fn delegation_conflicts(
         origin.is_none_or(|origin| !record.belongs_to(&origin.user, Some(origin.mount)))
     };
 
-    let ReadSet { directories, trees } = ReadSet::of(view, footprint)?;
+    let ReadDirectories { directories, trees } = ReadDirectories::of(view, read_set)?;
     for (directory, reads) in directories {
         if let Some((delegation, record)) = query::of_directory(view, directory)?
             && is_foreign(&record)
@@ -103,18 +103,18 @@ pub fn delegation_conflicts(
     Ok(conflicts)
 }
 
-/// The directories and trees in a footprint.
+/// The directories and trees in a read set.
 #[derive(Default)]
-struct ReadSet {
+struct ReadDirectories {
     directories: BTreeMap<InodeId, DirectoryReads>,
     trees: BTreeSet<InodeId>,
 }
 
-impl ReadSet {
-    fn of(view: &dyn StateReader, footprint: &Footprint) -> Result<ReadSet, StateError> {
-        let mut reads = ReadSet::default();
+impl ReadDirectories {
+    fn of(view: &dyn StateReader, read_set: &ReadSet) -> Result<ReadDirectories, StateError> {
+        let mut reads = ReadDirectories::default();
 
-        for key in &footprint.keys {
+        for key in &read_set.keys {
             if let Some((directory, name)) = entry_of(key) {
                 let names = &mut reads.directories.entry(directory).or_default().file_names;
                 if !name.ends_with(b"/") {
@@ -136,7 +136,7 @@ impl ReadSet {
         }
 
         // A scan of entries stays within one directory.
-        for (start, _) in &footprint.ranges {
+        for (start, _) in &read_set.ranges {
             if let Bound::Included(key) | Bound::Excluded(key) = start
                 && let Some((directory, _)) = entry_of(key)
             {
@@ -169,16 +169,16 @@ pub fn entry_conflicts(
 
     let tracked_view = TrackedView::new(view);
     let outcome = apply(&tracked_view, entry)?.outcome;
-    let mut footprint = tracked_view.into_footprint();
+    let mut read_set = tracked_view.into_read_set();
     match outcome {
         Err(Refusal::Delegated(conflicts)) => return Ok(conflicts),
         Err(_) => {}
         // A bulk deletion succeeds although some of its keys are denied.
         Ok(_) => {
-            footprint.keys.remove(&Note::Scope(ReadScope::NoLiveFiles).key());
+            read_set.keys.remove(&Note::Scope(ReadScope::NoLiveFiles).key());
         }
     }
-    delegation_conflicts(view, &footprint, origin_of(entry).as_ref())
+    delegation_conflicts(view, &read_set, origin_of(entry).as_ref())
 }
 
 /// Replaces a refusal with [`Refusal::Delegated`] if deferred changes could have prevented it.
@@ -187,7 +187,7 @@ pub fn entry_conflicts(
 pub(super) fn review_refusal(
     view: &dyn StateReader,
     entry: &Entry,
-    footprint: &Footprint,
+    read_set: &ReadSet,
     outcome: &mut Result<Outcome, Refusal>,
 ) -> Result<(), StateError> {
     let refusal = match (outcome, &entry.command) {
@@ -206,7 +206,7 @@ pub(super) fn review_refusal(
     };
 
     if entry.caller != Caller::Cluster && !matches!(refusal, Refusal::Delegated(_)) {
-        let conflicts = delegation_conflicts(view, footprint, origin_of(entry).as_ref())?;
+        let conflicts = delegation_conflicts(view, read_set, origin_of(entry).as_ref())?;
         if !conflicts.is_empty() {
             *refusal = Refusal::Delegated(conflicts);
         }

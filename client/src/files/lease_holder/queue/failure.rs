@@ -2,7 +2,7 @@
 
 use super::ChangeQueue;
 use crate::files::error::{ClientError, ErrorKind, Subject};
-use crate::files::lease_state::LostChange;
+use crate::files::holder_state::LostChange;
 use crate::files::settings::ClientSettings;
 use dfs_core::lease::delegation::ChangeNumber;
 use dfs_core::limit::PEER_BACKOFF;

@@ -1,14 +1,14 @@
 //! Answers a holder's reads, and collects the facts that it may cache.
 //!
-//! Everything that is offered here must be invalidated by [`super::change`]. Two cases are not
-//! offered, because any user could then recall the leases of many others:
+//! Everything that is collected here must be invalidated by [`super::change`]. Two cases are not
+//! leased, because any user could then recall the leases of many others:
 //!
 //! - A directory that the caller sees only because it leads to a grant from an ordinary user.
 //! - A file with names below different grants, unless its first name alone decides the rights.
 //!
 //! Directories that are delegated to other mounts are not even read, which would recall them.
 
-use super::footprint::WithoutNotes;
+use super::read_set::WithoutNotes;
 use super::scope::{DirectoryScope, DirectoryScopes, covering_lease};
 use crate::format::encoding;
 use crate::limit::{
@@ -17,7 +17,7 @@ use crate::limit::{
 use crate::meta::access::{Access, GrantPaths, Permit};
 use crate::meta::delegation;
 use crate::meta::inode::{description, inodes, requester};
-use crate::meta::lease::invalidation::LeasePath;
+use crate::meta::read_lease::invalidation::LeasePath;
 use crate::meta::record::{EntryTarget, InodeRecord};
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
 use crate::meta::tree::{attribute, level, path};
@@ -33,7 +33,7 @@ use std::ops::Bound;
 
 /// A lease that the leader may grant, with the facts that it would cover.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeaseOffer {
+pub struct LeaseCandidate {
     /// The leased inode and its ancestors.
     pub path: LeasePath,
     /// The facts. Their subject is named by its number.
@@ -47,13 +47,13 @@ pub struct LeasedResult {
     pub answer: LeaseAnswer,
     /// The chunk locations of a small, readable file that was looked up by name.
     pub groups: Vec<GroupLocations>,
-    /// At most one offer for each lease.
-    pub offers: Vec<LeaseOffer>,
+    /// At most one candidate for each lease.
+    pub candidates: Vec<LeaseCandidate>,
 }
 
 /// Whether a read also collects the facts that a mount may cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Offering {
+pub enum CandidateMode {
     /// The read collects the facts.
     Collect,
     /// The read returns only its reply.
@@ -61,88 +61,91 @@ pub enum Offering {
 }
 
 impl Access<'_> {
-    /// Answers a holder's query. If `offering` is `Collect`, also collects the facts that it may
+    /// Answers a holder's query. If `mode` is `Collect`, also collects the facts that it may
     /// cache.
     ///
-    /// The offers show more than the answer, and so enlarge the read's footprint.
+    /// The candidates show more than the answer, and so enlarge the read set.
     ///
     /// # Errors
     /// Those of [`Access::find_entry`] and [`Access::list_level`].
     pub fn read_leased(
         &self,
         query: &LeaseQuery,
-        offering: Offering,
+        mode: CandidateMode,
     ) -> Result<LeasedResult, MetadataError> {
-        let mut offers = OfferBuilder::new(self)?;
+        let mut candidates = CandidateBuilder::new(self)?;
 
         let (answer, groups) = match query {
             LeaseQuery::Inode(id) => {
                 let reply = self.find_entry(&FileTarget::Inode(*id))?;
-                if offering == Offering::Collect && reply.entry.is_some() {
-                    offers.add_inode(*id)?;
+                if mode == CandidateMode::Collect && reply.entry.is_some() {
+                    candidates.add_inode(*id)?;
                 }
                 (entry_answer(reply), Vec::new())
             }
             LeaseQuery::Name { directory, name, listing } => {
                 let (reply, groups) = self.open_entry(&target_in(*directory, name))?;
-                if offering == Offering::Collect && is_leasable(name) {
-                    offers.add_lookup(*directory, name, reply.entry.clone())?;
+                if mode == CandidateMode::Collect && is_leasable(name) {
+                    candidates.add_lookup(*directory, name, reply.entry.clone())?;
                     if let Some(listing) = listing
-                        && offers.list_ahead(*directory, &listing.after)?
+                        && candidates.list_ahead(*directory, &listing.after)?
                         && let Some(root) = listing.walk_root
                     {
-                        offers.continue_walk(*directory, root)?;
+                        candidates.continue_walk(*directory, root)?;
                     }
                 }
                 (entry_answer(reply), groups)
             }
             LeaseQuery::Page { directory, after, limit, walk_root } => {
                 let page = self.list_level(&page_request(*directory, after, *limit))?;
-                if offering == Offering::Collect {
-                    offers.add_page(*directory, after, page.clone())?;
+                if mode == CandidateMode::Collect {
+                    candidates.add_page(*directory, after, page.clone())?;
                     // A program reads a directory to its end before it descends.
                     if let Some(root) = walk_root.filter(|_| !page.more) {
-                        offers.continue_walk(*directory, root)?;
+                        candidates.continue_walk(*directory, root)?;
                     }
                 }
                 (LeaseAnswer::Page(page), Vec::new())
             }
         };
 
-        Ok(LeasedResult { answer, groups, offers: offers.finish() })
+        Ok(LeasedResult { answer, groups, candidates: candidates.finish() })
     }
 
-    /// Offers the current state of a holder's declared items, as far as the caller may see it.
+    /// Returns the current state of a holder's announced items, as far as the caller may see it.
     ///
-    /// A directory that is declared as a whole is also listed, if one batch can have filled it.
+    /// A directory that is announced as a whole is also listed, if one batch can have filled it.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
-    pub fn describe_items(&self, items: &[CachedItem]) -> Result<Vec<LeaseOffer>, MetadataError> {
-        let mut offers = OfferBuilder::new(self)?;
+    pub fn describe_items(
+        &self,
+        items: &[CachedItem],
+    ) -> Result<Vec<LeaseCandidate>, MetadataError> {
+        let mut candidates = CandidateBuilder::new(self)?;
 
         // List first, because only a complete listing lets the holder defer new names.
         for item in items {
             if let CachedItem::Lease(id) = item {
-                offers.list_if_small(*id)?;
+                candidates.list_if_small(*id)?;
             }
         }
 
         for item in items {
-            if offers.is_full() || !offers.may_search() {
+            if candidates.is_full() || !candidates.may_search() {
                 break;
             }
             match item {
-                CachedItem::Name(directory, text) => offers.look_up(*directory, text)?,
-                CachedItem::Inode(id) | CachedItem::Lease(id) => offers.add_inode(*id)?,
+                CachedItem::Name(directory, text) => candidates.look_up(*directory, text)?,
+                CachedItem::Inode(id) | CachedItem::Lease(id) => candidates.add_inode(*id)?,
             }
         }
-        Ok(offers.finish())
+        Ok(candidates.finish())
     }
 }
 
-/// An offer whose names are still being collected.
-struct PartialOffer {
+/// A candidate whose names are still being collected.
+struct PartialCandidate {
     path: LeasePath,
     subject: FoundEntry,
     names: BTreeMap<NameBytes, LeasedName>,
@@ -152,15 +155,15 @@ struct PartialOffer {
 /// The entries of a directory that a walk has not visited yet.
 type RemainingEntries = RowScan<(InodeId, NameBytes), EntryTarget>;
 
-/// Collects the offers for one reply, within limits on its size and its reads.
-struct OfferBuilder<'a> {
+/// Collects the candidates for one reply, within limits on its size and its reads.
+struct CandidateBuilder<'a> {
     access: &'a Access<'a>,
     view: &'a dyn StateReader,
     scopes: DirectoryScopes,
     has_delegations: bool,
     /// The directories that lead to the caller's grants from administrators. Read on first use.
     grant_paths: Option<GrantPaths>,
-    offers: BTreeMap<InodeId, PartialOffer>,
+    candidates: BTreeMap<InodeId, PartialCandidate>,
     /// The size of the encoded facts and of their paths.
     bytes: usize,
     /// The number of entries that were listed ahead.
@@ -169,27 +172,27 @@ struct OfferBuilder<'a> {
     searched_rows: usize,
 }
 
-impl<'a> OfferBuilder<'a> {
-    fn new(access: &'a Access<'a>) -> Result<OfferBuilder<'a>, StateError> {
-        Ok(OfferBuilder {
+impl<'a> CandidateBuilder<'a> {
+    fn new(access: &'a Access<'a>) -> Result<CandidateBuilder<'a>, StateError> {
+        Ok(CandidateBuilder {
             access,
             view: access.view,
             scopes: DirectoryScopes::default(),
             has_delegations: delegation::query::has_delegations(access.view)?,
             grant_paths: None,
-            offers: BTreeMap::new(),
+            candidates: BTreeMap::new(),
             bytes: 0,
             entries_ahead: 0,
             searched_rows: 0,
         })
     }
 
-    fn finish(self) -> Vec<LeaseOffer> {
-        let complete = |PartialOffer { path, subject, names, listed }| LeaseOffer {
+    fn finish(self) -> Vec<LeaseCandidate> {
+        let complete = |PartialCandidate { path, subject, names, listed }| LeaseCandidate {
             path,
             facts: LeaseFacts { subject, names: names.into_values().collect(), listed },
         };
-        self.offers.into_values().map(complete).collect()
+        self.candidates.into_values().map(complete).collect()
     }
 
     fn is_full(&self) -> bool {
@@ -216,9 +219,9 @@ impl<'a> OfferBuilder<'a> {
         Ok(self.scopes.read(self.access, directory)?.rights)
     }
 
-    /// Offers an inode's attributes under the lease that covers them. `id` may be any number.
+    /// Adds an inode's attributes under the lease that covers them. `id` may be any number.
     fn add_inode(&mut self, id: InodeId) -> Result<(), StateError> {
-        if self.is_full() || self.offers.contains_key(&id) || self.is_foreign(id)? {
+        if self.is_full() || self.candidates.contains_key(&id) || self.is_foreign(id)? {
             return Ok(());
         }
         let Some(record) = inodes::get(self.view, id)? else { return Ok(()) };
@@ -236,7 +239,7 @@ impl<'a> OfferBuilder<'a> {
         Ok(())
     }
 
-    /// Offers the lease of a directory or of a file with several names, if the caller may have it.
+    /// Adds the lease of a directory or of a file with several names, if the caller may have it.
     fn add_subject(&mut self, id: InodeId, record: InodeRecord) -> Result<(), StateError> {
         let parent = record.first_link().map(|link| link.directory);
         let scope = match parent {
@@ -259,7 +262,8 @@ impl<'a> OfferBuilder<'a> {
         let path = LeasePath { inode: id, ancestors: self.scopes.path_from(parent) };
 
         self.bytes += encoding::size(&subject) + size_of_val(path.ancestors.as_slice());
-        self.offers.insert(id, PartialOffer { path, subject, names: BTreeMap::new(), listed });
+        self.candidates
+            .insert(id, PartialCandidate { path, subject, names: BTreeMap::new(), listed });
         Ok(())
     }
 
@@ -309,7 +313,7 @@ impl<'a> OfferBuilder<'a> {
         Ok(Some(scope))
     }
 
-    /// Offers a name's state, if the caller may look it up. Neither argument has been checked.
+    /// Adds a name's state, if the caller may look it up. Neither argument has been checked.
     fn look_up(&mut self, directory: InodeId, text: &NameBytes) -> Result<(), MetadataError> {
         let Some(name) = FileName::new(text.clone()).ok().filter(is_leasable) else {
             return Ok(());
@@ -331,7 +335,7 @@ impl<'a> OfferBuilder<'a> {
         Ok(self.add_lookup(directory, &name, entry)?)
     }
 
-    /// Offers the result of a lookup that the caller was allowed to make.
+    /// Adds the result of a lookup that the caller was allowed to make.
     fn add_lookup(
         &mut self,
         directory: InodeId,
@@ -344,7 +348,7 @@ impl<'a> OfferBuilder<'a> {
         }
     }
 
-    /// Offers an entry that the caller may see, together with its own lease if it needs one.
+    /// Adds an entry that the caller may see, together with its own lease if it needs one.
     fn add_entry(&mut self, directory: InodeId, entry: ListEntry) -> Result<(), StateError> {
         let id = entry.inode();
         let name = entry.text().without_slash().into();
@@ -367,14 +371,14 @@ impl<'a> OfferBuilder<'a> {
         fact: LeasedName,
     ) -> Result<(), StateError> {
         self.add_inode(directory)?;
-        if let Some(offer) = self.offers.get_mut(&directory) {
+        if let Some(candidate) = self.candidates.get_mut(&directory) {
             self.bytes += encoding::size(&fact);
-            offer.names.insert(name, fact);
+            candidate.names.insert(name, fact);
         }
         Ok(())
     }
 
-    /// Offers as much of a page as fits. The caller was allowed to see the page.
+    /// Adds as much of a page as fits. The caller was allowed to see the page.
     fn add_page(
         &mut self,
         directory: InodeId,
@@ -400,10 +404,10 @@ impl<'a> OfferBuilder<'a> {
 
         // Without `list`, the page has only the directories that lead to the caller's grants.
         if self.rights_in(directory)?.has(Right::List)
-            && let Some(offer) = self.offers.get_mut(&directory)
+            && let Some(candidate) = self.candidates.get_mut(&directory)
         {
             let through = has_more.then_some(last_text);
-            offer.listed.get_or_insert(ListedRange { after: after.clone(), through });
+            candidate.listed.get_or_insert(ListedRange { after: after.clone(), through });
         }
         Ok(())
     }
@@ -457,7 +461,7 @@ impl<'a> OfferBuilder<'a> {
             }
 
             // Count a directory that no page of this reply has, so that empty ones are not free.
-            self.entries_ahead += u32::from(!self.offers.contains_key(&directory));
+            self.entries_ahead += u32::from(!self.candidates.contains_key(&directory));
             if !self.list_ahead(directory, &NameBytes::default())? {
                 break;
             }

@@ -46,7 +46,7 @@ pub(crate) struct HolderState {
     listings: Mutex<BTreeMap<InodeId, watch::Receiver<()>>>,
     pub(super) recalls: watch::Sender<()>,
     pub(super) recent_recalls: Mutex<RecentRecalls>,
-    pub(super) confirmed_loans: Notify,
+    pub(super) confirmed_kernel_leases: Notify,
     pub(super) recall_hook: OnceLock<RecallHook>,
     /// True once an epoch has shown that the cluster understands envelopes.
     pub(super) uses_envelopes: AtomicBool,
@@ -101,7 +101,7 @@ impl HolderState {
             listings: Mutex::default(),
             recalls: watch::Sender::new(()),
             recent_recalls: Mutex::default(),
-            confirmed_loans: Notify::new(),
+            confirmed_kernel_leases: Notify::new(),
             recall_hook: OnceLock::new(),
             uses_envelopes: AtomicBool::new(false),
             queue: SharedQueue::new(),
@@ -234,7 +234,7 @@ impl HolderState {
     /// Waits until the kernel can no longer use any name under a dropped lease.
     pub(super) async fn wait_for_kernel(&self) {
         loop {
-            let confirmation = self.confirmed_loans.notified();
+            let confirmation = self.confirmed_kernel_leases.notified();
             let wait = self.with_cache(|cache, now| cache.kernel_wait(now));
             if wait.is_zero() {
                 return;

@@ -6,7 +6,7 @@
 use super::LeaseHolder;
 use crate::files::connection::leader::LeaderClient;
 use crate::files::error::{ErrorKind, Subject};
-use crate::files::lease_state::HolderPhase;
+use crate::files::holder_state::HolderPhase;
 use dfs_core::lease::read_lease::LeaseCache;
 use dfs_core::limit::backoff::Backoff;
 use dfs_core::limit::{LEADER_BACKOFF, LEASE_RENEWAL_WAIT, READ_LEASE_TERM};

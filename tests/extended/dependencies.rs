@@ -2,6 +2,7 @@
 //! TLS library.
 
 mod client_layers;
+mod mount_modules;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs-engine", &["dfs-core", "dfs-transport"]),
     ("dfs-actors", &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-engine"]),
     ("dfs-client", &["dfs-core", "dfs-transport"]),
-    ("dfs-mount", &["dfs-core", "dfs-transport", "dfs-client"]),
+    ("dfs-mount", &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-client"]),
     ("dfs-gateway", &["dfs-core", "dfs-transport", "dfs-client"]),
     (
         "dfs-nodes",
@@ -342,7 +343,7 @@ fn only_one_folder_of_the_mount_uses_fuser() {
             .expect("the sources");
     let paths = entries.map(|entry| entry.expect("an entry").path());
 
-    for path in paths.filter(|path| !path.ends_with("kernel")) {
+    for path in paths.filter(|path| !path.ends_with("fuse")) {
         assert_absent(&path, "fuser::");
     }
 }

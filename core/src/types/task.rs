@@ -184,22 +184,12 @@ task_names! {
     DirectoryExpiry = "directory-expiry",
     /// Resends lock changes that the cluster has not confirmed.
     ClaimRetry = "claim-retry",
-    /// Keeps files alive that were unlinked while they are open.
-    OpenFileCheck = "open-file-check",
     /// Reports where a mount's programs are writing.
     WriteReport = "write-report",
     /// Asks whether other machines have changed the files that the kernel has cached.
     CachedFileCheck = "cached-file-check",
-    /// Makes the kernel drop outdated pages.
-    PageInvalidation = "page-invalidation",
-    /// Frees the memory of the mount's caches.
-    CacheTrim = "cache-trim",
-    /// Tells the leader which snapshots a mount still reads.
-    SnapshotKeepAlive = "snapshot-keep-alive",
-    /// Starts to write back the modified files that are due.
-    WriteBack = "write-back",
-    /// Merges the extents of files.
-    FileMerges = "file-merges",
+    /// Starts the write-backs, merges, invalidations and checks of a mount that are due.
+    MountTimer = "mount-timer",
     /// Uploads and commits the changes of one file.
     FileStore = "file-store",
     /// Uploads one file while a program writes it.

@@ -4,7 +4,7 @@ use dfs_client::{ClientError, ErrorKind, FileName};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::InvalidName;
 use dfs_core::wire::metadata::{BucketRefusal, SnapshotRefusal};
-use dfs_transport::world::TaskFailure;
+use dfs_supervision::supervisor::GaveUp;
 use rustix::io::Errno;
 use std::io;
 
@@ -39,7 +39,7 @@ pub enum MountError {
     ///
     /// The log names the files whose changes are lost.
     #[error("the mount failed: {0}")]
-    Failed(TaskFailure),
+    Failed(GaveUp),
     /// Some pending changes could not be stored when the mount stopped.
     #[error("the changes to {files} files could not be stored")]
     NotStored {

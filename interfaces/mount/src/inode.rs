@@ -3,56 +3,25 @@
 //! An inode exists while the cache, a handle or a running request refers to it.
 
 mod live;
+mod name_table;
+mod page_records;
+mod past_id;
+mod small_numbers;
+pub mod walk;
+mod write_lock;
 
 pub use live::LiveInodes;
+pub use write_lock::{UploadStream, WriteLock};
 
 use crate::interface::InodeNumber;
 use crate::limit::{INODE_OVERHEAD_BYTES, NAME_OVERHEAD_BYTES};
 use crate::state::{Access, InodeState};
-use crate::volume::UploadStream;
 use dfs_client::{InodeId, SessionId};
 use parking_lot::Mutex;
 use rustix::io::Errno;
-use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use tokio::sync::{OwnedMutexGuard, Semaphore};
-
-/// An inode's exclusive lock for changes. It also guards the streaming upload, if any.
-pub struct WriteLock(OwnedMutexGuard<WriteState>);
-
-#[derive(Default)]
-struct WriteState {
-    stream: Option<UploadStream>,
-    /// True if a holder of the lock panicked.
-    is_poisoned: bool,
-}
-
-impl WriteLock {
-    /// Clears the poison flag. Returns true if it was set, because a holder of the lock panicked.
-    pub fn clear_poison(&mut self) -> bool {
-        std::mem::take(&mut self.0.is_poisoned)
-    }
-}
-
-impl Deref for WriteLock {
-    type Target = Option<UploadStream>;
-
-    fn deref(&self) -> &Option<UploadStream> {
-        &self.0.stream
-    }
-}
-
-impl DerefMut for WriteLock {
-    fn deref_mut(&mut self) -> &mut Option<UploadStream> {
-        &mut self.0.stream
-    }
-}
-
-impl Drop for WriteLock {
-    fn drop(&mut self) {
-        self.0.is_poisoned |= std::thread::panicking();
-    }
-}
+use tokio::sync::Semaphore;
+use write_lock::WriteState;
 
 /// A file or directory that the mount has in memory.
 pub struct Inode {
@@ -69,7 +38,7 @@ pub struct Inode {
 }
 
 impl Inode {
-    /// Takes the write lock without checking for poison. Use `Volume::lock_inode` instead.
+    /// Takes the write lock without checking for poison. Use `Losses::lock_inode` instead.
     pub async fn lock_unchecked(&self) -> WriteLock {
         WriteLock(Arc::clone(&self.writing).lock_owned().await)
     }
@@ -92,7 +61,7 @@ impl Inode {
         // Each name is held in several places, so allow for four copies of it.
         INODE_OVERHEAD_BYTES
             + name_count * (NAME_OVERHEAD_BYTES + 4 * name_bytes)
-            + state.attributes().extended_memory_bytes()
+            + state.attributes.extended_memory_bytes()
     }
 
     /// Returns a path below the mount point, for messages.
@@ -126,7 +95,7 @@ impl Inode {
 
     /// Returns true if the file has a handle.
     pub fn is_open(&self) -> bool {
-        self.state.lock().handles().is_open()
+        self.state.lock().handles.is_open()
     }
 
     /// Returns true if the file exists only in this mount so far.
@@ -157,7 +126,7 @@ impl Inode {
 
     /// Returns true if this is an implied directory that vanished when its last file was removed.
     pub fn is_vanished_directory(&self) -> bool {
-        self.state.lock().is_vanished_directory()
+        self.state.lock().links.is_vanished_directory()
     }
 
     /// Returns true if the file has changes that are not stored.
@@ -167,27 +136,27 @@ impl Inode {
 
     /// Returns true if a failed write-back must be repeated unchanged before any new change.
     pub fn has_unfinished_commit(&self) -> bool {
-        self.state.lock().has_unfinished_commit()
+        self.state.lock().pending.has_unfinished_commit()
     }
 
     /// Returns the error of the last write-back if its changes wait for a retry.
     pub fn store_error(&self) -> Option<Errno> {
-        self.state.lock().store_error()
+        self.state.lock().pending.store_error()
     }
 
     /// Returns the session under whose locks the pending changes were made, if any.
     pub fn pending_session(&self) -> Option<SessionId> {
-        self.state.lock().pending().session()
+        self.state.lock().pending.session()
     }
 
     /// Returns how often the file has lost changes.
     pub fn loss_count(&self) -> u32 {
-        self.state.lock().loss_count()
+        self.state.lock().losses.count()
     }
 }
 
 impl Drop for Inode {
     fn drop(&mut self) {
-        self.live.remove(self.id, self.state.get_mut().revision_of_pages());
+        self.live.remove(self.id, self.state.get_mut().shown().revision_of_pages());
     }
 }

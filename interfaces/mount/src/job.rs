@@ -3,6 +3,7 @@
 //! Jobs run concurrently inside their loop's task. So a panic cancels all of them, and the
 //! restarted loop finds their work again.
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -31,18 +32,25 @@ impl JobFlag {
     }
 }
 
-/// Runs `jobs` until `pause` ends. The unfinished ones continue in the next call.
-pub async fn run_jobs_during(
-    jobs: &mut FuturesUnordered<impl Future<Output = ()>>,
-    pause: impl Future<Output = ()>,
-) {
-    let mut pause = pin!(pause);
+/// The running jobs of a loop.
+#[derive(Default)]
+pub struct Jobs<'a>(FuturesUnordered<BoxFuture<'a, ()>>);
 
-    loop {
-        tokio::select! {
-            biased;
-            () = &mut pause => return,
-            Some(()) = jobs.next() => {}
+impl<'a> Jobs<'a> {
+    pub fn add(&mut self, job: impl Future<Output = ()> + Send + 'a) {
+        self.0.push(Box::pin(job));
+    }
+
+    /// Runs the jobs until `pause` ends. The unfinished ones continue in the next call.
+    pub async fn run_during(&mut self, pause: impl Future) {
+        let mut pause = pin!(pause);
+
+        loop {
+            tokio::select! {
+                biased;
+                _ = &mut pause => return,
+                Some(()) = self.0.next() => {}
+            }
         }
     }
 }

@@ -1,13 +1,173 @@
-//! Connects the [`FileSystem`](crate::FileSystem) to the kernel. Only this folder uses `fuser`.
+//! What the kernel holds of this mount: its open files, and the attributes and pages that it may
+//! still have cached.
+//!
+//! [`Kernel`] owns the file handles, and is the only type that invalidates the kernel's caches or
+//! inspects processes. [`crate::fuse`] connects it to Linux, and the simulator to a model.
 
-mod interrupt;
-mod lock;
-mod polling;
-mod process;
-mod reply;
-mod requests;
-mod session;
-mod set_id;
-mod tasks;
+mod handle_table;
+mod invalidation;
+mod open_file;
+mod unverified_files;
 
-pub use session::Mount;
+pub use handle_table::HandleTable;
+pub use open_file::{OpenFile, Prefetch};
+
+use crate::context::Context;
+use crate::inode::Inode;
+use crate::interface::{Caller, HandleNumber, KernelCache, Opened, ProcessTree};
+use crate::limit::{CACHE_TIME, ROUND_PAUSE_PER_FILE};
+use crate::state::Lifecycle;
+use crate::state::permissions::Credentials;
+use dfs_client::InodeId;
+use parking_lot::Mutex;
+use rustix::io::Errno;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use unverified_files::UnverifiedFiles;
+
+/// The kernel's handles and caches.
+pub struct Kernel {
+    context: Arc<Context>,
+    /// Its calls can block on other requests, so run them on a worker.
+    cache: OnceLock<Arc<dyn KernelCache>>,
+    processes: OnceLock<Arc<dyn ProcessTree>>,
+    files: HandleTable<OpenFile>,
+    unverified_files: Mutex<UnverifiedFiles>,
+}
+
+impl Kernel {
+    pub fn new(context: &Arc<Context>) -> Arc<Kernel> {
+        Arc::new(Kernel {
+            context: Arc::clone(context),
+            cache: OnceLock::new(),
+            processes: OnceLock::new(),
+            files: HandleTable::new(),
+            unverified_files: Mutex::new(UnverifiedFiles::new(context.leases.recalls())),
+        })
+    }
+
+    /// Sets the kernel's caches. Later calls do nothing.
+    pub fn connect_kernel(&self, cache: Arc<dyn KernelCache>) {
+        self.cache.get_or_init(|| cache);
+    }
+
+    /// Sets the process tree that is used to find inherited locks. Later calls do nothing.
+    pub fn connect_processes(&self, processes: Arc<dyn ProcessTree>) {
+        self.processes.get_or_init(|| processes);
+    }
+
+    pub fn processes(&self) -> Option<&Arc<dyn ProcessTree>> {
+        self.processes.get()
+    }
+
+    pub fn credentials(&self, Caller { thread, user, group, .. }: Caller) -> Credentials {
+        let groups = self.processes.get().and_then(|processes| processes.groups(thread, user));
+        Credentials { user, group, groups }
+    }
+
+    /// Returns true if the file is an unpublished version that its opener can still write to.
+    ///
+    /// A `close` must not publish it yet. For the redirection `>`, a shell closes a duplicate
+    /// descriptor before the first write, and each of its children closes one too.
+    pub async fn is_draft_still_open(&self, file: &OpenFile) -> bool {
+        let name = match file.inode.state.lock().lifecycle() {
+            Lifecycle::Draft(draft) => draft.path.name.clone(),
+            _ => return false,
+        };
+        let Some(processes) = self.processes.get().cloned() else { return false };
+        let opener = file.opener;
+        let number = file.inode.number();
+
+        // Use a timeout, because reading `/proc` can block on a process that is waiting for this
+        // request.
+        let check = self
+            .context
+            .world
+            .scope
+            .blocking(move || processes.can_write(opener, number, name.as_bytes()));
+        matches!(self.context.world.scope.timeout(CACHE_TIME, check).await, Ok(Ok(true)))
+    }
+
+    /// Assigns a handle to an open file, and returns the reply for the kernel.
+    pub fn register_handle(&self, mut file: OpenFile, caller: Caller) -> Opened {
+        // Record who opened the file, to trace inherited locks. If the process id is unknown (0),
+        // use the thread id, because a lookup on each `open` is too slow. The two are equal in
+        // single-threaded programs, such as the shells that pass on locks.
+        file.opener = if caller.process == 0 { caller.thread } else { caller.process };
+
+        if !file.is_direct {
+            self.mark_unverified(file.inode.id);
+        }
+
+        let keeps_cache = file.inode.state.lock().kernel.can_keep_pages();
+        Opened { keeps_cache, is_direct: file.is_direct, handle: self.files.insert(file) }
+    }
+
+    /// Drops the handle of `file`.
+    pub fn remove_handle(&self, handle: HandleNumber, file: &OpenFile) {
+        self.files.remove(handle);
+        if !file.inode.state.lock().handles.has_several() {
+            self.unverified_files.lock().remove(file.inode.id);
+        }
+    }
+
+    /// Returns a handle's open file, or fails with `EBADF`.
+    pub fn file(&self, handle: HandleNumber) -> Result<Arc<OpenFile>, Errno> {
+        self.files.get(handle)
+    }
+
+    /// Returns the open file of each handle.
+    pub fn open_files(&self) -> Vec<Arc<OpenFile>> {
+        self.files.all()
+    }
+
+    /// Returns the files with a selected handle that other machines can change.
+    pub fn shared_open_files(&self, selects: impl Fn(&OpenFile) -> bool) -> Vec<Arc<Inode>> {
+        let handles = self.open_files().into_iter().filter(|file| selects(file));
+        let inodes: BTreeMap<_, _> =
+            handles.map(|file| (file.inode.id, Arc::clone(&file.inode))).collect();
+        inodes.into_values().filter(|inode| inode.is_shared()).collect()
+    }
+
+    /// Returns the open files that exist in the cluster, by their ids there.
+    pub fn stored_open_files(&self) -> BTreeMap<InodeId, Arc<Inode>> {
+        let mut inodes = BTreeMap::new();
+        for file in &self.open_files() {
+            let state = file.inode.state.lock();
+            if state.file().is_some() && !state.is_being_created() {
+                inodes.insert(state.id(), Arc::clone(&file.inode));
+            }
+        }
+        inodes
+    }
+
+    /// Returns the pause between two background checks of all open files.
+    ///
+    /// It grows with their number, so that an idle mount uses little CPU.
+    pub fn round_pause(&self) -> Duration {
+        let files = u32::try_from(self.files.count()).unwrap_or(u32::MAX);
+        (ROUND_PAUSE_PER_FILE * files).clamp(CACHE_TIME / 5, CACHE_TIME)
+    }
+
+    /// Records that this mount changed a file's names, which can end its lease without a recall.
+    pub fn handle_relinked(&self, inode: &Inode) {
+        if inode.is_open() {
+            self.mark_unverified(inode.id);
+        }
+    }
+
+    /// Records that another client can change an open file without a recall.
+    pub fn mark_unverified(&self, id: InodeId) {
+        self.unverified_files.lock().insert(id);
+    }
+
+    /// Takes the ids of the open files whose pages another client may have outdated.
+    pub fn take_unverified(&self) -> BTreeSet<InodeId> {
+        let ids = self.unverified_files.lock().take(self.context.leases.valid_epoch());
+        ids.unwrap_or_else(|| {
+            let handles = self.open_files().into_iter().filter(|file| !file.is_direct);
+            handles.map(|file| file.inode.id).collect()
+        })
+    }
+}

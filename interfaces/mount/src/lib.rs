@@ -1,70 +1,59 @@
 //! Mounts a cluster as a directory with FUSE. `docs/reference/mount.md` says what programs can rely
 //! on.
 //!
-//! The [`FileSystem`] has one method for each kernel request. It does not depend on FUSE, so the
-//! simulator can call it too. It delegates to `volume`, which talks to the cluster. The modules
-//! `dirty`, `state`, `claims` and `lock_table` contain the rules, and do not use the network.
+//! A request passes these modules from top to bottom. Each imports only those below it.
 //!
-//! A [`Mount`] connects it to Linux: one thread reads the requests of the kernel, and starts a task
-//! for each. `volume/supervision.rs` says what happens when a task panics.
+//! | module | owns |
+//! |---|---|
+//! | `fuse` | the connection to Linux: one thread reads its requests, and starts a task for each |
+//! | `file_system` | the [`FileSystem`], with one method for each request; the simulator calls it too |
+//! | `volume` | the wiring, the supervision of the background loops, and their timer |
+//! | `locks` | the session, claims and fences |
+//! | `reading` | open revisions, extents and read-ahead |
+//! | `writing` | dirty ranges, buffers, stores, merges and deferred changes |
+//! | `names` | the inodes in memory, lookups, listings and attributes |
+//! | `kernel` | file handles, and what the kernel may still have cached |
+//! | `context` | the settings, and the client with its leases and its queue |
+//! | `inode` | one inode's two locks, and the table that finds it by id and by name |
+//! | `state` | one inode's state, and the pure functions that decide on it |
+//!
+//! All tasks run on one thread, so what they do between two waits is atomic. A task locks one inode
+//! at a time. A signal can cancel an operation at any wait.
 //!
 //! Every request to the cluster names an inode, or one name in a directory, by id. Under a read
 //! lease, the client's cache answers in place of the cluster. Under a delegation, the client's
-//! queue does so for changes: see `volume/deferral.rs`.
+//! queue does so for changes: see `writing/deferral.rs`.
 //!
 //! Deliberately absent: full paths. The cluster learns that a file is open only if it is locked or
 //! has no name.
 
-mod claim_cache;
-mod claims;
-mod directory_reads;
-mod dirty;
+mod context;
+mod entry_name;
 mod error;
-mod failed_stores;
 mod file_system;
-mod handle_table;
+mod fuse;
 mod inode;
-mod inode_cache;
 mod interface;
 mod job;
 mod kernel;
-mod known_space;
 mod limit;
-mod lock_table;
-mod merge_queue;
-mod mount_point;
+mod locks;
 mod names;
-mod operation;
-mod ownership;
-mod page_records;
-mod part_source;
-mod past_id;
-mod permissions;
-mod position;
-mod queue_losses;
-mod rescue;
-mod reserved_ids;
-mod session;
+mod reading;
 mod settings;
-mod signal;
-mod small_numbers;
 mod state;
-mod transfer_memory;
-mod unverified_files;
 mod volume;
-mod walk;
-mod write_buffer;
-mod written_bytes;
+mod writing;
 
 pub use dfs_core::wire::metadata::DelegationMode;
 pub use error::MountError;
 pub use file_system::{DirectoryPage, FileSystem};
+pub use fuse::Mount;
 pub use interface::{
     AttributeRequest, Attributes, Caller, Entry, FileKind, HandleNumber, InodeNumber, KernelCache,
     LockRequest, NewTime, Opened, ProcessTree, SpaceUse, WriteOrigin,
 };
-pub use kernel::Mount;
 pub use limit::{BLOCK_CACHE_BYTES, CACHE_TIME, INODE_CACHE_BYTES};
 pub use rustix::io::Errno;
 pub use settings::{MountSettings, NumberWidth};
-pub use written_bytes::WrittenBytes;
+pub use writing::WrittenBytes;

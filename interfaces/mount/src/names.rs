@@ -1,233 +1,152 @@
-//! The names under which the mount has found or created inodes.
+//! Inodes and their names: lookups, listings and attributes.
 //!
-//! Other clients can change names at any time, so these may be stale. They tell the mount which
-//! inode the kernel expects when it removes or renames a name.
+//! [`Names`] owns the inodes that are in memory, and [`Listings`] the open directories. Both only
+//! read from the cluster. [`crate::writing`] makes all changes, and records their results here.
 
-use crate::limit::CACHE_TIME;
-use crate::walk::Walk;
-use dfs_client::{FileName, FilePath, InodeId, NameBytes};
-use dfs_core::wire::metadata::ListEntry;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+mod export;
+mod inode_cache;
+mod listing;
+mod lookup;
+mod position;
+mod query;
+mod substitution;
+
+pub use listing::{Listings, OpenDirectory};
+
+use crate::context::Context;
+use crate::inode::walk::WalkTable;
+use crate::inode::{Inode, LiveInodes};
+use crate::interface::{Attributes, Entry, FileKind, InodeNumber};
+use crate::kernel::Kernel;
+use crate::limit::{CACHE_TIME, MetadataMemory};
+use crate::state::Lifecycle;
+use dfs_core::lease::read_lease::KernelLeaseId;
+use dfs_core::wire::metadata::{FoundEntry, SNAPSHOTS_DIRECTORY};
+use inode_cache::InodeCache;
+use parking_lot::Mutex;
+use rustix::io::Errno;
+use std::convert::Infallible;
+use std::ffi::OsStr;
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 
-/// How many lookups of a name one cached directory listing may answer.
-const GUESSES_PER_NAME: u8 = 2;
-
-/// One name in a directory.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct EntryName {
-    pub directory: InodeId,
-    pub name: OsString,
+/// Finds inodes by name and by number, and keeps those that the kernel uses.
+pub struct Names {
+    context: Arc<Context>,
+    kernel: Arc<Kernel>,
+    /// All inodes in memory, and the names under which they were found.
+    pub live: Arc<LiveInodes>,
+    inodes: Mutex<InodeCache>,
+    walks: Mutex<WalkTable>,
 }
 
-impl EntryName {
-    pub fn new(directory: InodeId, name: impl AsRef<OsStr>) -> EntryName {
-        EntryName { directory, name: name.as_ref().to_owned() }
+impl Names {
+    pub fn new(
+        context: &Arc<Context>,
+        kernel: &Arc<Kernel>,
+        root: &FoundEntry,
+        asked_at: Instant,
+        memory: &MetadataMemory,
+    ) -> Arc<Names> {
+        let entry = root.entry.as_ref().expect("the mounted directory exists");
+        let width = context.settings.number_width;
+        let live =
+            LiveInodes::new(entry.inode(), entry.in_snapshot(), width, memory.page_record_bytes);
+
+        // Cache the root inode with one kernel reference.
+        let inode = live.get_or_create(entry, asked_at);
+        inode.state.lock().adopt_access(root);
+        let mut inodes = InodeCache::new(memory.inode_bytes);
+        inodes.remember(&inode, 1);
+
+        Arc::new(Names {
+            context: Arc::clone(context),
+            kernel: Arc::clone(kernel),
+            live,
+            inodes: Mutex::new(inodes),
+            walks: Mutex::default(),
+        })
     }
 
-    /// Returns the name of an entry from the listing of a directory.
-    pub fn listed(directory: InodeId, entry: &ListEntry) -> EntryName {
-        EntryName::new(directory, OsStr::from_bytes(entry.text().without_slash()))
+    /// Returns the attributes for the kernel, with the changes that are not stored yet.
+    pub fn attributes(&self, inode: &Inode) -> Attributes {
+        let mut attributes =
+            inode.state.lock().show(inode.number(), self.context.ownership, Instant::now());
+        attributes.generation += self.live.first_generation(inode.id);
+        attributes
     }
 
-    /// Converts the name to a path for a cluster request. Fails if the name is invalid there.
-    pub fn path(&self) -> Result<FilePath, rustix::io::Errno> {
-        Ok(FilePath::in_directory(
-            self.directory,
-            FileName::new(self.name.as_os_str()).map_err(crate::error::errno)?,
-        ))
-    }
-}
+    /// Returns an inode's entry for a reply, and counts the kernel's new reference to it.
+    pub fn entry(&self, inode: &Arc<Inode>) -> Entry {
+        self.remember(inode);
+        let attributes = self.attributes(inode);
 
-impl From<&FilePath> for EntryName {
-    /// Converts a path that has a single component.
-    fn from(path: &FilePath) -> EntryName {
-        EntryName::new(path.start, OsStr::from_bytes(path.name.as_bytes()))
-    }
-}
-
-/// Maps names to inodes, and inodes to their names.
-#[derive(Default)]
-pub struct NameTable {
-    inodes: BTreeMap<EntryName, NamedInode>,
-    names: BTreeMap<InodeId, BTreeSet<EntryName>>,
-}
-
-struct NamedInode {
-    id: InodeId,
-    /// When the inode was last known to have the name.
-    seen_at: Instant,
-    /// The directory scan that listed this name. The reference expires when the scan ends.
-    walk: Weak<Walk>,
-    /// The number of lookups that the listing may still answer.
-    guesses: u8,
-}
-
-impl NameTable {
-    pub fn get(&self, name: &EntryName) -> Option<InodeId> {
-        self.inodes.get(name).map(|inode| inode.id)
+        // Let the kernel cache only the names of directories. Each `open` of a file then starts
+        // with a lookup, and needs no other request to the cluster.
+        let name_valid =
+            if attributes.kind == FileKind::Directory { CACHE_TIME } else { Duration::ZERO };
+        Entry { attributes, attributes_valid: attributes.valid, name_valid }
     }
 
-    /// Returns when the name was last found or created.
-    pub fn seen_at(&self, name: &EntryName) -> Option<Instant> {
-        self.inodes.get(name).map(|inode| inode.seen_at)
-    }
-
-    /// Records that the directory scan `walk` listed a name.
+    /// Returns the entry for a name in `parent`, which the kernel knows as `directory`.
     ///
-    /// The cached listing may then answer a limited number of lookups of that name (`guesses`).
-    pub fn handle_listed(&mut self, name: &EntryName, walk: &Arc<Walk>) {
-        if let Some(inode) = self.inodes.get_mut(name) {
-            inode.walk = Arc::downgrade(walk);
-            inode.guesses = GUESSES_PER_NAME;
+    /// If `parent` is the successor of a vanished directory, the kernel must not cache the name.
+    /// Other programs could use it without the mount's check.
+    pub fn entry_in(&self, directory: InodeNumber, parent: &Inode, inode: &Arc<Inode>) -> Entry {
+        let entry = self.entry(inode);
+        if parent.number() == directory {
+            entry
+        } else {
+            Entry { name_valid: Duration::ZERO, ..entry }
         }
     }
 
-    /// Answers a lookup from the cache, if this thread's running directory scan just listed the
-    /// name.
+    /// Records that the kernel was given names that it may cache, in a reply to this thread.
+    fn handle_kernel_lease(&self, thread: u32, id: KernelLeaseId, now: Instant) {
+        self.walks.lock().handle_kernel_lease(thread, id, now);
+    }
+
+    /// Fails with `EROFS` if the mount keeps this name free for the snapshots of its root.
+    pub fn check_reserved_name(&self, directory: &Inode, name: &OsStr) -> Result<(), Errno> {
+        let is_reserved = self.context.settings.reserves_snapshots_name
+            && directory.number() == InodeNumber::ROOT
+            && name == SNAPSHOTS_DIRECTORY;
+        if is_reserved { Err(Errno::ROFS) } else { Ok(()) }
+    }
+
+    /// Checks whether another machine has taken a new file's name.
     ///
-    /// A listing normally answers one lookup per name. It answers a second one if no request has
-    /// verified the first answer (`is_unchecked`), because `ls -l` looks up each name for its
-    /// attributes, and again for its access control list.
-    pub fn take_listed(
-        &mut self,
-        name: &EntryName,
-        thread: u32,
-        is_unchecked: bool,
-        now: Instant,
-    ) -> Option<InodeId> {
-        let inode = self.inodes.get_mut(name)?;
+    /// Returns true only if the file is new and its name is still free. Errors are ignored, because
+    /// the commit checks the name again.
+    pub async fn check_new_name(&self, inode: &Inode) -> bool {
+        let path = match inode.state.lock().lifecycle() {
+            Lifecycle::New(new) if !new.is_exclusive => new.path.clone(),
+            _ => return false,
+        };
 
-        // `guesses` counts the lookups that the listing may still answer. The last one requires
-        // `is_unchecked`.
-        let remaining_guesses = inode.guesses.checked_sub(1)?;
-        if remaining_guesses == 0 && !is_unchecked {
-            return None;
-        }
-        inode.guesses = remaining_guesses;
-
-        let is_own_walk = inode.walk.upgrade()?.thread == thread;
-        let is_fresh = now < inode.seen_at + CACHE_TIME;
-        (is_own_walk && is_fresh).then_some(inode.id)
+        // `is_taken` is `None` if the request failed.
+        let asked_at = Instant::now();
+        let is_taken = self.context.leases.open(path).await.ok().map(|reply| reply.entry.is_some());
+        inode.state.lock().handle_name_checked(is_taken == Some(true), asked_at);
+        is_taken == Some(false)
     }
 
-    /// Returns true if the name was found or created after this time.
-    pub fn is_newer(&self, name: &EntryName, time: Instant) -> bool {
-        self.seen_at(name) > Some(time)
-    }
-
-    /// Returns an inode's known names.
-    pub fn of(&self, inode: InodeId) -> impl ExactSizeIterator<Item = &EntryName> {
-        self.names.get(&inode).map(BTreeSet::iter).unwrap_or_default()
-    }
-
-    /// Returns the names in a directory with their inodes, sorted.
-    pub fn entries(&self, directory: InodeId) -> impl Iterator<Item = (&OsStr, InodeId)> {
-        let entries = self.inodes.range(EntryName::new(directory, "")..);
-        entries
-            .take_while(move |(name, _)| name.directory == directory)
-            .map(|(name, inode)| (&*name.name, inode.id))
-    }
-
-    /// Records that `name` referred to `inode` at the time `seen_at`, replacing any other inode.
-    pub fn insert(&mut self, name: EntryName, inode: InodeId, seen_at: Instant) {
-        self.remove(&name);
-        self.names.entry(inode).or_default().insert(name.clone());
-        self.inodes.insert(name, NamedInode { id: inode, seen_at, walk: Weak::new(), guesses: 0 });
-    }
-
-    pub fn remove(&mut self, name: &EntryName) {
-        let Some(NamedInode { id: inode, .. }) = self.inodes.remove(name) else { return };
-        let Some(names) = self.names.get_mut(&inode) else { return };
-
-        if names.remove(name) && names.is_empty() {
-            self.names.remove(&inode);
-        }
-    }
-
-    /// Removes the names of an inode, except those that were found after the time `until`.
-    pub fn remove_old(&mut self, inode: InodeId, until: Instant) {
-        let old_names: Vec<EntryName> =
-            self.of(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
-        for name in &old_names {
-            self.remove(name);
-        }
-    }
-
-    pub fn remove_all(&mut self, inode: InodeId) {
-        for name in self.names.remove(&inode).unwrap_or_default() {
-            self.inodes.remove(&name);
-        }
-    }
-
-    /// Returns an inode's path below `root`, for messages.
-    pub fn describe(&self, inode: InodeId, root: InodeId) -> String {
-        NameBytes::from(self.path(inode, root).as_os_str()).to_string()
-    }
-
-    /// Returns an inode's path below `root`.
+    /// Expires the attributes of directories whose leases are recalled, also in the kernel.
     ///
-    /// If an ancestor's name is unknown, the path starts with that ancestor's id.
-    pub fn path(&self, mut inode: InodeId, root: InodeId) -> PathBuf {
-        let mut components: Vec<OsString> = Vec::new();
-        let mut visited = BTreeSet::new();
+    /// The kernel keeps a directory's name for a second. Its next permission check now reaches the
+    /// mount, and makes it look up the name again if the directory is gone.
+    pub async fn expire_recalled_directories(self: Arc<Self>) -> Infallible {
+        let mut recalls = self.context.leases.recalls();
 
-        while inode != root {
-            // Stop at an inode that was already visited, because stale names can form a cycle.
-            let name = if visited.insert(inode) { self.of(inode).next() } else { None };
-            let Some(name) = name else {
-                components.push(FileName::of_nameless(inode).to_string().into());
-                break;
-            };
-            components.push(name.name.clone());
-            inode = name.directory;
+        loop {
+            let ids = self.context.leases.take_recalled();
+            let mut inodes: Vec<_> = ids.into_iter().filter_map(|id| self.live.get(id)).collect();
+            inodes.retain(|inode| inode.state.lock().is_directory());
+            self.kernel.expire_attributes(&inodes).await;
+            drop(inodes);
+
+            recalls.changed().await.expect("the mount owns the sender");
         }
-
-        components.iter().rev().collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Builds a table from rows of directory id, name and inode id.
-    fn table(names: &[(u64, &str, u64)]) -> NameTable {
-        let mut table = NameTable::default();
-        for (directory, name, inode) in names {
-            table.insert(
-                EntryName::new(InodeId(*directory), name),
-                InodeId(*inode),
-                Instant::now(),
-            );
-        }
-        table
-    }
-
-    #[test]
-    fn an_inode_keeps_its_other_names_when_it_loses_one() {
-        // Rows are (directory, name, inode). Inode 5 has two names, and loses `a` to inode 6.
-        let mut table = table(&[(1, "a", 5), (2, "b", 5), (1, "a", 6)]);
-        assert_eq!(table.of(InodeId(5)).collect::<Vec<_>>(), [&EntryName::new(InodeId(2), "b")]);
-        assert_eq!(table.entries(InodeId(1)).collect::<Vec<_>>(), [(OsStr::new("a"), InodeId(6))]);
-
-        table.remove_all(InodeId(5));
-        table.remove_old(InodeId(6), Instant::now());
-        assert!(table.inodes.is_empty() && table.names.is_empty());
-    }
-
-    #[test]
-    fn a_path_ends_at_the_root_or_in_a_circle() {
-        // Rows are (directory, name, inode), and 1 is the root. Directories 4 and 5 contain each
-        // other, and inode 9 has no known name.
-        let table = table(&[(1, "a", 2), (2, "f", 3), (4, "b", 5), (5, "c", 4)]);
-        assert_eq!(
-            [3, 5, 9].map(|inode| table.describe(InodeId(inode), InodeId(1))),
-            ["a/f", "#5/c/b", "#9"]
-        );
     }
 }

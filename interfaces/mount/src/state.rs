@@ -1,10 +1,17 @@
 //! The cached state of one file or directory, and the rules for applying the cluster's replies to
 //! it.
 //!
-//! [`InodeState`] consists of parts with one job each. A part's fields are private to its file,
-//! which also has the events and decisions that mainly concern that part. Other modules can read
-//! some parts, but change them only through the methods of [`InodeState`]. One mutex guards all
-//! parts, so each event is atomic.
+//! [`InodeState`] consists of parts with one job each. A part's fields are private to its file, and
+//! whatever concerns only one part is a method of that part. One mutex guards all parts, so each
+//! event is atomic. The rules that span several parts are grouped by their cause:
+//!
+//! | type | has the rules for |
+//! |---|---|
+//! | [`InodeState`] | replies to lookups, and changes of names and handles |
+//! | [`Shown`](view::Shown) | what programs and the kernel see: the stored state with the pending changes |
+//! | [`Editor`](view::Editor) | the calls that add to the pending changes |
+//! | [`CommitPlanner`](view::CommitPlanner) | whether and how the pending changes can be stored |
+//! | [`CommitTracker`](view::CommitTracker) | when a commit is due, and what its outcome means |
 //!
 //! Deliberately absent: requests, waits and clocks. The time is always an argument.
 
@@ -12,6 +19,7 @@ mod access;
 mod attributes;
 mod copy;
 mod deferral;
+pub mod dirty;
 mod draft;
 mod freshness;
 mod handles;
@@ -19,10 +27,13 @@ mod kernel_view;
 mod lifecycle;
 mod links;
 mod losses;
+pub mod ownership;
 mod pending;
+pub mod permissions;
 mod plan;
 mod space;
 mod substitution;
+mod view;
 mod write_back;
 
 pub use access::Access;
@@ -50,6 +61,7 @@ use space::InodeSpace;
 use std::sync::Arc;
 use substitution::Substitution;
 use tokio::time::Instant;
+use view::Shown;
 use write_back::WriteBack;
 
 /// The state of a cached inode after a reply from the cluster was applied.
@@ -70,18 +82,18 @@ pub struct InodeState {
     /// False if the cluster has refused the id of this new file.
     is_id_reserved: bool,
     lifecycle: Lifecycle,
-    attributes: CachedAttributes,
-    links: Links,
+    pub attributes: CachedAttributes,
+    pub links: Links,
     access: Access,
-    freshness: Freshness,
-    handles: HandleCounts,
-    pending: PendingChanges,
+    pub freshness: Freshness,
+    pub handles: HandleCounts,
+    pub pending: PendingChanges,
     write_back: WriteBack,
-    deferral: Deferral,
-    losses: Losses,
-    space: InodeSpace,
-    kernel: KernelView,
-    substitution: Substitution,
+    pub deferral: Deferral,
+    pub losses: Losses,
+    pub space: InodeSpace,
+    pub kernel: KernelView,
+    pub substitution: Substitution,
 }
 
 impl InodeState {
@@ -133,7 +145,7 @@ impl InodeState {
             && info.commit.is_provisional()
         {
             state.adopt_attributes(info);
-            state.expire(asked_at);
+            state.freshness.expire(asked_at);
         }
         state
     }
@@ -159,26 +171,6 @@ impl InodeState {
 
     pub fn lifecycle(&self) -> &Lifecycle {
         &self.lifecycle
-    }
-
-    pub fn attributes(&self) -> &CachedAttributes {
-        &self.attributes
-    }
-
-    pub fn links(&self) -> &Links {
-        &self.links
-    }
-
-    pub fn handles(&self) -> &HandleCounts {
-        &self.handles
-    }
-
-    pub fn pending(&self) -> &PendingChanges {
-        &self.pending
-    }
-
-    pub fn kernel(&self) -> &KernelView {
-        &self.kernel
     }
 
     pub fn is_directory(&self) -> bool {
@@ -226,18 +218,6 @@ impl InodeState {
         self.pending.dirty().size(self.base_size())
     }
 
-    /// Returns true if a lookup of this inode may be guessed: answered from a recent listing, and
-    /// verified only at the next request.
-    ///
-    /// Only closed regular files with one name qualify. The kernel opens special files and follows
-    /// symbolic links without another request, so the mount could not verify the guess. A request
-    /// for an open file may come through a descriptor, and not through the name.
-    pub fn can_be_guessed(&self, now: Instant) -> bool {
-        let is_plain =
-            self.file().is_some() && self.attributes.is_regular() && self.links.count() == 1;
-        is_plain && !self.handles.is_open() && !self.needs_refresh(now)
-    }
-
     /// Applies the reply to a request for this inode that was sent at `asked_at`.
     ///
     /// The reply's revision replaces the cached one even if it is older, which happens after a
@@ -248,7 +228,7 @@ impl InodeState {
         let is_about_this_file = match self.lifecycle.naming() {
             Naming::Cluster => match entry {
                 Some(ListEntry::File(info)) => !self.is_superseded(info),
-                _ => self.provisional_bytes().is_none(),
+                _ => self.deferral.provisional_bytes().is_none(),
             },
             Naming::Pending(_) => false,
             // The cluster may have the file after all: a commit that reported failure may have
@@ -289,7 +269,7 @@ impl InodeState {
 
         // Do not apply the reply if a concurrent lookup has already cached a later state.
         if self.attributes.has_changed_after(change_time) {
-            self.expire(now);
+            self.freshness.expire(now);
         } else {
             self.adopt_entry(entry);
             self.freshness.handle_own_change(now);
@@ -347,7 +327,7 @@ impl InodeState {
         }
 
         self.lifecycle.handle_content(content);
-        self.outdate_pages();
+        self.kernel.outdate_pages();
     }
 
     /// Adopts a file's new layout after its extents were merged, which leaves its revision
@@ -367,6 +347,20 @@ impl InodeState {
             // A new `FileRevision` of the same content starts without cached extents.
             self.lifecycle.handle_content(FileRevision::new(file.info.clone()));
         }
+    }
+}
+
+impl Shown<'_> {
+    /// Returns true if a lookup of this inode may be guessed: answered from a recent listing, and
+    /// verified only at the next request.
+    ///
+    /// Only closed regular files with one name qualify. The kernel opens special files and follows
+    /// symbolic links without another request, so the mount could not verify the guess. A request
+    /// for an open file may come through a descriptor, and not through the name.
+    pub fn can_be_guessed(&self, now: Instant) -> bool {
+        let is_plain =
+            self.file().is_some() && self.attributes.is_regular() && self.links.count() == 1;
+        is_plain && !self.handles.is_open() && !self.needs_refresh(now)
     }
 }
 

@@ -35,20 +35,20 @@ fn expect_failure(mount: &mut Mounted, task: &str) {
     );
 }
 
-/// A mount restarts its write-back task after a panic, and logs and counts the restart.
+/// A mount restarts its mount-timer task after a panic, and logs and counts the restart.
 #[test]
 fn a_mount_restarts_a_loop_and_reports_that() {
     needs!();
-    let mount = mount_with_faulty("write-back");
+    let mount = mount_with_faulty("mount-timer");
 
     inject_panic(&mount);
     wait_until("the restart is counted", || {
         let mut value = [0; 256];
         let length = rustix::fs::getxattr(&mount.root, "system.dfs.tasks", &mut value).unwrap();
-        value[..length] == *b"request_panics 0\nrestarts write-back 1\n"
+        value[..length] == *b"request_panics 0\nrestarts mount-timer 1\n"
     });
 
-    assert!(mount.log().contains("restarting a failed task"), "{}", mount.log());
+    assert!(mount.log().contains("restarting a failed actor"), "{}", mount.log());
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn umount_fails_if_the_mount_fails_before_its_files_are_stored() {
     let messages = || fs::read_to_string(mount.local.path().join("said")).unwrap_or_default();
     wait_until("umount waits", || messages().contains("waiting until"));
 
-    // The write-back panics. The script negates `umount`'s exit code, so its success means that
+    // The mount-timer panics. The script negates `umount`'s exit code, so its success means that
     // `umount` failed.
     inject_panic(&mount);
     wait_for_exit(umount).succeeds();

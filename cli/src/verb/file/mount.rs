@@ -323,7 +323,7 @@ impl MountArgs {
         };
         let mount = tokio::select! {
             mount = start => mount?,
-            failure = world.scope.failed() => return Err(self.explain(MountError::Failed(failure))),
+            failure = world.scope.failed() => return Err(Failure::new(FailureKind::Other, failure)),
             () = interrupt.received() => return Err(Failure::interrupted()),
         };
 

@@ -1,10 +1,10 @@
 //! Handles the kernel's requests on open files.
 
 use super::FileSystem;
-use crate::WrittenBytes;
 use crate::interface::{HandleNumber, WriteOrigin};
 use crate::limit::{COPIED_BYTES_MAX, SPARSE_COPY_BYTES_MAX, SPARSE_READ_BYTES};
 use crate::state::Author;
+use crate::writing::WrittenBytes;
 use bytes::Bytes;
 use dfs_client::SpanKind;
 use dfs_core::types::range::FileSpan;
@@ -19,17 +19,17 @@ use std::task::Poll;
 impl FileSystem {
     /// Reads a range. The result is shorter only at the end of the file.
     pub async fn read(&self, handle: HandleNumber, span: FileSpan) -> Result<Bytes, Errno> {
-        let file = self.volume.file(handle)?;
+        let file = self.volume.kernel.file(handle)?;
         // Fail if a lock taken through this handle was lost with its session.
-        self.volume.session_of_handle(&file, handle)?;
-        self.volume.read(&file, span).await
+        self.volume.locks.session_of_handle(&file, handle)?;
+        self.volume.reading.read(&file, span).await
     }
 
     /// Copies a write's bytes to memory, or to a temporary file if memory is short.
     ///
     /// This never waits for other requests, and may be called on any thread.
     pub fn receive(&self, bytes: &[u8]) -> WrittenBytes {
-        self.volume.receive(bytes)
+        self.volume.writing.receive(bytes)
     }
 
     /// Writes all bytes. For an append, `offset` is the size that the kernel knows.
@@ -44,14 +44,20 @@ impl FileSystem {
             return Ok(());
         }
 
-        let file = self.volume.file(handle)?;
+        let file = self.volume.kernel.file(handle)?;
         // If the caller holds locks, tie the write to their session, so that it fails once they are
         // lost.
-        let author = self.begin_change(self.session_through(handle, &file)?);
+        let author = self.volume.writing.begin_change(
+            self.caller,
+            self.volume.locks.session_through(self.caller.process, handle, &file)?,
+        );
         file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
 
-        let record_failure = |error: &Errno| self.handle_failure(handle, &file, *error);
+        let record_failure = |error: &Errno| {
+            self.volume.locks.handle_failure(self.caller.process, handle, &file, *error)
+        };
         self.volume
+            .writing
             .write(&file, offset, bytes, origin, author)
             .await
             .inspect_err(record_failure)?;
@@ -62,9 +68,9 @@ impl FileSystem {
             && let WriteOrigin::Call(flags) = origin
         {
             if flags & libc::O_DSYNC != 0 {
-                self.volume.synchronise(&file).await.inspect_err(record_failure)?;
+                self.volume.writing.synchronise(&file).await.inspect_err(record_failure)?;
             } else {
-                self.volume.update_cache(&file).await;
+                self.volume.kernel.update_cache(&file).await;
             }
         }
 
@@ -73,18 +79,24 @@ impl FileSystem {
 
     /// Makes a file at least `size` bytes long. This reserves no space.
     pub async fn extend(&self, handle: HandleNumber, size: u64) -> Result<(), Errno> {
-        let file = self.volume.file(handle)?;
-        let author = self.begin_change(self.session_through(handle, &file)?);
-        self.volume.admit_change(file.subqueue)?;
-        self.volume.extend(&file, size, author).await
+        let file = self.volume.kernel.file(handle)?;
+        let author = self.volume.writing.begin_change(
+            self.caller,
+            self.volume.locks.session_through(self.caller.process, handle, &file)?,
+        );
+        self.volume.writing.losses.admit_change(file.subqueue)?;
+        self.volume.writing.extend(&file, size, author).await
     }
 
     /// Sets a range to zero and frees its space. The size stays the same.
     pub async fn punch_hole(&self, handle: HandleNumber, range: Range<u64>) -> Result<(), Errno> {
-        let file = self.volume.file(handle)?;
-        let author = self.begin_change(self.session_through(handle, &file)?);
-        self.volume.admit_change(file.subqueue)?;
-        self.volume.punch_hole(&file, range, author).await
+        let file = self.volume.kernel.file(handle)?;
+        let author = self.volume.writing.begin_change(
+            self.caller,
+            self.volume.locks.session_through(self.caller.process, handle, &file)?,
+        );
+        self.volume.writing.losses.admit_change(file.subqueue)?;
+        self.volume.writing.punch_hole(&file, range, author).await
     }
 
     /// Copies a range of `source` to `offset` in `target` by reference: copy_file_range(2).
@@ -98,19 +110,22 @@ impl FileSystem {
         target: HandleNumber,
         offset: u64,
     ) -> Result<u32, Errno> {
-        let source_file = self.volume.file(source)?;
+        let source_file = self.volume.kernel.file(source)?;
         // Fail if the source's handle has lost a lock.
-        self.volume.session_of_handle(&source_file, source)?;
+        self.volume.locks.session_of_handle(&source_file, source)?;
 
-        let file = self.volume.file(target)?;
-        let session = self.session_through(target, &file)?;
+        let file = self.volume.kernel.file(target)?;
+        let session = self.volume.locks.session_through(self.caller.process, target, &file)?;
         let author = Author { session, clears_set_id: self.caller.clears_set_id };
 
-        let outcome = self.volume.copy_range(&source_file, span, &file, offset, author).await;
+        let outcome =
+            self.volume.writing.copy_range(&source_file, span, &file, offset, author).await;
         match outcome {
             // Like any write, a copy ends the process's group of removals for `undelete`.
-            Ok(_) => self.end_operation(),
-            Err(error) => self.handle_failure(target, &file, error),
+            Ok(_) => self.volume.writing.end_operation(self.caller),
+            Err(error) => {
+                self.volume.locks.handle_failure(self.caller.process, target, &file, error)
+            }
         }
 
         // The kernel's own fallback would write the zeros of holes.
@@ -118,80 +133,11 @@ impl FileSystem {
             let available_bytes = source_file.inode.size().saturating_sub(span.offset);
             let length = span.length.min(available_bytes).min(COPIED_BYTES_MAX.into());
             let span = FileSpan { length, ..span };
-            if length > 0 && self.find_within(source, span, SpanKind::Hole).await? < span.end() {
-                return Box::pin(self.copy_sparse(source, span, target, offset)).await;
+            if length > 0 && find_within(self, source, span, SpanKind::Hole).await? < span.end() {
+                return Box::pin(copy_sparse(self, source, span, target, offset)).await;
             }
         }
         outcome
-    }
-
-    /// Copies a range that has holes by reading and writing only its data.
-    ///
-    /// Returns the number of bytes copied, including holes. It may be less than requested.
-    async fn copy_sparse(
-        &self,
-        source: HandleNumber,
-        span: FileSpan,
-        target: HandleNumber,
-        offset: u64,
-    ) -> Result<u32, Errno> {
-        let in_target = |position: u64| offset + (position - span.offset);
-        let old_size = self.volume.file(target)?.inode.size();
-        let mut position = span.offset;
-        let mut data_bytes = 0;
-        let mut buffer = Bytes::new();
-        let mut buffer_span = FileSpan::from(0..0);
-
-        while position < span.end() && data_bytes < SPARSE_COPY_BYTES_MAX {
-            // Skip the next hole. Punch it only if the target has data there: that takes a commit.
-            let start =
-                self.find_within(source, (position..span.end()).into(), SpanKind::Data).await?;
-            let hole = FileSpan::from(in_target(position)..in_target(start));
-            if let Some(hole) = hole.overlap((0..old_size).into())
-                && self.find_within(target, hole, SpanKind::Data).await? < hole.end()
-            {
-                self.punch_hole(target, hole.range()).await?;
-            }
-            if start == span.end() {
-                self.extend(target, in_target(start)).await?;
-                return Ok(span.length as u32);
-            }
-
-            // Read ahead, so that neighbouring ranges of data share one request.
-            if start >= buffer_span.end() {
-                buffer = self
-                    .read(source, (start..span.end().min(start + SPARSE_READ_BYTES)).into())
-                    .await?;
-                buffer_span = FileSpan { offset: start, length: buffer.len() as u64 };
-            }
-            if buffer.is_empty() {
-                break;
-            }
-
-            // Write at least one byte, in case the data has become a hole meanwhile.
-            let rest = FileSpan::from(start..buffer_span.end());
-            let end = self.find_within(source, rest, SpanKind::Hole).await?.max(start + 1);
-            let bytes = &buffer[(start - buffer_span.offset) as usize..][..(end - start) as usize];
-            let origin = WriteOrigin::Call(libc::O_WRONLY);
-            self.write(target, in_target(start), self.receive(bytes), origin).await?;
-            // These bytes did not pass through the kernel's cache.
-            self.volume.file(target)?.inode.state.lock().outdate_pages();
-            position = end;
-            data_bytes += end - start;
-        }
-
-        Ok((position - span.offset) as u32)
-    }
-
-    /// Returns the offset of the first hole or the first data in `span`, or else the span's end.
-    async fn find_within(
-        &self,
-        handle: HandleNumber,
-        span: FileSpan,
-        kind: SpanKind,
-    ) -> Result<u64, Errno> {
-        let file = self.volume.file(handle)?;
-        Ok(self.volume.find_received(&file, span, kind).await?.unwrap_or(span.end()))
     }
 
     /// Returns the offset of the next hole or the next data from `offset` on: lseek(2).
@@ -201,43 +147,46 @@ impl FileSystem {
         offset: u64,
         kind: SpanKind,
     ) -> Result<u64, Errno> {
-        self.volume.find_next(&*self.volume.file(handle)?, offset, kind).await
+        self.volume.reading.find_next(&*self.volume.kernel.file(handle)?, offset, kind).await
     }
 
     /// Makes all changes of a file durable and visible, for fsync(2).
     pub async fn synchronise(&self, handle: HandleNumber) -> Result<(), Errno> {
-        let file = self.volume.file(handle)?;
-        let outcome = self.volume.synchronise(&file).await;
+        let file = self.volume.kernel.file(handle)?;
+        let outcome = self.volume.writing.synchronise(&file).await;
 
         // The caller may be another user than the one who opened the file.
         self.volume
+            .writing
+            .deferred
             .synchronise_subqueue(self.subqueue(), file.inode.id, outcome)
             .await
-            .inspect_err(|error| self.handle_failure(handle, &file, *error))
+            .inspect_err(|error| {
+                self.volume.locks.handle_failure(self.caller.process, handle, &file, *error)
+            })
     }
 
     /// Handles close(2): releases the process's record locks, and writes back a writer's changes.
     ///
     /// `owner` identifies the process, as in [`LockRequest::owner`](crate::LockRequest::owner).
     pub async fn flush(&self, handle: HandleNumber, owner: u64) -> Result<(), Errno> {
-        let file = self.volume.file(handle)?;
-        self.unlock_process(&file, owner).await?;
+        let file = self.volume.kernel.file(handle)?;
+        self.volume.locks.unlock_process(&file, owner).await?;
 
         if !file.is_writer {
             return Ok(());
         }
-        self.volume
-            .flush(&file)
-            .await
-            .inspect_err(|error| self.handle_failure(handle, &file, *error))
+        self.volume.writing.flush(&file).await.inspect_err(|error| {
+            self.volume.locks.handle_failure(self.caller.process, handle, &file, *error)
+        })
     }
 
     /// Drops the handle of a file, some time after its last `close`. Must not be interrupted.
     pub async fn release(&self, handle: HandleNumber) -> Result<(), Errno> {
         // Supervise this request like a background task, because no program would see it fail. Poll
         // it in place, because spawning would slow down each `close`.
-        let scope = &self.volume.world().scope;
-        let mut release = pin!(self.unlock_and_release(handle));
+        let scope = &self.volume.context.world.scope;
+        let mut release = pin!(self.volume.locks.release_handle(handle));
 
         poll_fn(|context| {
             // If the poll panics, `run_linked` reports the failure to the scope, and yields no
@@ -247,17 +196,73 @@ impl FileSystem {
         })
         .await
     }
+}
 
-    /// Releases a handle's locks, writes back its remaining changes, and drops it.
-    async fn unlock_and_release(&self, handle: HandleNumber) -> Result<(), Errno> {
-        let file = self.volume.file(handle)?;
-        self.unlock_handle(&file, handle).await;
+/// Copies a range that has holes by reading and writing only its data.
+///
+/// Returns the number of bytes copied, including holes. It may be less than requested.
+async fn copy_sparse(
+    files: &FileSystem,
+    source: HandleNumber,
+    span: FileSpan,
+    target: HandleNumber,
+    offset: u64,
+) -> Result<u32, Errno> {
+    let in_target = |position: u64| offset + (position - span.offset);
+    let old_size = files.volume.kernel.file(target)?.inode.size();
+    let mut position = span.offset;
+    let mut data_bytes = 0;
+    let mut buffer = Bytes::new();
+    let mut buffer_span = FileSpan::from(0..0);
 
-        let outcome = self.volume.release(handle).await;
+    while position < span.end() && data_bytes < SPARSE_COPY_BYTES_MAX {
+        // Skip the next hole. Punch it only if the target has data there: that takes a commit.
+        let start =
+            find_within(files, source, (position..span.end()).into(), SpanKind::Data).await?;
+        let hole = FileSpan::from(in_target(position)..in_target(start));
+        if let Some(hole) = hole.overlap((0..old_size).into())
+            && find_within(files, target, hole, SpanKind::Data).await? < hole.end()
+        {
+            files.punch_hole(target, hole.range()).await?;
+        }
+        if start == span.end() {
+            files.extend(target, in_target(start)).await?;
+            return Ok(span.length as u32);
+        }
 
-        // Clear the handle's lost locks again: an interrupted unlock may have marked one as lost
-        // during the wait.
-        self.volume.close_lockers(&file, |locker| locker.handle == handle);
-        outcome
+        // Read ahead, so that neighbouring ranges of data share one request.
+        if start >= buffer_span.end() {
+            buffer = files
+                .read(source, (start..span.end().min(start + SPARSE_READ_BYTES)).into())
+                .await?;
+            buffer_span = FileSpan { offset: start, length: buffer.len() as u64 };
+        }
+        if buffer.is_empty() {
+            break;
+        }
+
+        // Write at least one byte, in case the data has become a hole meanwhile.
+        let rest = FileSpan::from(start..buffer_span.end());
+        let end = find_within(files, source, rest, SpanKind::Hole).await?.max(start + 1);
+        let bytes = &buffer[(start - buffer_span.offset) as usize..][..(end - start) as usize];
+        let origin = WriteOrigin::Call(libc::O_WRONLY);
+        files.write(target, in_target(start), files.receive(bytes), origin).await?;
+        // These bytes did not pass through the kernel's cache.
+        files.volume.kernel.file(target)?.inode.state.lock().kernel.outdate_pages();
+        position = end;
+        data_bytes += end - start;
     }
+
+    Ok((position - span.offset) as u32)
+}
+
+/// Returns the offset of the first hole or the first data in `span`, or else the span's end.
+async fn find_within(
+    files: &FileSystem,
+    handle: HandleNumber,
+    span: FileSpan,
+    kind: SpanKind,
+) -> Result<u64, Errno> {
+    let file = files.volume.kernel.file(handle)?;
+    Ok(files.volume.reading.find_received(&file, span, kind).await?.unwrap_or(span.end()))
 }

@@ -1,15 +1,16 @@
 //! Finds the mount's inodes by id and by name, and updates the cached names from lookup replies.
 
 use super::Inode;
+use crate::entry_name::EntryName;
+use crate::inode::name_table::NameTable;
+use crate::inode::page_records::PageRecords;
+use crate::inode::past_id::PastIds;
+use crate::inode::small_numbers::SmallNumbers;
+use crate::inode::walk::{FoundName, Walk};
 use crate::interface::InodeNumber;
 use crate::limit::{CACHE_TIME, FILE_READS_BYTES_MAX};
-use crate::names::{EntryName, NameTable};
-use crate::page_records::PageRecords;
-use crate::past_id::PastIds;
 use crate::settings::NumberWidth;
-use crate::small_numbers::SmallNumbers;
 use crate::state::{Access, InodeState};
-use crate::walk::{FoundName, Walk};
 use dfs_client::{InodeId, Revision};
 use dfs_core::types::id::CommitNumber;
 use dfs_core::types::time::FileTime;
@@ -103,9 +104,9 @@ impl LiveInodes {
     pub fn parent_of(&self, directory: &Inode) -> InodeId {
         let state = directory.state.lock();
         // In a snapshot, the parent is identified by its revision.
-        match state.links().past_parent() {
+        match state.links.past_parent() {
             Some(revision) => self.numbering.id(revision),
-            None => state.links().parent(),
+            None => state.links.parent(),
         }
     }
 
@@ -171,7 +172,7 @@ impl LiveInodes {
     /// Returns true if the kernel has read pages of this revision, and may still have them.
     pub fn has_pages(&self, revision: Revision) -> bool {
         match self.get(revision.inode) {
-            Some(inode) => inode.state.lock().revision_of_pages() == Some(revision),
+            Some(inode) => inode.state.lock().shown().revision_of_pages() == Some(revision),
             None => self.pages.lock().contains(revision),
         }
     }
@@ -263,7 +264,7 @@ impl LiveInodes {
         let inode = self.id_of(entry);
         let has_leased_name = matches!(entry, ListEntry::File(file) if file.links == 1)
             && self.get(inode).is_some_and(|file| {
-                file.state.lock().kernel().cached_name(asked_at).is_some_and(|other| other != name)
+                file.state.lock().kernel.cached_name(asked_at).is_some_and(|other| other != name)
             });
         let names = self.names.lock();
 
@@ -303,7 +304,7 @@ impl LiveInodes {
 
             // Forget the name if it is gone, or now refers to another inode.
             if entry.map(|entry| self.id_of(entry)) != Some(cached_inode.id) {
-                cached_inode.state.lock().expire(asked_at);
+                cached_inode.state.lock().freshness.expire(asked_at);
                 self.names.lock().remove(name);
             }
         }
@@ -372,7 +373,7 @@ impl LiveInodes {
             // at its first commit. The directory's times then already reflect it.
             let is_shown =
                 inode.is_some_and(|inode| self.names.lock().get(&name) == Some(inode.id));
-            directory.state.lock().handle_stored_entry(time, is_shown, now);
+            directory.state.lock().commits().handle_stored_entry(time, is_shown, now);
         }
 
         match inode {
@@ -422,7 +423,7 @@ impl LiveInodes {
     pub fn unlink_new_file(&self, inode: &Inode, parent: &Inode, name: &EntryName, time: FileTime) {
         inode.state.lock().handle_unlinked(Instant::now());
         self.names.lock().remove(name);
-        parent.state.lock().handle_local_entry(time, Instant::now());
+        parent.state.lock().edit().handle_local_entry(time, Instant::now());
     }
 
     /// Forgets all names of an inode.
@@ -447,6 +448,6 @@ impl LiveInodes {
         now: Instant,
     ) -> Option<Arc<Inode>> {
         let id = self.names.lock().take_listed(name, thread, is_unchecked, now)?;
-        self.get(id).filter(|inode| inode.state.lock().can_be_guessed(now))
+        self.get(id).filter(|inode| inode.state.lock().shown().can_be_guessed(now))
     }
 }

@@ -1,5 +1,6 @@
 //! What the mount's user may do with an inode, as the cluster last reported it.
 
+use super::view::CommitPlanner;
 use super::{InodeState, Lifecycle};
 use dfs_client::{Right, Rights};
 use dfs_core::wire::metadata::FoundEntry;
@@ -70,7 +71,9 @@ impl InodeState {
             Err(Errno::ACCESS)
         }
     }
+}
 
+impl CommitPlanner<'_> {
     /// Returns the error that a write to a stored file would get, judging by the last reply.
     pub fn write_refusal(&self) -> Option<Errno> {
         if !matches!(self.lifecycle, Lifecycle::Stored(_)) {

@@ -1,9 +1,10 @@
 //! An inode's attributes: the stored ones, what stat(2) shows, and which changes may be buffered.
 
 use super::InodeState;
+use super::view::{CommitPlanner, CommitTracker, Editor, Shown};
 use crate::interface::{Attributes, FileKind, InodeNumber};
 use crate::limit::CACHE_TIME;
-use crate::ownership::Ownership;
+use crate::state::ownership::Ownership;
 use dfs_client::InodeId;
 use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
 use dfs_core::types::time::FileTime;
@@ -84,9 +85,12 @@ impl CachedAttributes {
         self.extended.0.contains_key(name)
     }
 
-    /// Returns the time of the last change that is not stored.
-    pub fn touched(&self) -> Option<FileTime> {
-        self.touched
+    /// Returns the ctime that `fstat` has shown, which the next commit should store.
+    ///
+    /// Returns `None` if it is so old that an incremental backup could miss the change.
+    pub fn recent_change_time(&self, now: FileTime) -> Option<FileTime> {
+        let time = self.touched?;
+        (now.0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64).then_some(time)
     }
 
     /// Returns true if the stored ctime is later than `time`.
@@ -145,10 +149,10 @@ pub(super) struct StoredTimes {
 impl InodeState {
     /// Returns the attributes, including pending changes, and records that the kernel has them.
     pub fn show(&mut self, number: InodeNumber, ownership: Ownership, now: Instant) -> Attributes {
-        let cache_time = self.kernel_cache_time(now);
+        let cache_time = self.shown().kernel_cache_time(now);
         self.handle_shown(cache_time, now);
 
-        let attributes = self.shown_attributes();
+        let attributes = self.shown().attributes();
         let (kind, default_mode, device) = match attributes.file_type {
             _ if self.is_directory() => {
                 (FileKind::Directory, u32::from(FileMode::DEFAULT_DIRECTORY), 0)
@@ -163,7 +167,7 @@ impl InodeState {
 
         let hides_set_id = !self.is_directory() && !ownership.allows_set_id(attributes.owner);
         let mode =
-            self.shown_mode().map(|mode| if hides_set_id { mode.without_set_id() } else { mode });
+            self.shown().mode().map(|mode| if hides_set_id { mode.without_set_id() } else { mode });
 
         let size = self.size();
         let data_bytes =
@@ -177,7 +181,7 @@ impl InodeState {
             stored_bytes: data_bytes.min(size),
             modified: attributes.modified,
             accessed: attributes.accessed.unwrap_or(attributes.modified),
-            changed: self.shown_changed(),
+            changed: self.shown().changed(),
             mode: mode.map_or(default_mode, u32::from) as u16,
             // An unpublished version (a draft) has its name in this mount, so it shows at least one
             // link.
@@ -188,10 +192,27 @@ impl InodeState {
         }
     }
 
+    /// Gives a new file the access control list that the cluster will give it.
+    pub(super) fn inherit_acl(&mut self, directory: &InodeState) {
+        let CachedAttributes { stored, extended, .. } = &mut self.attributes;
+        if stored.file_type != FileType::Symlink
+            && let Some(default) = Acl::stored(&directory.attributes.extended, DEFAULT_ACL)
+            && let Some(mode) = stored.mode
+        {
+            default.inherited(mode).assign(stored, extended);
+
+            // Keep the mode that stat(2) shows. The commit must send that mode, and the cluster
+            // derives the stored one from it.
+            self.attributes.stored.mode = self.shown().mode();
+        }
+    }
+}
+
+impl Shown<'_> {
     /// Returns the names and values of the extended attributes, as the next commit leaves them.
     ///
     /// The cluster drops a file's capabilities when it stores new bytes.
-    pub fn shown_extended(&self) -> impl Iterator<Item = (&String, &Vec<u8>)> {
+    pub fn extended(&self) -> impl Iterator<Item = (&String, &Vec<u8>)> {
         let attributes = self.attributes.extended.0.iter();
         attributes.filter(|(name, _)| *name != CAPABILITY_ATTRIBUTE || !self.has_new_bytes())
     }
@@ -218,12 +239,12 @@ impl InodeState {
     }
 
     /// Returns the attributes with the pending changes.
-    pub(super) fn shown_attributes(&self) -> FileAttributes {
+    pub(super) fn attributes(&self) -> FileAttributes {
         let mut attributes = self.attributes.stored;
         // Creating or removing an uncommitted file advances its directory's mtime along with the
         // ctime.
         if self.is_directory() && self.attributes.has_newer_local_change() {
-            attributes.modified = self.shown_changed();
+            attributes.modified = self.changed();
         }
 
         let change = self.pending.attributes();
@@ -233,14 +254,14 @@ impl InodeState {
     }
 
     /// Returns the ctime with the pending changes.
-    pub(super) fn shown_changed(&self) -> FileTime {
+    pub(super) fn changed(&self) -> FileTime {
         let CachedAttributes { changed, touched, .. } = self.attributes;
         changed.max(touched.unwrap_or(changed))
     }
 
     /// Returns the mode that stat(2) shows, with the pending changes.
-    fn shown_mode(&self) -> Option<FileMode> {
-        let attributes = self.shown_attributes();
+    fn mode(&self) -> Option<FileMode> {
+        let attributes = self.attributes();
         // A pending chmod wins. Otherwise the mode also depends on the access control list.
         if self.pending.attributes().mode.is_some() {
             attributes.mode
@@ -251,28 +272,13 @@ impl InodeState {
 
     /// Returns true if this is a file with set-ID bits that grant privileges.
     pub fn has_set_id(&self) -> bool {
-        !self.is_directory() && self.shown_mode().is_some_and(|mode| mode != mode.unprivileged())
+        !self.is_directory() && self.mode().is_some_and(|mode| mode != mode.unprivileged())
     }
 
     /// Returns true if this is a file with the set-group-ID bit, even if that grants no privilege.
     pub fn has_set_group_id(&self) -> bool {
-        let mode = self.shown_attributes().mode.map_or(0, u32::from);
+        let mode = self.attributes().mode.map_or(0, u32::from);
         !self.is_directory() && mode & libc::S_ISGID != 0
-    }
-
-    /// Gives a new file the access control list that the cluster will give it.
-    pub(super) fn inherit_acl(&mut self, directory: &InodeState) {
-        let CachedAttributes { stored, extended, .. } = &mut self.attributes;
-        if stored.file_type != FileType::Symlink
-            && let Some(default) = Acl::stored(&directory.attributes.extended, DEFAULT_ACL)
-            && let Some(mode) = stored.mode
-        {
-            default.inherited(mode).assign(stored, extended);
-
-            // Keep the mode that stat(2) shows. The commit must send that mode, and the cluster
-            // derives the stored one from it.
-            self.attributes.stored.mode = self.shown_mode();
-        }
     }
 
     /// Returns the mode that is equivalent to `acl`, if setting a mode is enough.
@@ -286,10 +292,30 @@ impl InodeState {
             return None;
         }
 
-        let special_bits = u32::from(self.shown_mode()?) & SPECIAL_MODE_BITS;
+        let special_bits = u32::from(self.mode()?) & SPECIAL_MODE_BITS;
         Some((special_bits | u32::from(acl.permissions())).into())
     }
 
+    /// Converts an update to an attribute change in which any new owner has both user and group.
+    ///
+    /// A missing user or group comes from the cached owner, or else from `default_owner`.
+    pub fn complete_update(
+        &self,
+        update: AttributeUpdate,
+        default_owner: FileOwner,
+    ) -> AttributeChange {
+        let owner = self.attributes().owner;
+        let update =
+            AttributeUpdate { needs_owner: update.needs_owner && owner.is_none(), ..update };
+
+        match update.owner_change(default_owner) {
+            Some(change) => AttributeChange { owner: Some(change.apply(owner)), ..update.change },
+            None => update.change,
+        }
+    }
+}
+
+impl CommitPlanner<'_> {
     /// Returns true if the pending changes must be written back before this change of attributes.
     pub fn must_store_before(&self, change: AttributeChange) -> bool {
         // A shared file is one that other machines can change too. If it exists only locally so
@@ -302,28 +328,12 @@ impl InodeState {
         } else {
             // A new mode also changes the access control list, and only the cluster can apply that.
             let changes_acl = change.mode.is_some() && self.attributes.has_extended(ACCESS_ACL);
-            self.has_unfinished_commit() || changes_acl
+            self.pending.has_unfinished_commit() || changes_acl
         }
     }
+}
 
-    /// Converts an update to an attribute change in which any new owner has both user and group.
-    ///
-    /// A missing user or group comes from the cached owner, or else from `default_owner`.
-    pub fn complete_update(
-        &self,
-        update: AttributeUpdate,
-        default_owner: FileOwner,
-    ) -> AttributeChange {
-        let owner = self.shown_attributes().owner;
-        let update =
-            AttributeUpdate { needs_owner: update.needs_owner && owner.is_none(), ..update };
-
-        match update.owner_change(default_owner) {
-            Some(change) => AttributeChange { owner: Some(change.apply(owner)), ..update.change },
-            None => update.change,
-        }
-    }
-
+impl Editor<'_> {
     /// Validates an update, and returns the inode id to send it to.
     ///
     /// If only this mount can reach the inode, this applies the update and returns `None`.
@@ -334,7 +344,7 @@ impl InodeState {
         default_owner: FileOwner,
     ) -> Result<Option<InodeId>, Errno> {
         let mut attributes =
-            self.complete_update(update, default_owner).apply(self.attributes.stored);
+            self.shown().complete_update(update, default_owner).apply(self.attributes.stored);
         let mut extended = self.attributes.extended.clone();
         if let Some(change) = extended_change {
             change.apply(&mut attributes, &mut extended).map_err(|_| Errno::INVAL)?;
@@ -351,6 +361,14 @@ impl InodeState {
         Ok(Some(self.id))
     }
 
+    /// Records that an unstored file was created in this directory, or removed from it.
+    pub fn handle_local_entry(&mut self, time: FileTime, now: Instant) {
+        self.attributes.touch(time);
+        self.freshness.handle_entry_change(now);
+    }
+}
+
+impl CommitTracker<'_> {
     /// Caches the attributes that the cluster returned for an update.
     pub fn handle_updated(&mut self, update: AttributeUpdate, entry: &ListEntry, now: Instant) {
         self.handle_changed(entry, now);
@@ -360,17 +378,11 @@ impl InodeState {
         }
     }
 
-    /// Records that an unstored file was created in this directory, or removed from it.
-    pub fn handle_local_entry(&mut self, time: FileTime, now: Instant) {
-        self.attributes.touch(time);
-        self.freshness.handle_entry_change(now);
-    }
-
     /// Forgets this directory's predicted times, because a deferred change of an entry was lost.
     pub fn handle_lost_entry(&mut self, now: Instant) {
         self.attributes.clear_touch();
         self.freshness.handle_entry_change(now);
-        self.expire(now);
+        self.freshness.expire(now);
     }
 
     /// Updates this directory's times after this mount changed an entry in the cluster.
@@ -389,7 +401,7 @@ impl InodeState {
             }
             Some(_) if is_shown => {}
             // The directory's new times are unknown, so they must be fetched again.
-            _ => self.expire(now),
+            _ => self.freshness.expire(now),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Plans the commit that copies a range of another file by reference.
 
-use super::InodeState;
+use super::view::CommitPlanner;
 use dfs_client::Revision;
 use dfs_core::types::range::FileSpan;
 use dfs_core::types::time::FileTime;
@@ -20,12 +20,12 @@ pub struct CopiedRange {
     pub clears_set_id: bool,
 }
 
-impl InodeState {
+impl CommitPlanner<'_> {
     /// Returns the stored revision that contains a range, unless the range has pending changes.
     pub fn revision_with(&self, span: FileSpan) -> Option<Revision> {
         // The range is unchanged if its first part covers all of it, and has no dirty bytes
         // (`None`).
-        let is_unchanged = matches!(self.first_part(span), (part, None) if part == span)
+        let is_unchanged = matches!(self.shown().first_part(span), (part, None) if part == span)
             && !self.has_obsolete_revision();
 
         if is_unchanged { self.base().map(|base| base.info.revision()) } else { None }
@@ -34,7 +34,7 @@ impl InodeState {
     /// Returns the commit that copies a range into this file by sharing the source's data.
     ///
     /// Returns `None` if this file must be written back first.
-    pub fn plan_copy(
+    pub fn copy(
         &self,
         CopiedRange { source, offset, to, clears_set_id }: CopiedRange,
         now: FileTime,
@@ -59,8 +59,10 @@ impl InodeState {
 
         // A copy into an empty file, as by `cp`, needs no edit. The file is then as cheap to read
         // as its source.
-        let fills_empty_file =
-            self.size() == 0 && !self.has_unfinished_commit() && offset == 0 && to.offset == 0;
+        let fills_empty_file = self.size() == 0
+            && !self.pending.has_unfinished_commit()
+            && offset == 0
+            && to.offset == 0;
         if fills_empty_file {
             return Some(copy);
         }

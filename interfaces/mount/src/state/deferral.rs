@@ -3,9 +3,10 @@
 //! A deferred commit counts as stored, under a *provisional* revision whose bytes stay in memory.
 //! Only its confirmation, its loss or another deferred commit replaces that revision.
 
+use super::view::{CommitPlanner, CommitTracker, Shown};
 use super::{InodeState, Lifecycle};
-use crate::dirty::{DirtyBytes, FilePart};
 use crate::error::WriteBackError;
+use crate::state::dirty::{DirtyBytes, FilePart};
 use bytes::Bytes;
 use dfs_client::{FileInfo, FileRevision, SubqueueId};
 use dfs_core::lease::delegation::Confirmation;
@@ -36,6 +37,25 @@ struct ProvisionalContent {
 impl Deferral {
     pub(super) const NONE: Deferral =
         Deferral { subqueue: SubqueueId(0), queued_count: 0, content: None };
+
+    /// Returns the subqueue in which the pending changes are stored.
+    pub fn subqueue(&self) -> SubqueueId {
+        self.subqueue
+    }
+
+    pub fn set_subqueue(&mut self, subqueue: SubqueueId) {
+        self.subqueue = subqueue;
+    }
+
+    /// Returns the bytes of the file's provisional revision, if it has one.
+    pub fn provisional_bytes(&self) -> Option<&Bytes> {
+        self.content.as_ref().map(|content| &content.bytes)
+    }
+
+    /// Counts a deferred change that affects this inode.
+    pub fn handle_queued(&mut self) {
+        self.queued_count += 1;
+    }
 }
 
 /// A commit that replaces a file's whole content, with that content.
@@ -45,24 +65,10 @@ pub struct WholeCommit {
 }
 
 impl InodeState {
-    /// Returns the subqueue in which the pending changes are stored.
-    pub fn subqueue(&self) -> SubqueueId {
-        self.deferral.subqueue
-    }
-
-    pub fn set_subqueue(&mut self, subqueue: SubqueueId) {
-        self.deferral.subqueue = subqueue;
-    }
-
     /// Returns true if the file's creation is pending, or deferred and not confirmed yet.
     pub fn is_being_created(&self) -> bool {
         let content = self.deferral.content.as_ref();
         self.lifecycle.is_new() || content.is_some_and(|content| content.confirmed.is_none())
-    }
-
-    /// Returns the bytes of the file's provisional revision, if it has one.
-    pub fn provisional_bytes(&self) -> Option<&Bytes> {
-        self.deferral.content.as_ref().map(|content| &content.bytes)
     }
 
     /// Returns true if the revision is provisional, but no longer queued.
@@ -82,7 +88,9 @@ impl InodeState {
         has_old_revision
             || (self.deferral.queued_count > 0 && self.attributes.has_changed_after(info.changed))
     }
+}
 
+impl Shown<'_> {
     /// Splits a range into parts. Those without a location must be read from the cluster.
     pub fn parts(&self, span: FileSpan) -> Vec<FilePart> {
         if self.deferral.content.is_none() {
@@ -103,7 +111,7 @@ impl InodeState {
     /// Returns the first of the [parts](InodeState::parts) of a range, which must not be empty.
     pub fn first_part(&self, span: FileSpan) -> FilePart {
         let (part, location) = self.pending.dirty().first_part(span);
-        let Some(bytes) = self.provisional_bytes().filter(|_| location.is_none()) else {
+        let Some(bytes) = self.deferral.provisional_bytes().filter(|_| location.is_none()) else {
             return (part, location);
         };
 
@@ -114,7 +122,9 @@ impl InodeState {
             (part, Some(DirtyBytes::Zero))
         }
     }
+}
 
+impl CommitPlanner<'_> {
     /// Returns true if the pending changes make up a small file, as a deferred commit requires.
     pub fn has_small_replacement(&self) -> bool {
         let is_plain = matches!(self.lifecycle, Lifecycle::New(_) | Lifecycle::Stored(_));
@@ -124,12 +134,12 @@ impl InodeState {
         is_plain
             && replaces_all
             && self.needs_commit()
-            && self.store_error().is_none()
+            && self.pending.store_error().is_none()
             && self.size() <= u64::from(SMALL_FILE_BYTES_MAX)
     }
 
     /// Returns the commit to defer, unless the file has holes, or bytes that are not in memory.
-    pub fn plan_whole_commit(&self) -> Option<WholeCommit> {
+    pub fn whole_commit(&self) -> Option<WholeCommit> {
         if !self.has_small_replacement() {
             return None;
         }
@@ -137,7 +147,7 @@ impl InodeState {
         // Copy the bytes, so that they no longer count against the memory for dirty bytes.
         let size = self.size();
         let mut content = Vec::with_capacity(size as usize);
-        for (span, location) in self.parts((0..size).into()) {
+        for (span, location) in self.shown().parts((0..size).into()) {
             let DirtyBytes::Memory(buffer_offset, bytes) = location? else { return None };
             let start = (span.offset - buffer_offset) as usize;
             content.extend_from_slice(&bytes[start..][..span.length as usize]);
@@ -148,18 +158,15 @@ impl InodeState {
             ..Commit::whole(CommitTarget::Inode(self.id), expect, size)
         };
         let commit = match self.file() {
-            None => self.plan_commit(),
+            None => self.commit(),
             Some(_) if self.pending.replaces() => replacement(Expect::Any),
             Some(file) => replacement(Expect::Revision(file.info.revision())),
         };
         Some(WholeCommit { commit, content: content.into() })
     }
+}
 
-    /// Counts a deferred change that affects this inode.
-    pub fn handle_queued(&mut self) {
-        self.deferral.queued_count += 1;
-    }
-
+impl CommitTracker<'_> {
     /// Adopts the predicted result of a deferred commit, and clears the pending changes.
     pub fn handle_deferred_commit(&mut self, committed: Committed, bytes: Bytes, now: Instant) {
         let confirmed = match self.deferral.content.take() {
@@ -190,7 +197,7 @@ impl InodeState {
     /// Expires the predicted attributes, because a deferred change was dropped.
     pub fn handle_discarded(&mut self, now: Instant) {
         self.deferral.queued_count -= 1;
-        self.expire(now);
+        self.freshness.expire(now);
     }
 
     /// Returns to the confirmed revision after a deferred commit was lost.

@@ -6,8 +6,9 @@
 //! memory, is *staged* in an inode without a name. So no version has only a part of what a program
 //! has written.
 
+use super::view::{CommitPlanner, Editor};
 use super::{Draft, DraftBase, DraftOrigin, InodeState, Lifecycle};
-use crate::names::EntryName;
+use crate::entry_name::EntryName;
 use dfs_client::{FileInfo, FilePath};
 use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, NewInode, posix_mode};
 use rustix::io::Errno;
@@ -21,6 +22,33 @@ pub enum DraftName {
 }
 
 impl InodeState {
+    /// Returns true if the file is in a versioned bucket, and is still open for writing.
+    pub fn is_open_draft(&self) -> bool {
+        self.lifecycle.is_versioned() && self.handles.has_writers()
+    }
+
+    /// Returns a file in a versioned bucket to its ordinary state once it has no writers.
+    ///
+    /// Does nothing while a new version awaits publication. Buffered writes to an abandoned version
+    /// are dropped when its last handle closes.
+    pub fn end_unused_draft(&mut self, now: Instant) {
+        if self.handles.has_writers()
+            || !matches!(self.lifecycle, Lifecycle::Published(..) | Lifecycle::Abandoned(_))
+        {
+            return;
+        }
+
+        if !self.handles.is_open() && self.has_new_bytes() {
+            self.commits().reset_to_stored(now);
+        }
+
+        if !self.has_new_bytes() {
+            self.lifecycle.handle_closed();
+        }
+    }
+}
+
+impl Editor<'_> {
     /// Prepares a file in a versioned bucket for writing its next version, the *draft*.
     ///
     /// Versions are immutable, so the `open` must truncate the file, unless a draft already exists.
@@ -69,26 +97,23 @@ impl InodeState {
         // Allow writes again, even if a failed write-back unlinked an earlier version.
         self.losses.forget_lost_name();
     }
+}
 
+impl<'a> CommitPlanner<'a> {
     /// Returns the draft (unpublished version) if the next commit will make it visible under its
     /// name.
-    pub fn draft_to_publish(&self) -> Option<&Draft> {
-        match &self.lifecycle {
+    pub fn draft_to_publish(&self) -> Option<&'a Draft> {
+        match &self.0.lifecycle {
             Lifecycle::Draft(draft) if self.pending.publishes() => Some(draft),
             _ => None,
         }
-    }
-
-    /// Returns true if the file is in a versioned bucket, and is still open for writing.
-    pub fn is_open_draft(&self) -> bool {
-        self.lifecycle.is_versioned() && self.handles.has_writers()
     }
 
     /// Returns the commit that stores a draft (unpublished version) as a new inode.
     ///
     /// The inode gets the draft's name if the commit publishes it, and is otherwise *staged*
     /// without a name. Returns `None` if the changes go to an inode that was staged earlier.
-    pub(super) fn plan_draft(
+    pub(super) fn draft_commit(
         &self,
         base: &DraftBase,
         new_inode: NewInode,
@@ -125,7 +150,7 @@ impl InodeState {
     }
 
     /// Adjusts a new version's commit so that it inherits the mode and owner of `old_version`.
-    pub fn plan_inheritance(&self, commit: &mut Commit<()>, old_version: &FileInfo) {
+    pub fn inherit(&self, commit: &mut Commit<()>, old_version: &FileInfo) {
         let CommitTarget::Path(_, new_inode) = &mut commit.target else { return };
         let attributes = &mut new_inode.attributes;
 
@@ -134,33 +159,13 @@ impl InodeState {
         // changed.
         let is_unchanged = attributes.mode == old_version.attributes.mode
             && attributes.owner == old_version.attributes.owner;
-        let keeps_set_id = self.has_set_id() && is_unchanged;
+        let keeps_set_id = self.shown().has_set_id() && is_unchanged;
         if keeps_set_id {
             commit.attributes.mode = posix_mode(&old_version.attributes, &old_version.extended);
             commit.attributes.owner = attributes.owner;
         } else {
             attributes.mode = None;
             attributes.owner = None;
-        }
-    }
-
-    /// Returns a file in a versioned bucket to its ordinary state once it has no writers.
-    ///
-    /// Does nothing while a new version awaits publication. Buffered writes to an abandoned version
-    /// are dropped when its last handle closes.
-    pub fn end_unused_draft(&mut self, now: Instant) {
-        if self.handles.has_writers()
-            || !matches!(self.lifecycle, Lifecycle::Published(..) | Lifecycle::Abandoned(_))
-        {
-            return;
-        }
-
-        if !self.handles.is_open() && self.has_new_bytes() {
-            self.reset_to_stored(now);
-        }
-
-        if !self.has_new_bytes() {
-            self.lifecycle.handle_closed();
         }
     }
 }

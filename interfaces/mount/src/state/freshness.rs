@@ -105,6 +105,29 @@ impl Freshness {
         let is_after_doubt = Some(asked_at) >= self.doubted_at;
         self.refreshed_at = is_after_doubt.then_some(asked_at);
     }
+
+    /// Returns true if a listing of this directory may lack a change by this mount.
+    pub fn is_listing_outdated(&self, asked_at: Instant) -> bool {
+        self.entry_changed_at >= Some(asked_at)
+    }
+
+    /// Expires the attributes after a recall, or the grant of a lock that may protect this file.
+    ///
+    /// Replies that are already in flight are still applied, but do not count as a refresh.
+    pub fn doubt(&mut self, now: Instant) {
+        self.doubted_at = Some(now);
+        self.refreshed_at = None;
+        self.require_revalidation_after(now);
+    }
+
+    /// Invalidates the cached state, because the inode changed in the cluster before `time`.
+    pub fn expire(&mut self, time: Instant) {
+        // Ignore replies to earlier requests, and make both `stat` and `open` ask the cluster
+        // again.
+        self.ignore_replies_before(time);
+        self.refreshed_at = None;
+        self.require_revalidation_after(time);
+    }
 }
 
 impl InodeState {
@@ -129,11 +152,6 @@ impl InodeState {
         let is_trusted = self.freshness.confirmed_at > self.freshness.invalidated_at;
         // A file that exists only in this mount needs no confirmation.
         self.lifecycle.is_local() || (is_recent && is_trusted)
-    }
-
-    /// Returns true if a listing of this directory may lack a change by this mount.
-    pub fn is_listing_outdated(&self, asked_at: Instant) -> bool {
-        self.freshness.entry_changed_at >= Some(asked_at)
     }
 
     /// Returns true if the file is at an older commit than the mount has seen before.
@@ -172,27 +190,9 @@ impl InodeState {
         // `expire`.
         match validity {
             Validity::Current => self.freshness.known_since = now,
-            Validity::Undecided => self.expire(now),
+            Validity::Undecided => self.freshness.expire(now),
             Validity::Gone => {}
         }
         validity
-    }
-
-    /// Expires the attributes after a recall, or the grant of a lock that may protect this file.
-    ///
-    /// Replies that are already in flight are still applied, but do not count as a refresh.
-    pub fn doubt_attributes(&mut self, now: Instant) {
-        self.freshness.doubted_at = Some(now);
-        self.freshness.refreshed_at = None;
-        self.freshness.require_revalidation_after(now);
-    }
-
-    /// Invalidates the cached state, because the inode changed in the cluster before `time`.
-    pub fn expire(&mut self, time: Instant) {
-        // Ignore replies to earlier requests, and make both `stat` and `open` ask the cluster
-        // again.
-        self.freshness.ignore_replies_before(time);
-        self.freshness.refreshed_at = None;
-        self.freshness.require_revalidation_after(time);
     }
 }

@@ -4,10 +4,11 @@
 //! since it sent the request (`attr_version` in `fs/fuse/inode.c`). So of two overlapping requests,
 //! the first reply wins, even if the second one is newer.
 
+use super::view::Shown;
 use super::{InodeState, Lifecycle};
+use crate::entry_name::EntryName;
 use crate::job::JobFlag;
 use crate::limit::CACHE_TIME;
-use crate::names::EntryName;
 use dfs_client::Revision;
 use dfs_core::limit::KERNEL_LEASE_MAX;
 use dfs_core::types::time::FileTime;
@@ -108,15 +109,65 @@ impl KernelView {
     fn is_idle(&self, now: Instant) -> bool {
         self.attributes_valid_until < Some(now) && !self.awaits_reply()
     }
+
+    /// Records a read by the kernel, which may now have the file's pages in its cache.
+    pub fn handle_read(&mut self) {
+        self.has_read = true;
+        // The preceding `open` has dropped any pages from before the mount cached this inode.
+        self.may_have_older_pages = false;
+    }
+
+    /// Records that the kernel may briefly find this file under `name` without a lookup.
+    pub fn handle_kernel_lease(&mut self, name: EntryName, now: Instant) {
+        self.cached_name = Some(CachedName { name, until: now + KERNEL_LEASE_MAX });
+    }
+
+    /// Records this mount's rename of the file. The kernel moves a leased name along with it.
+    pub fn move_cached_name(&mut self, name: &EntryName) {
+        if let Some(kernel_lease) = &mut self.cached_name {
+            kernel_lease.name = name.clone();
+        }
+    }
+
+    /// Marks the kernel's attributes as expired.
+    ///
+    /// Returns true if they were still valid, or if an outdated reply may be on its way. The caller
+    /// must then make the kernel drop them.
+    pub fn revoke_attributes(&mut self, now: Instant) -> bool {
+        self.attributes_valid_until.take() > Some(now) || self.awaits_reply()
+    }
+
+    /// Marks the kernel's pages as outdated.
+    pub fn outdate_pages(&mut self) {
+        self.content_generation += 1;
+    }
+
+    /// Records that the kernel has dropped all pages from before `generation`.
+    pub fn handle_pages_dropped(&mut self, generation: u64) {
+        self.cached_generation = self.cached_generation.max(generation);
+    }
+
+    /// Checks whether a background job should now invalidate the kernel's outdated pages.
+    ///
+    /// If so, returns the flag that the caller must set while that job runs.
+    pub fn poll_drop_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
+        let is_due = self.has_outdated_pages() && self.is_idle(now) && !self.drop_job.is_set();
+        is_due.then_some(&mut self.drop_job)
+    }
+
+    /// Returns true if the kernel may have pages that are outdated.
+    pub fn has_outdated_pages(&self) -> bool {
+        self.missed_generation().is_some()
+    }
 }
 
 impl InodeState {
     /// Records that the current attributes are being sent to the kernel, valid for `cache_time`.
     pub(super) fn handle_shown(&mut self, cache_time: Duration, now: Instant) {
-        let changed = self.shown_changed();
+        let changed = self.shown().changed();
         self.kernel.shown = Some(ShownAttributes {
             size: self.size(),
-            modified: self.shown_attributes().modified,
+            modified: self.shown().attributes().modified,
             changed,
         });
         if !cache_time.is_zero() {
@@ -127,27 +178,38 @@ impl InodeState {
         self.kernel.attributes_valid_until = Some(now + 2 * CACHE_TIME);
     }
 
+    /// Lets the kernel keep its pages from before this inode's eviction, if they are still current.
+    pub fn restore_pages(&mut self, revision: Revision) {
+        if self.shown().clean_revision() == Some(revision) {
+            self.kernel.handle_read();
+        }
+    }
+
+    /// Marks the kernel's pages as outdated after a failed refresh.
+    ///
+    /// The next read then reaches the mount, bypasses its block cache, and reports the error.
+    pub fn distrust_pages(&mut self) {
+        self.kernel.outdate_pages();
+        self.kernel.has_read = false;
+        self.access.forget_read_right();
+    }
+}
+
+impl Shown<'_> {
     /// Returns true if the kernel cached attributes of this file after `time` that are outdated.
     ///
     /// It keeps them instead of those in the reply to a request from `time`.
     pub fn has_outdated_attributes_since(&self, time: Instant) -> bool {
         let is_outdated = |attributes: CacheableAttributes| {
-            attributes.shown_at > time && attributes.changed != self.shown_changed()
+            attributes.shown_at > time && attributes.changed != self.changed()
         };
         !self.is_directory() && self.kernel.cacheable.is_some_and(is_outdated)
     }
 
-    /// Records a read by the kernel, which may now have the file's pages in its cache.
-    pub fn handle_read(&mut self) {
-        self.kernel.has_read = true;
-        // The preceding `open` has dropped any pages from before the mount cached this inode.
-        self.kernel.may_have_older_pages = false;
-    }
-
     /// Returns true if the kernel has the current attributes, and no outdated pages.
     pub fn is_kernel_current(&self) -> bool {
-        let is_same = |shown: ShownAttributes| shown.changed == self.shown_changed();
-        self.kernel.shown.is_some_and(is_same) && !self.has_outdated_pages()
+        let is_same = |shown: ShownAttributes| shown.changed == self.changed();
+        self.kernel.shown.is_some_and(is_same) && !self.kernel.has_outdated_pages()
     }
 
     /// Returns the file's revision if it is stored, and has no pending changes.
@@ -164,14 +226,7 @@ impl InodeState {
 
     /// Returns the revision that all of the kernel's pages belong to, if it has read any.
     pub fn revision_of_pages(&self) -> Option<Revision> {
-        self.clean_revision().filter(|_| self.kernel.has_read && !self.has_outdated_pages())
-    }
-
-    /// Lets the kernel keep its pages from before this inode's eviction, if they are still current.
-    pub fn restore_pages(&mut self, revision: Revision) {
-        if self.clean_revision() == Some(revision) {
-            self.handle_read();
-        }
+        self.clean_revision().filter(|_| self.kernel.has_read && !self.kernel.has_outdated_pages())
     }
 
     /// Returns true if the kernel may skip the lookups of this file, whose lease shows `revision`.
@@ -184,69 +239,16 @@ impl InodeState {
             && !self.access.is_sealed()
     }
 
-    /// Records that the kernel may briefly find this file under `name` without a lookup.
-    pub fn handle_kernel_lease(&mut self, name: EntryName, now: Instant) {
-        self.kernel.cached_name = Some(CachedName { name, until: now + KERNEL_LEASE_MAX });
-    }
-
-    /// Records this mount's rename of the file. The kernel moves a leased name along with it.
-    pub fn move_cached_name(&mut self, name: &EntryName) {
-        if let Some(kernel_lease) = &mut self.kernel.cached_name {
-            kernel_lease.name = name.clone();
-        }
-    }
-
-    /// Marks the kernel's attributes as expired.
-    ///
-    /// Returns true if they were still valid, or if an outdated reply may be on its way. The caller
-    /// must then make the kernel drop them.
-    pub fn revoke_kernel_attributes(&mut self, now: Instant) -> bool {
-        self.kernel.attributes_valid_until.take() > Some(now) || self.kernel.awaits_reply()
-    }
-
-    /// Marks the kernel's pages as outdated.
-    pub fn outdate_pages(&mut self) {
-        self.kernel.content_generation += 1;
-    }
-
-    /// Records that the kernel has dropped all pages from before `generation`.
-    pub fn handle_pages_dropped(&mut self, generation: u64) {
-        self.kernel.cached_generation = self.kernel.cached_generation.max(generation);
-    }
-
-    /// Checks whether a background job should now invalidate the kernel's outdated pages.
-    ///
-    /// If so, returns the flag that the caller must set while that job runs.
-    pub fn poll_drop_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
-        let is_due =
-            self.has_outdated_pages() && self.kernel.is_idle(now) && !self.kernel.drop_job.is_set();
-        is_due.then_some(&mut self.kernel.drop_job)
-    }
-
-    /// Marks the kernel's pages as outdated after a failed refresh.
-    ///
-    /// The next read then reaches the mount, bypasses its block cache, and reports the error.
-    pub fn distrust_pages(&mut self) {
-        self.outdate_pages();
-        self.kernel.has_read = false;
-        self.access.forget_read_right();
-    }
-
-    /// Returns true if the kernel may have pages that are outdated.
-    pub fn has_outdated_pages(&self) -> bool {
-        self.kernel.missed_generation().is_some()
-    }
-
     /// Returns true if an open file has outdated pages that the kernel cannot detect.
     ///
     /// The kernel compares only the size and the mtime, and a program can change bytes but preserve
     /// both.
     pub fn has_unnoticed_stale_pages(&self) -> bool {
         let is_same = |shown: ShownAttributes| {
-            shown.size == self.size() && shown.modified == self.shown_attributes().modified
+            shown.size == self.size() && shown.modified == self.attributes().modified
         };
         self.handles.is_open()
-            && self.has_outdated_pages()
+            && self.kernel.has_outdated_pages()
             && self.kernel.shown.is_some_and(is_same)
     }
 }

@@ -1,7 +1,7 @@
-//! An inode's place in the directory tree. [`crate::names`] has the names themselves.
+//! An inode's place in the directory tree. [`crate::inode::name_table`] has the names themselves.
 
 use super::{Access, InodeState};
-use crate::names::EntryName;
+use crate::entry_name::EntryName;
 use dfs_client::{FileInfo, InodeId, Revision};
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{DirectoryInfo, ListEntry};
@@ -82,6 +82,13 @@ impl Links {
     pub(super) fn move_to(&mut self, parent: InodeId) {
         self.parent = parent;
     }
+
+    /// Returns true if this is an implied directory that vanished when its last file was removed.
+    ///
+    /// It reappears when a file is created under its path.
+    pub fn is_vanished_directory(&self) -> bool {
+        self.is_gone && self.implied_name.is_some()
+    }
 }
 
 impl InodeState {
@@ -92,13 +99,6 @@ impl InodeState {
     /// Returns true if the inode has no name, and the mount learned that after the time `asked_at`.
     pub fn is_unlinked_since(&self, asked_at: Instant) -> bool {
         self.links.is_nameless() && self.freshness.is_newer_than(asked_at)
-    }
-
-    /// Returns true if this is an implied directory that vanished when its last file was removed.
-    ///
-    /// It reappears when a file is created under its path.
-    pub fn is_vanished_directory(&self) -> bool {
-        self.links.is_gone && self.links.implied_name.is_some()
     }
 
     /// Returns true if the inode existed at the last check, but that information has expired.
@@ -129,10 +129,10 @@ impl InodeState {
     /// Handles a reply that the cluster no longer has the inode.
     pub(super) fn handle_gone(&mut self, asked_at: Instant) {
         if !self.links.is_gone {
-            self.outdate_pages();
+            self.kernel.outdate_pages();
         }
         self.links.is_gone = true;
-        self.expire(asked_at);
+        self.freshness.expire(asked_at);
     }
 
     /// Handles a reply that this directory does not exist.
@@ -143,7 +143,7 @@ impl InodeState {
         if self.links.implied_name.is_some() {
             self.handle_found(None, asked_at);
         }
-        self.is_vanished_directory()
+        self.links.is_vanished_directory()
     }
 
     /// Records that this mount removed one of the inode's names, without learning its new state.
@@ -160,13 +160,13 @@ impl InodeState {
             self.links.count = self.links.count.saturating_sub(1);
         }
 
-        self.expire(now);
+        self.freshness.expire(now);
     }
 
     /// Records that this mount moved the directory into `parent`.
     pub fn handle_moved(&mut self, parent: InodeId, now: Instant) {
         self.links.parent = parent;
-        self.expire(now);
+        self.freshness.expire(now);
     }
 
     /// Applies the reply to this mount's deletion of a file's name. Returns the new ctime.

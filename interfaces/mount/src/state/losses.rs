@@ -1,6 +1,7 @@
 //! Drops changes that cannot be stored, and remembers the loss for the file's handles.
 
 use super::InodeState;
+use super::view::CommitTracker;
 use crate::error::WriteBackError;
 use rustix::io::Errno;
 use tokio::time::Instant;
@@ -22,25 +23,42 @@ impl Losses {
     pub(super) fn forget_lost_name(&mut self) {
         self.includes_name = false;
     }
+
+    /// Makes the handles that are open now fail with `error`.
+    pub fn record(&mut self, error: Errno) {
+        self.count += 1;
+        self.error = error;
+    }
+
+    /// Returns how often changes were lost, for a later [`InodeState::check_losses`].
+    pub fn count(&self) -> u32 {
+        self.count
+    }
 }
 
 impl InodeState {
+    /// Fails if changes were lost since the loss count was `known_count`.
+    ///
+    /// Also fails if any loss has unlinked a new file, because later writes would never appear
+    /// under its name.
+    pub fn check_losses(&self, known_count: u32) -> Result<(), Errno> {
+        let has_new_loss = self.losses.count != known_count;
+        let has_lost_name = self.losses.includes_name && self.lifecycle.is_unreachable();
+        if has_new_loss || has_lost_name { Err(self.losses.error) } else { Ok(()) }
+    }
+}
+
+impl CommitTracker<'_> {
     /// Drops changes that could not be stored. They may or may not have taken effect.
     pub fn handle_lost(&mut self, cause: WriteBackError, now: Instant) {
         self.reset_to_stored(now);
-        self.record_loss(cause.into());
+        self.losses.record(cause.into());
 
         // Unlink a new file or a draft. Otherwise a later commit would give it its name without the
         // lost bytes.
         if self.lifecycle.is_new() || self.lifecycle.is_versioned() {
             self.lose_name(now);
         }
-    }
-
-    /// Makes the handles that are open now fail with `error`.
-    pub fn record_loss(&mut self, error: Errno) {
-        self.losses.count += 1;
-        self.losses.error = error;
     }
 
     /// Unlinks a file whose name the cluster will never get. All its later writes fail.
@@ -53,24 +71,9 @@ impl InodeState {
     /// Drops the pending changes without reporting a loss, and invalidates the cached state.
     pub fn reset_to_stored(&mut self, now: Instant) {
         self.clear_pending();
-        self.outdate_pages();
+        self.kernel.outdate_pages();
         // The dropped bytes no longer count against a nearly full quota.
-        self.expire_scarce_space_estimate(now);
-        self.expire(now);
-    }
-
-    /// Fails if changes were lost since the loss count was `known_count`.
-    ///
-    /// Also fails if any loss has unlinked a new file, because later writes would never appear
-    /// under its name.
-    pub fn check_losses(&self, known_count: u32) -> Result<(), Errno> {
-        let has_new_loss = self.losses.count != known_count;
-        let has_lost_name = self.losses.includes_name && self.lifecycle.is_unreachable();
-        if has_new_loss || has_lost_name { Err(self.losses.error) } else { Ok(()) }
-    }
-
-    /// Returns how often changes were lost, for a later [`InodeState::check_losses`].
-    pub fn loss_count(&self) -> u32 {
-        self.losses.count
+        self.space.expire_if_scarce(now);
+        self.freshness.expire(now);
     }
 }

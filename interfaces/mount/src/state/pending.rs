@@ -1,10 +1,11 @@
 //! The changes of a file that are not stored yet, and the calls that add to them.
 
 use super::space::SpaceReservation;
+use super::view::{CommitPlanner, Editor};
 use super::write_back::WriteBackStatus;
 use super::{InodeState, OnFailure};
-use crate::dirty::{DirtyBytes, DirtyRanges};
 use crate::limit::{REQUEST_BYTES_MAX, SPILLED_BYTES_MAX};
+use crate::state::dirty::{DirtyBytes, DirtyRanges};
 use dfs_client::{FileRevision, SessionId};
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{AttributeChange, EditedRange};
@@ -133,6 +134,22 @@ impl PendingChanges {
     pub(super) fn clear_set_id(&mut self) {
         self.attributes.clears_set_id = true;
     }
+
+    /// Counts bytes that are about to go to the temporary file. Returns that file if it exists.
+    pub fn begin_spill(&mut self, bytes: u64) -> Option<Arc<File>> {
+        self.spilled_bytes += bytes;
+        self.spill()
+    }
+
+    /// Keeps the temporary file until the changes are stored.
+    pub fn handle_spilled(&mut self, file: Arc<File>) {
+        self.spill = Some(file);
+    }
+
+    /// Records that an upload has taken over the written bytes.
+    pub fn handle_stream_started(&mut self) {
+        self.dirty.stream();
+    }
 }
 
 /// Where a write puts its bytes.
@@ -145,6 +162,14 @@ pub enum WritePosition {
 }
 
 impl InodeState {
+    /// Forgets the pending changes, because they were stored or dropped.
+    pub(super) fn clear_pending(&mut self) {
+        self.pending = PendingChanges::default();
+        self.attributes.clear_touch();
+    }
+}
+
+impl Editor<'_> {
     /// Ties the pending changes to a lock session, so that the cluster refuses them if it ends.
     ///
     /// Changes that are already tied to an earlier session stay tied to that one.
@@ -188,65 +213,9 @@ impl InodeState {
         }
     }
 
-    /// Returns true if the pending changes must be written back before the next change.
-    ///
-    /// That is the case if a failed commit must be retried unchanged. Also, if other machines can
-    /// change the file, appends cannot share a commit with changes at fixed offsets, because the
-    /// cluster chooses an append's offset at commit time.
-    pub fn conflicts_with(&self, position: WritePosition) -> bool {
-        let has_only_appends = !self.pending.has_offsets;
-        let mixes_appends_and_offsets =
-            self.has_new_bytes() && has_only_appends != (position == WritePosition::End);
-        self.has_unfinished_commit() || (self.lifecycle.is_shared() && mixes_appends_and_offsets)
-    }
-
-    /// Returns true if a write-back should now combine the pending changes with another client's.
-    pub fn needs_combining(&self) -> bool {
-        // `is_behind` means that another client has changed the stored file. After a failed
-        // write-back, wait for its retry instead.
-        self.pending.is_behind && self.lifecycle.is_shared() && self.store_error().is_none()
-    }
-
-    /// Returns true if the changes must be written back before a lock is released.
-    ///
-    /// A new version that is still being written is exempt, because only `close` and `fsync`
-    /// publish it.
-    pub fn is_guarded_by_lock(&self) -> bool {
-        self.pending.session.is_some() && !self.is_open_draft()
-    }
-
-    /// Returns the changed ranges, with their offsets in the file.
-    ///
-    /// The commit of an append uses different offsets.
-    pub fn edited_ranges(&self) -> Vec<EditedRange> {
-        self.pending.dirty.edited(self.base_size())
-    }
-
     /// Makes the next commit publish the file under its name, if it is an unpublished version.
     pub fn request_publication(&mut self) {
         self.pending.publishes = self.lifecycle.is_draft();
-    }
-
-    /// Counts bytes that are about to go to the temporary file. Returns that file if it exists.
-    pub fn begin_spill(&mut self, bytes: u64) -> Option<Arc<File>> {
-        self.pending.spilled_bytes += bytes;
-        self.pending.spill()
-    }
-
-    /// Keeps the temporary file until the changes are stored.
-    pub fn handle_spilled(&mut self, file: Arc<File>) {
-        self.pending.spill = Some(file);
-    }
-
-    /// Records that an upload has taken over the written bytes.
-    pub fn handle_stream_started(&mut self) {
-        self.pending.dirty.stream();
-    }
-
-    /// Forgets the pending changes, because they were stored or dropped.
-    pub(super) fn clear_pending(&mut self) {
-        self.pending = PendingChanges::default();
-        self.attributes.clear_touch();
     }
 
     /// Adds a write to the pending changes. `time` is the file's new modification time.
@@ -266,7 +235,7 @@ impl InodeState {
         // The kernel's page cache is wrong if the write bypassed it, or landed at another offset
         // than the kernel expects.
         if is_direct || range.start != kernel_offset {
-            self.outdate_pages();
+            self.kernel.outdate_pages();
         }
 
         // Note whether more of this append may follow, so that a write-back does not cut it in two.
@@ -301,7 +270,7 @@ impl InodeState {
     pub fn reshape_once(&mut self, change: Reshaping, author: Author, now: FileTime) {
         let on_failure = if self.has_changes() { OnFailure::Lose } else { OnFailure::Undo };
         self.reshape(change, author, now);
-        self.set_failure_policy(on_failure);
+        self.pending.set_failure_policy(on_failure);
     }
 
     /// Marks a written range as dirty, and updates the modification time.
@@ -350,5 +319,42 @@ impl InodeState {
         self.pending.dirty.truncate(size);
         self.pending.has_offsets = true;
         self.modify(now);
+    }
+}
+
+impl CommitPlanner<'_> {
+    /// Returns true if the pending changes must be written back before the next change.
+    ///
+    /// That is the case if a failed commit must be retried unchanged. Also, if other machines can
+    /// change the file, appends cannot share a commit with changes at fixed offsets, because the
+    /// cluster chooses an append's offset at commit time.
+    pub fn conflicts_with(&self, position: WritePosition) -> bool {
+        let has_only_appends = !self.pending.has_offsets;
+        let mixes_appends_and_offsets =
+            self.has_new_bytes() && has_only_appends != (position == WritePosition::End);
+        self.pending.has_unfinished_commit()
+            || (self.lifecycle.is_shared() && mixes_appends_and_offsets)
+    }
+
+    /// Returns true if a write-back should now combine the pending changes with another client's.
+    pub fn needs_combining(&self) -> bool {
+        // `is_behind` means that another client has changed the stored file. After a failed
+        // write-back, wait for its retry instead.
+        self.pending.is_behind && self.lifecycle.is_shared() && self.pending.store_error().is_none()
+    }
+
+    /// Returns true if the changes must be written back before a lock is released.
+    ///
+    /// A new version that is still being written is exempt, because only `close` and `fsync`
+    /// publish it.
+    pub fn is_guarded_by_lock(&self) -> bool {
+        self.pending.session.is_some() && !self.is_open_draft()
+    }
+
+    /// Returns the changed ranges, with their offsets in the file.
+    ///
+    /// The commit of an append uses different offsets.
+    pub fn edited_ranges(&self) -> Vec<EditedRange> {
+        self.pending.dirty.edited(self.base_size())
     }
 }

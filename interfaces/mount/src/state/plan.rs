@@ -1,6 +1,7 @@
 //! Decides which commit stores the pending changes of a file, and what its result or refusal means.
 
-use super::{Draft, DraftOrigin, InodeState, Lifecycle, NewFile};
+use super::view::{CommitPlanner, CommitTracker};
+use super::{Draft, DraftOrigin, Lifecycle, NewFile};
 use crate::limit::STREAM_BYTES_MIN;
 use dfs_client::{FileInfo, FilePath, FileRevision};
 use dfs_core::transfer::merge::uploaded_bytes;
@@ -11,7 +12,7 @@ use rustix::io::Errno;
 use std::ops::Range;
 use tokio::time::Instant;
 
-impl InodeState {
+impl<'a> CommitPlanner<'a> {
     /// Returns true if a write-back has something to commit.
     ///
     /// An unpublished version that was saved to a nameless inode needs no commit until it changes
@@ -22,8 +23,8 @@ impl InodeState {
     }
 
     /// Returns the name that the next commit gives to the file.
-    pub fn committed_path(&self) -> Option<&FilePath> {
-        if let Lifecycle::New(new) = &self.lifecycle {
+    pub fn committed_path(&self) -> Option<&'a FilePath> {
+        if let Lifecycle::New(new) = &self.0.lifecycle {
             Some(&new.path)
         } else {
             self.draft_to_publish().map(|draft| &draft.path)
@@ -31,7 +32,7 @@ impl InodeState {
     }
 
     /// Returns the commit that stores the pending changes.
-    pub fn plan_commit(&self) -> Commit<()> {
+    pub fn commit(&self) -> Commit<()> {
         let size = self.size();
         let ranges = self.edited_ranges();
         let base = self.base().map(|base| base.info.revision());
@@ -44,7 +45,7 @@ impl InodeState {
         // A file's first commit asks for the inode id that the mount reserved for it. Otherwise the
         // cluster chooses one.
         let id = (self.is_id_reserved && self.file().is_none()).then_some(self.id);
-        let new_inode = NewInode { id, ..self.shown_attributes().into() };
+        let new_inode = NewInode { id, ..self.shown().attributes().into() };
 
         // Create an inode if the file needs one. Otherwise edit the stored file.
         let creation = match &self.lifecycle {
@@ -58,16 +59,16 @@ impl InodeState {
                 ..template.clone()
             }),
             Lifecycle::Draft(Draft { base, .. }) | Lifecycle::Abandoned(base) => {
-                self.plan_draft(base, new_inode, &template)
+                self.draft_commit(base, new_inode, &template)
             }
             Lifecycle::Directory | Lifecycle::Stored(_) | Lifecycle::Published(..) => None,
         };
 
-        creation.unwrap_or_else(|| self.plan_edit(template))
+        creation.unwrap_or_else(|| self.edit_commit(template))
     }
 
     /// Turns `template` into a commit that replaces, appends to or edits the stored file.
-    fn plan_edit(&self, template: Commit<()>) -> Commit<()> {
+    fn edit_commit(&self, template: Commit<()>) -> Commit<()> {
         let edit = Commit { attributes: self.pending.attributes(), ..template };
         let expect = self.file().map_or(Expect::Any, |file| Expect::Revision(file.info.revision()));
 
@@ -97,7 +98,7 @@ impl InodeState {
     ///
     /// Streamed bytes are lost if their upload fails. So only bytes that extend the file or
     /// continue a stream qualify.
-    pub fn plan_stream(&self, offset: u64) -> Option<Range<u64>> {
+    pub fn stream(&self, offset: u64) -> Option<Range<u64>> {
         // The write must continue a long enough run of sequential writes.
         let run = self.pending.dirty().run()?;
         if run.end != offset || offset - run.start < STREAM_BYTES_MIN {
@@ -107,7 +108,7 @@ impl InodeState {
         let is_new_data =
             run.start >= self.base_size() || self.write_back.continues_stream(run.start);
         let can_stream =
-            is_new_data && !self.lifecycle.is_unreachable() && self.store_error().is_none();
+            is_new_data && !self.lifecycle.is_unreachable() && self.pending.store_error().is_none();
         can_stream.then_some(run)
     }
 
@@ -123,7 +124,9 @@ impl InodeState {
             Lifecycle::Directory | Lifecycle::Stored(_) => UploadTarget::Inode(self.id),
         }
     }
+}
 
+impl CommitTracker<'_> {
     /// Adopts the result of a successful commit, and clears the pending changes.
     pub fn handle_stored(&mut self, Committed { file, previous, .. }: Committed, now: Instant) {
         // Outdate the kernel's pages if another client changed the file first. An append succeeds
@@ -131,9 +134,9 @@ impl InodeState {
         let is_expected =
             previous == self.file().map(|base| base.info.revision()) && file.size == self.size();
         if !is_expected {
-            self.outdate_pages();
+            self.kernel.outdate_pages();
         }
-        self.write_back.handle_stored(self.pending.dirty());
+        self.0.write_back.handle_stored(self.0.pending.dirty());
 
         let session = self.pending.session();
         self.id = file.inode;
@@ -141,13 +144,13 @@ impl InodeState {
             self.substitution.checked_version = Some(file.inode);
         }
         self.adopt_attributes(&file);
-        self.lifecycle.handle_commit(FileRevision::new(file), self.pending.publishes());
+        self.0.lifecycle.handle_commit(FileRevision::new(file), self.0.pending.publishes());
         self.clear_pending();
 
         // A version that is not published yet must still be refused if its writer's locks are lost.
-        self.depend_on(session);
+        self.edit().depend_on(session);
         self.end_unused_draft(now);
-        self.expire_scarce_space_estimate(now);
+        self.space.expire_if_scarce(now);
         self.freshness.handle_own_change(now);
     }
 
@@ -165,20 +168,20 @@ impl InodeState {
     ) {
         self.handle_stored(committed, now);
         if was_undecided || self.freshness.was_invalidated_after(start) {
-            self.expire(now);
+            self.freshness.expire(now);
         }
     }
 
     /// Handles a commit that was refused because another client created or changed the file first.
     ///
-    /// Returns true if the caller must fetch that file for [`InodeState::handle_conflict`]. Fails
+    /// Returns true if the caller must fetch that file for [`CommitTracker::handle_conflict`]. Fails
     /// with `EEXIST` after an exclusive creation.
     pub fn handle_unexpected_file(&mut self) -> Result<bool, Errno> {
         if matches!(self.lifecycle, Lifecycle::New(NewFile { is_exclusive: true, .. })) {
             return Err(Errno::EXIST);
         }
 
-        match self.draft_to_publish().map(|draft| draft.origin) {
+        match self.plan().draft_to_publish().map(|draft| draft.origin) {
             Some(DraftOrigin::CreatedExclusively) => Err(Errno::EXIST),
             Some(DraftOrigin::CreatedAndAdjusted) => Ok(false),
             Some(DraftOrigin::Created | DraftOrigin::Changed) => {
@@ -193,7 +196,7 @@ impl InodeState {
     /// Rebases the pending changes onto `current_file`, with which their commit conflicted.
     ///
     /// If another client created a new file's name first, the inode now refers to that client's
-    /// file. [`InodeState::admit_substitute`] must have accepted it.
+    /// file. [`CommitTracker::admit_substitute`] must have accepted it.
     pub fn handle_conflict(&mut self, current_file: FileInfo) {
         self.pending.catch_up();
         self.rebase(current_file);

@@ -3,7 +3,7 @@
 //! The mount does not enforce quotas itself. If a write may not fit, the mount stores it before the
 //! call returns, so that the program gets the cluster's error.
 
-use super::InodeState;
+use super::view::{CommitPlanner, Editor};
 use crate::limit::{AMPLE_SPACE, CACHE_TIME, SCARCE_SPACE};
 use dfs_client::InodeId;
 use dfs_core::types::time::FileTime;
@@ -140,14 +140,74 @@ impl InodeSpace {
     pub(super) fn forget_estimate(&mut self) {
         self.estimate = None;
     }
-}
 
-impl InodeState {
     /// Returns true if the cached estimate of the free space has not expired.
-    pub fn has_fresh_space_estimate(&self, now: Instant) -> bool {
-        self.space.estimate.is_some_and(|estimate| now < estimate.expires)
+    pub fn has_fresh_estimate(&self, now: Instant) -> bool {
+        self.estimate.is_some_and(|estimate| now < estimate.expires)
     }
 
+    /// Returns the last known free space, even if it has expired.
+    pub fn estimate(&self) -> Option<SpaceEstimate> {
+        self.estimate
+    }
+
+    /// Returns true if this leased directory's estimate is good enough for its files' first writes.
+    pub fn can_share_estimate(&self, last_recall: Option<Instant>, now: Instant) -> bool {
+        self.estimate.is_some_and(|estimate| {
+            estimate.can_be_shared(last_recall, now) && !is_scarce(estimate.free)
+        })
+    }
+
+    /// Lets the next writes rely on `estimate`.
+    pub fn adopt(&mut self, estimate: SpaceEstimate) {
+        self.estimate = Some(estimate);
+    }
+
+    /// Returns and resets this directory's record of consecutive file creations, as a lookup
+    /// begins.
+    pub fn take_creation_run(&mut self) -> CreationRun {
+        std::mem::take(&mut self.creation)
+    }
+
+    /// Saves this directory's free space estimate for its next new file, unless space is scarce.
+    ///
+    /// That file's first write then needs no request to the cluster.
+    pub fn expect_creation(&mut self) {
+        self.creation = match self.estimate {
+            Some(estimate) if !is_scarce(estimate.free) => CreationRun::Asked(estimate),
+            _ => CreationRun::None,
+        };
+    }
+
+    /// Expires the estimate, because the inode has moved and may be under other quotas.
+    pub fn expire(&mut self, now: Instant) {
+        if let Some(estimate) = &mut self.estimate {
+            estimate.expires = now;
+        }
+    }
+
+    /// Expires the estimate unless it was made after `time`.
+    pub fn expire_before(&mut self, time: Option<Instant>) {
+        if let Some((estimate, time)) = self.estimate.as_mut().zip(time)
+            && estimate.expires <= time + CACHE_TIME
+        {
+            estimate.expires = time;
+        }
+    }
+
+    /// Expires the estimate if the quota is nearly full.
+    ///
+    /// Other machines may use up the remaining space at any time.
+    pub(super) fn expire_if_scarce(&mut self, now: Instant) {
+        if let Some(estimate) = &mut self.estimate
+            && is_scarce(estimate.free)
+        {
+            estimate.expires = now;
+        }
+    }
+}
+
+impl CommitPlanner<'_> {
     /// Returns true if the known free space is enough for the pending changes and `bytes` more.
     pub fn has_space(&self, bytes: u64, ledger: &SpaceLedger) -> bool {
         // Without an estimate, assume that the write fits.
@@ -168,37 +228,9 @@ impl InodeState {
         })
     }
 
-    /// Reserves space for the pending changes in the ledger, if the quota is nearly full.
-    pub fn reserve_space(&mut self, ledger: &Arc<SpaceLedger>) {
-        if self.space.estimate.is_some_and(|estimate| is_scarce(estimate.free)) {
-            // Reserve only what earlier calls have not covered. Add it both to this file's
-            // reservation and to the mount's total.
-            let amount = self.unreserved_space(0);
-            let empty_reservation =
-                || SpaceReservation { ledger: Arc::clone(ledger), amount: QuotaAmount::default() };
-
-            add(&mut self.pending.reservation.get_or_insert_with(empty_reservation).amount, amount);
-            add(&mut ledger.reserved.lock(), amount);
-        }
-    }
-
-    /// Reserves space for a new file, using its directory's estimate. Returns true if it fits.
-    pub fn reserve_creation(
-        &mut self,
-        estimate: Option<SpaceEstimate>,
-        ledger: &Arc<SpaceLedger>,
-    ) -> bool {
-        // Borrow the directory's estimate only for this check.
-        let own_estimate = std::mem::replace(&mut self.space.estimate, estimate);
-        let has_space = self.has_space(0, ledger);
-        self.reserve_space(ledger);
-        self.space.estimate = own_estimate;
-        has_space
-    }
-
     /// Returns true if a write of `bytes` bytes can be accepted without asking the cluster.
     pub fn admits_write(&self, bytes: u64, ledger: &SpaceLedger, now: Instant) -> bool {
-        self.has_fresh_space_estimate(now)
+        self.space.has_fresh_estimate(now)
             && self.has_space(bytes, ledger)
             && self.write_refusal().is_none()
     }
@@ -212,7 +244,7 @@ impl InodeState {
         // than the target matter only if they have reserved space under a nearly full quota.
         let can_store = !self.lifecycle.is_versioned() && !self.lifecycle.is_unreachable();
         can_store
-            && self.store_error().is_none()
+            && self.pending.store_error().is_none()
             && (self.pending.reservation.is_some() || is_target)
     }
 
@@ -223,78 +255,6 @@ impl InodeState {
             UploadTarget::Create(path)
             | UploadTarget::Replace(path)
             | UploadTarget::Append(path) => path.start,
-        }
-    }
-
-    /// Returns the last known free space, even if it has expired.
-    pub fn space_estimate(&self) -> Option<SpaceEstimate> {
-        self.space.estimate
-    }
-
-    /// Returns true if this leased directory's estimate is good enough for its files' first writes.
-    pub fn can_share_space_estimate(&self, last_recall: Option<Instant>, now: Instant) -> bool {
-        self.space.estimate.is_some_and(|estimate| {
-            estimate.can_be_shared(last_recall, now) && !is_scarce(estimate.free)
-        })
-    }
-
-    /// Lets the next writes rely on `estimate`.
-    pub fn adopt_space(&mut self, estimate: SpaceEstimate) {
-        self.space.estimate = Some(estimate);
-    }
-
-    /// Returns and resets this directory's record of consecutive file creations, as a lookup
-    /// begins.
-    pub fn take_creation_run(&mut self) -> CreationRun {
-        std::mem::take(&mut self.space.creation)
-    }
-
-    /// Saves this directory's free space estimate for its next new file, unless space is scarce.
-    ///
-    /// That file's first write then needs no request to the cluster.
-    pub fn expect_creation(&mut self) {
-        self.space.creation = match self.space.estimate {
-            Some(estimate) if !is_scarce(estimate.free) => CreationRun::Asked(estimate),
-            _ => CreationRun::None,
-        };
-    }
-
-    /// Records a file creation in this directory.
-    ///
-    /// Returns the free space estimate that the preceding lookup prefetched, if any.
-    pub fn handle_file_created(&mut self, time: FileTime, now: Instant) -> Option<SpaceEstimate> {
-        self.handle_local_entry(time, now);
-
-        match std::mem::replace(&mut self.space.creation, CreationRun::Created(now)) {
-            CreationRun::Asked(estimate) => Some(estimate),
-            CreationRun::None | CreationRun::Created(_) => None,
-        }
-    }
-
-    /// Expires the estimate, because the inode has moved and may be under other quotas.
-    pub fn expire_space_estimate(&mut self, now: Instant) {
-        if let Some(estimate) = &mut self.space.estimate {
-            estimate.expires = now;
-        }
-    }
-
-    /// Expires the estimate unless it was made after `time`.
-    pub fn expire_space_estimate_before(&mut self, time: Option<Instant>) {
-        if let Some((estimate, time)) = self.space.estimate.as_mut().zip(time)
-            && estimate.expires <= time + CACHE_TIME
-        {
-            estimate.expires = time;
-        }
-    }
-
-    /// Expires the estimate if the quota is nearly full.
-    ///
-    /// Other machines may use up the remaining space at any time.
-    pub(super) fn expire_scarce_space_estimate(&mut self, now: Instant) {
-        if let Some(estimate) = &mut self.space.estimate
-            && is_scarce(estimate.free)
-        {
-            estimate.expires = now;
         }
     }
 
@@ -328,13 +288,55 @@ impl InodeState {
     }
 }
 
+impl Editor<'_> {
+    /// Reserves space for the pending changes in the ledger, if the quota is nearly full.
+    pub fn reserve_space(&mut self, ledger: &Arc<SpaceLedger>) {
+        if self.space.estimate.is_some_and(|estimate| is_scarce(estimate.free)) {
+            // Reserve only what earlier calls have not covered. Add it both to this file's
+            // reservation and to the mount's total.
+            let amount = self.plan().unreserved_space(0);
+            let empty_reservation =
+                || SpaceReservation { ledger: Arc::clone(ledger), amount: QuotaAmount::default() };
+
+            add(&mut self.pending.reservation.get_or_insert_with(empty_reservation).amount, amount);
+            add(&mut ledger.reserved.lock(), amount);
+        }
+    }
+
+    /// Reserves space for a new file, using its directory's estimate. Returns true if it fits.
+    pub fn reserve_creation(
+        &mut self,
+        estimate: Option<SpaceEstimate>,
+        ledger: &Arc<SpaceLedger>,
+    ) -> bool {
+        // Borrow the directory's estimate only for this check.
+        let own_estimate = std::mem::replace(&mut self.space.estimate, estimate);
+        let has_space = self.plan().has_space(0, ledger);
+        self.reserve_space(ledger);
+        self.space.estimate = own_estimate;
+        has_space
+    }
+
+    /// Records a file creation in this directory.
+    ///
+    /// Returns the free space estimate that the preceding lookup prefetched, if any.
+    pub fn handle_file_created(&mut self, time: FileTime, now: Instant) -> Option<SpaceEstimate> {
+        self.handle_local_entry(time, now);
+
+        match std::mem::replace(&mut self.space.creation, CreationRun::Created(now)) {
+            CreationRun::Asked(estimate) => Some(estimate),
+            CreationRun::None | CreationRun::Created(_) => None,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dirty::DirtyBytes;
-    use crate::state::WritePosition;
+    use crate::state::dirty::DirtyBytes;
     use crate::state::tests::Creation;
     use crate::state::tests::{created, stored_file};
+    use crate::state::{InodeState, WritePosition};
 
     /// Gives a file an estimate in which its quota allows this many more bytes and files.
     fn with_free_space(
@@ -357,15 +359,17 @@ mod tests {
         // Two stored files share a quota with 100 free bytes, and the first buffers 60 bytes.
         let mut first = with_free_space(stored_file().0, 100, 0, &ledger);
         let second = with_free_space(stored_file().0, 100, 0, &ledger);
-        first.handle_write(0..60, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
-        first.reserve_space(&ledger);
+        first.edit().handle_write(0..60, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
+        first.edit().reserve_space(&ledger);
 
         // Checks whether 40 and 41 more bytes fit. Both files see exactly 40 bytes left.
-        let fits = |state: &InodeState| [40, 41].map(|bytes| state.has_space(bytes, &ledger));
+        let fits =
+            |state: &InodeState| [40, 41].map(|bytes| state.plan().has_space(bytes, &ledger));
         assert_eq!([fits(&first), fits(&second)], [[true, false]; 2]);
         // A file under a quota with plenty of space ignores other files' reservations.
         assert!(
             with_free_space(stored_file().0, SCARCE_SPACE.bytes, u64::MAX, &ledger)
+                .plan()
                 .has_space(SCARCE_SPACE.bytes, &ledger)
         );
 
@@ -384,6 +388,7 @@ mod tests {
         // The quota has 100 free bytes, and allows either zero or one more file.
         assert_eq!(
             [0, 1].map(|files| with_free_space(created(Creation::Plain), 100, files, &ledger)
+                .plan()
                 .has_space(written_bytes, &ledger)),
             [false, true]
         );

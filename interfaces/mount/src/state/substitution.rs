@@ -5,9 +5,9 @@
 //! same permissions on it. Afterwards the kernel may still check calls against the original's
 //! owner and mode, so the mount accepts few of them.
 
-use super::InodeState;
+use super::view::{CommitTracker, Editor, Shown};
 use crate::interface::Caller;
-use crate::permissions::{Credentials, Permissions, READ, WRITE};
+use crate::state::permissions::{Credentials, Permissions, READ, WRITE};
 use dfs_client::{FileInfo, InodeId};
 use dfs_core::wire::metadata::{FileOwner, FileType, PosixPermissions};
 use libc::{O_ACCMODE, O_CREAT, O_RDONLY, O_TRUNC, O_WRONLY};
@@ -42,10 +42,24 @@ enum Difference {
     Owner,
 }
 
-impl InodeState {
+impl Substitution {
+    /// Returns the version that a draft's programs opened, or published last.
+    pub fn checked_version(&self) -> Option<InodeId> {
+        self.checked_version
+    }
+
+    /// Fails with `ESTALE` if the kernel may assume another owner.
+    ///
+    /// The owner decides who may link the file, and rename or remove it in a sticky directory.
+    pub fn check_same_owner(&self) -> Result<(), Errno> {
+        if self.difference == Difference::Owner { Err(Errno::STALE) } else { Ok(()) }
+    }
+}
+
+impl Shown<'_> {
     /// Returns the inode's permissions. It belongs to `default_owner` if it has no owner.
     pub fn permissions(&self, default_owner: FileOwner) -> Permissions {
-        let attributes = self.shown_attributes();
+        let attributes = self.attributes();
         let extended = self.attributes.extended();
         if !self.is_directory() {
             return Permissions::new(
@@ -60,11 +74,17 @@ impl InodeState {
         permissions
     }
 
-    /// Returns the version that a draft's programs opened, or published last.
-    pub fn checked_version(&self) -> Option<InodeId> {
-        self.substitution.checked_version
+    /// Fails with `ESTALE` if the kernel may have checked `user` against other permissions.
+    ///
+    /// For a call with a path, the kernel then looks up the substitute, and checks that.
+    pub fn check_user(&self, user: u32, default_owner: FileOwner) -> Result<(), Errno> {
+        let is_checked = self.substitution.difference == Difference::Nothing
+            || self.permissions(default_owner).is_controlled_by(user);
+        if is_checked { Ok(()) } else { Err(Errno::STALE) }
     }
+}
 
+impl Editor<'_> {
     /// Remembers who opened the file with these flags of open(2), if it is stored by name.
     pub fn record_opener(&mut self, caller: Caller, flags: i32) {
         let is_new = self.lifecycle.is_new();
@@ -84,7 +104,9 @@ impl InodeState {
             None => openers.push(Opener { caller, bits }),
         }
     }
+}
 
+impl CommitTracker<'_> {
     /// Checks that the pending changes may go to `file`, which has this file's name in the cluster.
     ///
     /// Fails with `EACCES` if one of the openers could not have opened it, and with `EEXIST` if it
@@ -95,14 +117,14 @@ impl InodeState {
         default_owner: FileOwner,
         credentials_of: impl Fn(Caller) -> Credentials,
     ) -> Result<(), Errno> {
-        if self.checked_version() == Some(file.inode) {
+        if self.substitution.checked_version() == Some(file.inode) {
             return Ok(());
         }
         if file.attributes.file_type != FileType::Regular {
             return Err(Errno::EXIST);
         }
 
-        let original = self.permissions(default_owner);
+        let original = self.shown().permissions(default_owner);
         let substitute = Permissions::new(
             PosixPermissions::of_file(&file.attributes, &file.extended),
             default_owner,
@@ -128,21 +150,5 @@ impl InodeState {
             self.pending.clear_set_id();
         }
         Ok(())
-    }
-
-    /// Fails with `ESTALE` if the kernel may have checked `user` against other permissions.
-    ///
-    /// For a call with a path, the kernel then looks up the substitute, and checks that.
-    pub fn check_user(&self, user: u32, default_owner: FileOwner) -> Result<(), Errno> {
-        let is_checked = self.substitution.difference == Difference::Nothing
-            || self.permissions(default_owner).is_controlled_by(user);
-        if is_checked { Ok(()) } else { Err(Errno::STALE) }
-    }
-
-    /// Fails with `ESTALE` if the kernel may assume another owner.
-    ///
-    /// The owner decides who may link the file, and rename or remove it in a sticky directory.
-    pub fn check_same_owner(&self) -> Result<(), Errno> {
-        if self.substitution.difference == Difference::Owner { Err(Errno::STALE) } else { Ok(()) }
     }
 }

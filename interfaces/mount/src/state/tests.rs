@@ -1,10 +1,10 @@
 use super::Validity::{Current, Gone, Undecided};
 use super::*;
-use crate::dirty::DirtyBytes;
 use crate::interface::Caller;
 use crate::limit::{CACHE_TIME, STREAM_BYTES_MIN};
-use crate::permissions::Credentials;
 use crate::state::WritePosition;
+use crate::state::dirty::DirtyBytes;
+use crate::state::permissions::Credentials;
 use dfs_client::{ChunkSize, FileName, FilePath, Revision};
 use dfs_core::types::id::CommitNumber;
 use dfs_core::wire::metadata::CommitMode::{Append, InPlace, Replace};
@@ -124,7 +124,7 @@ fn open_asks_again_unless_its_lookup_was_taken_over() {
     assert!(state.is_confirmed(now) && !state.is_confirmed(now + CACHE_TIME));
 
     // With a pending write, the mount adopts a reply's link count, but keeps its own size of 100.
-    state.handle_write(0..1, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
+    state.edit().handle_write(0..1, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
     let linked = ListEntry::File(FileInfo { links: 2, ..info(11, 102) });
     assert_eq!(state.handle_found(Some(&linked), now + MOMENT), Undecided);
     assert_eq!(
@@ -138,7 +138,7 @@ fn open_asks_again_unless_its_lookup_was_taken_over() {
 fn each_kind_of_change_has_its_commit() {
     // Returns the next commit's inode, mode and precondition, or `None` for a nameless file.
     let plan = |state: &InodeState| {
-        let commit = state.plan_commit();
+        let commit = state.plan().commit();
         match commit.target {
             CommitTarget::Nameless(..) | CommitTarget::Object(_) | CommitTarget::Part(_) => None,
             CommitTarget::Path(_, new) => Some((new.id, commit.mode, commit.expect)),
@@ -148,24 +148,24 @@ fn each_kind_of_change_has_its_commit() {
 
     // Append ten bytes to a 100-byte file. Only further appends can share this commit.
     let (mut state, now) = stored_file();
-    state.handle_write(100..110, DirtyBytes::Spilled, WritePosition::End, FileTime(2));
+    state.edit().handle_write(100..110, DirtyBytes::Spilled, WritePosition::End, FileTime(2));
     assert_eq!(plan(&state), Some((Some(FILE), Append, Expect::Any)));
     assert_eq!(
         (
-            state.plan_commit().size,
-            state.conflicts_with(WritePosition::Offset),
-            state.conflicts_with(WritePosition::End)
+            state.plan().commit().size,
+            state.plan().conflicts_with(WritePosition::Offset),
+            state.plan().conflicts_with(WritePosition::End)
         ),
         (10, true, false)
     );
 
-    state.handle_truncate(50, FileTime(2));
+    state.edit().handle_truncate(50, FileTime(2));
     assert_eq!(
         plan(&state),
         Some((Some(FILE), InPlace, Expect::Revision(info(10, 100).revision())))
     );
 
-    state.handle_truncate(0, FileTime(2));
+    state.edit().handle_truncate(0, FileTime(2));
     state.handle_unlinked(now);
     assert_eq!(plan(&state), Some((Some(FILE), Replace, Expect::Any)));
 
@@ -174,7 +174,7 @@ fn each_kind_of_change_has_its_commit() {
     assert_eq!(plan(&state), Some((Some(InodeId(9)), Replace, Expect::Absent)));
 
     // If the cluster refuses the reserved inode id, the commit names none.
-    state.handle_not_reserved();
+    state.commits().handle_not_reserved();
     assert_eq!(plan(&state), Some((None, Replace, Expect::Absent)));
 
     // An unlinked new file is committed without a name.
@@ -196,9 +196,12 @@ fn every_opener_of_a_new_file_needs_permission_for_its_substitute() {
     private_file.attributes.mode = Some(0o600.into());
 
     let mut state = created(Creation::Plain);
-    state.record_opener(caller(1000), libc::O_WRONLY);
-    state.record_opener(caller(1001), libc::O_RDONLY);
-    assert_eq!(state.admit_substitute(&private_file, USER, credentials), Err(Errno::ACCESS));
+    state.edit().record_opener(caller(1000), libc::O_WRONLY);
+    state.edit().record_opener(caller(1001), libc::O_RDONLY);
+    assert_eq!(
+        state.commits().admit_substitute(&private_file, USER, credentials),
+        Err(Errno::ACCESS)
+    );
 }
 
 /// If a new file's name turns out to exist, its writes go to the existing file.
@@ -214,13 +217,13 @@ fn a_new_file_is_redirected_to_the_one_that_has_its_name_if_its_opener_may_write
         existing_file.attributes.owner = Some(FileOwner { user, group });
         existing_file.attributes.mode = Some(mode.into());
 
-        state.handle_write(0..10, DirtyBytes::Spilled, WritePosition::End, FileTime(2));
-        state.record_opener(caller(1000), libc::O_WRONLY);
-        state.handle_unexpected_file()?;
-        state.admit_substitute(&existing_file, USER, credentials)?;
-        state.handle_conflict(existing_file);
+        state.edit().handle_write(0..10, DirtyBytes::Spilled, WritePosition::End, FileTime(2));
+        state.edit().record_opener(caller(1000), libc::O_WRONLY);
+        state.commits().handle_unexpected_file()?;
+        state.commits().admit_substitute(&existing_file, USER, credentials)?;
+        state.commits().handle_conflict(existing_file);
 
-        let commit = state.plan_commit();
+        let commit = state.plan().commit();
         Ok::<_, Errno>((commit.target, commit.mode, commit.size))
     };
 
@@ -241,9 +244,9 @@ fn an_append_after_changes_of_others_drops_the_cache() {
     // between, and the kernel's pages are stale (generation 1).
     let generations = [10, 11].map(|previous| {
         let (mut state, now) = stored_file();
-        state.handle_write(100..110, DirtyBytes::Spilled, WritePosition::End, FileTime(2));
+        state.edit().handle_write(100..110, DirtyBytes::Spilled, WritePosition::End, FileTime(2));
         let previous = Some(Revision { inode: FILE, commit: CommitNumber(previous) });
-        state.handle_stored(
+        state.commits().handle_stored(
             Committed { file: info(12, 110), previous, crowded: Vec::new(), object: None },
             now,
         );
@@ -257,9 +260,9 @@ fn an_append_after_changes_of_others_drops_the_cache() {
 fn a_write_raises_the_ctime_although_the_clock_is_behind() {
     // The file's ctime is 10, and the write happens at time 2.
     let (mut state, _) = stored_file();
-    state.handle_write(0..1, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
+    state.edit().handle_write(0..1, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
     assert_eq!(
-        (state.shown_attributes().modified, state.shown_changed()),
+        (state.shown().attributes().modified, state.shown().changed()),
         (FileTime(2), FileTime(11))
     );
 }
@@ -285,22 +288,22 @@ fn a_directory_shows_the_time_of_its_last_new_file() {
 
     // Returns the mtime, the ctime and whether the directory needs a refresh.
     let view = |state: &InodeState| {
-        (state.shown_attributes().modified.0, state.shown_changed().0, state.needs_refresh(now))
+        (state.shown().attributes().modified.0, state.shown().changed().0, state.needs_refresh(now))
     };
     assert_eq!((view(&state), state.links.count()), ((1, 10, false), 5));
 
     // A file is created locally at time 20, and committed at time 30.
-    state.handle_local_entry(FileTime(20), now);
+    state.edit().handle_local_entry(FileTime(20), now);
     assert_eq!(view(&state), (20, 20, false));
-    state.handle_stored_entry(Some(FileTime(30)), true, now + MOMENT);
+    state.commits().handle_stored_entry(Some(FileTime(30)), true, now + MOMENT);
     assert_eq!(view(&state), (30, 30, false));
 
     // Neither a file with an earlier time nor an outdated reply forces a refresh.
-    state.handle_stored_entry(Some(FileTime(25)), true, now + MOMENT);
+    state.commits().handle_stored_entry(Some(FileTime(25)), true, now + MOMENT);
     assert_eq!((state.handle_found(Some(&entry), now), view(&state)), (Current, (30, 30, false)));
 
     // An entry that the visible times do not reflect yet (`false`) forces a refresh.
-    state.handle_stored_entry(Some(FileTime(30)), false, now + MOMENT);
+    state.commits().handle_stored_entry(Some(FileTime(30)), false, now + MOMENT);
     assert!(state.needs_refresh(now));
 }
 
@@ -308,13 +311,13 @@ fn a_directory_shows_the_time_of_its_last_new_file() {
 fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     // Writes enough bytes for a streaming upload at `start`. Returns whether one would begin.
     let write = |state: &mut InodeState, start| {
-        state.handle_write(
+        state.edit().handle_write(
             start..start + STREAM_BYTES_MIN,
             DirtyBytes::Spilled,
             WritePosition::Offset,
             FileTime(2),
         );
-        state.plan_stream(start + STREAM_BYTES_MIN).is_some()
+        state.plan().stream(start + STREAM_BYTES_MIN).is_some()
     };
 
     // A write at offset 0 overwrites the file's bytes. One at offset 100 extends the file.
@@ -323,8 +326,8 @@ fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     assert!(write(&mut state, 100));
 
     // The file grows to 1 GiB. The next write lies inside it, but continues the earlier stream.
-    state.handle_stream_started();
-    state.handle_stored(
+    state.pending.handle_stream_started();
+    state.commits().handle_stored(
         Committed { file: info(11, 1 << 30), previous: None, crowded: Vec::new(), object: None },
         now,
     );
@@ -334,12 +337,12 @@ fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
 #[test]
 fn extending_a_file_never_cuts_off_what_others_have_written() {
     let (mut state, _) = stored_file();
-    state.handle_extend(110, FileTime(2));
+    state.edit().handle_extend(110, FileTime(2));
     assert!(state.has_changes() && state.size() == 110);
 
     // Meanwhile, another client has grown the file to 150 bytes.
-    state.handle_conflict(info(11, 150));
-    let commit = state.plan_commit();
+    state.commits().handle_conflict(info(11, 150));
+    let commit = state.plan().commit();
     assert_eq!((commit.size, commit.ranges), (150, Vec::new()));
 }
 
@@ -351,17 +354,17 @@ fn extending_a_file_never_cuts_off_what_others_have_written() {
 fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
     let (mut state, now) = stored_file();
     state.handle_opened(true);
-    state.open_version(FilePath::in_directory(InodeId::ROOT, name()));
+    state.edit().open_version(FilePath::in_directory(InodeId::ROOT, name()));
     assert!(!state.has_changes());
 
     // Writes a byte, simulates its write-back, and returns the commit's target.
     let store = |state: &mut InodeState, publishes| {
-        state.handle_write(0..1, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
+        state.edit().handle_write(0..1, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
         if publishes {
-            state.request_publication();
+            state.edit().request_publication();
         }
-        let target = state.plan_commit().target;
-        state.handle_stored(
+        let target = state.plan().commit().target;
+        state.commits().handle_stored(
             Committed { file: info(11, 100), previous: None, crowded: Vec::new(), object: None },
             now,
         );
@@ -371,7 +374,7 @@ fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
     // The first write-back creates the nameless draft, and the second updates it.
     assert!(matches!(store(&mut state, false), CommitTarget::Nameless(..)));
     assert!(matches!(store(&mut state, false), CommitTarget::Inode(_)));
-    assert!(state.has_changes() && !state.needs_commit());
+    assert!(state.has_changes() && !state.plan().needs_commit());
 
     assert!(matches!(store(&mut state, true), CommitTarget::Path(..)));
     assert!(matches!(state.lifecycle, Lifecycle::Published(..)));
@@ -386,7 +389,7 @@ fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
 #[test]
 fn a_reply_from_before_a_lock_is_used_and_does_not_save_the_next_request() {
     let (mut state, now) = stored_file();
-    state.doubt_attributes(now + MOMENT);
+    state.freshness.doubt(now + MOMENT);
 
     // The reply to the older lookup reports commit 11 and 101 bytes.
     assert_eq!(state.handle_found(Some(&file(11, 101)), now), Current);
@@ -400,18 +403,18 @@ fn a_reply_from_before_a_lock_is_used_and_does_not_save_the_next_request() {
 #[test]
 fn pages_outlive_an_evicted_inode_only_if_the_revision_is_the_same() {
     let (mut state, now) = stored_file();
-    assert_eq!(state.revision_of_pages(), None);
-    state.handle_read();
-    let revision = state.revision_of_pages().unwrap();
+    assert_eq!(state.shown().revision_of_pages(), None);
+    state.kernel.handle_read();
+    let revision = state.shown().revision_of_pages().unwrap();
 
     let keeps_pages = [10, 11].map(|commit| {
         let mut successor = InodeState::found(&file(commit, 100), now);
         successor.restore_pages(revision);
-        successor.kernel().can_keep_pages()
+        successor.kernel.can_keep_pages()
     });
     assert_eq!(keeps_pages, [true, false]);
 
     // Pages that the kernel has not dropped yet do not belong to a newer revision.
     state.handle_found(Some(&file(11, 100)), now);
-    assert_eq!(state.revision_of_pages(), None);
+    assert_eq!(state.shown().revision_of_pages(), None);
 }

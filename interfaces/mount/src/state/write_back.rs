@@ -1,13 +1,14 @@
 //! Schedules background write-backs, and decides what happens to the pending changes if a
 //! write-back fails.
 
-use super::InodeState;
-use crate::dirty::DirtyRanges;
+use super::pending::PendingChanges;
+use super::view::{CommitPlanner, CommitTracker};
 use crate::error::WriteBackError;
 use crate::job::JobFlag;
 use crate::limit::{
     FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, STORE_BACKOFF, STORE_DELAY, STORE_POSTPONEMENT,
 };
+use crate::state::dirty::DirtyRanges;
 use dfs_client::{CommitTries, StagedUpload};
 use rustix::io::Errno;
 use tokio::time::Instant;
@@ -99,7 +100,81 @@ impl WriteBack {
     }
 }
 
-impl InodeState {
+impl PendingChanges {
+    /// Sets what happens to the pending changes if the next write-back, which a call awaits, fails.
+    pub fn set_failure_policy(&mut self, on_failure: OnFailure) {
+        self.store.on_failure = on_failure;
+    }
+
+    /// Takes the progress of the failed write-back that the caller must resume.
+    pub fn resume_write_back(&mut self) -> Option<WriteBackProgress> {
+        self.store.unfinished.take().map(|progress| *progress)
+    }
+
+    /// Returns the error of the last write-back if its changes wait for a retry.
+    pub fn store_error(&self) -> Option<Errno> {
+        if let WriteBackSchedule::Retrying { error, .. } = self.store.schedule {
+            Some(error)
+        } else {
+            None
+        }
+    }
+
+    /// Returns true if a failed write-back must be repeated unchanged before any new change.
+    ///
+    /// That is the case if its commit may have taken effect, or if its upload has the only copy of
+    /// the bytes.
+    pub fn has_unfinished_commit(&self) -> bool {
+        self.store.unfinished.is_some()
+    }
+
+    /// Schedules the retry of a failed write-back.
+    ///
+    /// Returns false if no retry is possible. The caller must then drop the changes.
+    pub fn handle_failed(
+        &mut self,
+        cause: WriteBackError,
+        progress: WriteBackProgress,
+        now: Instant,
+        random: u64,
+    ) -> bool {
+        let (since, failures) = match self.store.schedule {
+            WriteBackSchedule::Retrying { since, failures, .. } => (since, failures + 1),
+            WriteBackSchedule::Unplanned | WriteBackSchedule::Waiting { .. } => (now, 1),
+        };
+
+        let WriteBackError::Temporary(error) = cause else { return false };
+        if self.store.on_failure != OnFailure::Retry {
+            return false;
+        }
+
+        // Streamed bytes exist only in their upload, so they are gone if it did not finish.
+        let is_streamed = self.dirty().is_streamed();
+        let has_lost_bytes = is_streamed && progress.written.is_none();
+        if has_lost_bytes || now >= since + KEPT_TIME_MAX {
+            return false;
+        }
+
+        let due = now + STORE_BACKOFF.after(failures, random);
+        self.store.schedule = WriteBackSchedule::Retrying { since, due, failures, error };
+
+        // The retry must reuse this try's upload and request if the upload holds the only copy of
+        // the bytes, or if the commit may have taken effect.
+        let must_resume = is_streamed || progress.tries.is_undecided();
+        self.store.unfinished = if must_resume { Some(Box::new(progress)) } else { None };
+        true
+    }
+
+    /// Returns true if a failed write-back can be undone, so that only the waiting call fails.
+    pub fn can_undo(&self, error: Errno) -> bool {
+        // After `EIO` the bytes may be stored, and a program that repeats the write would append
+        // them twice.
+        let may_have_stored_bytes = error == Errno::IO && self.dirty().data_bytes() > 0;
+        self.store.on_failure == OnFailure::Undo && !may_have_stored_bytes
+    }
+}
+
+impl CommitTracker<'_> {
     /// Returns true if the pending changes must be written back now. Must be called regularly.
     pub fn poll_due(&mut self, now: Instant) -> bool {
         // Skip a nameless file, which no other client can see.
@@ -109,7 +184,7 @@ impl InodeState {
 
         // A new version that is still being written waits for `close` or `fsync`, unless a failed
         // write-back needs a retry.
-        if self.is_open_draft() && self.store_error().is_none() {
+        if self.is_open_draft() && self.pending.store_error().is_none() {
             return false;
         }
 
@@ -149,25 +224,17 @@ impl InodeState {
         let is_due = !self.write_back.job.is_set() && self.poll_due(now);
         is_due.then_some(&mut self.write_back.job)
     }
+}
 
+impl CommitPlanner<'_> {
     /// Returns true if a background write-back is running, or a failed one must still be resumed.
     pub fn is_storing(&self) -> bool {
-        self.write_back.job.is_set() || self.has_unfinished_commit()
-    }
-
-    /// Sets what happens to the pending changes if the next write-back, which a call awaits, fails.
-    pub fn set_failure_policy(&mut self, on_failure: OnFailure) {
-        self.pending.store.on_failure = on_failure;
-    }
-
-    /// Takes the progress of the failed write-back that the caller must resume.
-    pub fn resume_write_back(&mut self) -> Option<WriteBackProgress> {
-        self.pending.store.unfinished.take().map(|progress| *progress)
+        self.write_back.job.is_set() || self.pending.has_unfinished_commit()
     }
 
     /// Returns true if the file's first commit may or may not have taken effect.
     pub fn is_creation_undecided(&self) -> bool {
-        self.has_unfinished_commit() && self.lifecycle.is_local()
+        self.pending.has_unfinished_commit() && self.lifecycle.is_local()
     }
 
     /// Returns true if a program could still read the changes after a retry.
@@ -176,68 +243,6 @@ impl InodeState {
     pub fn is_worth_retrying(&self, is_kept: bool) -> bool {
         let has_name = !self.links.is_nameless() || self.lifecycle.is_draft();
         self.handles.is_open() || (is_kept && has_name)
-    }
-
-    /// Returns the error of the last write-back if its changes wait for a retry.
-    pub fn store_error(&self) -> Option<Errno> {
-        if let WriteBackSchedule::Retrying { error, .. } = self.pending.store.schedule {
-            Some(error)
-        } else {
-            None
-        }
-    }
-
-    /// Returns true if a failed write-back must be repeated unchanged before any new change.
-    ///
-    /// That is the case if its commit may have taken effect, or if its upload has the only copy of
-    /// the bytes.
-    pub fn has_unfinished_commit(&self) -> bool {
-        self.pending.store.unfinished.is_some()
-    }
-
-    /// Schedules the retry of a failed write-back.
-    ///
-    /// Returns false if no retry is possible. The caller must then drop the changes.
-    pub fn handle_failed(
-        &mut self,
-        cause: WriteBackError,
-        progress: WriteBackProgress,
-        now: Instant,
-        random: u64,
-    ) -> bool {
-        let (since, failures) = match self.pending.store.schedule {
-            WriteBackSchedule::Retrying { since, failures, .. } => (since, failures + 1),
-            WriteBackSchedule::Unplanned | WriteBackSchedule::Waiting { .. } => (now, 1),
-        };
-
-        let WriteBackError::Temporary(error) = cause else { return false };
-        if self.pending.store.on_failure != OnFailure::Retry {
-            return false;
-        }
-
-        // Streamed bytes exist only in their upload, so they are gone if it did not finish.
-        let is_streamed = self.pending.dirty().is_streamed();
-        let has_lost_bytes = is_streamed && progress.written.is_none();
-        if has_lost_bytes || now >= since + KEPT_TIME_MAX {
-            return false;
-        }
-
-        let due = now + STORE_BACKOFF.after(failures, random);
-        self.pending.store.schedule = WriteBackSchedule::Retrying { since, due, failures, error };
-
-        // The retry must reuse this try's upload and request if the upload holds the only copy of
-        // the bytes, or if the commit may have taken effect.
-        let must_resume = is_streamed || progress.tries.is_undecided();
-        self.pending.store.unfinished = if must_resume { Some(Box::new(progress)) } else { None };
-        true
-    }
-
-    /// Returns true if a failed write-back can be undone, so that only the waiting call fails.
-    pub fn can_undo(&self, error: Errno) -> bool {
-        // After `EIO` the bytes may be stored, and a program that repeats the write would append
-        // them twice.
-        let may_have_stored_bytes = error == Errno::IO && self.pending.dirty().data_bytes() > 0;
-        self.pending.store.on_failure == OnFailure::Undo && !may_have_stored_bytes
     }
 }
 

@@ -19,14 +19,9 @@ pub const MOUNT_TASKS: &[TaskName] = &[
     TaskName::QueueRescue,
     TaskName::DirectoryExpiry,
     TaskName::ClaimRetry,
-    TaskName::OpenFileCheck,
     TaskName::WriteReport,
     TaskName::CachedFileCheck,
-    TaskName::PageInvalidation,
-    TaskName::CacheTrim,
-    TaskName::SnapshotKeepAlive,
-    TaskName::WriteBack,
-    TaskName::FileMerges,
+    TaskName::MountTimer,
     TaskName::FileStore,
     TaskName::StreamUpload,
     TaskName::Spill,
@@ -146,7 +141,7 @@ async fn jobs_panic(stage: &Stage<'_>) {
     stage.inject(Crash, AllStorage).await;
     stage.fail_to_lock(&writer, LOCKED, &FLOCK.unlock(), Errno::IO).await;
     stage.wait(seconds(5)).await;
-    stage.restart_in_mount(&writer, TaskName::WriteBack).await;
+    stage.restart_in_mount(&writer, TaskName::MountTimer).await;
     stage.restart_in_mount(&writer, TaskName::ClaimRetry).await;
 
     stage.recover(AllStorage).await;

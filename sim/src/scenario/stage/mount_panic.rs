@@ -4,7 +4,7 @@ use super::{Stage, eventually, require};
 use crate::workload::mount::Program;
 use dfs_core::types::task::TaskName;
 use dfs_mount::MountError;
-use dfs_transport::world::{Scope, TaskFailure};
+use dfs_transport::world::Scope;
 
 /// Returns the task scope of the process that runs the program's mount.
 fn scope_of<'s>(program: &Program<'s>) -> &'s Scope {
@@ -26,11 +26,11 @@ impl<'s> Stage<'s> {
     /// Makes a restartable task of the program's mount panic, and requires that it restarts.
     pub async fn restart_in_mount(&self, program: &Program<'s>, task: TaskName) {
         let restarts = || {
-            scope_of(program)
-                .task_statistics()
-                .restarts
-                .get(&task)
-                .map_or(0, |restarts| restarts.count)
+            let loops = program.files().loops();
+            loops
+                .into_iter()
+                .find(|child| child.name == task.to_string())
+                .map(|child| child.restarts)
         };
         let earlier_restarts = restarts();
         self.panic_in_mount(program, task).await;
@@ -56,7 +56,8 @@ impl<'s> Stage<'s> {
         let stop = async {
             // The closure always returns a value, so `eventually` only adds a time limit.
             let outcome = eventually(async || Some(program.files().stop().await)).await?;
-            let names_cause = matches!(outcome, Err(MountError::Failed(TaskFailure::Panicked { task, .. })) if task == cause);
+            let panic = format!("the task {cause} panicked");
+            let names_cause = matches!(&outcome, Err(MountError::Failed(reason)) if reason.to_string().contains(&panic));
             require(names_cause, || format!("{outcome:?}"))
         };
 

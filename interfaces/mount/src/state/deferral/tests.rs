@@ -10,26 +10,31 @@ const TIME: FileTime = FileTime(50);
 
 fn write(state: &mut InodeState, offset: u64, text: &'static str) {
     let range = offset..offset + text.len() as u64;
-    state.handle_write(range, DirtyBytes::Memory(offset, text.into()), WritePosition::Offset, TIME);
+    state.edit().handle_write(
+        range,
+        DirtyBytes::Memory(offset, text.into()),
+        WritePosition::Offset,
+        TIME,
+    );
 }
 
 /// Defers the pending changes as the mount's commit number `index`. Returns the predicted file.
 fn defer(state: &mut InodeState, index: u64) -> FileInfo {
-    let WholeCommit { commit, content } = state.plan_whole_commit().unwrap();
+    let WholeCommit { commit, content } = state.plan().whole_commit().unwrap();
     let number = CommitNumber::FIRST_PROVISIONAL.0 + index;
     let file = FileInfo { inode: state.id(), changed: TIME, ..info(number, commit.size) };
     let previous = state.file().map(|file| file.info.revision());
 
     let committed = Committed { file: file.clone(), previous, crowded: Vec::new(), object: None };
-    state.handle_queued();
-    state.handle_deferred_commit(committed, content, Instant::now());
+    state.deferral.handle_queued();
+    state.commits().handle_deferred_commit(committed, content, Instant::now());
     file
 }
 
 fn confirm(state: &mut InodeState, predicted: &FileInfo, commit: u64) -> FileInfo {
     let file = FileInfo { commit: CommitNumber(commit), ..predicted.clone() };
     let confirmation = Confirmation { provisional: predicted.revision(), file: file.clone() };
-    state.handle_confirmed(Some(&confirmation), Instant::now());
+    state.commits().handle_confirmed(Some(&confirmation), Instant::now());
     file
 }
 
@@ -41,18 +46,18 @@ fn an_edit_of_a_queued_file_keeps_its_other_bytes_and_its_holes() {
 
     write(&mut state, 1, "X");
     write(&mut state, 4, "e");
-    assert_eq!(state.plan_whole_commit().unwrap().content, "aXcde");
+    assert_eq!(state.plan().whole_commit().unwrap().content, "aXcde");
 
     write(&mut state, 9, "f");
-    assert!(state.plan_whole_commit().is_none());
-    assert_eq!(state.first_part((5..10).into()), ((5..9).into(), Some(DirtyBytes::Zero)));
+    assert!(state.plan().whole_commit().is_none());
+    assert_eq!(state.shown().first_part((5..10).into()), ((5..9).into(), Some(DirtyBytes::Zero)));
 }
 
 #[test]
 fn an_edit_of_stored_bytes_is_not_deferred() {
     let (mut state, _) = stored_file();
     write(&mut state, 0, "a");
-    assert!(state.plan_whole_commit().is_none());
+    assert!(state.plan().whole_commit().is_none());
 }
 
 #[test]
@@ -60,19 +65,23 @@ fn a_confirmation_does_not_look_like_a_change() {
     let mut state = created(Creation::Exclusive);
     let predicted = defer(&mut state, 0);
     write(&mut state, 0, "later");
-    let change_time = state.shown_changed();
+    let change_time = state.shown().changed();
 
     let file = confirm(&mut state, &predicted, 11);
-    assert_eq!(state.plan_commit().expect, Expect::Revision(file.revision()));
+    assert_eq!(state.plan().commit().expect, Expect::Revision(file.revision()));
     assert_eq!(state.handle_found(Some(&ListEntry::File(file)), Instant::now()), Current);
-    assert_eq!(state.shown_changed(), change_time);
-    assert!(!state.has_outdated_pages() && !state.needs_combining() && !state.is_rolled_back());
+    assert_eq!(state.shown().changed(), change_time);
+    assert!(
+        !state.kernel.has_outdated_pages()
+            && !state.plan().needs_combining()
+            && !state.is_rolled_back()
+    );
 }
 
 #[test]
 fn an_old_entry_neither_replaces_nor_restores_a_provisional_revision() {
     let (mut state, _) = stored_file();
-    state.handle_truncate(0, TIME);
+    state.edit().handle_truncate(0, TIME);
     let predicted = defer(&mut state, 0);
     let old_entry = ListEntry::File(info(10, 100));
     assert_eq!(state.handle_found(Some(&old_entry), Instant::now()), Undecided);
@@ -97,12 +106,12 @@ fn a_lost_commit_returns_to_the_last_confirmed_revision() {
     write(&mut state, 0, "lost");
     defer(&mut state, 1);
     let file = confirm(&mut state, &creation, 11);
-    assert_eq!(state.provisional_bytes().unwrap(), "lost");
+    assert_eq!(state.deferral.provisional_bytes().unwrap(), "lost");
 
-    state.lose_provisional_content(Errno::DQUOT, Instant::now());
+    state.commits().lose_provisional_content(Errno::DQUOT, Instant::now());
     assert_eq!(state.file().unwrap().info, file);
     assert_eq!(state.check_losses(0), Err(Errno::DQUOT));
-    assert!(state.has_outdated_pages() && !state.is_rolled_back());
+    assert!(state.kernel.has_outdated_pages() && !state.is_rolled_back());
 }
 
 #[test]
@@ -111,7 +120,7 @@ fn a_file_whose_creation_is_lost_never_gets_its_name() {
     defer(&mut state, 0);
     write(&mut state, 0, "later");
 
-    state.lose_provisional_content(Errno::IO, Instant::now());
+    state.commits().lose_provisional_content(Errno::IO, Instant::now());
     assert!(state.file().is_none() && !state.has_reachable_changes());
-    assert_eq!(state.check_losses(state.loss_count()), Err(Errno::IO));
+    assert_eq!(state.check_losses(state.losses.count()), Err(Errno::IO));
 }

@@ -1,6 +1,7 @@
 use super::*;
-use crate::dirty::DirtyBytes;
 use crate::error::WriteBackError::{Final, Temporary};
+use crate::state::InodeState;
+use crate::state::dirty::DirtyBytes;
 use crate::state::tests::{Creation, created, stored_file};
 use crate::state::{Naming, WritePosition};
 use dfs_core::types::id::RequestId;
@@ -13,8 +14,9 @@ const NO_JITTER: u64 = 500;
 
 /// Records an append of `length` bytes as a pending change of the file.
 fn append(state: &mut InodeState, length: u64) {
-    state.handle_write(
-        state.size()..state.size() + length,
+    let size = state.size();
+    state.edit().handle_write(
+        size..size + length,
         DirtyBytes::Spilled,
         WritePosition::End,
         FileTime(2),
@@ -26,7 +28,7 @@ fn seconds_until_due(change: impl Fn(&mut InodeState)) -> Option<u32> {
     let (mut state, now) = stored_file();
     (0..100).find(|second| {
         change(&mut state);
-        state.poll_due(now + SECOND * *second)
+        state.commits().poll_due(now + SECOND * *second)
     })
 }
 
@@ -37,7 +39,7 @@ fn is_retried_after_failure(
     written: Option<StagedUpload>,
     now: Instant,
 ) -> bool {
-    state.handle_failed(
+    state.pending.handle_failed(
         cause,
         WriteBackProgress { tries: CommitTries::new(RequestId(1)), written },
         now,
@@ -53,7 +55,7 @@ fn changes_are_due_after_seconds_and_a_fast_stream_in_larger_steps() {
     assert_eq!(seconds_until_due(|state| append(state, FAST_BYTES_MIN)), Some(30));
 
     let overwrite = |state: &mut InodeState| {
-        state.handle_write(
+        state.edit().handle_write(
             0..FAST_BYTES_MIN,
             DirtyBytes::Spilled,
             WritePosition::Offset,
@@ -82,7 +84,8 @@ fn retries_back_off_and_end() {
     // Fail every write-back, and advance the clock to the second at which its retry is due.
     let mut now = start;
     while is_retried_after_failure(&mut state, Temporary(Errno::IO), None, now) {
-        let seconds_until_retry = (0..100).find(|seconds| state.poll_due(now + SECOND * *seconds));
+        let seconds_until_retry =
+            (0..100).find(|seconds| state.commits().poll_due(now + SECOND * *seconds));
         pause_seconds.extend(seconds_until_retry);
         now += SECOND * pause_seconds[pause_seconds.len() - 1];
     }
@@ -101,9 +104,12 @@ fn changes_are_kept_only_if_a_retry_can_store_them() {
         let (mut state, now) = stored_file();
         append(&mut state, 100);
         if is_streamed {
-            state.handle_stream_started();
+            state.pending.handle_stream_started();
         }
-        (is_retried_after_failure(&mut state, cause, upload, now), state.has_unfinished_commit())
+        (
+            is_retried_after_failure(&mut state, cause, upload, now),
+            state.pending.has_unfinished_commit(),
+        )
     };
 
     assert_eq!(outcome(Temporary(Errno::IO), false, None), (true, false));
@@ -119,7 +125,7 @@ fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
         let mut state = created(Creation::Plain);
         state.handle_opened(true);
 
-        state.handle_lost(cause, Instant::now());
+        state.commits().handle_lost(cause, Instant::now());
         assert_eq!(
             (state.lifecycle.naming(), state.check_losses(1)),
             (Naming::Absent, Err(Errno::IO))
@@ -131,15 +137,15 @@ fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
 #[test]
 fn the_change_of_a_call_that_fails_is_never_retried() {
     let (mut state, now) = stored_file();
-    state.handle_truncate(10, FileTime(2));
+    state.edit().handle_truncate(10, FileTime(2));
     state.pending.store.on_failure = OnFailure::Undo;
     let finished_upload = None;
     assert!(
         !is_retried_after_failure(&mut state, Temporary(Errno::IO), finished_upload, now)
-            && state.can_undo(Errno::IO)
+            && state.pending.can_undo(Errno::IO)
     );
 
     // Written bytes cannot be rolled back after `EIO`, because they may have been committed.
     append(&mut state, 100);
-    assert_eq!([Errno::DQUOT, Errno::IO].map(|error| state.can_undo(error)), [true, false]);
+    assert_eq!([Errno::DQUOT, Errno::IO].map(|error| state.pending.can_undo(error)), [true, false]);
 }

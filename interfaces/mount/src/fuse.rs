@@ -1,0 +1,15 @@
+//! Connects the [`FileSystem`](crate::FileSystem) to Linux. Only this folder uses `fuser`.
+
+mod interrupt;
+mod lock;
+mod mount_point;
+mod polling;
+mod process;
+mod reply;
+mod requests;
+mod session;
+mod set_id;
+mod signal;
+mod tasks;
+
+pub use session::Mount;

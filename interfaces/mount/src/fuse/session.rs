@@ -1,0 +1,213 @@
+//! Mounts and unmounts a directory.
+
+use super::tasks::KernelRequests;
+use crate::fuse::mount_point;
+use crate::writing::rescue;
+use crate::{FileSystem, InodeNumber, KernelCache, MountError, MountSettings};
+use dfs_client::mount_point::{MountPoint, MountStatus};
+use dfs_client::{Client, World};
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::task::TaskName;
+use dfs_transport::world::{OwnedTask, Scope, Worker};
+use fuser::{Config, INodeNo, MountOption, Notifier, Session, SessionACL, SessionUnmounter};
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Notify;
+
+/// A mounted cluster.
+pub struct Mount {
+    files: FileSystem,
+    scope: Scope,
+    /// This mount's entry in the kernel's table; absent without `/proc`.
+    mount_point: Option<MountPoint>,
+    unmounter: SessionUnmounter,
+    unmounted: Arc<Notify>,
+    _session: OwnedTask<()>,
+}
+
+impl Mount {
+    /// Mounts the cluster on a directory, replacing a mount whose process has died.
+    ///
+    /// Needs a single-threaded Tokio runtime. The mount fails if any task in `world`'s scope fails.
+    ///
+    /// # Errors
+    /// The cluster does not respond, a directory cannot be used, or the kernel refuses.
+    pub async fn start(
+        world: &World,
+        client: Client,
+        path: &Path,
+        settings: MountSettings,
+    ) -> Result<Mount, MountError> {
+        let path = mount_point::prepare(path)?;
+        let config = fuse_config(&settings);
+        if !settings.is_read_only {
+            check_temporary_directory(&settings.temporary_directory, &path)?;
+        }
+        if let Some(directory) = &settings.rescue_directory {
+            rescue::prepare_directory(directory, &path).map_err(MountError::RescueDirectory)?;
+        }
+
+        let scope = world.scope.clone();
+        let files = FileSystem::start(world, client, settings).await?;
+        let requests = KernelRequests::new(files.clone(), &scope);
+        let poller = Arc::clone(&requests.poller);
+
+        let mut session = Session::new(requests, &path, &config).map_err(MountError::Kernel)?;
+        poller.connect(session.as_fd().try_clone_to_owned().map_err(MountError::Kernel)?);
+        let unmounter = session.unmount_callable();
+
+        let cache =
+            Arc::new(FuseCache { notifier: session.notifier(), is_served: AtomicBool::new(true) });
+        files.connect(cache.clone());
+        let mount_point = MountPoint::find(&path);
+        if let Some(mount_point) = &mount_point {
+            mount_point::raise_read_ahead(mount_point);
+        }
+
+        let unmounted = Arc::new(Notify::new());
+        let request_loop = serve(scope.worker(TaskName::Fuse), session, cache, unmounted.clone());
+        let session = scope.spawn_permanent(TaskName::Fuse, request_loop);
+        Ok(Mount { files, scope, mount_point, unmounter, unmounted, _session: session })
+    }
+
+    /// Waits until the directory is unmounted or the mount fails. Call [`Mount::stop`] next.
+    pub async fn ended(&self) {
+        tokio::select! {
+            biased;
+            _ = self.files.failed() => {}
+            () = self.unmounted.notified() => {}
+        }
+    }
+
+    /// Returns the mount's status, including the number of files with unstored changes.
+    #[must_use]
+    pub fn status(&self) -> MountStatus {
+        self.scope.in_turn(|| self.files.status())
+    }
+
+    /// Unmounts the directory, even if it is in use, and writes back all pending changes.
+    ///
+    /// A failed mount stays mounted, so that programs get errors and do not write to the local
+    /// directory below it. Its process must then exit, which fails all calls that still wait.
+    ///
+    /// # Errors
+    /// The mount has failed, or changes of some files could not be stored. The log names them.
+    pub async fn stop(self) -> Result<(), MountError> {
+        let Mount { files, scope, mount_point, mut unmounter, .. } = self;
+
+        // A bind mount or an open file keeps this process running after an unmount, so the path may
+        // have another mount by now.
+        let unmount = move || {
+            if mount_point.is_none_or(|mount| mount.is_current()) {
+                unmounter.unmount()
+            } else {
+                Ok(())
+            }
+        };
+        if !files.has_failed()
+            && let Ok(Err(error)) = scope.blocking(unmount).await
+        {
+            tracing::warn!(%error, "could not unmount");
+        }
+
+        files.stop().await
+    }
+}
+
+/// Translates the settings to FUSE mount options.
+fn fuse_config(settings: &MountSettings) -> Config {
+    let mut config = Config::default();
+    config.acl = if settings.allows_others { SessionACL::All } else { SessionACL::Owner };
+
+    config.mount_options = vec![
+        MountOption::FSName(settings.source.clone()),
+        // `MountOption::Subtype` has no effect for root.
+        MountOption::CUSTOM("subtype=dfs".to_owned()),
+        MountOption::NoAtime,
+        MountOption::NoDev,
+        MountOption::NoSuid,
+        if settings.refuses_programs { MountOption::NoExec } else { MountOption::Exec },
+        if settings.is_read_only { MountOption::RO } else { MountOption::RW },
+    ];
+    if settings.is_synchronous {
+        config.mount_options.push(MountOption::Sync);
+    }
+    // Let the kernel check modes and owners, except in a personal (single-user) mount, where only
+    // the cluster checks access.
+    if !settings.is_personal {
+        config.mount_options.push(MountOption::DefaultPermissions);
+    }
+
+    config
+}
+
+/// Checks that the temporary directory is writable and outside the mount point.
+fn check_temporary_directory(directory: &Path, mount_point: &Path) -> Result<(), MountError> {
+    let directory = directory.canonicalize().map_err(MountError::TemporaryDirectory)?;
+    if directory.starts_with(mount_point) {
+        return Err(MountError::HidesTemporaryDirectory);
+    }
+
+    tempfile::tempfile_in(directory).map_err(MountError::TemporaryDirectory)?;
+    Ok(())
+}
+
+/// Serves the kernel's requests on `worker`. Returns only if that fails, with the reason.
+async fn serve(
+    worker: Worker,
+    session: Session<KernelRequests>,
+    cache: Arc<FuseCache>,
+    unmounted: Arc<Notify>,
+) -> String {
+    let run = move || {
+        let outcome = session.run();
+        // Stop invalidating the kernel's cache, which could hang now that no requests are served.
+        cache.is_served.store(false, Ordering::Relaxed);
+        outcome
+    };
+
+    if let Err(error) = worker.run(run).await.unwrap_or_else(|killed| Err(killed.into())) {
+        return format!("cannot read the kernel's requests: {error}");
+    }
+
+    // The directory was unmounted. Never return, because that would count as a failure.
+    unmounted.notify_one();
+    std::future::pending().await
+}
+
+/// The kernel's cache of one mount.
+struct FuseCache {
+    notifier: Notifier,
+    /// False once the request loop has exited. An invalidation could then hang for ever.
+    is_served: AtomicBool,
+}
+
+impl FuseCache {
+    /// Drops an inode's cached attributes, and its pages in a range.
+    ///
+    /// A negative `offset` keeps all pages. A `length` of zero means up to the end of the file.
+    fn invalidate(&self, inode: InodeNumber, offset: i64, length: i64) {
+        if self.is_served.load(Ordering::Relaxed) {
+            // Ignore the error: the call fails if the kernel has nothing cached.
+            let _ = self.notifier.inval_inode(INodeNo(inode.0), offset, length);
+        }
+    }
+}
+
+impl KernelCache for FuseCache {
+    fn drop_attributes(&self, inode: InodeNumber) {
+        // A negative offset keeps the cached pages.
+        self.invalidate(inode, -1, 0);
+    }
+
+    fn drop_content(&self, inode: InodeNumber) {
+        // A length of zero means the whole file.
+        self.invalidate(inode, 0, 0);
+    }
+
+    fn drop_pages(&self, inode: InodeNumber, span: FileSpan) {
+        self.invalidate(inode, span.offset.cast_signed(), span.length.cast_signed());
+    }
+}

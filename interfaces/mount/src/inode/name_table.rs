@@ -1,0 +1,199 @@
+//! The names under which the mount has found or created inodes.
+//!
+//! Other clients can change names at any time, so these may be stale. They tell the mount which
+//! inode the kernel expects when it removes or renames a name.
+
+use crate::entry_name::EntryName;
+use crate::inode::walk::Walk;
+use crate::limit::CACHE_TIME;
+use dfs_client::{FileName, InodeId, NameBytes};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use tokio::time::Instant;
+
+/// How many lookups of a name one cached directory listing may answer.
+const GUESSES_PER_NAME: u8 = 2;
+
+/// Maps names to inodes, and inodes to their names.
+#[derive(Default)]
+pub struct NameTable {
+    inodes: BTreeMap<EntryName, NamedInode>,
+    names: BTreeMap<InodeId, BTreeSet<EntryName>>,
+}
+
+struct NamedInode {
+    id: InodeId,
+    /// When the inode was last known to have the name.
+    seen_at: Instant,
+    /// The directory scan that listed this name. The reference expires when the scan ends.
+    walk: Weak<Walk>,
+    /// The number of lookups that the listing may still answer.
+    guesses: u8,
+}
+
+impl NameTable {
+    pub fn get(&self, name: &EntryName) -> Option<InodeId> {
+        self.inodes.get(name).map(|inode| inode.id)
+    }
+
+    /// Returns when the name was last found or created.
+    pub fn seen_at(&self, name: &EntryName) -> Option<Instant> {
+        self.inodes.get(name).map(|inode| inode.seen_at)
+    }
+
+    /// Records that the directory scan `walk` listed a name.
+    ///
+    /// The cached listing may then answer a limited number of lookups of that name (`guesses`).
+    pub fn handle_listed(&mut self, name: &EntryName, walk: &Arc<Walk>) {
+        if let Some(inode) = self.inodes.get_mut(name) {
+            inode.walk = Arc::downgrade(walk);
+            inode.guesses = GUESSES_PER_NAME;
+        }
+    }
+
+    /// Answers a lookup from the cache, if this thread's running directory scan just listed the
+    /// name.
+    ///
+    /// A listing normally answers one lookup per name. It answers a second one if no request has
+    /// verified the first answer (`is_unchecked`), because `ls -l` looks up each name for its
+    /// attributes, and again for its access control list.
+    pub fn take_listed(
+        &mut self,
+        name: &EntryName,
+        thread: u32,
+        is_unchecked: bool,
+        now: Instant,
+    ) -> Option<InodeId> {
+        let inode = self.inodes.get_mut(name)?;
+
+        // `guesses` counts the lookups that the listing may still answer. The last one requires
+        // `is_unchecked`.
+        let remaining_guesses = inode.guesses.checked_sub(1)?;
+        if remaining_guesses == 0 && !is_unchecked {
+            return None;
+        }
+        inode.guesses = remaining_guesses;
+
+        let is_own_walk = inode.walk.upgrade()?.thread == thread;
+        let is_fresh = now < inode.seen_at + CACHE_TIME;
+        (is_own_walk && is_fresh).then_some(inode.id)
+    }
+
+    /// Returns true if the name was found or created after this time.
+    pub fn is_newer(&self, name: &EntryName, time: Instant) -> bool {
+        self.seen_at(name) > Some(time)
+    }
+
+    /// Returns an inode's known names.
+    pub fn of(&self, inode: InodeId) -> impl ExactSizeIterator<Item = &EntryName> {
+        self.names.get(&inode).map(BTreeSet::iter).unwrap_or_default()
+    }
+
+    /// Returns the names in a directory with their inodes, sorted.
+    pub fn entries(&self, directory: InodeId) -> impl Iterator<Item = (&OsStr, InodeId)> {
+        let entries = self.inodes.range(EntryName::new(directory, "")..);
+        entries
+            .take_while(move |(name, _)| name.directory == directory)
+            .map(|(name, inode)| (&*name.name, inode.id))
+    }
+
+    /// Records that `name` referred to `inode` at the time `seen_at`, replacing any other inode.
+    pub fn insert(&mut self, name: EntryName, inode: InodeId, seen_at: Instant) {
+        self.remove(&name);
+        self.names.entry(inode).or_default().insert(name.clone());
+        self.inodes.insert(name, NamedInode { id: inode, seen_at, walk: Weak::new(), guesses: 0 });
+    }
+
+    pub fn remove(&mut self, name: &EntryName) {
+        let Some(NamedInode { id: inode, .. }) = self.inodes.remove(name) else { return };
+        let Some(names) = self.names.get_mut(&inode) else { return };
+
+        if names.remove(name) && names.is_empty() {
+            self.names.remove(&inode);
+        }
+    }
+
+    /// Removes the names of an inode, except those that were found after the time `until`.
+    pub fn remove_old(&mut self, inode: InodeId, until: Instant) {
+        let old_names: Vec<EntryName> =
+            self.of(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
+        for name in &old_names {
+            self.remove(name);
+        }
+    }
+
+    pub fn remove_all(&mut self, inode: InodeId) {
+        for name in self.names.remove(&inode).unwrap_or_default() {
+            self.inodes.remove(&name);
+        }
+    }
+
+    /// Returns an inode's path below `root`, for messages.
+    pub fn describe(&self, inode: InodeId, root: InodeId) -> String {
+        NameBytes::from(self.path(inode, root).as_os_str()).to_string()
+    }
+
+    /// Returns an inode's path below `root`.
+    ///
+    /// If an ancestor's name is unknown, the path starts with that ancestor's id.
+    pub fn path(&self, mut inode: InodeId, root: InodeId) -> PathBuf {
+        let mut components: Vec<OsString> = Vec::new();
+        let mut visited = BTreeSet::new();
+
+        while inode != root {
+            // Stop at an inode that was already visited, because stale names can form a cycle.
+            let name = if visited.insert(inode) { self.of(inode).next() } else { None };
+            let Some(name) = name else {
+                components.push(FileName::of_nameless(inode).to_string().into());
+                break;
+            };
+            components.push(name.name.clone());
+            inode = name.directory;
+        }
+
+        components.iter().rev().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Builds a table from rows of directory id, name and inode id.
+    fn table(names: &[(u64, &str, u64)]) -> NameTable {
+        let mut table = NameTable::default();
+        for (directory, name, inode) in names {
+            table.insert(
+                EntryName::new(InodeId(*directory), name),
+                InodeId(*inode),
+                Instant::now(),
+            );
+        }
+        table
+    }
+
+    #[test]
+    fn an_inode_keeps_its_other_names_when_it_loses_one() {
+        // Rows are (directory, name, inode). Inode 5 has two names, and loses `a` to inode 6.
+        let mut table = table(&[(1, "a", 5), (2, "b", 5), (1, "a", 6)]);
+        assert_eq!(table.of(InodeId(5)).collect::<Vec<_>>(), [&EntryName::new(InodeId(2), "b")]);
+        assert_eq!(table.entries(InodeId(1)).collect::<Vec<_>>(), [(OsStr::new("a"), InodeId(6))]);
+
+        table.remove_all(InodeId(5));
+        table.remove_old(InodeId(6), Instant::now());
+        assert!(table.inodes.is_empty() && table.names.is_empty());
+    }
+
+    #[test]
+    fn a_path_ends_at_the_root_or_in_a_circle() {
+        // Rows are (directory, name, inode), and 1 is the root. Directories 4 and 5 contain each
+        // other, and inode 9 has no known name.
+        let table = table(&[(1, "a", 2), (2, "f", 3), (4, "b", 5), (5, "c", 4)]);
+        assert_eq!(
+            [3, 5, 9].map(|inode| table.describe(InodeId(inode), InodeId(1))),
+            ["a/f", "#5/c/b", "#9"]
+        );
+    }
+}

@@ -1,0 +1,103 @@
+//! Makes the kernel drop outdated attributes and pages.
+
+use super::{Kernel, OpenFile};
+use crate::inode::Inode;
+use crate::job::Jobs;
+use dfs_core::types::range::FileSpan;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+impl Kernel {
+    /// Expires the attributes of inodes in the mount, and then in the kernel.
+    pub async fn expire_attributes(&self, inodes: &[Arc<Inode>]) {
+        let now = Instant::now();
+        let mut cached_numbers = Vec::new();
+        for inode in inodes {
+            let mut state = inode.state.lock();
+            state.freshness.doubt(now);
+            if state.kernel.revoke_attributes(now) {
+                cached_numbers.push(inode.number());
+            }
+        }
+
+        if !cached_numbers.is_empty()
+            && let Some(kernel) = self.cache.get().cloned()
+        {
+            let drop_attributes = move || {
+                for number in cached_numbers {
+                    kernel.drop_attributes(number);
+                }
+            };
+            let _ = self.context.world.scope.blocking(drop_attributes).await;
+        }
+    }
+
+    /// Makes the kernel drop its cache of a file if the content has changed.
+    ///
+    /// This waits for the file's reads and writes, so the caller must not hold its write lock.
+    pub async fn drop_outdated_cache(&self, inode: &Inode) {
+        // Each change of content starts a new generation. Note the current one before blocking, so
+        // that a change during the invalidation is not marked as handled.
+        let Some(generation) = inode.state.lock().kernel.missed_generation() else { return };
+        let Some(kernel) = self.cache.get().cloned() else { return };
+
+        let number = inode.number();
+        let _ = self.context.world.scope.blocking(move || kernel.drop_content(number)).await;
+        inode.state.lock().kernel.handle_pages_dropped(generation);
+    }
+
+    /// Drops outdated pages if the kernel cannot detect the change from the attributes.
+    ///
+    /// In all other cases, dropping pages is harmful: the kernel would ignore the reply that it is
+    /// waiting for, and miss a new size.
+    pub async fn drop_unnoticed_stale_pages(&self, inode: &Inode) {
+        if inode.state.lock().shown().has_unnoticed_stale_pages() {
+            self.drop_outdated_cache(inode).await;
+        }
+    }
+
+    /// Drops outdated pages after a change through `file`, if any handle may use the cache.
+    pub async fn update_cache(&self, file: &OpenFile) {
+        // A direct handle bypasses the page cache, but the file's other handles may not.
+        if !file.is_direct || file.inode.state.lock().handles.has_several() {
+            self.drop_outdated_cache(&file.inode).await;
+        }
+    }
+
+    /// Adds a job for each open file whose outdated pages must be dropped now.
+    ///
+    /// Memory-mapped pages are read without any request, so nothing else would refresh them. Each
+    /// file has its own job, because an invalidation blocks while it has stalled reads or writes.
+    pub fn start_invalidations<'a>(&'a self, jobs: &mut Jobs<'a>) {
+        for file in self.open_files().iter().filter(|file| !file.is_direct) {
+            // A flag is returned only if the file needs a job. It stays set while the job runs,
+            // which prevents a second one.
+            if let Some(flag) = file.inode.state.lock().kernel.poll_drop_job(Instant::now()) {
+                let inode = Arc::clone(&file.inode);
+                jobs.add(flag.set_during(async move { self.drop_outdated_cache(&inode).await }));
+            }
+        }
+    }
+
+    /// Makes the kernel write back and drop the pages in a range.
+    pub async fn drop_pages(&self, inode: &Inode, span: FileSpan) {
+        let Some(kernel) = self.cache.get().cloned() else { return };
+        let number = inode.number();
+        let _ = self.context.world.scope.blocking(move || kernel.drop_pages(number, span)).await;
+    }
+
+    /// Makes the kernel write back a file's dirty mapped pages, by invalidating them.
+    pub async fn flush_mapping(&self, file: &OpenFile) {
+        if file.is_writer && !file.is_direct {
+            file.inode.state.lock().kernel.outdate_pages();
+            self.drop_outdated_cache(&file.inode).await;
+        }
+    }
+
+    /// Makes the kernel write the changed pages of all mappings.
+    pub async fn flush_mappings(&self) {
+        for file in &self.open_files() {
+            self.flush_mapping(file).await;
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! The state of one file handle.
+
+use crate::inode::Inode;
+use crate::limit::{CACHE_TIME, REQUEST_BYTES_MAX};
+use dfs_client::{FileReader, SubqueueId};
+use dfs_core::types::id::History;
+use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_RDONLY, O_TRUNC, O_WRONLY};
+use rustix::io::Errno;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+/// The state of one file handle.
+pub struct OpenFile {
+    pub inode: Arc<Inode>,
+    /// True if the handle can change the file, or has created or truncated it.
+    pub is_writer: bool,
+    /// True if writes bypass the kernel's cache.
+    ///
+    /// That saves a memory copy, and keeps the kernel from splitting an append at a page boundary.
+    pub is_direct: bool,
+    /// True if the kernel has written pages of a mapping through this handle.
+    pub is_mapped: AtomicBool,
+    /// True if its subqueue has dropped changes that were made under a lock. The next unlock fails.
+    pub has_loss_under_lock: AtomicBool,
+    /// The process that opened the file.
+    pub opener: u32,
+    /// The subqueue of the program that opened the file. It orders the changes through this handle.
+    pub subqueue: SubqueueId,
+    /// How often the file had lost buffered changes when this handle was opened.
+    losses: u32,
+    /// The metadata history when this handle was opened. A cluster recovery starts a new one.
+    history: Option<History>,
+    /// True once a recovery of the cluster has lost the bytes that this handle was reading.
+    has_lost_revision: AtomicBool,
+    /// Only [`crate::reading`] uses this.
+    pub read_ahead: tokio::sync::Mutex<ReadAhead>,
+}
+
+impl OpenFile {
+    /// Creates a handle with these flags of open(2).
+    pub fn new(
+        inode: &Arc<Inode>,
+        flags: i32,
+        subqueue: SubqueueId,
+        history: Option<History>,
+    ) -> OpenFile {
+        let mut state = inode.state.lock();
+        let is_writer = flags & O_ACCMODE != O_RDONLY || flags & (O_CREAT | O_TRUNC) != 0;
+
+        // Bypass the page cache for a write-only handle that starts at the end of the file. That
+        // saves a copy, and keeps the kernel from splitting appends.
+        let starts_at_end = flags & (O_APPEND | O_TRUNC) != 0 || state.size() == 0;
+        let is_direct = flags & O_ACCMODE == O_WRONLY && starts_at_end;
+        state.handle_opened(is_writer);
+
+        OpenFile {
+            inode: Arc::clone(inode),
+            is_writer,
+            is_direct,
+            is_mapped: false.into(),
+            has_loss_under_lock: false.into(),
+            opener: 0,
+            subqueue,
+            losses: state.losses.count(),
+            history,
+            has_lost_revision: false.into(),
+            read_ahead: Default::default(),
+        }
+    }
+
+    /// Fails if changes to the file were lost while this handle was open.
+    ///
+    /// The error is permanent, because a program could miss a single report. The kernel turns an
+    /// error in the middle of a large write into a short count, and shells ignore errors from
+    /// `close`.
+    pub fn check(&self) -> Result<(), Errno> {
+        self.inode.state.lock().check_losses(self.losses)
+    }
+
+    /// Fails with `EIO` if a cluster recovery rolled the file back while this handle was open.
+    ///
+    /// `history` is the current one.
+    pub fn check_revision(&self, history: Option<History>) -> Result<(), Errno> {
+        // A recovery starts a new metadata history. Once the rollback is detected, the handle keeps
+        // failing.
+        let is_lost = self.history != history && self.inode.state.lock().is_rolled_back();
+        let was_lost = self.has_lost_revision.fetch_or(is_lost, Ordering::Relaxed);
+        if was_lost || is_lost { Err(Errno::IO) } else { Ok(()) }
+    }
+
+    /// Fails if the file is gone, or if this handle can write and changes were lost.
+    ///
+    /// A program must not read old bytes in place of the ones that it wrote.
+    pub fn check_readable(&self) -> Result<(), Errno> {
+        let state = self.inode.state.lock();
+        if state.links.is_gone() || state.has_obsolete_revision() {
+            return Err(Errno::STALE);
+        }
+        drop(state);
+
+        if self.is_writer { self.check() } else { Ok(()) }
+    }
+
+    /// Cancels an idle read-ahead to free its memory, and shortens the next one.
+    pub fn stop_idle_reader(&self) {
+        let Ok(mut read_ahead) = self.read_ahead.try_lock() else { return };
+
+        read_ahead.prefetch.take_if(|prefetch| prefetch.used_at.elapsed() > 2 * CACHE_TIME);
+        if read_ahead.prefetch.is_none() {
+            // The read-ahead distance grows with the bytes that were read sequentially, so cap that
+            // count.
+            read_ahead.sequential_bytes =
+                read_ahead.sequential_bytes.min(REQUEST_BYTES_MAX as u64 / 4);
+        }
+    }
+}
+
+impl Drop for OpenFile {
+    fn drop(&mut self) {
+        self.inode.state.lock().handle_released(self.is_writer, Instant::now());
+    }
+}
+
+/// A handle's read-ahead state.
+#[derive(Default)]
+pub struct ReadAhead {
+    /// The offset after the last read.
+    pub position: u64,
+    /// The number of bytes before `position` that were read in order.
+    pub sequential_bytes: u64,
+    /// The running download, which continues at `position`.
+    pub prefetch: Option<Prefetch>,
+}
+
+/// A download that runs ahead of a program's reads.
+pub struct Prefetch {
+    pub reader: FileReader,
+    pub memory: OwnedSemaphorePermit,
+    pub used_at: Instant,
+}

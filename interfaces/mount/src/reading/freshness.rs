@@ -1,0 +1,241 @@
+//! Brings open files up to date with the changes of other machines, in the mount and in the kernel.
+//!
+//! Before each read, the kernel refreshes expired attributes, and drops its pages if they show a
+//! change. So a read never returns older data than `stat` has shown. Taking a lock expires the
+//! attributes of all open files.
+//!
+//! Mappings and `sendfile` use pages without asking, and the kernel does not say which files are
+//! mapped. So the mount checks all open files that were read: at each lock or lock file, after
+//! recalls, and once a second. Only files without a read lease need a request for that.
+
+use super::Reading;
+use crate::inode::Inode;
+use crate::limit::{CACHE_TIME, REGAINED_LEASES_MAX, UPDATED_FILES_MAX};
+use crate::state::Validity;
+use dfs_client::{InodeId, Right};
+use dfs_core::wire::metadata::ListEntry;
+use futures_util::future::join_all;
+use rustix::io::Errno;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use tokio::time::{Instant, sleep, timeout_at};
+
+impl Reading {
+    /// Refreshes an inode's attributes if they have expired.
+    ///
+    /// The mount point keeps its cached attributes even if its directory was removed.
+    pub async fn update_attributes(&self, inode: &Arc<Inode>) -> Result<(), Errno> {
+        let is_old = inode.state.lock().needs_refresh(Instant::now());
+        if is_old && inode.is_local() {
+            // The cluster does not have this file yet, so only check whether its name is still
+            // free.
+            self.names.check_new_name(inode).await;
+        } else if is_old {
+            let mut validity = self.names.refresh(inode).await?;
+
+            // Ask again if a concurrent commit by this mount superseded the reply, but left the
+            // cache expired, for example because a lock was granted meanwhile.
+            if validity == Validity::Undecided && inode.state.lock().is_expired() {
+                validity = self.names.refresh(inode).await?;
+            }
+
+            // A missing inode is stale, except for the root, and for a directory that vanished with
+            // its last file and may reappear.
+            if validity == Validity::Gone
+                && inode.id != self.names.live.root()
+                && !inode.is_vanished_directory()
+            {
+                return Err(Errno::STALE);
+            }
+        }
+
+        self.combine_changes(inode).await
+    }
+
+    /// Brings an inode up to date before a lookup from `began_at` returns it to the kernel.
+    pub async fn update_found(&self, inode: &Arc<Inode>, began_at: Instant) -> Result<(), Errno> {
+        // If another machine has created or changed the same file, commit our changes on top of
+        // theirs. Then drop any outdated pages that the kernel would not notice.
+        self.names.check_new_name(inode).await;
+        self.combine_changes(inode).await?;
+        self.kernel.drop_unnoticed_stale_pages(inode).await;
+
+        // If the name is new to the mount, the lookup was not counted as running on this inode.
+        // Another reply may then have given the kernel attributes that it would keep.
+        if inode.state.lock().shown().has_outdated_attributes_since(began_at) {
+            self.kernel.expire_attributes(std::slice::from_ref(inode)).await;
+        }
+        Ok(())
+    }
+
+    /// Commits the pending changes if another client has changed the file too, so that reads see
+    /// both.
+    async fn combine_changes(&self, inode: &Arc<Inode>) -> Result<(), Errno> {
+        let is_behind = || inode.state.lock().plan().needs_combining();
+        if !is_behind() {
+            return Ok(());
+        }
+
+        // Check again under the lock, because another task may have committed the changes
+        // meanwhile.
+        let lock = self.writing.losses.lock_inode(inode).await;
+        if is_behind() {
+            // Ignore the error here. It is reported to the file's writers.
+            drop(self.writing.write_back.store(inode, lock).await);
+        }
+
+        self.names.refresh(inode).await?;
+        Ok(())
+    }
+
+    /// Brings all other open files up to date after a lock on `locked_file` was granted.
+    ///
+    /// A program may use that lock to protect any of them.
+    pub async fn expire_open_files(&self, locked_file: &Inode) {
+        self.update_open_files(
+            self.kernel.shared_open_files(|file| file.inode.id != locked_file.id),
+        )
+        .await;
+    }
+
+    /// Refreshes the pages of other open files after `inode` got a name that had to be free.
+    ///
+    /// A program may use that name as a lock. The kernel has locked the directory meanwhile, but
+    /// dropping pages waits only for reads and writes, which do not need it.
+    pub async fn handle_name_won(&self, inode: &Inode) {
+        let ids = self.kernel.take_unverified();
+        let mut files: Vec<_> = ids.into_iter().filter_map(|id| self.names.live.get(id)).collect();
+        files.retain(|file| file.is_open());
+        // A queued file is answered from memory even if no lease covers it.
+        files.retain(|file| {
+            !file.is_shared()
+                || self.context.queue.is_queued(file.id)
+                || !self.confirm_by_lease(file)
+        });
+        for file in &files {
+            self.kernel.mark_unverified(file.id);
+        }
+
+        files.retain(|file| file.is_shared() && file.id != inode.id);
+        if !files.is_empty() {
+            Box::pin(self.update_open_files(files)).await;
+        }
+    }
+
+    /// Makes the next use of these files show all changes from before the leader's last reply.
+    async fn update_open_files(&self, mut files: Vec<Arc<Inode>>) {
+        // That reply has delivered all recalls, so this does not depend on the clock.
+        files.retain(|inode| !self.confirm_by_lease(inode));
+        self.kernel.expire_attributes(&files).await;
+
+        // Mappings never check attributes, so also drop the cached pages of the files that have
+        // changed.
+        files.retain(|inode| inode.state.lock().kernel.has_read());
+        let unchanged_ids = self.find_unchanged(&files).await.unwrap_or_default();
+        files.retain(|inode| {
+            let state = inode.state.lock();
+            !unchanged_ids.contains(&state.id()) || state.kernel.has_outdated_pages()
+        });
+
+        for inodes in files.chunks(UPDATED_FILES_MAX) {
+            join_all(inodes.iter().map(|inode| self.update_pages(inode))).await;
+        }
+    }
+
+    /// Periodically refreshes open files with cached pages, which `mmap` and `sendfile` never
+    /// revalidate.
+    ///
+    /// [`Kernel::start_invalidations`] then drops their outdated pages.
+    pub async fn watch_read_files(self: Arc<Self>) -> Infallible {
+        let mut recalls = self.context.leases.recalls();
+
+        loop {
+            let deadline = Instant::now() + CACHE_TIME;
+            sleep(self.kernel.round_pause()).await;
+            let _ = timeout_at(deadline, recalls.changed()).await;
+
+            let mut files = self.kernel.shared_open_files(|_| true);
+            files.retain(|inode| {
+                let state = inode.state.lock();
+                state.kernel.has_read() && state.file().is_some()
+            });
+
+            let Some(unchanged_ids) = self.find_unchanged(&files).await else { continue };
+            files.retain(|inode| !unchanged_ids.contains(&inode.cluster_id()));
+
+            // If a file is gone or access is denied, invalidate its pages, so that the next read
+            // reports the error.
+            let refresh = async |inode: &Arc<Inode>| {
+                let outcome = self.names.refresh(inode).await;
+                let is_unreadable = match outcome {
+                    Ok(Validity::Gone) | Err(Errno::ACCESS) => true,
+                    Ok(_) => inode.state.lock().check_rights(Right::Read.into()).is_err(),
+                    Err(_) => false,
+                };
+                if is_unreadable {
+                    inode.state.lock().distrust_pages();
+                }
+            };
+            for inodes in files.chunks(UPDATED_FILES_MAX) {
+                let refreshes: Vec<_> = inodes.iter().map(refresh).collect();
+                join_all(refreshes).await;
+            }
+        }
+    }
+
+    /// Returns the ids of the files whose cached revision is current, or `None` after an error.
+    async fn find_unchanged(&self, files: &[Arc<Inode>]) -> Option<BTreeSet<InodeId>> {
+        let mut unchanged_ids = BTreeSet::new();
+        let mut unleased_revisions = Vec::new();
+        for inode in files {
+            let Some(revision) = inode.state.lock().file().map(|file| file.info.revision()) else {
+                continue;
+            };
+            match self.context.leased_file(revision.inode) {
+                Some(file) if file.revision() == revision => _ = unchanged_ids.insert(file.inode),
+                Some(_) => {}
+                None if revision.commit.is_provisional() => {
+                    _ = unchanged_ids.insert(revision.inode)
+                }
+                None => unleased_revisions.push(revision),
+            }
+        }
+
+        unchanged_ids
+            .extend(self.context.client.sessions().find_unchanged(&unleased_revisions).await.ok()?);
+        Some(unchanged_ids)
+    }
+
+    /// Refreshes a file, and drops the kernel's pages if it has changed or the refresh fails.
+    async fn update_pages(&self, inode: &Arc<Inode>) {
+        if self.update_attributes(inode).await.is_err() {
+            inode.state.lock().distrust_pages();
+        }
+        self.kernel.drop_outdated_cache(inode).await;
+    }
+
+    /// Refreshes a file from its lease. Returns true if it has one, and the kernel is up to date.
+    fn confirm_by_lease(&self, inode: &Inode) -> bool {
+        let asked_at = Instant::now();
+        let Some(file) = self.context.leased_file(inode.cluster_id()) else { return false };
+
+        let mut state = inode.state.lock();
+        let validity = state.handle_found(Some(&ListEntry::File(file)), asked_at);
+        validity == Validity::Current && state.shown().is_kernel_current()
+    }
+
+    /// Asks for leases on some open files that have none, which ends the polling of these files.
+    pub async fn regain_leases(&self, mut files: Vec<Arc<Inode>>) {
+        if !self.context.leases.is_active() {
+            return;
+        }
+
+        files
+            .retain(|inode| !inode.id.is_in_snapshots() && !inode.state.lock().links.is_nameless());
+        files.truncate(REGAINED_LEASES_MAX);
+        for inodes in files.chunks(UPDATED_FILES_MAX) {
+            join_all(inodes.iter().map(|inode| self.context.leases.find(inode.cluster_id()))).await;
+        }
+    }
+}

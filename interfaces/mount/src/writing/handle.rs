@@ -1,0 +1,220 @@
+//! Creates, synchronises and closes files.
+
+use super::{Durability, Writing};
+use crate::entry_name::EntryName;
+use crate::error::{WriteBackError, errno};
+use crate::inode::Inode;
+use crate::interface::HandleNumber;
+use crate::kernel::OpenFile;
+use crate::state::{InodeState, Lifecycle, SpaceEstimate};
+use dfs_client::{Right, SubqueueId};
+use dfs_core::wire::metadata::{FileAttributes, FileType};
+use libc::O_CREAT;
+use rustix::io::Errno;
+use std::ffi::OsStr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::time::Instant;
+
+impl Writing {
+    /// Creates a file in the mount. It reaches the cluster with its first commit.
+    ///
+    /// `O_TRUNC` is ignored, because the preceding lookup found no file.
+    pub async fn create(
+        &self,
+        parent: &Inode,
+        name: &OsStr,
+        attributes: FileAttributes,
+        flags: i32,
+        subqueue: SubqueueId,
+    ) -> Result<OpenFile, Errno> {
+        self.names.require(parent, Right::Write.into()).await?;
+        if parent.is_vanished_directory() {
+            return Err(Errno::NOENT);
+        }
+
+        let is_utf8 = name.to_str().is_some();
+        let name = EntryName::new(parent.id, name);
+        let path = name.path()?;
+        let is_sealed = parent.is_sealed();
+
+        // A bucket with versioning has only regular files, and their names are UTF-8.
+        if is_sealed && !(is_utf8 && attributes.file_type == FileType::Regular) {
+            return Err(Errno::PERM);
+        }
+
+        let id = self.context.reserved_ids.take(&self.context.client).await?;
+        let now = Instant::now();
+        let mut state =
+            InodeState::new(id, Lifecycle::created(path, flags, is_sealed), attributes, now);
+        state.handle_created_in(parent.id, &parent.state.lock());
+        let inode = self.names.live.create_named(name, state, now);
+
+        let space = parent.state.lock().edit().handle_file_created(attributes.modified, now);
+        Ok(self.open_created(&inode, flags | O_CREAT, subqueue, space))
+    }
+
+    /// Creates a file without a name: `O_TMPFILE`.
+    ///
+    /// The file is stored when it is linked, or when memory runs short.
+    pub async fn create_nameless(
+        &self,
+        parent: &Inode,
+        attributes: FileAttributes,
+        flags: i32,
+        subqueue: SubqueueId,
+    ) -> Result<OpenFile, Errno> {
+        self.names.require(parent, Right::Write.into()).await?;
+        if parent.is_sealed() {
+            // A versioned bucket would refuse to link the file. This error makes programs fall back
+            // to a named file.
+            return Err(Errno::OPNOTSUPP);
+        }
+
+        let id = self.context.reserved_ids.take(&self.context.client).await?;
+        let mut state = InodeState::new(id, Lifecycle::Nameless, attributes, Instant::now());
+        state.handle_created_in(parent.id, &parent.state.lock());
+
+        // Reuse the directory's free space estimate, which saves the first write a request. If the
+        // estimate is wrong and writes are lost, linking the file fails later.
+        let space = self.space.space_in(parent).await?;
+        Ok(self.open_created(&self.names.live.create(state), flags, subqueue, space))
+    }
+
+    /// Opens a file that was just created. Its first writes rely on `space`, if there is an
+    /// estimate.
+    fn open_created(
+        &self,
+        inode: &Arc<Inode>,
+        flags: i32,
+        subqueue: SubqueueId,
+        space: Option<SpaceEstimate>,
+    ) -> OpenFile {
+        let file = OpenFile::new(inode, flags, subqueue, self.context.client.history());
+        inode.state.lock().deferral.set_subqueue(subqueue);
+        if let Some(estimate) = space {
+            inode.state.lock().space.adopt(estimate);
+        }
+        file
+    }
+
+    /// Commits a new file at once if it may exceed a quota, so that `open` reports the error.
+    pub async fn check_creation(&self, directory: &Inode, inode: &Arc<Inode>) -> Result<(), Errno> {
+        let estimate = self.space.space_in(directory).await?;
+        let lock = self.losses.lock_inode(inode).await;
+        let has_space = inode.state.lock().edit().reserve_creation(estimate, &self.space.ledger);
+        if has_space { Ok(()) } else { self.write_back.store_early(inode, lock).await.map(drop) }
+    }
+
+    /// Makes all changes of a file durable and visible, for `fsync`.
+    pub async fn synchronise(&self, file: &OpenFile) -> Result<(), Errno> {
+        // Even after a successful write-back, report any changes that were lost since the last
+        // `fsync`.
+        let outcome =
+            self.store_open(file, Durability::Stored).await.and(self.losses.take_loss(file));
+        self.deferred.synchronise_subqueue(file.subqueue, file.inode.id, outcome).await
+    }
+
+    /// Gives a file that was just created its name in the cluster, or in the queue.
+    pub async fn store_created(
+        &self,
+        file: &OpenFile,
+        durability: Durability,
+    ) -> Result<(), Errno> {
+        self.store_open(file, durability).await.and(self.losses.take_loss(file))
+    }
+
+    /// Stores a directory's new files and its queued changes, for `fsync` on the directory.
+    ///
+    /// New versions in a versioned bucket are skipped: only their own `fsync` or `close` publishes
+    /// them.
+    pub async fn synchronise_directory(&self, directory: &Inode) -> Result<(), Errno> {
+        for name in self.names.live.new_files(directory.id) {
+            let Some(inode) = self.names.live.named(&EntryName::new(directory.id, name)) else {
+                continue;
+            };
+            let lock = self.losses.lock_inode(&inode).await;
+            if inode.state.lock().lifecycle().is_new() {
+                drop(self.write_back.store(&inode, lock).await?);
+            }
+        }
+
+        self.context.queue.settle(directory.id).await.map_err(errno)
+    }
+
+    /// Makes all changes to a file visible, for `close`. Without write-back, they are durable.
+    ///
+    /// If this reports lost changes, the next `fsync` reports them again.
+    pub async fn flush(&self, file: &OpenFile) -> Result<(), Errno> {
+        // Do not publish a new version while its opener still has another writable descriptor.
+        if self.kernel.is_draft_still_open(file).await {
+            return file.check();
+        }
+
+        let outcome = self.store_open(file, self.deferred.close_durability()).await;
+        self.losses.lift_fence(&file.inode);
+        // If the cause is a stopped subqueue, this call has reported it.
+        outcome.or_else(|error| self.losses.admit_change(file.subqueue).and(Err(error)))
+    }
+
+    /// Writes back an open file, and fails if any of its changes were lost while it was open.
+    async fn store_open(&self, file: &OpenFile, durability: Durability) -> Result<(), Errno> {
+        let start = Instant::now();
+        let lock = self.losses.lock_inode(&file.inode).await;
+        if file.is_writer {
+            self.deferred.assign_subqueue(&file.inode, file.subqueue);
+        }
+
+        // After waiting a whole timeout behind a failing write-back, report its error instead of
+        // trying again. Otherwise each queued program would add another timeout.
+        let outcome = match file.inode.store_error() {
+            Some(error) if start.elapsed() >= self.context.settings.timeout => {
+                drop(lock);
+                Err(error)
+            }
+            _ => self.write_back.store_with(&file.inode, lock, durability).await.map(drop),
+        };
+
+        self.kernel.update_cache(file).await;
+        outcome.and(file.check())
+    }
+
+    /// Drops a handle, and writes back the changes that remain after its `close`.
+    ///
+    /// These come from memory-mapped writes, or from an interrupted `close`. Write-back errors are
+    /// only logged.
+    pub async fn release(&self, handle: HandleNumber) -> Result<(), Errno> {
+        let file = self.kernel.file(handle)?;
+        if file.is_writer {
+            let mut lock = self.losses.lock_inode(&file.inode).await;
+
+            // Write back only for the last writer or after memory-mapped writes. The kernel sends
+            // this request after `close` returns, so the pending changes may belong to the next
+            // program that opened the file.
+            let is_last_writer = file.inode.state.lock().handles.has_single_writer();
+            let awaits_retry = file.inode.store_error().is_some();
+            if !awaits_retry && (is_last_writer || file.is_mapped.load(Ordering::Relaxed)) {
+                drop(
+                    self.write_back
+                        .store_with(&file.inode, lock, self.deferred.close_durability())
+                        .await,
+                );
+            } else if is_last_writer
+                && self.context.writes_back()
+                && let Err(error) = self.losses.check_subqueue(file.subqueue)
+            {
+                // `close` has failed. A retry could outlast the stop, and pass the lost changes.
+                self.losses.drop_changes_as_lost(
+                    &file.inode,
+                    &mut lock,
+                    WriteBackError::Final(error),
+                );
+            }
+            self.losses.lift_fence(&file.inode);
+        }
+
+        self.kernel.remove_handle(handle, &file);
+        self.losses.keep_if_changed(&file.inode);
+        Ok(())
+    }
+}

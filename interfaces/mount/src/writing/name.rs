@@ -1,0 +1,338 @@
+//! Creates directories, and links, removes, renames and exchanges names.
+
+use super::{Requester, Writing};
+use crate::entry_name::EntryName;
+use crate::error::{errno, stale_errno};
+use crate::inode::{Inode, WriteLock};
+use dfs_client::{ClientError, FileTarget};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::{EntryKind, IfExists, IfNotEmpty};
+use dfs_core::wire::metadata::{
+    BucketRefusal, Change, ChangeResult, DeleteFile, ExchangeNames, FileAttributes, ListEntry,
+    MakeDirectory, MoveName, MovedName, RemoveDirectory,
+};
+use rustix::io::Errno;
+use std::ffi::OsStr;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+impl Writing {
+    /// Creates a directory, and caches its inode and name.
+    pub async fn make_directory(
+        &self,
+        parent: &Inode,
+        name: &OsStr,
+        attributes: FileAttributes,
+        requester: Requester,
+    ) -> Result<Arc<Inode>, Errno> {
+        let name = EntryName::new(parent.id, name);
+        let request = MakeDirectory { path: name.path()?, attributes, is_exclusive: true };
+        let directory = match self.deferred.defer_directory(parent, request, requester).await {
+            Some(directory) => directory,
+            None => {
+                let tree = self.deferred.tree_for(requester)?;
+                tree.make_new_directory(name.path()?, attributes).await.map_err(errno)?
+            }
+        };
+        let inode = self.names.live.get_or_create(&ListEntry::Directory(directory), Instant::now());
+
+        // The directory inherits its parent's rights, and whether it is in a versioned ("sealed")
+        // bucket.
+        let access = parent.access();
+        inode.state.lock().inherit_access(access, access.is_sealed());
+
+        // It is also under the same quotas.
+        let estimate = parent.state.lock().space.estimate();
+        if let Some(estimate) = estimate {
+            inode.state.lock().space.adopt(estimate);
+        }
+
+        self.names.live.record_name(name, Some(&inode), None);
+        Ok(inode)
+    }
+
+    /// Adds a hard link to a file, which may be nameless so far.
+    pub async fn link(
+        &self,
+        inode: &Arc<Inode>,
+        parent: &Inode,
+        name: &OsStr,
+        requester: Requester,
+    ) -> Result<Arc<Inode>, Errno> {
+        let name = EntryName::new(parent.id, name);
+        let _lock = self.store_before_naming(inode).await?;
+        let id = inode.cluster_id();
+
+        let is_first_name = inode.state.lock().links.is_nameless();
+        if is_first_name {
+            // Refuse to link a file that has ever lost changes, because other clients would see it
+            // incomplete.
+            let known_losses = 0;
+            inode.state.lock().check_losses(known_losses)?;
+        }
+
+        let tree = self.deferred.tree_for(requester)?;
+        let outcome = tree.link(id, name.path()?, IfExists::Fail).await;
+        self.kernel.handle_relinked(inode);
+
+        let entry = outcome.map_err(stale_errno)?;
+        let time = inode.state.lock().handle_changed(&entry, Instant::now());
+        self.names.live.record_name(name, Some(inode), Some(time));
+
+        if is_first_name && let Err(error) = self.inherit_replication(&entry, parent).await {
+            tracing::warn!(
+                file = inode.describe(),
+                %error,
+                "could not apply the directory's replication factor to a file"
+            );
+        }
+        Ok(Arc::clone(inode))
+    }
+
+    /// Gives a formerly nameless file the replication factor of its new directory.
+    async fn inherit_replication(
+        &self,
+        entry: &ListEntry,
+        parent: &Inode,
+    ) -> Result<(), ClientError> {
+        let tree = self.context.client.tree();
+        let replication = tree.replication(FileTarget::Inode(parent.id)).await?.copies;
+        if matches!(entry, ListEntry::File(file) if file.replication != replication) {
+            // `None` means the directory's replication factor.
+            tree.set_replication(FileTarget::Inode(entry.inode()), None).await?;
+        }
+        Ok(())
+    }
+
+    /// Unlinks a file, or removes an empty directory.
+    ///
+    /// The request names the expected inode, because the kernel checked the permissions and the
+    /// type of only that inode.
+    pub async fn remove(
+        &self,
+        parent: &Inode,
+        name: &OsStr,
+        kind: EntryKind,
+        requester: Requester,
+    ) -> Result<(), Errno> {
+        let name = EntryName::new(parent.id, name);
+        let inode = self.names.live.named(&name).ok_or(Errno::STALE)?;
+        // Take the write lock, and resolve any first commit whose outcome is unknown.
+        let _lock = self.write_back.lock_decided(&inode).await?;
+
+        // The cases are an unpublished version, an uncommitted new file, a stored file, and a
+        // directory.
+        if inode.is_draft() {
+            self.remove_draft(&inode, parent, name, &self.deferred.tree_for(requester)?).await?;
+        } else if inode.is_local() {
+            self.names.live.unlink_new_file(&inode, parent, &name, self.context.now());
+        } else if kind == EntryKind::File {
+            self.remove_file(&inode, name, requester).await?;
+        } else if self.names.live.new_files(inode.id).is_empty() {
+            self.remove_directory(&inode, name, requester).await?;
+        } else {
+            // The directory contains new files that the cluster does not know yet.
+            return Err(Errno::NOTEMPTY);
+        }
+
+        Ok(())
+    }
+
+    /// Removes a name of a stored file. The caller holds its write lock.
+    async fn remove_file(
+        &self,
+        inode: &Arc<Inode>,
+        name: EntryName,
+        requester: Requester,
+    ) -> Result<(), Errno> {
+        inode.state.lock().substitution.check_same_owner()?;
+        let path = name.path()?;
+        let expected = Some(inode.cluster_id());
+
+        let change = Change::DeleteFile(DeleteFile { path: path.clone(), expected });
+        let file = match self.deferred.defer(change, vec![Arc::clone(inode)], requester).await {
+            Some(ChangeResult::DeleteFile(file)) => file,
+            _ => self
+                .deferred
+                .tree_for(requester)?
+                .delete(path, expected)
+                .await
+                .map_err(stale_errno)?,
+        };
+
+        self.kernel.handle_relinked(inode);
+        let time = inode.state.lock().handle_deleted(file, Instant::now());
+        self.names.live.record_name(name, None, Some(time));
+        Ok(())
+    }
+
+    /// Removes a directory, if it is empty.
+    async fn remove_directory(
+        &self,
+        inode: &Arc<Inode>,
+        name: EntryName,
+        requester: Requester,
+    ) -> Result<(), Errno> {
+        let path = name.path()?;
+        let expected = Some(inode.cluster_id());
+
+        let removal = RemoveDirectory { path: path.clone(), when_empty: false, expected };
+        let change = Change::RemoveDirectory(removal);
+        if self.deferred.defer(change, vec![Arc::clone(inode)], requester).await.is_none() {
+            let tree = self.deferred.tree_for(requester)?;
+            tree.remove_directory(path, IfNotEmpty::Fail, expected).await.map_err(stale_errno)?;
+        }
+
+        inode.state.lock().handle_unlinked(Instant::now());
+        self.names.live.record_name(name, None, None);
+        Ok(())
+    }
+
+    /// Renames a file or directory.
+    ///
+    /// A file is stored first, so that it never replaces another one without its content.
+    /// Returns the inode if its new name had to be free.
+    pub async fn rename(
+        &self,
+        old_parent: &Inode,
+        old_name: &OsStr,
+        new_parent: &Inode,
+        new_name: &OsStr,
+        replaces: bool,
+        requester: Requester,
+    ) -> Result<Option<Arc<Inode>>, Errno> {
+        let old = EntryName::new(old_parent.id, old_name);
+        let new = EntryName::new(new_parent.id, new_name);
+        let inode = self.names.live.named(&old).ok_or(Errno::STALE)?;
+
+        // A file in a versioned bucket cannot be renamed. `EXDEV` makes `mv` copy and delete it
+        // instead.
+        if inode.is_versioned() {
+            return Err(Errno::XDEV);
+        }
+        let checked_target = self.names.live.named(&new);
+        drop(self.store_before_naming(&inode).await?);
+
+        // Lock the replaced file, so that its first commit cannot race with this rename.
+        let replaced_inode = self.names.live.named(&new).filter(|other| other.id != inode.id);
+        let replaced_lock = match &replaced_inode {
+            // The replaced directory contains new files that the cluster does not know yet.
+            Some(other) if !self.names.live.new_files(other.id).is_empty() => {
+                return Err(Errno::NOTEMPTY);
+            }
+            Some(other) => Some(self.write_back.lock_decided(other).await?),
+            None => None,
+        };
+
+        // In a sticky directory, replace only a file whose owner the kernel has checked.
+        let must_be_free = replaces
+            && self.names.is_sticky(new_parent)
+            && !self.has_checked_owner(&new, checked_target.as_deref()).await?;
+        let replaces = replaces && !must_be_free;
+
+        let expected = Some(inode.cluster_id());
+        let request = MoveName { from: old.path()?, to: new.path()?, replaces, expected };
+        let inodes = std::iter::once(&inode).chain(&replaced_inode).cloned().collect();
+        let outcome =
+            match self.deferred.defer(Change::MoveName(request.clone()), inodes, requester).await {
+                Some(ChangeResult::MoveName(reply)) => Ok(reply),
+                _ => self.deferred.tree_for(requester)?.rename(request).await,
+            };
+        self.kernel.handle_relinked(&inode);
+        let reply = outcome.map_err(|error| match error {
+            ClientError::Refused(
+                reason @ (Refusal::CrossesMark | Refusal::Bucket(BucketRefusal::Sealed)),
+            ) => {
+                tracing::info!(
+                    name = ?old_name,
+                    %reason,
+                    "a rename failed with EXDEV; `mv` copies instead"
+                );
+                Errno::XDEV
+            }
+            ClientError::NameExists { .. } if must_be_free => Errno::STALE,
+            error => stale_errno(error),
+        })?;
+
+        let now = Instant::now();
+        if let Some(replaced_inode) = &replaced_inode {
+            replaced_inode.state.lock().handle_unlinked(now);
+            self.kernel.handle_relinked(replaced_inode);
+        }
+
+        inode.state.lock().kernel.move_cached_name(&new);
+        inode.state.lock().space.expire(now);
+        match reply {
+            MovedName::File(file) => {
+                _ = inode.state.lock().handle_changed(&ListEntry::File(file), now)
+            }
+            MovedName::Directory => inode.state.lock().handle_moved(new.directory, now),
+        }
+
+        // In the cache, remove the old name, and point the new one to the inode.
+        self.names.live.record_name(old, None, None);
+        self.names.live.record_name(new, Some(&inode), None);
+
+        drop(replaced_lock);
+        Ok((!replaces).then_some(inode))
+    }
+
+    /// Returns true if `name` exists, and has the owner of the inode that the kernel found there.
+    async fn has_checked_owner(
+        &self,
+        name: &EntryName,
+        inode: Option<&Inode>,
+    ) -> Result<bool, Errno> {
+        let Some(inode) = inode else { return Ok(false) };
+        inode.state.lock().substitution.check_same_owner()?;
+
+        let entry = self.names.request_name(name).await?.entry;
+        let owner =
+            entry.map(|entry| self.context.ownership.shown_owner(entry.attributes().owner).user);
+        Ok(owner == Some(self.names.permissions(inode).owner.user))
+    }
+
+    /// Swaps two names. Files are stored first, as for a rename.
+    pub async fn exchange(
+        &self,
+        first_name: EntryName,
+        second_name: EntryName,
+        requester: Requester,
+    ) -> Result<(), Errno> {
+        let first = self.names.live.named(&first_name).ok_or(Errno::STALE)?;
+        let second = self.names.live.named(&second_name).ok_or(Errno::STALE)?;
+        drop(self.store_before_naming(&first).await?);
+        drop(self.store_before_naming(&second).await?);
+
+        let expected = Some([first.cluster_id(), second.cluster_id()]);
+        let request = ExchangeNames { paths: [first_name.path()?, second_name.path()?], expected };
+        let entries =
+            self.deferred.tree_for(requester)?.exchange(request).await.map_err(stale_errno)?;
+
+        let new_names = [(first_name, second), (second_name, first)];
+        for ((name, inode), entry) in new_names.into_iter().zip(entries) {
+            inode.state.lock().handle_changed(&entry, Instant::now());
+            self.kernel.handle_relinked(&inode);
+            inode.state.lock().kernel.move_cached_name(&name);
+            inode.state.lock().space.expire(Instant::now());
+            self.names.live.record_name(name, Some(&inode), None);
+        }
+        Ok(())
+    }
+
+    /// Writes back a file before it is linked or renamed, and returns its write lock.
+    ///
+    /// Fails if changes were lost meanwhile, or with `EPERM` if it is being written in a versioned
+    /// bucket.
+    async fn store_before_naming(&self, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
+        if inode.is_versioned() {
+            return Err(Errno::PERM);
+        }
+
+        let losses = inode.loss_count();
+        let lock = self.write_back.store_early(inode, self.losses.lock_inode(inode).await).await?;
+        inode.state.lock().check_losses(losses)?;
+        inode.state.lock().substitution.check_same_owner()?;
+        Ok(lock)
+    }
+}

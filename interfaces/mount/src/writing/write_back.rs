@@ -1,0 +1,324 @@
+//! Writes back the pending changes of a file: uploads their bytes, and commits them in one step.
+
+mod commit;
+
+use super::deferral::DeferredChanges;
+use super::losses::Losses;
+use super::merge::Merges;
+use super::space::Space;
+use super::write_buffer::WriteBuffer;
+use super::{Durability, PartSource};
+use crate::context::{Context, UploadMemory};
+use crate::error::{WriteBackError, errno};
+use crate::inode::{Inode, UploadStream, WriteLock};
+use crate::job::Jobs;
+use crate::names::Names;
+use crate::state::{InodeState, WriteBackProgress};
+use dfs_client::{ClientError, CommitTries, StageRequest, StagedUpload};
+use dfs_core::limit::CHUNK_BYTES_DEFAULT;
+use dfs_core::placement::erasure::{SHORT_STREAM_BYTES, fitting_chunk_size};
+use dfs_core::transfer::merge::uploaded_bytes;
+use dfs_core::types::id::RequestId;
+use dfs_core::types::range::FileSpan;
+use dfs_core::types::task::TaskName;
+use dfs_core::types::unit::ChunkSize;
+use futures_util::FutureExt;
+use rustix::io::Errno;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// The number of writes that can be queued for a streaming upload.
+const QUEUED_WRITES_MAX: usize = 4;
+
+/// Stores the files' pending changes, for a call or in the background.
+pub struct WriteBack {
+    context: Arc<Context>,
+    names: Arc<Names>,
+    space: Arc<Space>,
+    losses: Arc<Losses>,
+    deferred: Arc<DeferredChanges>,
+    merges: Arc<Merges>,
+    /// The written bytes that are not stored yet.
+    pub(super) buffer: WriteBuffer,
+}
+
+impl WriteBack {
+    pub fn new(
+        context: &Arc<Context>,
+        names: &Arc<Names>,
+        space: &Arc<Space>,
+        losses: &Arc<Losses>,
+        deferred: &Arc<DeferredChanges>,
+        merges: &Arc<Merges>,
+    ) -> Arc<WriteBack> {
+        let worker = context.world.scope.worker(TaskName::Spill);
+        let buffer = WriteBuffer::new(worker, context.settings.temporary_directory.clone());
+
+        Arc::new(WriteBack {
+            context: Arc::clone(context),
+            names: Arc::clone(names),
+            space: Arc::clone(space),
+            losses: Arc::clone(losses),
+            deferred: Arc::clone(deferred),
+            merges: Arc::clone(merges),
+            buffer,
+        })
+    }
+
+    /// Adds a job for each file whose write-back is due.
+    pub fn start_write_backs<'a>(self: &'a Arc<Self>, jobs: &mut Jobs<'a>) {
+        self.losses.prune();
+        for inode in self.losses.changed_files() {
+            // A flag is returned only if a write-back is due. It stays set while the job runs,
+            // which prevents a second one.
+            if let Some(flag) = inode.state.lock().commits().poll_write_back_job(Instant::now()) {
+                jobs.add(flag.set_during(self.store_if_due(Arc::clone(&inode))));
+            }
+        }
+    }
+
+    /// Takes a file's write lock, and writes back its changes if they are still due.
+    async fn store_if_due(self: &Arc<Self>, inode: Arc<Inode>) {
+        let lock = self.losses.lock_inode(&inode).await;
+        if !inode.state.lock().commits().poll_due(Instant::now()) {
+            return;
+        }
+
+        // For a version that is still being written, only retry the failed commit. `store` would
+        // also publish the version.
+        let is_open_draft = inode.state.lock().is_open_draft();
+        if is_open_draft {
+            drop(self.store_early(&inode, lock).await);
+        } else {
+            drop(self.store(&inode, lock).await);
+        }
+    }
+
+    /// Writes back a file's pending changes to the cluster, so that all clients see them.
+    ///
+    /// After an error, the changes are either kept for a retry or dropped.
+    pub async fn store(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        lock: WriteLock,
+    ) -> Result<WriteLock, Errno> {
+        self.store_with(inode, lock, Durability::Stored).await
+    }
+
+    /// Like [`WriteBack::store`], but the changes may stay in the queue if `durability` allows that.
+    pub(super) async fn store_with(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        mut lock: WriteLock,
+        durability: Durability,
+    ) -> Result<WriteLock, Errno> {
+        if inode.is_versioned() {
+            // Finish a failed commit before publishing, because its retry must be identical.
+            if inode.has_unfinished_commit() {
+                lock = self.store_early(inode, lock).await?;
+            }
+            inode.state.lock().edit().request_publication();
+        }
+
+        // The write lock guards the file's streaming upload, if there is one.
+        //
+        // Skip a nameless file, which cannot be opened again. But finish an upload that has
+        // started, because its space would otherwise stay allocated for days.
+        let has_stream = lock.is_some();
+        if inode.is_unreachable() && !has_stream && !inode.has_unfinished_commit() {
+            return Ok(lock);
+        }
+
+        let known_losses = inode.loss_count();
+        let lock = self.commit_or_defer(inode, lock, durability).await?;
+
+        if durability == Durability::Stored && self.context.queue.is_queued(inode.cluster_id()) {
+            self.context.wait_for_queued(inode.cluster_id()).await.map_err(errno)?;
+            inode.state.lock().check_losses(known_losses)?;
+        }
+        Ok(lock)
+    }
+
+    /// Commits or defers a file's pending changes, even if the file has no name.
+    ///
+    /// A new version in a versioned bucket stays invisible, unless its publication was requested.
+    pub async fn store_early(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        lock: WriteLock,
+    ) -> Result<WriteLock, Errno> {
+        self.commit_or_defer(inode, lock, Durability::Queued).await
+    }
+
+    /// Commits or defers the pending changes. The work continues if the caller is interrupted.
+    async fn commit_or_defer(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        mut lock: WriteLock,
+        durability: Durability,
+    ) -> Result<WriteLock, Errno> {
+        if !inode.state.lock().plan().needs_commit() {
+            return Ok(lock);
+        }
+
+        let write_back = Arc::clone(self);
+        let inode = Arc::clone(inode);
+        let known_losses = inode.loss_count();
+        let may_defer = lock.is_none() && self.deferred.may_defer_commit(&inode, durability);
+        let mut work = Box::pin(async move {
+            if may_defer && write_back.deferred.defer_commit(&inode).await.is_some() {
+                return Ok(lock);
+            }
+
+            // If a queued commit is lost meanwhile, it takes the pending changes with it.
+            let target_outcome = write_back.deferred.wait_for_upload_target(&inode).await;
+            if inode.loss_count() != known_losses && !inode.state.lock().has_reachable_changes() {
+                inode.state.lock().check_losses(known_losses)?;
+            }
+
+            // Resume a failed write-back with its request id, so that its commit takes effect only
+            // once.
+            let earlier_progress = inode.state.lock().pending.resume_write_back();
+            let new_tries =
+                || CommitTries::new(RequestId(write_back.context.world.entropy.wide_number()));
+            let mut progress = earlier_progress
+                .unwrap_or_else(|| WriteBackProgress { tries: new_tries(), written: None });
+
+            let outcome = match target_outcome {
+                Ok(()) => write_back.upload_and_commit(&inode, lock.take(), &mut progress).await,
+                Err(error) => Err(error.into()),
+            };
+            let Err(error) = outcome else { return Ok(lock) };
+
+            // Schedule a retry or drop the changes. After a permanent error, free the uploaded
+            // bytes.
+            let upload = progress.written.clone();
+            write_back.losses.handle_failed_write_back(&inode, &mut lock, error, progress);
+            if let (WriteBackError::Final(_), Some(upload)) = (error, upload) {
+                write_back.context.client.abort(upload).await;
+            }
+            Err(error.into())
+        });
+
+        // Deferring rarely waits. Without a task, the kernel's thread can send the reply itself.
+        if may_defer && let Some(outcome) = work.as_mut().now_or_never() {
+            return outcome;
+        }
+        self.context.world.scope.spawn_transient(TaskName::FileStore, work).await.map_err(errno)?
+    }
+
+    /// Locks an inode, and makes sure that the mount knows whether it exists in the cluster.
+    ///
+    /// If the outcome of a new file's first commit is unknown, this repeats that commit.
+    pub(super) async fn lock_decided(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+    ) -> Result<WriteLock, Errno> {
+        let lock = self.losses.lock_inode(inode).await;
+        let is_undecided = inode.state.lock().plan().is_creation_undecided();
+        if is_undecided { self.store_early(inode, lock).await } else { Ok(lock) }
+    }
+
+    /// Finishes the streaming upload, if there is one, and commits the pending changes.
+    async fn upload_and_commit(
+        &self,
+        inode: &Inode,
+        stream: Option<UploadStream>,
+        progress: &mut WriteBackProgress,
+    ) -> Result<(), WriteBackError> {
+        if let Some(UploadStream { writes, task, .. }) = stream {
+            // Closing the channel tells the upload that it has all bytes.
+            drop(writes);
+            progress.written = Some(task.await.map_err(ClientError::from)??);
+        }
+
+        self.check_commit_order(inode)?;
+        self.commit(inode, progress).await
+    }
+
+    /// Uploads the written bytes of a file.
+    pub(super) async fn upload(&self, inode: &Inode) -> Result<StagedUpload, WriteBackError> {
+        let ranges = inode.state.lock().plan().edited_ranges();
+        let bytes = uploaded_bytes(&ranges);
+        if bytes == 0 {
+            return Ok(StagedUpload::default());
+        }
+
+        let memory = self.context.memory.reserve_upload(bytes).await;
+        let spans: Vec<FileSpan> =
+            ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
+        let source = self.source(&inode.state.lock(), &spans);
+        // Without an explicit chunk size, the client chooses one.
+        let chunk_size = None;
+        self.stage(inode, source, memory.parallel, chunk_size).await
+    }
+
+    /// Starts a streaming upload of the sequential writes that end at `offset`.
+    ///
+    /// Returns `None` if the writes do not qualify, or if there is no memory for another stream.
+    pub(super) fn start_stream(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        offset: u64,
+    ) -> Option<UploadStream> {
+        let mut state = inode.state.lock();
+        let run = state.plan().stream(offset)?;
+        let UploadMemory { parallel, permit } = self.context.memory.try_reserve_stream()?;
+
+        // The upload first sends the buffered range `run`, and then the writes that arrive on the
+        // channel.
+        let (writes, receiver) = mpsc::channel(QUEUED_WRITES_MAX);
+        let is_near_start = run.start < SHORT_STREAM_BYTES / 2;
+        let has_small_chunks = Arc::<AtomicBool>::default();
+        let source = PartSource { writes: Some(receiver), ..self.source(&state, &[run.into()]) };
+        state.pending.handle_stream_started();
+
+        let write_back = Arc::clone(self);
+        let inode = Arc::clone(inode);
+        let small_chunks_flag = Arc::clone(&has_small_chunks);
+        let task = self.context.world.scope.spawn_transient(TaskName::StreamUpload, async move {
+            let _permit = permit;
+            if !is_near_start || !Box::pin(write_back.context.client.is_coding()).await? {
+                return write_back.stage(&inode, source, parallel, None).await;
+            }
+
+            // With erasure coding, start a file of unknown size with small chunks. More of them fit
+            // in the same memory.
+            small_chunks_flag.store(true, Ordering::Relaxed);
+            let chunk_size = fitting_chunk_size(None);
+            let parallel = parallel * (CHUNK_BYTES_DEFAULT / chunk_size.bytes()) as usize;
+            write_back.stage(&inode, source, parallel, Some(chunk_size)).await
+        });
+
+        Some(UploadStream { writes, task: task.owned(), has_small_chunks })
+    }
+
+    /// Uploads the bytes of `source` without committing them.
+    async fn stage(
+        &self,
+        inode: &Inode,
+        source: PartSource,
+        parallel: usize,
+        chunk_size: Option<ChunkSize>,
+    ) -> Result<StagedUpload, WriteBackError> {
+        let target = inode.state.lock().plan().upload_target();
+        let request = StageRequest {
+            parallel: Some(parallel),
+            chunk_size,
+            cache: Some(&*self.context.read_cache),
+            ..StageRequest::new(target)
+        };
+        self.space.unless_full(inode, Box::pin(self.context.client.stage(source, request))).await
+    }
+
+    /// Starts to read ranges of a file as it is now, with its pending changes.
+    pub fn source(&self, state: &InodeState, spans: &[FileSpan]) -> PartSource {
+        self.buffer.source(&self.context.client, self.context.cache_for(state), state, spans)
+    }
+
+    pub fn count_dirty_ranges(&self) {
+        self.buffer.count_ranges(&self.losses.changed_files());
+    }
+}

@@ -1,0 +1,100 @@
+//! Reports where programs are writing, so that `mirror demote` can name this mount. See ADR 0108.
+//!
+//! No call waits for a report, and writing for less than one interval causes none.
+
+use super::Writing;
+use crate::limit::CACHE_TIME;
+use crate::state::Naming;
+use dfs_client::InodeId;
+use dfs_core::limit::WRITE_REPORT_INTERVAL_MS;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(WRITE_REPORT_INTERVAL_MS);
+
+/// How often an unchanged report is repeated, for a new leader or a new source.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after a failed report, and between reports to a cluster without mirrors.
+const QUIET_INTERVAL: Duration = Duration::from_secs(10);
+
+impl Writing {
+    /// Reports the files that are being written, once two checks in a row have found some.
+    pub async fn report_writes(self: Arc<Self>) -> Infallible {
+        let mut was_writing = false;
+        let mut last_report: Vec<InodeId> = Vec::new();
+        let mut reported_at = Instant::now();
+
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let files = self.files_being_written();
+            let is_listed = self.is_listed_as_writer.load(Ordering::Relaxed);
+            let is_needed = is_listed || (was_writing && !files.is_empty());
+            let report: Vec<InodeId> = files.iter().copied().collect();
+            was_writing = !files.is_empty();
+
+            let is_due = report != last_report || reported_at.elapsed() >= REPEAT_INTERVAL;
+            if !is_needed || !is_due {
+                continue;
+            }
+
+            match self
+                .context
+                .client
+                .sessions()
+                .report_writes(&self.context.settings.label, report.clone())
+                .await
+            {
+                Ok(has_mirrors) => {
+                    let is_listed = has_mirrors && !report.is_empty();
+                    self.is_listed_as_writer.store(is_listed, Ordering::Relaxed);
+                    last_report = report;
+                    reported_at = Instant::now();
+
+                    if !has_mirrors {
+                        sleep(QUIET_INTERVAL).await;
+                    }
+                }
+                // A new leader waits only briefly for the report.
+                Err(_) if is_listed => sleep(REPEAT_INTERVAL).await,
+                Err(_) => sleep(QUIET_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Withdraws the last report when the mount stops. If that fails, the report expires.
+    pub async fn withdraw_write_report(&self) {
+        if self.is_listed_as_writer.load(Ordering::Relaxed) {
+            let request = self
+                .context
+                .client
+                .sessions()
+                .report_writes(&self.context.settings.label, Vec::new());
+            let _ = timeout(2 * CACHE_TIME, request).await;
+        }
+    }
+
+    /// Returns the files with writers or pending changes, and the directories of such new files.
+    fn files_being_written(&self) -> BTreeSet<InodeId> {
+        let mut inodes = self.losses.changed_files();
+        for file in &self.kernel.open_files() {
+            if file.inode.state.lock().handles.has_writers() {
+                inodes.push(Arc::clone(&file.inode));
+            }
+        }
+
+        let ids = inodes.iter().filter_map(|inode| {
+            let state = inode.state.lock();
+            match state.lifecycle().naming() {
+                Naming::Cluster => Some(state.id()),
+                Naming::Pending(path) => Some(path.start),
+                Naming::Absent => None,
+            }
+        });
+        ids.collect()
+    }
+}

@@ -26,6 +26,7 @@ pub fn file_info(name: &str, size: u64) -> FileInfo {
         chunk_size: ChunkSize::default(),
         replication: 3,
         attributes: WallTime(0).into(),
+        created: FileTime(1_000_000_000),
         changed: FileTime(1_000_000_000),
         links: 1,
         blob: Some(BlobNumber(12)),
@@ -48,6 +49,7 @@ pub fn directory_info(name: &str, entries: u64) -> DirectoryInfo {
         subdirectories: 0,
         is_kept: true,
         attributes: WallTime(0).into(),
+        created: FileTime(0),
         changed: FileTime(0),
         extended: ExtendedAttributes::default(),
     }

@@ -501,6 +501,8 @@ pub const TRANSFERS_AT_ONCE_MIN: usize = 2;
 pub const CHANGES_IN_FLIGHT_MAX: usize = 16;
 /// Maximum number of files that one request deletes.
 pub const DELETED_FILES_MAX: usize = 240;
+/// Maximum number of files whose modification times one request advances.
+pub const TOUCHED_FILES_MAX: usize = 2048;
 /// Total length of names at which a client adds no more files to a delete request, in bytes.
 pub const DELETED_NAMES_BYTES: usize = 128 * 1024;
 /// Number of fully listed directories that a recursive delete collects before removing them.

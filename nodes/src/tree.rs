@@ -130,7 +130,7 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
         }),
         listener(parts, routes),
         child("LeaseWatcher", &ActorSlot::new(), upkeep, |shared, scope| {
-            (LeaseWatcher, LeaseArguments { scope, raft: shared.raft })
+            (LeaseWatcher, LeaseArguments { scope, raft: shared.raft, events: shared.events })
         }),
         child("LifecycleActor", &ActorSlot::new(), namespace, |shared, scope| {
             let wall_clock = shared.endpoint.world().wall_clock.clone();

@@ -9,6 +9,7 @@ Release: 1
 Summary: Fault-tolerant distributed file system
 License: Apache-2.0
 Packager: @MAINTAINER@
+Requires: grep, sed
 Requires(post): coreutils, sed, /usr/bin/getent, /usr/sbin/groupadd, /usr/sbin/useradd
 Recommends: fuse3
 
@@ -20,6 +21,9 @@ cp -a "%{tree}/." "%{buildroot}"
 
 %post
 %include %{packaging}/hooks/after-install
+
+%triggerin -- plocate, mlocate
+%include %{packaging}/hooks/updatedb-exclude
 
 %preun
 [ "$1" = 0 ] || exit 0
@@ -33,6 +37,7 @@ cp -a "%{tree}/." "%{buildroot}"
 %config(noreplace) /etc/needrestart/conf.d/dfs.conf
 /usr/bin/dfs-cli
 /usr/sbin/mount.dfs
+/usr/sbin/mount.fuse.dfs
 /usr/lib/sysctl.d/00-dfs.conf
 /usr/lib/systemd/system/dfs.service
 /usr/share/bash-completion/completions/dfs-cli

@@ -26,7 +26,13 @@ use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+
+/// How long a request must have failed to reach a leader before that counts as an outage.
+const OUTAGE_DELAY: Duration = Duration::from_secs(1);
+/// How long a failed attempt shows an outage. Retries follow each other more quickly.
+const OUTAGE_KEPT: Duration = Duration::from_secs(3);
 
 /// Finds the leader of the metadata cluster and sends requests to it.
 ///
@@ -46,6 +52,8 @@ pub struct MetadataLeader {
     started: Instant,
     /// True once any metadata node has replied.
     reached: AtomicBool,
+    /// When an attempt last showed an outage; `None` once the leader has served a request again.
+    outage_seen_at: watch::Sender<Option<Instant>>,
 }
 
 /// How long to wait for one reply of a metadata node.
@@ -99,6 +107,7 @@ impl MetadataLeader {
             lookups: Gauge::default(),
             started: Instant::now(),
             reached: AtomicBool::new(false),
+            outage_seen_at: watch::Sender::new(None),
         }
     }
 
@@ -109,6 +118,7 @@ impl MetadataLeader {
             search: Arc::new(Mutex::new(self.search.lock().clone())),
             started: self.started,
             reached: AtomicBool::new(self.was_reached()),
+            outage_seen_at: self.outage_seen_at.clone(),
             ..MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), patience)
         }
     }
@@ -117,6 +127,14 @@ impl MetadataLeader {
     #[must_use]
     pub fn was_reached(&self) -> bool {
         self.reached.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the requests of this sender or its forks find no working leader.
+    ///
+    /// Sends nothing itself. A leader that makes a request wait, or refuses it, is working.
+    pub async fn outage(&self) {
+        let is_recent = |time: &Option<Instant>| time.is_some_and(|at| at.elapsed() < OUTAGE_KEPT);
+        let _ = self.outage_seen_at.subscribe().wait_for(is_recent).await;
     }
 
     /// Returns the addresses of metadata nodes from the configuration.
@@ -228,6 +246,7 @@ impl MetadataLeader {
         match outcome {
             Ok(reply) => {
                 search.handle_reply(recipient);
+                self.outage_seen_at.send_if_modified(|time| time.take().is_some());
                 Ok(Some(reply))
             }
             Err(CallError::Refused(refusal)) => {
@@ -391,6 +410,16 @@ impl MetadataLeader {
                     && retries.permanent_failures >= self.search.lock().nodes().len()
             }
         };
+
+        let lacks_leader = match &error {
+            CallError::Refused(refusal) => {
+                matches!(refusal, Refusal::NotLeader { .. } | Refusal::Unavailable)
+            }
+            _ => true,
+        };
+        if lacks_leader && retries.stopwatch.elapsed() >= OUTAGE_DELAY {
+            self.outage_seen_at.send_replace(Some(Instant::now()));
+        }
 
         // A request is retried at least once, however long its first attempt took.
         let is_out_of_time =

@@ -13,23 +13,29 @@ use dfs_transport::world::WallClock;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// How often the pending events are written.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an event that a client can provoke is not repeated.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(600);
+/// Maximum number of such events in that time.
+const PROVOKED_EVENTS_MAX: usize = 8;
 
 /// A buffer of events that are not written yet. Clones share the buffer.
 #[derive(Clone)]
 pub struct EventLog {
     clock: Arc<dyn WallClock>,
     pending: Arc<Mutex<Vec<Event>>>,
+    /// The recent events of [`EventLog::add_provoked`].
+    provoked: Arc<Mutex<Vec<(Decision, Instant)>>>,
 }
 
 impl EventLog {
     /// Creates an empty log.
     #[must_use]
     pub fn new(clock: Arc<dyn WallClock>) -> EventLog {
-        EventLog { clock, pending: Arc::default() }
+        EventLog { clock, pending: Arc::default(), provoked: Arc::default() }
     }
 
     /// Adds an event with the current time. Drops the event if the buffer is full.
@@ -40,6 +46,18 @@ impl EventLog {
         let is_merged = pending.last_mut().is_some_and(|last| last.decision.absorb(&decision));
         if !is_merged && (pending.len() as u64) < EVENTS_KEPT_MAX {
             pending.push(Event { at: self.clock.now(), decision });
+        }
+    }
+
+    /// Adds an event that a client can provoke at will, unless it or too many others are recent.
+    pub fn add_provoked(&self, decision: Decision) {
+        let mut provoked = self.provoked.lock();
+        provoked.retain(|(_, added_at)| added_at.elapsed() < REPEAT_INTERVAL);
+
+        let is_repeat = provoked.iter().any(|(earlier, _)| *earlier == decision);
+        if !is_repeat && provoked.len() < PROVOKED_EVENTS_MAX {
+            provoked.push((decision.clone(), Instant::now()));
+            self.add(decision);
         }
     }
 

@@ -4,9 +4,12 @@
 //! The Raft engine owns the lease table, so a restart of this actor loses nothing. The actor
 //! receives no messages. Its task sleeps while this node has no holders or delegations.
 
+use crate::metadata::event_log::EventLog;
 use dfs_core::lease::delegation::DelegationTable;
+use dfs_core::lease::read_lease::LeaseOwner;
 use dfs_core::limit::LEASE_BAN_TIME;
 use dfs_core::meta::{self, ForgetDelegations, RemoveLeaseHolders, RevokeDelegation};
+use dfs_core::model::Decision;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::HolderId;
 use dfs_core::types::task::TaskName;
@@ -14,6 +17,7 @@ use dfs_engine::raft::{LEASE_TICK, RaftHandle, TermLeases};
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -40,6 +44,8 @@ pub struct LeaseArguments {
     pub scope: Scope,
     /// The Raft engine, which owns the lease table.
     pub raft: RaftHandle,
+    /// Receives the bans of users.
+    pub events: EventLog,
 }
 
 impl Actor for LeaseWatcher {
@@ -52,18 +58,19 @@ impl Actor for LeaseWatcher {
         _: ActorRef<LeaseMessage>,
         arguments: LeaseArguments,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
-        Ok(arguments.scope.spawn_permanent(TaskName::LeaseExpiry, watch(arguments.raft)))
+        let LeaseArguments { scope, raft, events } = arguments;
+        Ok(scope.spawn_permanent(TaskName::LeaseExpiry, watch(raft, events)))
     }
 }
 
 /// Looks after each lease table of this node while it has holders or delegations.
-async fn watch(raft: RaftHandle) -> Infallible {
+async fn watch(raft: RaftHandle, events: EventLog) -> Infallible {
     loop {
         // Run these side by side, so that a slow log does not delay an expiry.
         if let Ok(leases) = raft.leases() {
             tokio::select! {
                 biased;
-                _ = tick_regularly(&raft, &leases) => {}
+                _ = tick_regularly(&raft, &leases, &events) => {}
                 _ = end_delegations(&raft, &leases) => {}
                 _ = sweep_until_idle(&raft, &leases) => {}
             }
@@ -78,10 +85,13 @@ async fn watch(raft: RaftHandle) -> Infallible {
     }
 }
 
-/// Ticks the tables, and logs expiries and new bans. Fails when the term is over.
-async fn tick_regularly(raft: &RaftHandle, leases: &TermLeases) -> Result<Infallible, Refusal> {
-    let mut known_bans = leases.update(|table, now| table.bans(now))?;
-    let mut known_delegation_bans = leases.with_delegations(|table, _, now| table.bans(now))?;
+/// Ticks the tables, and reports expiries and new bans. Fails when the term is over.
+async fn tick_regularly(
+    raft: &RaftHandle,
+    leases: &TermLeases,
+    events: &EventLog,
+) -> Result<Infallible, Refusal> {
+    let mut known_bans = bans(leases)?;
 
     loop {
         sleep(LEASE_TICK).await;
@@ -98,29 +108,32 @@ async fn tick_regularly(raft: &RaftHandle, leases: &TermLeases) -> Result<Infall
             tracing::info!(%owner, "read leases expired: their mount did not respond in time");
         }
 
-        let bans = leases.update(|table, now| table.bans(now))?;
-        for owner in bans.difference(&known_bans) {
+        leases.with_delegations(DelegationTable::handle_tick)?;
+
+        let bans = bans(leases)?;
+        for (owner, withheld) in bans.difference(&known_bans) {
             tracing::warn!(
                 %owner,
+                withheld,
                 seconds = LEASE_BAN_TIME.as_secs(),
-                "withholding read leases from mounts that kept writers waiting; check their \
-                 network and load"
+                "banned mounts that kept other clients waiting; check their network and load"
             );
+            if let LeaseOwner { user, mount: None } = owner {
+                let withheld = (*withheld).to_owned();
+                events.add(Decision::UserBanned { user: user.clone(), withheld });
+            }
         }
         known_bans = bans;
-
-        leases.with_delegations(DelegationTable::handle_tick)?;
-        let bans = leases.with_delegations(|table, _, now| table.bans(now))?;
-        for owner in bans.difference(&known_delegation_bans) {
-            tracing::warn!(
-                %owner,
-                seconds = LEASE_BAN_TIME.as_secs(),
-                "withholding delegations from mounts that returned them late; check their \
-                 connections to the storage nodes"
-            );
-        }
-        known_delegation_bans = bans;
     }
+}
+
+/// Returns the banned mounts and users, each with what it does not get.
+fn bans(leases: &TermLeases) -> Result<BTreeSet<(LeaseOwner, &'static str)>, Refusal> {
+    leases.with_delegations(|delegations, leases, now| {
+        let readers = leases.bans(now).into_iter().map(|owner| (owner, "read leases"));
+        let writers = delegations.bans(now).into_iter().map(|owner| (owner, "delegations"));
+        readers.chain(writers).collect()
+    })
 }
 
 /// Revokes overdue delegations, and forgets old revoked ones. Fails when the term is over.

@@ -99,7 +99,8 @@ impl Section {
 fn example_listing() -> ListReport {
     let attributes = WallTime(1_795_336_565_000).into();
     let changed = FileTime(1_795_336_565_000_000_000);
-    let file = FileInfo { attributes, changed, ..file_info("photos/cat.jpg", 2_500_000) };
+    let sample = file_info("photos/cat.jpg", 2_500_000);
+    let file = FileInfo { attributes, created: changed, changed, ..sample };
 
     let entries = [ListEntry::Directory(directory_info("photos/2026", 3)), ListEntry::File(file)];
     ListReport { entries: entries.iter().map(EntryReport::from).collect(), more: false }

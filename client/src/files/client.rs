@@ -249,6 +249,13 @@ impl Client {
         self.context.endpoint.cluster().map(|cluster| cluster.id)
     }
 
+    /// Waits until a request of this client has found no working leader for a second.
+    ///
+    /// Sends nothing itself, and returns at once while such requests keep failing.
+    pub async fn outage(&self) {
+        self.context.leader.outage().await;
+    }
+
     /// Returns the role and the name in the client's certificate.
     #[must_use]
     pub fn identity(&self) -> &PeerIdentity {
@@ -370,8 +377,7 @@ impl Client {
         mut source: impl Source,
         request: UploadRequest<'_>,
     ) -> Result<FileInfo, ClientError> {
-        let new_inode =
-            NewInode { id: None, attributes: request.attributes, replication: request.replication };
+        let new_inode = NewInode { replication: request.replication, ..request.attributes.into() };
         let destination = Destination::name(
             &self.tree,
             request.name.clone().into(),

@@ -140,7 +140,7 @@ impl HolderState {
         if let Recalls::Listed { recalls, .. } = &recalls {
             let lease_of = |recall: &Recall| match recall {
                 Recall::Lease(lease) => Some(*lease),
-                Recall::Delegation(_) | Recall::Claim(_) => None,
+                Recall::Name(_) | Recall::Delegation(_) | Recall::Claim(_) => None,
             };
             let leases: Vec<InodeId> = recalls.iter().filter_map(lease_of).collect();
             if leases.is_empty() {
@@ -231,11 +231,16 @@ impl HolderState {
         }
     }
 
-    /// Waits until the kernel can no longer use any name under a dropped lease.
-    pub(super) async fn wait_for_kernel(&self) {
+    /// Waits until the kernel can no longer use some names under dropped leases.
+    ///
+    /// `remaining_time` is [`LeaseCache::kernel_wait`] or [`LeaseCache::name_wait`].
+    pub(super) async fn wait_for_kernel(
+        &self,
+        remaining_time: fn(&LeaseCache, Duration) -> Duration,
+    ) {
         loop {
             let confirmation = self.confirmed_kernel_leases.notified();
-            let wait = self.with_cache(|cache, now| cache.kernel_wait(now));
+            let wait = self.with_cache(|cache, now| remaining_time(cache, now));
             if wait.is_zero() {
                 return;
             }

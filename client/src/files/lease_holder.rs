@@ -18,8 +18,8 @@ use dfs_core::limit::KERNEL_LEASE_PAUSE;
 use dfs_core::types::id::{HolderId, InodeId};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
-    EntryPage, FileInfo, FilePath, FileTarget, FoundEntry, GroupPage, LeaseAnswer, LeaseQuery,
-    ListEntry, ListLevel, OpenedEntry, ReadLeased, Recalls, SNAPSHOTS_DIRECTORY,
+    DirectoryName, EntryPage, FileInfo, FilePath, FileTarget, FoundEntry, GroupPage, LeaseAnswer,
+    LeaseQuery, ListEntry, ListLevel, OpenedEntry, ReadLeased, Recalls, SNAPSHOTS_DIRECTORY,
 };
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
@@ -45,12 +45,21 @@ impl LeaseHolder {
 
     /// Describes an inode, like [`Tree::find_with_rights`]. The entry's name is not meaningful.
     pub async fn find(&self, id: InodeId) -> Result<FoundEntry, ClientError> {
+        self.find_by(id, LeaseQuery::Inode(id)).await
+    }
+
+    /// Like [`LeaseHolder::find`], but a miss asks for a lease on this inode alone.
+    pub async fn find_alone(&self, id: InodeId) -> Result<FoundEntry, ClientError> {
+        self.find_by(id, LeaseQuery::Alone(id)).await
+    }
+
+    async fn find_by(&self, id: InodeId, query: LeaseQuery) -> Result<FoundEntry, ClientError> {
         if let Some(reply) = self.cached(id) {
             return Ok(reply);
         }
 
         let target = FileTarget::Inode(id);
-        match self.ask(LeaseQuery::Inode(id), Subject::File(&target)).await? {
+        match self.ask(query, Subject::File(&target)).await? {
             Some(LeaseAnswer::Entry(reply)) => {
                 let OpenedEntry { entry, rights, is_sealed, is_read_only, .. } = *reply;
                 Ok(FoundEntry { entry, rights, is_sealed, is_read_only })
@@ -168,13 +177,35 @@ impl LeaseHolder {
     /// Declines for a while after a kernel lease has delayed a recall. Otherwise a program that lists and
     /// changes one directory after another, like `cp -al`, would wait in each of them.
     #[must_use]
-    pub fn lease_to_kernel(&self, directory: InodeId) -> Option<KernelLease> {
+    pub fn lease_to_kernel(
+        &self,
+        directory: InodeId,
+        reply: Option<KernelLease>,
+    ) -> Option<KernelLease> {
         let delayed_at = self.state.recent_recalls.lock().delayed_at;
         if delayed_at.is_some_and(|time| time.elapsed() < KERNEL_LEASE_PAUSE) {
             return None;
         }
 
-        self.state.with_cache(|cache, now| cache.lease_to_kernel(directory, now))
+        self.state.with_cache(|cache, now| cache.lease_to_kernel(directory, reply, now))
+    }
+
+    /// Allows the kernel to cache a directory's name. See [`LeaseCache::lease_name_to_kernel`].
+    #[must_use]
+    pub fn lease_name_to_kernel(
+        &self,
+        name: DirectoryName,
+        reply: Option<KernelLease>,
+    ) -> Option<KernelLease> {
+        self.state.with_cache(|cache, now| cache.lease_name_to_kernel(name, reply, now))
+    }
+
+    /// Returns the stored directory that has this name, if a valid name lease covers it.
+    ///
+    /// The result ignores a deferred removal.
+    #[must_use]
+    pub fn subdirectory(&self, parent: InodeId, name: &FileName) -> Option<InodeId> {
+        self.state.read_cache(|cache, now| cache.subdirectory(parent, name, now))
     }
 
     /// Returns true if a directory's lease covers a listed file, which has not changed since.
@@ -245,7 +276,7 @@ impl LeaseHolder {
             let _listing = self.state.announce_listing(&query);
             let request = ReadLeased { holder: ticket.header, query };
             let reply = self.tree.client.leader.ask(&request, subject).await?;
-            self.state.cache.lock().finish_read(ticket, &request.query, reply.facts);
+            self.state.cache.lock().finish_read(ticket, &request.query, reply.grants);
             Ok(Some(reply.answer))
         })
     }

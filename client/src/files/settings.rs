@@ -7,6 +7,10 @@ use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+/// How long a write is retried while the disks are full. Unlike an outage, that rarely passes by
+/// itself, and the removals that would free space may be queued behind the write.
+const FULL_DISKS_WAIT_MAX: Duration = Duration::from_secs(3);
+
 /// A client's timeouts, bandwidth limit and local address.
 ///
 /// A transfer never times out while it makes progress. Time in which the client's process is
@@ -71,10 +75,12 @@ impl ClientSettings {
     /// Returns how long to retry after a refusal for lack of nodes or space; `None` for others.
     pub(crate) fn shortage_timeout(&self, refusal: &Refusal) -> Option<Duration> {
         match refusal {
-            Refusal::TooFewNodes { .. }
-            | Refusal::TooFewDomains(_)
-            | Refusal::DisksFull { .. }
-            | Refusal::DisksFullWithSnapshots { .. } => Some(self.too_few_nodes_timeout),
+            Refusal::TooFewNodes { .. } | Refusal::TooFewDomains(_) => {
+                Some(self.too_few_nodes_timeout)
+            }
+            Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. } => {
+                Some(self.too_few_nodes_timeout.min(FULL_DISKS_WAIT_MAX))
+            }
             Refusal::TrashFull => Some(self.trash_timeout),
             Refusal::DisksFullOfTrash { .. } => Some(self.space_timeout),
             _ => None,

@@ -45,7 +45,7 @@ impl MountSource {
 }
 
 /// What a running mount reports about itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MountStatus {
     /// The mount's process id.
     pub process: u32,

@@ -289,6 +289,20 @@ async fn a_primary_that_hangs_at_any_step_is_replaced_early() {
     }
 }
 
+/// No other write runs during the stall, so none shows that the other nodes are faster.
+#[tokio::test]
+async fn a_writer_of_single_chunks_leaves_a_primary_whose_disk_hangs() {
+    let cluster = Cluster::with_storage_nodes(4);
+    let settings = ClientSettings { stall_timeout: NEVER, ..ClientSettings::default() };
+    let client = cluster.client_with(cluster.metadata.addresses(), settings);
+    upload(&client, "warm", 16 * CHUNK).await.unwrap();
+    cluster.set_fault(NodeId(2), Fault::WaitsForEver);
+
+    for number in 0..16 {
+        upload(&client, &format!("file-{number}"), CHUNK).await.unwrap();
+    }
+}
+
 /// If all storage nodes are equally slow, the upload keeps its first placement (epoch 1).
 #[tokio::test]
 async fn nodes_that_are_all_slow_are_not_changed_for_each_other() {

@@ -8,6 +8,7 @@
 //! recalls travel with those of [read leases](crate::lease::read_lease). This module has the state
 //! machines around them, none of which reads a clock or sends a message.
 
+mod capacity;
 mod folding;
 mod holder;
 mod overlay;
@@ -16,6 +17,7 @@ mod queue;
 mod scope;
 mod table;
 
+pub use capacity::QueueCapacity;
 pub use folding::fold;
 pub use holder::{DelegationHolder, StepTicket};
 pub use overlay::{ChangeNumber, Confirmation, ListingOverlay, Overlay};

@@ -44,6 +44,10 @@ pub const USER_DELEGATIONS_MAX: usize = 256;
 pub const DELEGATIONS_PAGE_MAX: usize = 128;
 /// Maximum number of one delegation's directories, together with their ancestors.
 pub const INDEXED_DIRECTORIES_MAX: u32 = 4096;
+/// Maximum number of names that a revoked delegation records. One log entry deletes all of them.
+pub const USED_NAMES_MAX: u32 = 8192;
+/// A directory with this many revoked delegations is not delegated, because each records its names.
+pub const DIRECTORY_REVOCATIONS_MAX: usize = 16;
 /// A directory is delegated only while each quota above it has this many bytes left.
 pub const DELEGATION_FREE_BYTES_MIN: u64 = 32 * 1024 * 1024;
 /// The same for the number of files.
@@ -55,10 +59,18 @@ pub const STOP_REASON_CHARS_MAX: usize = 256;
 pub const WRITE_BACK_DELAY: Duration = Duration::from_millis(20);
 /// How long the creation of a file otherwise waits for its `close`.
 pub const CREATION_DELAY: Duration = Duration::from_millis(100);
+/// By default, a thread's exclusive create is deferred only after it has copied this many files.
+pub const BULK_COPY_FILES: usize = 16;
 /// Maximum number of deferred changes in one mount, after folding.
 pub const DEFERRED_CHANGES_MAX: usize = 512;
 /// Maximum size of the content of one mount's deferred changes, in bytes.
 pub const DEFERRED_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// A mount queues at most as much for upload as its link has lately carried in this time.
+pub const QUEUE_DRAIN_TIME: Duration = Duration::from_secs(2);
+/// It may always queue this many bytes for upload. They take a second at 1 Mbit/s.
+pub const QUEUED_UPLOAD_BYTES_MIN: u64 = 128 * 1024;
+/// A stopped write-back queue resumes this long after the first call that has reported the stop.
+pub const STOP_AFTER_REPORT: Duration = Duration::from_secs(5);
 
 const _: () = assert!(
     DELEGATION_FREE_BYTES_MIN >= 2 * DEFERRED_BYTES_MAX
@@ -68,6 +80,10 @@ const _: () = assert!(
 const _: () = assert!(
     READ_LEASE_TERM_AT_LEADER.as_millis() < DELEGATION_RETURN_MAX.as_millis(),
     "a holder that hears nothing stops deferring before its delegation is revoked"
+);
+const _: () = assert!(
+    2 * QUEUE_DRAIN_TIME.as_millis() < DELEGATION_RETURN_MAX.as_millis(),
+    "a full queue is stored before its delegation is revoked, even at half the speed"
 );
 const _: () = assert!(CHARGED_RETURN_MAX.as_millis() < super::MOUNT_DELAY_MAX.as_millis());
 const _: () = assert!(

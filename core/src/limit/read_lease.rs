@@ -21,7 +21,7 @@ pub const BUSY_LEASE_TIME: Duration = Duration::from_secs(10);
 pub const PROMPT_ACKNOWLEDGEMENT: Duration = Duration::from_millis(250);
 /// A mount gets no leases for a while once its late recalls have taken this long in total.
 pub const MOUNT_DELAY_MAX: Duration = Duration::from_secs(5);
-/// The same limit for all mounts of a user. Overlapping delays count once.
+/// The same limit for all live mounts of a user. Overlapping delays count once.
 pub const USER_DELAY_MAX: Duration = Duration::from_secs(12);
 /// A delay is forgotten after this many times its length.
 pub const DELAY_MEMORY_FACTOR: u32 = 20;
@@ -39,6 +39,8 @@ pub const LEASE_RENEWALS_MAX: usize = 2 * LEASE_HOLDERS_MAX;
 /// They share a connection with Raft, and must leave half of its streams free.
 pub const FORWARDED_RENEWALS_MAX: usize = 256;
 /// Maximum number of one holder's leases. Beyond it, the leader recalls the oldest.
+///
+/// A directory usually takes two: one for its content, and one for its name.
 pub const HOLDER_LEASES_MAX: usize = 64 * 1024;
 /// Maximum number of one user's leases.
 pub const USER_LEASES_MAX: usize = 512 * 1024;
@@ -62,13 +64,15 @@ pub const CONNECTION_WAITERS_MAX: usize = 192;
 /// The same limit for the smaller connection on which a follower forwards requests.
 pub const FORWARDED_WAITERS_MAX: usize = 64;
 
-/// How long the kernel may use a file's name from a listing.
+/// How long the kernel may use a directory's name, or a file's name from a listing.
 pub const KERNEL_NAME_TIME: Duration = Duration::from_millis(100);
 /// How much later the kernel may expire such a name: two ticks of its slowest clock.
 pub const KERNEL_TIMER_SLACK: Duration = Duration::from_millis(20);
 /// How long a recall waits for such names if the kernel is not known to have received them.
 pub const KERNEL_LEASE_MAX: Duration = Duration::from_millis(700);
-/// How long a holder leases no names after a recall had to wait for some.
+/// For this long after its recall, the wait for a directory's name does not count towards a ban.
+pub const NAME_EXPIRY_MAX: Duration = KERNEL_LEASE_MAX.saturating_add(PROMPT_ACKNOWLEDGEMENT);
+/// How long a holder leases no names of files after a recall had to wait for some.
 pub const KERNEL_LEASE_PAUSE: Duration = Duration::from_secs(3);
 
 /// The second miss in a directory with at most this many entries lists it; in a walk, the first.

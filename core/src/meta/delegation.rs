@@ -9,4 +9,5 @@ pub mod grant;
 mod index;
 pub mod lifetime;
 pub mod query;
+mod revocation;
 mod write_set;

@@ -7,3 +7,4 @@ pub mod decision;
 pub mod digest;
 pub mod entry;
 mod name_guard;
+mod touch;

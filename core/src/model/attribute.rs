@@ -1,6 +1,7 @@
 //! The attributes of files and directories, and their changes.
 
 use super::FileTarget;
+use crate::types::id::{InodeId, SessionId};
 use crate::types::time::{FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -252,6 +253,29 @@ impl SetAttributes {
         let owner = self.owner.map(|change| change.apply(stored)).or(self.change.owner);
         AttributeChange { owner, ..self.change }
     }
+}
+
+/// Sets the modification times of files whose new bytes a mount has not stored yet.
+///
+/// The revisions stay the same. The result lists the files that were skipped, because they have
+/// changed or the caller may not write them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TouchFiles {
+    /// At most [`TOUCHED_FILES_MAX`](crate::limit::TOUCHED_FILES_MAX) files.
+    pub files: Vec<FileTouch>,
+}
+
+/// A new modification time for one file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileTouch {
+    /// The file.
+    pub inode: InodeId,
+    /// The ctime that the file must still have, so that a delayed request undoes no later change.
+    pub expected_ctime: FileTime,
+    /// The new mtime. The ctime advances to it too.
+    pub time: FileTime,
+    /// The session whose locks protect the new bytes, if any.
+    pub session: Option<SessionId>,
 }
 
 /// Changes a file's user id, group id or both, as chown(2) does.

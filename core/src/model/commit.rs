@@ -17,6 +17,7 @@ use super::{
 };
 use crate::types::id::{InodeId, Revision};
 use crate::types::range::FileSpan;
+use crate::types::time::FileTime;
 use serde::{Deserialize, Serialize};
 
 /// Changes the contents of a file.
@@ -106,6 +107,10 @@ pub enum CommitTarget {
 pub struct NewInode {
     /// An id from [`ReserveInodes`]; absent if the cluster chooses one.
     pub id: Option<InodeId>,
+    /// The birth time, if a mount has shown the file before this commit.
+    ///
+    /// The time of the commit is the default and the upper bound.
+    pub created: Option<FileTime>,
     /// The file's attributes. A replaced file passes on its owner, and limits the mode.
     pub attributes: FileAttributes,
     /// The replication factor.
@@ -209,9 +214,17 @@ impl EditedRange {
     }
 }
 
+impl NewInode {
+    /// Returns the birth time of the file if it is committed at `now`.
+    #[must_use]
+    pub fn birth_time(&self, now: FileTime) -> FileTime {
+        self.created.map_or(now, |created| created.min(now))
+    }
+}
+
 impl From<FileAttributes> for NewInode {
     fn from(attributes: FileAttributes) -> NewInode {
-        NewInode { id: None, attributes, replication: None }
+        NewInode { id: None, created: None, attributes, replication: None }
     }
 }
 

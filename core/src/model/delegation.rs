@@ -25,21 +25,13 @@ pub struct ChangeBatch<U> {
 pub struct BatchedChange<U> {
     /// The idempotency key. Its time is the ctime that the mount has shown.
     pub key: RequestKey,
-    /// The condition under which the change may still be applied.
-    pub fence: Option<DelegationFence>,
+    /// The delegation under which the change was deferred, which must still cover it.
+    ///
+    /// A revoked delegation covers the names and inodes that nobody else has changed since. A retry
+    /// of an applied change always passes.
+    pub fence: Option<DelegationId>,
     /// The change.
     pub change: Change<U>,
-}
-
-/// How a change relies on its sender's delegation. A retry of an applied change always passes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DelegationFence {
-    /// The change was deferred under this delegation, which must still cover its directories.
-    ///
-    /// A revoked delegation covers those that nobody else has changed or been granted since.
-    Covers(DelegationId),
-    /// This delegation must not be revoked, because the change may rely on a deferred lock file.
-    Holds(DelegationId),
 }
 
 /// A change that can be part of a batch.
@@ -113,7 +105,7 @@ pub struct DelegationRequest {
 }
 
 /// Which changes the holder of a delegation defers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum DelegationMode {
     /// Only the creation of a file, and its changes until it is first closed.
     NewFiles,

@@ -27,6 +27,8 @@ pub struct FileInfo {
     pub replication: u8,
     /// The type, times, permissions and owner.
     pub attributes: FileAttributes,
+    /// When the inode was created (birth time).
+    pub created: FileTime,
     /// When the inode last changed (ctime). It increases with every change, and cannot be set.
     pub changed: FileTime,
     /// Number of names; zero in the trash.
@@ -81,6 +83,8 @@ pub struct DirectoryInfo {
     ///
     /// The modification time rises when an entry is added or removed.
     pub attributes: FileAttributes,
+    /// When the inode was created (birth time). Zero for the root.
+    pub created: FileTime,
     /// When the inode last changed (ctime).
     pub changed: FileTime,
     /// The extended attributes.

@@ -552,8 +552,8 @@ pub enum Refusal {
     /// The leader recalls them and retries. Only the result of a batch shows this to a client.
     #[error("another mount has not stored its changes in this directory yet")]
     Delegated(Vec<crate::model::DelegationConflict>),
-    /// The change relies on a delegation that its mount no longer has.
-    #[error("the mount did not store this change in time and lost the directory to other clients")]
+    /// The change was deferred under a delegation that no longer covers it.
+    #[error("the mount did not store this change in time, and others may have used its name since")]
     DelegationLost,
 }
 

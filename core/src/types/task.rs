@@ -168,7 +168,7 @@ task_names! {
 
     // In mounts.
 
-    /// The thread that reads the kernel's requests.
+    /// The threads that read the kernel's requests, and the command lines of their callers.
     Fuse = "fuse",
     /// The thread that moves written bytes between memory and the local disk.
     Spill = "spill",

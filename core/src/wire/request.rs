@@ -226,6 +226,9 @@ crate::requests! {
 
         // This request exists only to test upgrades.
         171 set_note              Once<SetNote>             => u64 [Admin, Metadata] Admin;
+
+        // The times of files that a mount is writing.
+        175 touch_files           Once<TouchFiles>          => Vec<InodeId> [Client, Metadata] User;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -25,7 +25,7 @@ calls! {
     ListHolders, Once<RemoveHost>, RevokeIssuers,
     ListCredentials, ShowAdmission, Once<AdmitKey>, SkipRevocationLists, SetKeyHost, ReportRevocations,
     FindUnchanged, ExcuseMembers, ReportHost, ReportOverload, ResumeSession,
-    ReportWrites, ListWriters,
+    ReportWrites, ListWriters, Once<TouchFiles>,
     DescribeSetup, ShowRecordedSetup, Once<RecordSetup>, Once<RecordPrepared>,
     Once<ClearHome>,
     PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots, OpenInSnapshot, ListInSnapshot,

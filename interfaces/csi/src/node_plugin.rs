@@ -18,7 +18,6 @@ use dfs_client::failure::{Failure, plain};
 use dfs_client::local_file::blocking;
 use dfs_client::mount_point::MountPoint;
 use dfs_supervision::supervisor::DynamicChildren;
-use rustix::fs::{AtFlags, CWD, StatxFlags};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -178,12 +177,10 @@ impl NodePlugin {
     ///
     /// Without this check, the container would hang at its start with no explanation.
     async fn check_cluster(&self, staging: &Staging) -> Result<(), Status> {
-        // `STATX_FORCE_SYNC` bypasses the kernel's attribute cache.
-        let stat_root = |staging: &Staging| {
-            Ok(rustix::fs::statx(CWD, &staging.path, AtFlags::STATX_FORCE_SYNC, StatxFlags::GID))
-        };
+        // `statvfs` always asks the cluster. `stat` would return the root's last known attributes.
+        let read_space = |staging: &Staging| Ok(rustix::fs::statvfs(&staging.path));
 
-        match self.cluster_probes.run(&self.world, staging, stat_root).await {
+        match self.cluster_probes.run(&self.world, staging, read_space).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(errno)) => Err(Failure::local_file("read", &staging.path, &errno.into()).into()),
             Err(_) => {

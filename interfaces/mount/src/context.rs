@@ -13,7 +13,6 @@ use crate::limit::LOCATION_CACHE_BYTES;
 use crate::settings::MountSettings;
 use crate::state::InodeState;
 use crate::state::ownership::Ownership;
-use dfs_client::mount_point::MountSource;
 use dfs_client::{
     ChangeQueue, Client, ClientError, FileInfo, InodeId, LeaseHolder, ReadCache, Right, World,
 };
@@ -85,11 +84,6 @@ impl Context {
 
     pub fn now(&self) -> FileTime {
         self.world.wall_clock.now().into()
-    }
-
-    pub fn mount_source(&self) -> Option<MountSource> {
-        let prefix = self.settings.prefix.as_ref().map(|name| name.prefix()).unwrap_or_default();
-        Some(MountSource { cluster: self.client.cluster_id()?, prefix })
     }
 
     /// Moves the mount to a later phase of its life.

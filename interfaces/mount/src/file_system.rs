@@ -3,6 +3,7 @@
 
 mod content;
 mod lock;
+mod root;
 
 use crate::entry_name::EntryName;
 use crate::error::MountError;
@@ -19,7 +20,7 @@ use crate::state::permissions::ROOT_USER;
 use crate::volume::{Supervision, Volume};
 use crate::writing::{Durability, Requester};
 use bytes::Bytes;
-use dfs_client::mount_point::{MountSource, MountStatus};
+use dfs_client::mount_point::MountStatus;
 use dfs_client::{Client, Right, SubqueueId, World};
 use dfs_core::model::{EntryKind, IfExists};
 use dfs_core::wire::metadata::{
@@ -28,6 +29,7 @@ use dfs_core::wire::metadata::{
 };
 use dfs_supervision::supervisor::GaveUp;
 use futures_util::FutureExt;
+use root::RootAttributes;
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
 use std::sync::Arc;
@@ -48,6 +50,7 @@ use tokio::time::Instant;
 pub struct FileSystem {
     volume: Arc<Volume>,
     caller: Caller,
+    root: Arc<RootAttributes>,
     supervision: Arc<Supervision>,
 }
 
@@ -83,7 +86,12 @@ impl FileSystem {
     ) -> Result<FileSystem, MountError> {
         let volume = Volume::new(world, client, settings).await?;
         let supervision = Supervision::start(&volume).await?;
-        Ok(FileSystem { volume, caller: Caller::default(), supervision: Arc::new(supervision) })
+        Ok(FileSystem {
+            root: Arc::new(RootAttributes::new(&volume)),
+            volume,
+            caller: Caller::default(),
+            supervision: Arc::new(supervision),
+        })
     }
 
     /// Returns a clone that makes its requests on behalf of `caller`.
@@ -102,22 +110,10 @@ impl FileSystem {
         self.volume.kernel.connect_kernel(cache);
     }
 
-    /// Returns the user who runs the mount. Files without an owner appear as this user's.
-    #[must_use]
-    pub fn owner(&self) -> FileOwner {
-        self.volume.context.owner()
-    }
-
     /// Returns the mount's status, including the number of files with unstored changes.
     #[must_use]
     pub fn status(&self) -> MountStatus {
         self.volume.writing.losses.status()
-    }
-
-    /// Returns the mounted cluster and directory, or `None` until the cluster has responded.
-    #[must_use]
-    pub fn source(&self) -> Option<MountSource> {
-        self.volume.context.mount_source()
     }
 
     /// Returns true if a background write-back or the queue may still commit changes.
@@ -160,6 +156,12 @@ impl FileSystem {
         self.supervision.stop().await
     }
 
+    /// Drops the changes that [`FileSystem::stop`] still waits for. With write-back, saves their
+    /// files on the local disk.
+    pub async fn abandon(&self) {
+        self.volume.abandon().await;
+    }
+
     /// Returns total and free space for statfs(2), from the enclosing quota or the whole cluster.
     pub async fn space(&self, inode: InodeNumber) -> Result<SpaceUse, Errno> {
         self.volume.writing.space.space(&*self.inode(inode).await?).await
@@ -170,7 +172,6 @@ impl FileSystem {
     /// To support NFS file handles, `.` finds any inode by its number, and `..` finds a directory's
     /// parent.
     pub async fn look_up(&self, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
-        let began_at = Instant::now();
         let inode = match name.as_encoded_bytes() {
             b"." => self.volume.names.find_by_handle(directory).await?,
             b".." => {
@@ -187,14 +188,20 @@ impl FileSystem {
                 let prefetch = self.volume.writing.space.prepare_creation(&parent, creation);
                 let inode =
                     self.volume.names.look_up(&parent, name, self.caller.thread, prefetch).await?;
-                self.volume.reading.update_found(&inode, began_at).await?;
+                self.volume.reading.update_found(&inode, self.caller.thread).await?;
 
                 drop(request);
-                return Ok(self.volume.names.entry_in(directory, &parent, &inode));
+                let name = EntryName::new(parent.id, name);
+                return Ok(self.volume.names.entry_in(
+                    directory,
+                    &name,
+                    &inode,
+                    self.caller.thread,
+                ));
             }
         };
 
-        self.volume.reading.update_found(&inode, began_at).await?;
+        self.volume.reading.update_found(&inode, self.caller.thread).await?;
         Ok(self.volume.names.entry(&inode))
     }
 
@@ -205,14 +212,19 @@ impl FileSystem {
 
     /// Returns an inode's attributes, after refreshing them and the kernel's page cache if needed.
     pub async fn attributes(&self, inode: InodeNumber) -> Result<Attributes, Errno> {
-        let inode = self.inode(inode).await?;
+        let inode = self.volume.names.inode(inode, self.caller).await?;
 
         let request = inode.state.lock().kernel.begin_request();
-        self.volume.reading.update_attributes(&inode).await?;
+        self.root.update(&inode).await?;
         self.volume.kernel.drop_unnoticed_stale_pages(&inode).await;
 
         drop(request);
-        Ok(self.volume.names.attributes(&inode))
+        inode.state.lock().kernel.handle_asked(self.caller.thread, Instant::now());
+        let mut attributes = self.volume.names.attributes(&inode);
+        if self.root.is_unconfirmed(attributes.number) {
+            attributes.valid = Duration::ZERO;
+        }
+        Ok(attributes)
     }
 
     /// Returns an open file's attributes, which the kernel requests before a read.
@@ -230,6 +242,7 @@ impl FileSystem {
             && file.inode.number() == inode
         {
             file.check_revision(self.volume.context.client.history())?;
+            self.volume.reading.announce_growth(&file, attributes.size).await?;
         }
         Ok(attributes)
     }
@@ -421,9 +434,13 @@ impl FileSystem {
             .volume
             .writing
             .make_directory(&parent, name, attributes, self.requester()?)
-            .await?;
+            .await
+            .inspect_err(|error| {
+                self.volume.writing.losses.handle_failure(self.subqueue(), *error)
+            })?;
         self.volume.reading.handle_name_won(&inode).await;
-        Ok(self.volume.names.entry_in(directory, &parent, &inode))
+        let name = EntryName::new(parent.id, name);
+        Ok(self.volume.names.entry_in(directory, &name, &inode, self.caller.thread))
     }
 
     /// Creates and stores an empty file, a named pipe, a socket or a device: mknod(2).
@@ -539,18 +556,13 @@ impl FileSystem {
         // together.
         let requester = Requester {
             operation: Some(self.volume.writing.operation(self.caller)),
-            ..self.requester()?
+            ..self.unadmitted_requester()?
         };
-        let directory_id = directory.id;
 
-        self.change_names(async move {
-            volume.writing.remove(&directory, &name, kind, requester).await
-        })
-        .await?;
-        if kind == EntryKind::File {
-            self.volume.names.handle_removal(self.caller.thread, directory_id);
-        }
-        Ok(())
+        self.change_names(
+            async move { volume.writing.remove(&directory, &name, kind, requester).await },
+        )
+        .await
     }
 
     /// Moves a name: rename(2).
@@ -638,16 +650,16 @@ impl FileSystem {
         let durability =
             if flags & libc::O_DSYNC == 0 { Durability::Queued } else { Durability::Stored };
         if flags & libc::O_EXCL != 0 && !file.inode.is_sealed() {
-            self.volume.writing.store_created(&file, durability).await?;
+            self.volume.writing.store_exclusive(&file, self.caller, durability).await?;
             self.volume.reading.handle_name_won(&file.inode).await;
-            // The creation may have been lost meanwhile, with no handle by which to fence it.
-            file.check()?;
         } else if self.volume.writing.deferred.may_defer_names(directory.id) {
             // Queue the name now, so that the user's later changes do not pass it.
             self.volume.writing.store_created(&file, durability).await?;
         } else {
             self.volume.writing.check_creation(&directory, &file.inode).await?;
         }
+
+        self.volume.reading.handle_flags(&file.inode, flags).await;
 
         // A validity of zero keeps the kernel from caching the new file's attributes.
         let entry =
@@ -697,8 +709,11 @@ impl FileSystem {
         };
 
         let inode = self.inode(inode).await?;
+        self.volume.names.check_size_shown(&inode, flags, self.caller.thread)?;
+
         let is_locked = || self.volume.locks.has_lockers(&inode);
         let file = self.volume.reading.open(&inode, flags, self.caller, author, is_locked).await?;
+        self.volume.reading.handle_flags(&inode, flags).await;
         if truncates && flags & libc::O_DSYNC != 0 && !file.inode.is_versioned() {
             self.volume.writing.synchronise(&file).await?;
         }
@@ -707,6 +722,9 @@ impl FileSystem {
 
     /// Opens a directory.
     pub async fn open_directory(&self, inode: InodeNumber) -> Result<HandleNumber, Errno> {
+        if self.root.is_unconfirmed(inode) {
+            self.inode(inode).await?;
+        }
         self.volume.writing.handle_listing(self.caller);
         self.volume.listings.open_directory(inode, self.caller).await
     }
@@ -767,7 +785,9 @@ impl FileSystem {
             change.await
         };
 
-        self.volume.context.run_to_end(change).await
+        let outcome = self.volume.context.run_to_end(change).await;
+        outcome
+            .inspect_err(|error| self.volume.writing.losses.handle_failure(self.subqueue(), *error))
     }
 
     /// Returns the subqueue that orders the caller's changes.
@@ -778,8 +798,14 @@ impl FileSystem {
     /// Describes the caller of a change. Fails if it has lost a lock or deferred changes.
     fn requester(&self) -> Result<Requester, Errno> {
         self.volume.writing.losses.admit_change(self.subqueue())?;
+        self.unadmitted_requester()
+    }
+
+    /// Describes the caller of a change, even if its subqueue is stopped.
+    fn unadmitted_requester(&self) -> Result<Requester, Errno> {
         Ok(Requester {
             subqueue: self.subqueue(),
+            process: self.caller.process,
             session: self.volume.locks.session_of(self.caller.process)?,
             operation: None,
         })
@@ -787,7 +813,9 @@ impl FileSystem {
 
     /// Returns the inode that the kernel knows by `number`, on behalf of the calling thread.
     async fn inode(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
-        self.volume.names.inode(number, self.caller).await
+        let inode = self.volume.names.inode(number, self.caller).await?;
+        self.root.confirm(&inode, self.caller).await?;
+        Ok(inode)
     }
 
     /// Returns an inode that is about to be changed. Fails with `EROFS` if it is in a snapshot.
@@ -802,7 +830,7 @@ impl FileSystem {
         // The kernel reads access control lists while it is still resolving the path. So leave a
         // name from a cached listing for the caller's next request to verify.
         let inode = self.volume.names.unverified_inode(number, self.caller).await?;
-        self.volume.reading.update_attributes(&inode).await?;
+        self.root.update(&inode).await?;
         Ok(inode)
     }
 
@@ -819,7 +847,8 @@ impl FileSystem {
         let session = self.requester()?.session;
         let file =
             self.volume.writing.create(directory, name, attributes, flags, self.subqueue()).await?;
-        file.inode.state.lock().edit().depend_on(session);
+        let author = Author { session, process: self.caller.process, clears_set_id: false };
+        file.inode.state.lock().edit().handle_author(author);
         Ok(file)
     }
 }

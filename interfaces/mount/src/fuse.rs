@@ -10,6 +10,7 @@ mod requests;
 mod session;
 mod set_id;
 mod signal;
+mod startup;
 mod tasks;
 
 pub use session::Mount;

@@ -7,10 +7,10 @@ mod name_table;
 mod page_records;
 mod past_id;
 mod small_numbers;
-pub mod walk;
 mod write_lock;
 
 pub use live::LiveInodes;
+pub use name_table::Walk;
 pub use write_lock::{UploadStream, WriteLock};
 
 use crate::interface::InodeNumber;

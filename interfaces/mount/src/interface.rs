@@ -76,6 +76,8 @@ pub struct Attributes {
     pub size: u64,
     /// The number of bytes outside holes.
     pub stored_bytes: u64,
+    /// The birth time. The cluster's root has none.
+    pub created: Option<FileTime>,
     /// The modification time (mtime).
     pub modified: FileTime,
     /// The access time that a program has set, or else the time of the last modification.
@@ -230,4 +232,7 @@ pub trait KernelCache: Send + Sync {
 
     /// Drops the cached pages in a range. The kernel writes dirty pages back first.
     fn drop_pages(&self, inode: InodeNumber, span: FileSpan);
+
+    /// Caches one byte of a file, and raises the cached size to include it.
+    fn store_byte(&self, inode: InodeNumber, offset: u64, byte: u8);
 }

@@ -3,6 +3,9 @@
 //!
 //! [`Kernel`] owns the file handles, and is the only type that invalidates the kernel's caches or
 //! inspects processes. [`crate::fuse`] connects it to Linux, and the simulator to a model.
+//!
+//! Each inode's state records what the kernel has of it: see `state/kernel_view.rs`. The client's
+//! lease cache tracks the names that the kernel may use, because recalls wait for them.
 
 mod handle_table;
 mod invalidation;

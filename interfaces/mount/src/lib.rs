@@ -6,19 +6,24 @@
 //! | module | owns |
 //! |---|---|
 //! | `fuse` | the connection to Linux: one thread reads its requests, and starts a task for each |
-//! | `file_system` | the [`FileSystem`], with one method for each request; the simulator calls it too |
+//! | `file_system` | the [`FileSystem`], with one method for each request, and the root's attributes during an outage |
 //! | `volume` | the wiring, the supervision of the background loops, and their timer |
 //! | `locks` | the session, claims and fences |
-//! | `reading` | open revisions, extents and read-ahead |
+//! | `reading` | reads and read-ahead, and when an inode's cached state is refreshed |
 //! | `writing` | dirty ranges, buffers, stores, merges and deferred changes |
-//! | `names` | the inodes in memory, lookups, listings and attributes |
-//! | `kernel` | file handles, and what the kernel may still have cached |
+//! | `names` | the inodes in memory, listings, and each thread's last lookups |
+//! | `kernel` | file handles, and the invalidation of the kernel's caches |
 //! | `context` | the settings, and the client with its leases and its queue |
 //! | `inode` | one inode's two locks, and the table that finds it by id and by name |
 //! | `state` | one inode's state, and the pure functions that decide on it |
 //!
-//! All tasks run on one thread, so what they do between two waits is atomic. A task locks one inode
-//! at a time. A signal can cancel an operation at any wait.
+//! What concerns one inode is in its `InodeState`: its attributes, its open revision, its pending
+//! changes, and what the kernel has cached of it. Any module above may call that type's methods.
+//! Its mutex is not reentrant, and is never held across a wait.
+//!
+//! All tasks run on one thread, so what they do between two waits is atomic. A task holds one
+//! inode's write lock at a time. A signal can cancel an operation at any wait. The simulator calls
+//! the [`FileSystem`] in place of `fuse`.
 //!
 //! Every request to the cluster names an inode, or one name in a directory, by id. Under a read
 //! lease, the client's cache answers in place of the cluster. Under a delegation, the client's

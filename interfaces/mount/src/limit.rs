@@ -78,8 +78,12 @@ pub const NAME_OVERHEAD_BYTES: usize = 768;
 pub const OPERATIONS_MAX: usize = 1024;
 /// A process's group of removals ends after this idle time, because its id may have been reused.
 pub const OPERATION_IDLE_MAX: Duration = Duration::from_secs(60);
-/// Maximum number of threads in the process cache, and in the table of directory walks.
+/// Maximum number of threads in the process cache, and in the table of recent lookups.
 pub const THREADS_MAX: usize = 1024;
+/// Maximum number of threads that can copy in bulk at the same time.
+pub const COPYING_THREADS_MAX: usize = 256;
+/// A thread's bulk copy ends after this time without an exclusive create.
+pub const COPY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of a process's ancestors that are searched for inherited locks.
 pub const ANCESTORS_MAX: usize = 64;
 /// Maximum number of lock requests that wait at the leader. Further ones queue locally.
@@ -106,12 +110,16 @@ pub const SESSION_TRIES_MAX: usize = 3;
 pub const OPEN_FILES_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 const _: () =
     assert!(2 * OPEN_FILES_CHECK_INTERVAL.as_secs() * 1000 < dfs_core::limit::PURGE_DELAY_MS);
-/// After this many consecutive removals by a thread, the mount prefetches the next names.
-///
-/// It prefetches earlier only if the previous listing has expired.
-pub const REMOVALS_PER_LISTING: usize = 32;
-/// Number of entries that are prefetched for a thread that removes files.
-pub const LISTED_AHEAD_ENTRIES: u32 = 256;
+/// Maximum number of a file's former names that the mount remembers.
+pub const FORMER_NAMES_MAX: usize = 8;
+/// How long a rename may take from using a cached old name until its lookup of the new one.
+pub const RENAME_LOOKUP_DELAY_MAX: Duration = Duration::from_secs(5);
+/// How long the kernel may cache a file's attributes.
+pub const KERNEL_ATTRIBUTES_TIME: Duration = Duration::from_millis(100);
+/// How long after the reply they count as expired. The kernel starts its timer a little later.
+pub const KERNEL_ATTRIBUTES_MAX: Duration = Duration::from_millis(300);
+/// A file is contended if another machine changed it, and several threads used it, in this time.
+pub const CONTENTION_TIME: Duration = Duration::from_secs(10);
 /// How long the mount busy-polls for the next request after a lookup or a `getxattr`.
 pub const POLLING_TIME: Duration = Duration::from_micros(50);
 /// After a poll that found no request, the mount skips this many polls.
@@ -150,6 +158,10 @@ pub const RECENT_POSITIONS_BYTES_MAX: usize = 4 << 20;
 pub const SPILLED_BYTES_MAX: u64 = 1024 * MIB as u64;
 /// Changes are stored after this time, even if the file stays open.
 pub const STORE_DELAY: Duration = Duration::from_secs(5);
+/// How often the mtimes of files with unstored writes are advanced in the cluster.
+///
+/// Writes that are stored within this time cause no such request.
+pub const TOUCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a write-back is postponed if it would interrupt a fast sequential writer or an append.
 pub const STORE_POSTPONEMENT: Duration = Duration::from_secs(1);
 /// A stream counts as fast if it writes this many bytes per [`STORE_POSTPONEMENT`].
@@ -176,8 +188,6 @@ pub const STOP_REPORT_WAIT_MAX: Duration = Duration::from_secs(10);
 ///
 /// The failed write-back is retried within this time, which renews or clears the condition.
 pub const METADATA_FULL_TIME: Duration = Duration::from_secs(30);
-/// How often a running upload checks whether the cluster is full.
-pub const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// A quota with less free space than this counts as nearly full.
 ///
 /// The mount adds up the pending changes of all files under such quotas.

@@ -10,18 +10,20 @@ mod lookup;
 mod position;
 mod query;
 mod substitution;
+mod thread_table;
 
 pub use listing::{Listings, OpenDirectory};
 
 use crate::context::Context;
-use crate::inode::walk::WalkTable;
+use crate::entry_name::EntryName;
 use crate::inode::{Inode, LiveInodes};
 use crate::interface::{Attributes, Entry, FileKind, InodeNumber};
 use crate::kernel::Kernel;
 use crate::limit::{CACHE_TIME, MetadataMemory};
 use crate::state::Lifecycle;
-use dfs_core::lease::read_lease::KernelLeaseId;
-use dfs_core::wire::metadata::{FoundEntry, SNAPSHOTS_DIRECTORY};
+use dfs_core::lease::read_lease::{KernelLease, KernelLeaseId};
+use dfs_core::types::id::CommitNumber;
+use dfs_core::wire::metadata::{DirectoryName, FoundEntry, SNAPSHOTS_DIRECTORY};
 use inode_cache::InodeCache;
 use parking_lot::Mutex;
 use rustix::io::Errno;
@@ -29,6 +31,7 @@ use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::time::Duration;
+use thread_table::ThreadTable;
 use tokio::time::Instant;
 
 /// Finds inodes by name and by number, and keeps those that the kernel uses.
@@ -38,7 +41,7 @@ pub struct Names {
     /// All inodes in memory, and the names under which they were found.
     pub live: Arc<LiveInodes>,
     inodes: Mutex<InodeCache>,
-    walks: Mutex<WalkTable>,
+    threads: Mutex<ThreadTable>,
 }
 
 impl Names {
@@ -65,7 +68,7 @@ impl Names {
             kernel: Arc::clone(kernel),
             live,
             inodes: Mutex::new(inodes),
-            walks: Mutex::default(),
+            threads: Mutex::default(),
         })
     }
 
@@ -78,33 +81,71 @@ impl Names {
     }
 
     /// Returns an inode's entry for a reply, and counts the kernel's new reference to it.
+    ///
+    /// The kernel does not cache the name. Each `open` of a file then starts with a lookup, and
+    /// needs no other request to the cluster.
     pub fn entry(&self, inode: &Arc<Inode>) -> Entry {
         self.remember(inode);
         let attributes = self.attributes(inode);
-
-        // Let the kernel cache only the names of directories. Each `open` of a file then starts
-        // with a lookup, and needs no other request to the cluster.
-        let name_valid =
-            if attributes.kind == FileKind::Directory { CACHE_TIME } else { Duration::ZERO };
-        Entry { attributes, attributes_valid: attributes.valid, name_valid }
+        Entry { attributes, attributes_valid: attributes.valid, name_valid: Duration::ZERO }
     }
 
-    /// Returns the entry for a name in `parent`, which the kernel knows as `directory`.
+    /// Like [`Names::entry`], but may let the kernel cache the name of a directory.
     ///
-    /// If `parent` is the successor of a vanished directory, the kernel must not cache the name.
-    /// Other programs could use it without the mount's check.
-    pub fn entry_in(&self, directory: InodeNumber, parent: &Inode, inode: &Arc<Inode>) -> Entry {
-        let entry = self.entry(inode);
-        if parent.number() == directory {
-            entry
-        } else {
-            Entry { name_valid: Duration::ZERO, ..entry }
+    /// The kernel knows the name's parent as `parent`. The reply must be sent at once.
+    pub fn entry_in(
+        &self,
+        parent: InodeNumber,
+        name: &EntryName,
+        inode: &Arc<Inode>,
+        thread: u32,
+    ) -> Entry {
+        let mut entry = self.entry(inode);
+        let mut kernel_lease = None;
+
+        // Cached names would let other programs enter a successor without the mount's check.
+        if entry.attributes.kind == FileKind::Directory
+            && self.live.number(name.directory) == parent
+        {
+            entry.name_valid = self.lease_directory_name(name, inode, &mut kernel_lease);
         }
+        if let Some(KernelLease { id, .. }) = kernel_lease {
+            self.handle_kernel_lease(thread, id, Instant::now());
+        }
+        entry
+    }
+
+    /// Returns how long the kernel may cache a directory's name, and adds it to `reply`'s lease.
+    fn lease_directory_name(
+        &self,
+        name: &EntryName,
+        inode: &Inode,
+        reply: &mut Option<KernelLease>,
+    ) -> Duration {
+        // Nothing in a snapshot is renamed. Only the snapshot itself can lose its name.
+        if inode.id.is_in_snapshots() {
+            let parent = self.live.in_snapshot(name.directory).ok().flatten();
+            let is_snapshot = parent.is_some_and(|parent| parent.commit == CommitNumber::NOW);
+            return if is_snapshot { Duration::ZERO } else { CACHE_TIME };
+        }
+
+        let text = name.name.as_encoded_bytes().into();
+        let directory = DirectoryName { inode: inode.id, parent: name.directory, name: text };
+        let Some(kernel_lease) = self.context.leases.lease_name_to_kernel(directory, *reply) else {
+            return Duration::ZERO;
+        };
+
+        *reply = Some(kernel_lease);
+        inode.state.lock().kernel.handle_kernel_lease(name.clone(), Instant::now());
+        kernel_lease.validity
     }
 
     /// Records that the kernel was given names that it may cache, in a reply to this thread.
     fn handle_kernel_lease(&self, thread: u32, id: KernelLeaseId, now: Instant) {
-        self.walks.lock().handle_kernel_lease(thread, id, now);
+        // A request of an unknown thread says nothing about an earlier one.
+        if thread != 0 {
+            self.threads.lock().get(thread, now).kernel_lease = Some(id);
+        }
     }
 
     /// Fails with `EROFS` if the mount keeps this name free for the snapshots of its root.
@@ -134,8 +175,7 @@ impl Names {
 
     /// Expires the attributes of directories whose leases are recalled, also in the kernel.
     ///
-    /// The kernel keeps a directory's name for a second. Its next permission check now reaches the
-    /// mount, and makes it look up the name again if the directory is gone.
+    /// Otherwise a changed mode or time could stay unnoticed for a second.
     pub async fn expire_recalled_directories(self: Arc<Self>) -> Infallible {
         let mut recalls = self.context.leases.recalls();
 

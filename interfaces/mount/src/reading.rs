@@ -85,7 +85,11 @@ impl Reading {
             return Ok(file);
         }
 
-        self.kernel.drop_outdated_cache(inode).await;
+        // An invalidation would void the replies to other threads. If they use the file, leave its
+        // outdated pages to the kernel, which drops them when this `open` returns.
+        if !inode.state.lock().kernel.is_contended(Instant::now()) {
+            self.kernel.drop_outdated_cache(inode).await;
+        }
         if flags & O_TRUNC != 0 {
             let lock = self.writing.losses.lock_inode(inode).await;
             self.writing.deferred.assign_subqueue(inode, file.subqueue);

@@ -32,7 +32,9 @@ mod pending;
 pub mod permissions;
 mod plan;
 mod space;
+mod steps;
 mod substitution;
+mod touch;
 mod view;
 mod write_back;
 
@@ -44,6 +46,7 @@ pub use draft::DraftName;
 pub use lifecycle::{Draft, DraftBase, DraftOrigin, Lifecycle, Naming, NewFile};
 pub use pending::{AcceptedWrite, Author, Reshaping, WritePosition};
 pub use space::{CreationRun, SpaceEstimate, SpaceLedger, SpaceReservation, is_scarce};
+pub use steps::{Admission, BufferStatus, Placement, ReshapeStep, StoreStep, WriteCall, WriteStep};
 pub use write_back::{OnFailure, WriteBackProgress};
 
 use attributes::CachedAttributes;
@@ -55,14 +58,14 @@ use freshness::Freshness;
 use handles::HandleCounts;
 use kernel_view::KernelView;
 use links::Links;
-use losses::Losses;
+use losses::LossRecord;
 use pending::PendingChanges;
 use space::InodeSpace;
 use std::sync::Arc;
 use substitution::Substitution;
 use tokio::time::Instant;
 use view::Shown;
-use write_back::WriteBack;
+use write_back::WriteBackState;
 
 /// The state of a cached inode after a reply from the cluster was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,9 +91,9 @@ pub struct InodeState {
     pub freshness: Freshness,
     pub handles: HandleCounts,
     pub pending: PendingChanges,
-    write_back: WriteBack,
+    write_back: WriteBackState,
     pub deferral: Deferral,
-    pub losses: Losses,
+    pub losses: LossRecord,
     pub space: InodeSpace,
     pub kernel: KernelView,
     pub substitution: Substitution,
@@ -115,9 +118,9 @@ impl InodeState {
             freshness: Freshness::new(now),
             handles: HandleCounts::default(),
             pending: PendingChanges::default(),
-            write_back: WriteBack::default(),
+            write_back: WriteBackState::default(),
             deferral: Deferral::NONE,
-            losses: Losses::NONE,
+            losses: LossRecord::NONE,
             space: InodeSpace::default(),
             kernel: KernelView::default(),
             substitution: Substitution::default(),
@@ -246,6 +249,10 @@ impl InodeState {
         };
 
         self.freshness.handle_reply(asked_at);
+        if matches!(entry, ListEntry::File(info) if self.attributes.is_older_than(info.changed)) {
+            self.kernel.handle_remote_change(asked_at);
+        }
+
         let cached_times = self.attributes.times();
         if !self.adopt_entry(entry) {
             self.freshness.require_revalidation_after(asked_at);
@@ -285,6 +292,7 @@ impl InodeState {
         match entry {
             ListEntry::Directory(info) => {
                 self.attributes.adopt(info.attributes, &info.extended, info.changed);
+                self.attributes.created = info.created;
                 self.links.adopt_directory(info);
             }
             ListEntry::File(info) if self.is_superseded(info) => return false,
@@ -303,6 +311,7 @@ impl InodeState {
 
     fn adopt_attributes(&mut self, info: &FileInfo) {
         self.attributes.adopt(info.attributes, &info.extended, info.changed);
+        self.attributes.created = info.created;
         self.links.adopt_file(info);
     }
 

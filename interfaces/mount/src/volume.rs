@@ -92,29 +92,31 @@ impl Volume {
 
     /// Writes back the changes of all files, and the queue.
     async fn store_all(self: Arc<Self>) -> Result<(), MountError> {
+        let Writing { losses, write_back, merges, .. } = &*self.writing;
+        let context = &self.context;
+
         self.kernel.flush_mappings().await;
-        self.context.enter(Phase::Stopping);
+        context.enter(Phase::Stopping);
 
         // Returns true if the file was written back without losing any changes.
         let store = async |inode: Arc<Inode>| {
-            let losses = inode.loss_count();
-            let lock = self.writing.losses.lock_inode(&inode).await;
-            self.writing.write_back.store(&inode, lock).await.is_ok()
-                && inode.loss_count() == losses
+            let known_losses = inode.loss_count();
+            let lock = losses.lock_inode(&inode).await;
+            write_back.store(&inode, lock).await.is_ok() && inode.loss_count() == known_losses
         };
-        let outcomes = join_all(self.writing.losses.changed_files().into_iter().map(store)).await;
+        let outcomes = join_all(losses.changed_files().into_iter().map(store)).await;
         let failed_files = outcomes.into_iter().filter(|is_stored| !is_stored).count();
 
-        let queued_changes = self.context.queue.len();
-        let lost_changes = if self.context.queue.end().await.is_ok() { 0 } else { queued_changes };
-        self.writing.losses.rescue_stopped_subqueues().await;
-        self.writing.losses.log_unstored_files();
+        let queued_changes = context.queue.len();
+        let lost_changes = if context.queue.end().await.is_ok() { 0 } else { queued_changes };
+        losses.abandon_unstored_files();
+        losses.rescue_stopped_subqueues().await;
 
-        tokio::join!(biased; self.context.leases.end(), self.context.session.end(&self.context.client));
+        tokio::join!(biased; context.leases.end(), context.session.end(&context.client));
         self.writing.withdraw_write_report().await;
-        self.writing.merges.finish_merges().await;
+        merges.finish_merges().await;
 
-        let changes = self.writing.losses.dropped_count();
+        let changes = losses.dropped_count();
         match failed_files.max(lost_changes) {
             _ if changes > 0 => Err(MountError::QueueStopped { changes }),
             0 => Ok(()),
@@ -122,50 +124,52 @@ impl Volume {
         }
     }
 
+    /// Drops all changes that are not stored yet, and saves their files locally.
+    pub async fn abandon(&self) {
+        if !self.context.is_stopping() {
+            self.context.enter(Phase::Stopping);
+        }
+
+        self.context.queue.abandon(&Arc::new(ClientError::Stopped));
+        self.writing.losses.abandon_unstored_files();
+        self.writing.losses.save_stopped_subqueues().await;
+    }
+
     /// Writes back as many files as possible after a task has failed, and ends the session.
     ///
     /// Each step has a timeout, because it may depend on the failed task.
     async fn store_intact_files(self: Arc<Self>) {
+        let Writing { losses, write_back, .. } = &*self.writing;
+        let context = &self.context;
+
         let _ = timeout(MAPPINGS_WAIT_MAX, self.kernel.flush_mappings()).await;
-        self.context.enter(Phase::Failed);
+        context.enter(Phase::Failed);
 
         // Include the open files without changes, because their first write may be running.
-        let mut files: BTreeMap<_, _> = self
-            .writing
-            .losses
-            .changed_files()
-            .into_iter()
-            .map(|inode| (inode.id, inode))
-            .collect();
+        let mut files: BTreeMap<_, _> =
+            losses.changed_files().into_iter().map(|inode| (inode.id, inode)).collect();
         for file in self.kernel.open_files() {
             files.insert(file.inode.id, Arc::clone(&file.inode));
         }
 
         let store = async |inode: Arc<Inode>| {
-            let mut lock = self.writing.losses.lock_inode(&inode).await;
+            let mut lock = losses.lock_inode(&inode).await;
             let is_open_draft = inode.state.lock().is_open_draft();
             if is_open_draft && inode.has_changes() {
                 // Drop the unfinished version. Otherwise it would be published without the refused
                 // writes.
-                self.writing.losses.drop_changes_as_lost(
-                    &inode,
-                    &mut lock,
-                    WriteBackError::Final(Errno::IO),
-                );
+                losses.drop_changes_as_lost(&inode, &mut lock, WriteBackError::Final(Errno::IO));
             } else {
-                drop(self.writing.write_back.store(&inode, lock).await);
+                drop(write_back.store(&inode, lock).await);
             }
         };
-        let _ =
-            timeout(self.context.settings.timeout, join_all(files.into_values().map(store))).await;
+        let _ = timeout(context.settings.timeout, join_all(files.into_values().map(store))).await;
 
         // The queue times out by itself first, and then drops its changes for the rescue.
-        let _ = timeout(2 * self.context.settings.timeout, self.context.queue.end()).await;
-        let _ =
-            timeout(self.context.settings.timeout, self.writing.losses.rescue_stopped_subqueues())
-                .await;
+        let _ = timeout(2 * context.settings.timeout, context.queue.end()).await;
+        losses.abandon_unstored_files();
+        let _ = timeout(context.settings.timeout, losses.rescue_stopped_subqueues()).await;
 
-        self.writing.losses.log_unstored_files();
-        tokio::join!(biased; self.context.leases.end(), self.context.session.end(&self.context.client));
+        tokio::join!(biased; context.leases.end(), context.session.end(&context.client));
     }
 }

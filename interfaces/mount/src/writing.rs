@@ -6,7 +6,7 @@
 //! | part | owns |
 //! |---|---|
 //! | [`Space`] | the estimates of the free space, and the reservations in it |
-//! | [`Losses`] | failed write-backs and lost changes, until they are reported |
+//! | [`Losses`] | the list of changed files, their write locks, and lost changes until they are reported |
 //! | [`DeferredChanges`] | the decision to queue a change under a delegation |
 //! | [`Merges`] | the files that wait for a merge of their extents |
 //! | [`WriteBack`] | the written bytes, and their uploads and commits |
@@ -15,6 +15,7 @@
 //! its [`WriteLock`](crate::inode::WriteLock) adds to them or stores them.
 
 mod attribute;
+mod bulk_copies;
 mod copy;
 mod deferral;
 mod draft;
@@ -30,6 +31,7 @@ mod part_source;
 mod queue_losses;
 pub mod rescue;
 mod space;
+mod touch;
 mod write;
 mod write_back;
 mod write_buffer;
@@ -38,6 +40,7 @@ mod written_bytes;
 
 pub use deferral::{Durability, Requester};
 pub use part_source::PartSource;
+pub use write::check_size;
 pub use written_bytes::WrittenBytes;
 
 use crate::context::Context;
@@ -112,7 +115,7 @@ impl Writing {
     /// Like any write, it ends the process's group of removals that `undelete` undoes together.
     pub fn begin_change(&self, caller: Caller, session: Option<SessionId>) -> Author {
         self.end_operation(caller);
-        Author { session, clears_set_id: caller.clears_set_id }
+        Author { session, process: caller.process, clears_set_id: caller.clears_set_id }
     }
 
     /// Returns the attributes for a new inode in `directory`.

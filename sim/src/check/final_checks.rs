@@ -39,8 +39,9 @@ use crate::workload::checked_user::{
 use crate::workload::common_files::INTERFACES_AGREE;
 use crate::workload::held_upload::UPLOADS_OUTLIVE_NODES;
 use crate::workload::mount::burst::{
-    DEFERRAL_IS_INVISIBLE, MOUNTS_STORE_A_PREFIX, ONE_CREATOR_WINS,
+    DEFERRAL_IS_INVISIBLE, MOUNTS_STORE_A_PREFIX, NEIGHBOURS_VOID_NOTHING, ONE_CREATOR_WINS,
 };
+use crate::workload::mount::race::{OLD_PATHS_ARE_GONE, ONE_RENAME_WINS};
 use crate::workload::mount::{
     LOCKS_END, ONE_HOLDER_COMMITS, ONLY_HELD_LOCKS_CONFLICT, OPEN_FILES_STAY,
     TREE_ACTS_LIKE_A_FILE_SYSTEM,
@@ -97,6 +98,9 @@ pub const GUARANTEES: &[(&str, &str)] = &[
          report.",
     ),
     (ONE_CREATOR_WINS, "Only one client's exclusive create of a name succeeds."),
+    (NEIGHBOURS_VOID_NOTHING, "A neighbour's change to another name voids no deferred change."),
+    (ONE_RENAME_WINS, "Of two mounts that make the same rename, one gets ENOENT."),
+    (OLD_PATHS_ARE_GONE, "Once a directory is renamed or removed, no mount finds its old path."),
     (DELEGATIONS_END, "No delegation remains once the mounts are idle or gone."),
     (
         ONLY_HELD_LOCKS_CONFLICT,

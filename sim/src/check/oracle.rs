@@ -364,6 +364,7 @@ mod tests {
             stored_bytes: 0,
             inode: InodeId(file),
             commit: CommitNumber(file),
+            created: FileTime(0),
             changed: FileTime(0),
             links: 1,
             blob: Some(BlobNumber(file)),

@@ -22,6 +22,7 @@ mod mounts;
 mod objects;
 mod participant;
 mod plan;
+mod races;
 mod recoveries;
 mod snapshots;
 mod upgrades;
@@ -184,6 +185,7 @@ async fn start_feature<'w>(
         Feature::WriteBack => {
             Box::new(delegations::start(run, DelegationMode::WriteBack, random).await?)
         }
+        Feature::Races => Box::new(races::start(run, random)),
     })
 }
 

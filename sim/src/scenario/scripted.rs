@@ -37,6 +37,7 @@ mod operators;
 mod packets;
 mod placement;
 mod problems;
+mod races;
 mod random_writes;
 mod references;
 mod repair;
@@ -147,6 +148,7 @@ impl ScriptedScenario {
             cached_locks::all(),
             leases::all(),
             delegations::all(),
+            races::all(),
             names::all(),
             mounts::all(),
             mount_panics::all(),

@@ -25,6 +25,7 @@ mod operation;
 mod operator;
 mod packets;
 mod policy;
+mod race;
 mod read_rate;
 mod references;
 mod repair;

@@ -18,6 +18,7 @@ mod kernel;
 mod locking;
 mod model;
 mod ordering;
+pub mod race;
 mod relocking;
 mod snapshot;
 mod workload;
@@ -154,11 +155,6 @@ impl<'w> SharedTree<'w> {
                     .settle(&path, &content)
                     .map_err(|detail| mismatch(format_args!("{read}: {detail}")))?;
             }
-        }
-
-        if result.is_ok() && call.moves_directory() {
-            // Wait until the old name has expired from the other mount's cache.
-            sleep(2 * CACHE_TIME).await;
         }
 
         Ok(())

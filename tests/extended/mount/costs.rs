@@ -1,11 +1,24 @@
 //! Guarantee 104: what work in a mount costs in requests, log entries and memory.
+//!
+//! A busy machine must not fail these tests. So each budget has two parts: what the work costs, and
+//! what each timer of the mount adds whenever it expires during the work. A stall before the work
+//! can also end a lease, so a budget has to be met only once in several attempts. The simulator
+//! checks tighter budgets on a virtual clock.
 
+use dfs_core::limit::{
+    BULK_COPY_FILES, BURST_CHANGES, BURST_REST, CREATION_DELAY, WRITE_BACK_DELAY,
+};
 use dfs_tests::cluster::{Cluster, wait_until};
 use dfs_tests::metrics::{metrics, value};
 use dfs_tests::mount::{MIB, Mounted};
 use dfs_tests::needs;
 use std::fs;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// How long a mount caches attributes, listings and the free space.
+const CACHE_TIME: Duration = Duration::from_secs(1);
+/// The requests or log entries that the periodic work of nodes and mounts may add in one second.
+const BACKGROUND_COST: u64 = 8;
 
 /// The load that some work caused on a cluster with one metadata node and one storage node.
 #[derive(Debug)]
@@ -16,8 +29,41 @@ struct Cost {
     refreshes: u64,
     /// The new entries in the Raft log.
     entries: u64,
-    /// The duration, rounded up. Cached attributes and listings expire once per second.
-    seconds: u64,
+    duration: Duration,
+}
+
+impl Cost {
+    /// Returns how often a timer that the work itself starts can have expired.
+    fn expiries(&self, timer: Duration) -> u64 {
+        (self.duration.as_nanos() / timer.as_nanos()) as u64
+    }
+
+    /// Returns the allowance for periodic work, which may be due at the very start.
+    fn background(&self) -> u64 {
+        BACKGROUND_COST * (1 + self.expiries(CACHE_TIME))
+    }
+
+    /// Fails with a message if `count` exceeds `budget` and the allowance for periodic work.
+    fn check(&self, subject: &str, count: u64, budget: u64) -> Result<(), String> {
+        let budget = budget + self.background();
+        if count <= budget {
+            Ok(())
+        } else {
+            Err(format!("{count} {subject} > {budget}: {self:?}"))
+        }
+    }
+}
+
+/// Runs `attempt` on a new cluster until it meets its budgets. Panics after five misses.
+///
+/// Load only ever adds to a cost, whereas a regression misses the budget each time.
+#[track_caller]
+fn meet_budgets(options: &[&str], attempt: impl Fn(&Mounted) -> Result<(), String>) {
+    let mut misses = Vec::new();
+    while let Err(miss) = attempt(&Mounted::new(Cluster::start(1, 1), options)) {
+        misses.push(miss);
+        assert!(misses.len() < 5, "{options:?}: {misses:#?}");
+    }
 }
 
 /// A reading of the cluster's counters. A [`Cost`] is the difference between two of them.
@@ -39,12 +85,15 @@ fn cost(mount: &Mounted, work: impl FnOnce()) -> Cost {
                 .filter(|line| line.starts_with("dfs_requests_total") && line.contains(label));
             lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
         };
+        // A stall makes a mount advance the mtime of an open file, with one entry each time.
+        let touches = count("\"touch_files");
         Counters {
             requests: count("\"namespace") + count("\"chunks")
                 - count("\"renew_leases")
-                - count("\"report_writes"),
+                - count("\"report_writes")
+                - touches,
             refreshes: count("\"find_entry"),
-            entries: value(&pages, "dfs_raft_last_index") as u64,
+            entries: (value(&pages, "dfs_raft_last_index") as u64).saturating_sub(touches),
         }
     };
 
@@ -56,8 +105,8 @@ fn cost(mount: &Mounted, work: impl FnOnce()) -> Cost {
     Cost {
         requests: after.requests - before.requests,
         refreshes: after.refreshes - before.refreshes,
-        entries: after.entries - before.entries,
-        seconds: start.elapsed().as_secs() + 1,
+        entries: after.entries.saturating_sub(before.entries),
+        duration: start.elapsed(),
     }
 }
 
@@ -89,65 +138,121 @@ fn a_warm_tree_needs_no_request_even_if_its_inodes_are_evicted() {
 #[test]
 fn small_files_are_created_read_listed_and_removed_with_few_requests() {
     needs!();
-    check_costs_of_small_files(&[]);
-    check_costs_of_small_files(&["--no-leases"]);
+    for options in [&[][..], &["--no-leases"]] {
+        meet_budgets(options, |mount| check_costs_of_small_files(mount, options));
+    }
 }
 
-fn check_costs_of_small_files(options: &[&str]) {
-    const FILES: u64 = 160;
-    let first = Mounted::new(Cluster::start(1, 1), options);
+#[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
+fn check_costs_of_small_files(first: &Mounted, options: &[&str]) -> Result<(), String> {
+    const WRITERS: u64 = 8;
+    const FILES: u64 = 20 * WRITERS;
     let second = first.mount_again(options);
 
-    // Eight writers create 20 files each. Each file may cost one Raft log entry, plus some slack.
+    // A file costs one log entry, and another whenever its writer is slow to close it.
     let create =
         "for writer in {1..8}; do head -c 80K /dev/urandom | split -b 4K - $writer & done; wait";
-    let create_cost = cost(&first, || first.run(create));
-    assert!(create_cost.entries <= FILES + 8 + 2 * create_cost.seconds, "{create_cost:?}");
-    assert!(
-        create_cost.refreshes <= 8 * (1 + create_cost.seconds),
-        "the directory stays cached: {create_cost:?}"
-    );
+    let creation = cost(first, || first.run(create));
+    let slow_closes = WRITERS * creation.expiries(CREATION_DELAY);
+    creation.check("entries to create", creation.entries, FILES + slow_closes)?;
+
+    // Whenever the cache expires, each writer may refresh the directory and its file.
+    let refreshes = 2 * WRITERS * (1 + creation.expiries(CACHE_TIME));
+    creation.check("refreshes to create", creation.refreshes, refreshes)?;
 
     let names: Vec<_> =
         fs::read_dir(&first.root).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names.len() as u64, FILES);
-    let read_cost = cost(&second, || {
+    let reading = cost(&second, || {
         for name in &names {
             fs::read(second.root.join(name)).unwrap();
         }
     });
-    // On a busy machine, caches that expire cost about two requests per second.
-    assert!(read_cost.requests <= 2 * FILES + 4 * read_cost.seconds, "{read_cost:?}");
+    reading.check("requests to read", reading.requests, 2 * FILES)?;
 
-    wait_until("`ls -l` needs no request for each file", || {
-        cost(&second, || second.run("ls -l")).requests < 10
-    });
+    // `ls -l` looks up each name twice. That needs requests only after the listing has expired.
+    let listing = cost(&second, || second.run("ls -l"));
+    let late_lookups = 2 * FILES * listing.expiries(CACHE_TIME);
+    listing.check("requests to list", listing.requests, 4 + late_lookups)?;
 
-    let remove_cost = cost(&second, || {
+    let removal = cost(&second, || {
         for name in &names {
             fs::remove_file(second.root.join(name)).unwrap();
+            // Changes are stamped in milliseconds. After two with the same stamp, the mount has to
+            // ask for the directory's time.
+            std::thread::sleep(Duration::from_millis(2));
         }
     });
-    // Allow extra requests, because the mount looks up the first 32 names one by one.
-    assert!(remove_cost.requests <= FILES + 36 + 4 * remove_cost.seconds, "{remove_cost:?}");
-    // The return of the delegation takes an entry of its own.
-    assert!(remove_cost.entries <= FILES + 1 + 2 * remove_cost.seconds, "{remove_cost:?}");
+    let lookups = if options.contains(&"--no-leases") { FILES } else { 0 };
+    removal.check("requests to remove", removal.requests, FILES + lookups)?;
+    removal.check("entries to remove", removal.entries, FILES)
 }
 
 #[test]
 fn tar_needs_about_one_entry_per_file_and_far_fewer_with_write_back() {
     const FILES: u64 = 120;
+    /// A file that is not deferred costs a creation, a commit and three changes of attributes.
+    const CHANGES_PER_FILE: u64 = 5;
     needs!("tar");
 
-    // A mount needs 16 changes to begin a burst. A busy machine also sends batches by their age.
-    for (options, budget) in [(&[][..], FILES + 25), (&["--write-back"][..], FILES / 3)] {
-        let mount = Mounted::new(Cluster::start(1, 1), options);
-        mount.run(&format!("cd; mkdir tree; seq {FILES} | split -l 1 - tree/; tar cf t.tar tree"));
+    for options in [&[][..], &["--write-back"]] {
+        meet_budgets(options, |mount| {
+            mount.run(&format!(
+                "cd; mkdir tree; seq {FILES} | split -l 1 - tree/; tar cf t.tar tree"
+            ));
+            let cost = cost(mount, || mount.run("tar xf $LOCAL/t.tar; sync ."));
+            mount.run_with(&mount.mount_again(&[]), "tar df $LOCAL/t.tar -C $OTHER");
 
-        let cost = cost(&mount, || mount.run("tar xf $LOCAL/t.tar; sync ."));
-        assert!(cost.entries <= budget + 20 * cost.seconds, "{options:?}: {cost:?}");
-        mount.run_with(&mount.mount_again(&[]), "tar df $LOCAL/t.tar -C $OTHER");
+            // Changes are deferred only in a burst, which has to begin again after each rest.
+            let bursts = 1 + cost.expiries(BURST_REST);
+            let direct_entries = 2 * u64::from(BURST_CHANGES) * bursts;
+            let deferred_entries = if options.is_empty() {
+                // The first creates wait for the cluster.
+                let awaited_creates = BULK_COPY_FILES as u64 * bursts;
+                FILES + awaited_creates + CHANGES_PER_FILE * cost.expiries(CREATION_DELAY)
+            } else {
+                1 + cost.expiries(WRITE_BACK_DELAY)
+            };
+            cost.check("entries", cost.entries, direct_entries + deferred_entries)
+        });
     }
+}
+
+/// With an empty file in every ten, `tar` does not count as a program that copies in bulk.
+#[test]
+fn a_file_whose_exclusive_create_waits_costs_one_more_entry() {
+    const FILES: u64 = 100;
+    needs!("tar");
+
+    meet_budgets(&[], |mount| {
+        mount.run(&format!(
+            "cd; mkdir tree; seq {FILES} | split -d -a 3 -l 1 - tree/; truncate -s 0 tree/*0
+            tar cf t.tar --sort=name tree"
+        ));
+        let cost = cost(mount, || mount.run("tar xf $LOCAL/t.tar"));
+        mount.run_with(&mount.mount_again(&[]), "tar df $LOCAL/t.tar -C $OTHER");
+        assert!(cost.entries >= 2 * FILES, "{cost:?}");
+
+        let direct_entries = 2 * u64::from(BURST_CHANGES) * (1 + cost.expiries(BURST_REST));
+        let late_changes = 3 * cost.expiries(CREATION_DELAY);
+        cost.check("entries", cost.entries, 2 * FILES + direct_entries + late_changes)
+    });
+}
+
+#[test]
+fn direct_reads_need_no_request_even_in_a_busy_directory() {
+    needs!("python3");
+
+    meet_budgets(&[], |mount| {
+        // The listings take leases, and the changes recall them until the directory gets none.
+        let changes = "echo data >f; for name in a b c; do ls >/dev/null; : >$OTHER/$name; done";
+        mount.run_with(&mount.mount_again(&[]), changes);
+
+        let read = r#"python3 -c "import mmap, os; file = os.open('f', os.O_DIRECT)
+for _ in range(200): assert os.preadv(file, [mmap.mmap(-1, 4096)], 0) == 5""#;
+        let cost = cost(mount, || mount.run(read));
+        cost.check("requests", cost.requests, 20)
+    });
 }
 
 /// The mount's peak memory stays below 256 MiB with 10,000 open files.
@@ -193,20 +298,21 @@ fn scattered_reads_fetch_each_block_once_and_do_not_ask_the_leader() {
     use std::os::unix::fs::FileExt;
 
     needs!();
-    let mount = Mounted::new(Cluster::start(1, 1), &[]);
-    mount.run("head -c 4M /dev/urandom >f");
-    let content = mount.stored("f");
-    let file = fs::File::open(mount.path("f")).unwrap();
+    meet_budgets(&[], |mount| {
+        mount.run("head -c 4M /dev/urandom >f");
+        let content = mount.stored("f");
+        let file = fs::File::open(mount.path("f")).unwrap();
 
-    // Read three distant pages in each of 60 blocks.
-    let cost = cost(&mount, || {
-        for page in [12, 7, 2] {
-            for offset in (1..=60).rev().map(|block| (16 * block + page) * 4096) {
-                let mut bytes = [0; 4096];
-                file.read_exact_at(&mut bytes, offset as u64).unwrap();
-                assert!(bytes == content[offset..][..4096]);
+        // Read three distant pages in each of 60 blocks.
+        let cost = cost(mount, || {
+            for page in [12, 7, 2] {
+                for offset in (1..=60).rev().map(|block| (16 * block + page) * 4096) {
+                    let mut bytes = [0; 4096];
+                    file.read_exact_at(&mut bytes, offset as u64).unwrap();
+                    assert!(bytes == content[offset..][..4096]);
+                }
             }
-        }
+        });
+        cost.check("requests", cost.requests, 61)
     });
-    assert!(cost.requests <= 65 + 4 * cost.seconds, "{cost:?}");
 }

@@ -317,7 +317,6 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
     // Suspend the only metadata node, so that the mount cannot write the file back.
     suspend(leader);
     input.write_all(b"ne").unwrap();
-    // Retry, because the mount caches its root's attributes for a second.
     wait_until("a further pod is told why it cannot start", || {
         let outcome = kubelet.try_call(&kubelet.publish_request(&idle_volume, "further"));
         kubelet.unpublish(&idle_volume, "further");

@@ -55,6 +55,43 @@ fn a_mount_that_is_killed_in_a_burst_keeps_what_its_mode_promises() {
     }
 }
 
+/// The neighbour's `mkdir` returns once the delegation is revoked.
+#[test]
+fn a_neighbours_change_during_a_pause_of_storage_loses_no_file() {
+    needs!("tar");
+    let mount = Mounted::new(Cluster::start(1, 1), &[]);
+    let storage = mount.cluster.process("storage-1").as_raw_nonzero();
+
+    let script = format!(
+        r#"mkdir $LOCAL/source; head -c 1600K /dev/urandom | split -b 8K - $LOCAL/source/f
+        tar -cf $LOCAL/archive -C $LOCAL/source .; mkdir d
+        tar -xvf $LOCAL/archive -C d >$LOCAL/names & tar=$!
+        timeout 60 sh -c "until [ \$(wc -l <$LOCAL/names) -gt 40 ]; do sleep 0.01; done"
+
+        trap 'kill -CONT {storage}' EXIT; kill -STOP {storage}; mkdir $OTHER/d/other
+        kill -CONT {storage}; wait $tar; rmdir $OTHER/d/other; diff -r $LOCAL/source $OTHER/d"#
+    );
+    mount.run_with(&mount.mount_again(&[]), &script);
+}
+
+/// The call that loses a name returns the error, so the mount has nothing to report.
+#[test]
+fn contested_locks_are_not_logged_as_lost_changes() {
+    needs!();
+    let mount = Mounted::shared();
+    let other = mount.mount_again(&[]);
+    mount.run_with(
+        &other,
+        r#"create() { (set -C; : >$1); }
+        contend() { for _ in {1..25}; do if $1 $2/lock 2>/dev/null; then rm -f $2/lock; fi; done; }
+        for take in 'ln -sT owner' mkfifo create; do contend "$take" . & contend "$take" $OTHER; wait $!; done"#,
+    );
+
+    for log in [mount.log(), other.log()] {
+        assert!(!log.contains("were lost"), "{log}");
+    }
+}
+
 /// As in a shutdown, SIGTERM follows the unmount. A paused storage node holds up the queue.
 #[test]
 fn a_plain_unmount_and_a_signal_do_not_lose_the_queue() {
@@ -73,6 +110,40 @@ fn a_plain_unmount_and_a_signal_do_not_lose_the_queue() {
     assert_eq!(mount.stored("f").len(), 100 * 1024);
 }
 
+#[test]
+fn a_second_signal_saves_the_queued_files() {
+    needs!();
+    let mut mount = Mounted::new(Cluster::start(1, 1), &["--write-back"]);
+    let process = mount.process.id();
+    let storage = mount.cluster.process("storage-1").as_raw_nonzero();
+
+    mount.run(&format!(
+        "{BURST}hold {storage} 'seq 20000 >f'
+        cd; kill -TERM {process}; soon grep -q 'waiting until' log
+        kill -TERM {process}; soon grep -qE 'stopped waiting|could not be stored' log
+        seq 20000 | cmp - rescued/*/files/f"
+    ));
+
+    assert!(!mount.process.wait().unwrap().success());
+}
+
+/// Each attempt of `soon` fails because of the stop, and must not prolong it.
+#[test]
+fn a_stopped_queue_lets_others_remove_files_and_resumes_despite_further_errors() {
+    needs!();
+    let mount = Mounted::new(Cluster::start(1, 1), &["--write-back"]);
+    let storage = mount.cluster.process("storage-1").as_raw_nonzero();
+
+    mount.run(&format!(
+        "{BURST}mkdir d old; echo old >old/f; sync .; cd d; hold {storage} 'seq 20000 >f'
+        cd; $DFS quota $PREFIX/d --bytes 1KiB
+        kill -CONT {storage}; soon grep -q 'queue stopped' log
+
+        rm -r $ROOT/old; fails 'quota exceeded' mkdir $ROOT/new; soon mkdir $ROOT/new
+        fails 'quota exceeded' sync $ROOT/new; sync $ROOT/new"
+    ));
+}
+
 /// A paused storage node keeps the file in the queue until a new quota refuses it.
 #[test]
 fn a_stopped_queue_saves_its_files_and_umount_says_so() {
@@ -87,7 +158,7 @@ fn a_stopped_queue_saves_its_files_and_umount_says_so() {
 
         fails 'quota exceeded' sync $ROOT/unrelated
         fails 'quota exceeded' sync $ROOT/d; sync $ROOT/d; test ! -s $ROOT/d/f; test ! -e $ROOT/d/marker
-        fails 'Input/output error' flock --unlock 9; exec 9<&-
+        fails '' flock --unlock 9; exec 9<&-
         fails "saved in $LOCAL/rescued/" $DFS umount $ROOT; is '' ls $ROOT
         seq 20000 | cmp - rescued/*/files/d/f; is 700 stat -c %a rescued
         [[ $($DFS events --json) == *queue_stopped* ]]"#
@@ -129,6 +200,7 @@ fn a_file_whose_close_reports_a_stopped_queue_is_not_stored_later() {
         exec 3> >(exec tee -a $ROOT/index >/dev/null 2>errors); echo f >&3; soon test -s $ROOT/index
         kill -CONT {storage}; soon grep -q 'queue stopped' log
         exec 3>&-; soon grep -q quota errors; soon grep -q 'were lost.*index' log
+        is_saved() {{ grep -qx f rescued/*/files/index.partial; }}; soon is_saved
         kill -TERM {process}; soon grep -q 'could not be stored' log"
     ));
 

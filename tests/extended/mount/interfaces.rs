@@ -203,7 +203,7 @@ fn an_open_reader_gets_an_error_if_a_recovery_has_lost_its_bytes() {
     );
 }
 
-/// With the option `bg`, `mount.dfs` mounts in the background once the cluster is up.
+/// With the option `bg`, calls time out until the cluster is up, and then work.
 ///
 /// It also supports `remount`, and replaces a mount whose process was killed.
 #[test]
@@ -215,7 +215,7 @@ fn the_helper_waits_for_a_late_cluster_and_repairs_a_dead_mount() {
     Mounted::new(Cluster::start(1, 1), &[]).run(
         r#"echo content > f; cd; mkdir late; ln -s $DFS mount.dfs; trap 'umount -l $LOCAL/late' EXIT
         helper() { ./mount.dfs $DFS_CLUSTER late -o prefix=$PREFIX,log=$LOCAL/late.log,$1; }
-        $DFS cluster kill metadata-1 --dir $DFS_CLUSTER; helper bg,lazytime,users,timeout=1s; [[ ! -e late/f ]]
+        $DFS cluster kill metadata-1 --dir $DFS_CLUSTER; helper bg,lazytime,users,timeout=1s; fails Input/output ls late
         $DFS cluster restart metadata-1 --dir $DFS_CLUSTER; soon test -e late/f
         helper defaults; helper remount,ro,user_id=0; fails Read-only touch late/f; helper remount,rw; touch late/f
         for process in /proc/[0-9]*; do if grep -qas "$LOCAL/late.log" $process/cmdline; then kill -9 ${process#/proc/} || true; fi; done

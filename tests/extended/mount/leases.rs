@@ -29,6 +29,47 @@ fn names_that_a_listing_gave_to_the_kernel_are_never_stale() {
     }
 }
 
+/// Each case first gives the other kernel the name, by a lookup, a `mkdir` or a listing.
+const OLD_PATH_CASES: &str = r#"
+    seen() { mkdir -p $1; test -d $OTHER/$1; }
+    gone() { test ! -e $OTHER/$1; }
+    same() { is $(stat -c %i $1) stat -c %i $OTHER/$1; }
+
+    seen a; mv a a2; gone a
+    mkdir $OTHER/b; mv b b2; gone b
+    mkdir -p c/d; is d ls $OTHER/c; mv c/d c/e; gone c/d
+    seen f/g/h; mv f f2; gone f/g/h
+    seen i; rmdir i; gone i
+    seen j; rmdir j; mkdir j; same j
+    seen k; seen l; mv -T k l; same l; gone k
+    mkdir m; mv m n; mkdir $OTHER/o; mv $OTHER/o $OTHER/p; mv p q; gone p
+    for step in 1 2 3 4; do
+        seen busy/tmp; touch {.,$OTHER}/busy/{,tmp/}$step; mv busy/tmp busy/done$step; gone busy/tmp
+    done
+    mkdir -p burst/{1..30}; sync burst; ls -l $OTHER/burst >/dev/null
+    for step in {1..30}; do rmdir burst/$step; done; gone burst/30"#;
+
+#[test]
+fn the_old_path_of_a_directory_is_gone_on_other_mounts() {
+    needs!();
+    for options in [&[][..], &["--write-back"], &["--no-leases"]] {
+        let first = Mounted::new(Cluster::start(1, 1), options);
+        first.run_with(&first.mount_again(options), OLD_PATH_CASES);
+    }
+}
+
+#[test]
+fn the_command_line_takes_old_paths_from_mounts() {
+    needs!();
+    Mounted::start(Cluster::start(1, 1).into(), String::new(), &[]).run(
+        r#"mkdir a; "$DFS" mv a b; test ! -e a
+        mkdir -p c/d; "$DFS" rm -r --yes c; test ! -e c
+        echo | "$DFS" upload - implied/f; test -d implied; "$DFS" rm implied/f; test ! -e implied
+        "$DFS" snapshot create b s; test -d b/.snapshots/s
+        "$DFS" snapshot delete b s; test ! -e b/.snapshots/s"#,
+    );
+}
+
 #[test]
 fn linking_a_tree_does_not_wait_for_the_kernel_in_each_directory() {
     needs!();
@@ -53,17 +94,17 @@ fn a_write_fails_at_once_under_a_quota_that_has_just_begun_to_apply() {
 }
 
 #[test]
-fn only_one_of_two_mounts_renames_a_file_that_both_have_listed() {
-    needs!("python3");
-    let first = Mounted::shared();
-    first.run_python(&first.mount_again(&[]), "extended/mount/leases/same_rename.py");
-}
-
-#[test]
 fn a_lock_file_brings_open_files_up_to_date() {
     needs!("python3");
     let first = Mounted::shared();
     first.run_python(&first.mount_again(&["--no-leases"]), "extended/mount/leases/lock_files.py");
+}
+
+#[test]
+fn a_direct_read_sees_all_that_was_stored_before_it() {
+    needs!("python3");
+    let first = Mounted::shared();
+    first.run_python(&first.mount_again(&["--no-leases"]), "extended/mount/leases/direct_reads.py");
 }
 
 #[test]

@@ -52,6 +52,18 @@ pub fn two_sqlite_writers_keep_every_row() {
     );
 }
 
+#[test]
+fn only_one_mount_at_a_time_uses_an_sqlite_database_in_wal_mode() {
+    needs!("python3");
+    let first = Mounted::new(Cluster::start(1, 1), &[]);
+    first.run_python(&first.mount_again(&[]), "extended/mount/locks/wal.py");
+
+    // SQLite has tried about a hundred times.
+    first.run(
+        r#"events() { "$DFS" events | grep -c 'db-shm.*WAL mode'; }; soon events; is 1 events"#,
+    );
+}
+
 /// Without a busy timeout, SQLite fails at the first conflict with the other mount's cached claim.
 #[test]
 pub fn two_mounts_count_in_one_sqlite_database() {

@@ -47,3 +47,13 @@ fn chown_and_chgrp_of_two_mounts_at_once_both_count() {
     needs!("python3");
     in_two_mounts("extended/mount/ordering/concurrent_chown.py");
 }
+
+#[test]
+fn stat_and_sendfile_miss_no_append_while_several_programs_use_the_file() {
+    needs!("python3");
+    let first = Mounted::shared();
+    for options in [&["--personal"][..], &[]] {
+        first.run_python(&first.mount_again(options), "extended/mount/ordering/contended_size.py");
+        first.run("rm log");
+    }
+}

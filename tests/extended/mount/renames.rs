@@ -1,5 +1,6 @@
 //! Guarantees 102 and 103: renames, exchanges and late links, within a mount and between mounts.
 
+use dfs_tests::cluster::Cluster;
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
 use rustix::fs::{
@@ -7,7 +8,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 
@@ -37,30 +38,23 @@ fn stat_and_open_agree_about_a_file_that_was_replaced_after_a_listing() {
     assert_eq!(fs::read_to_string(second.path("d/v")).unwrap(), "open");
 }
 
-/// Two workers race to claim a job by renaming it, right after both have seen it.
+/// Two workers claim each job at the same time. The loser's lookups can straddle the other rename.
 #[test]
 fn only_one_of_two_mounts_makes_the_same_rename() {
-    needs!();
-    let first = Mounted::shared();
-    let second = first.mount_again(&[]);
-    first.run("touch closed open replacing replacing-claimed; mkdir directory another");
+    needs!("python3");
+    for options in [&[][..], &["--no-leases"], &["--write-back"]] {
+        let first = Mounted::new(Cluster::shared(), options);
+        first.run_python(&first.mount_again(options), "extended/mount/renames/same_rename.py");
+    }
+}
 
-    // Each job is a file or a directory. For `replacing`, the new name already exists.
-    for job in ["closed", "open", "replacing", "directory", "another"] {
-        let mut listing = fs::read_dir(&second.root).unwrap();
-        assert!(listing.by_ref().count() >= 5);
-        // Keep the directory open during the renames, except for the job `closed`.
-        let _listing = (job != "closed").then_some(listing);
-        // Let the second mount look up the existing target too.
-        if job == "replacing" {
-            fs::metadata(second.path("replacing-claimed")).unwrap();
-        }
-
-        let claim = |mount: &Mounted| {
-            fs::rename(mount.path(job), mount.path(&format!("{job}-claimed")))
-                .map_err(|error| error.kind())
-        };
-        assert_eq!([&first, &second].map(claim), [Ok(()), Err(ErrorKind::NotFound)], "{job}");
+/// The mount restarts such calls as it does a rename, which must go unnoticed.
+#[test]
+fn a_program_follows_the_renames_of_another_mount_without_errors() {
+    needs!("python3");
+    for options in [&[][..], &["--no-leases"]] {
+        let first = Mounted::new(Cluster::shared(), options);
+        first.run_python(&first.mount_again(&[]), "extended/mount/renames/follow_renames.py");
     }
 }
 

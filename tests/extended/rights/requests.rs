@@ -613,7 +613,7 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
 
 /// Returns the requests about read leases. They name a holder that the leader does not know.
 fn lease_cases(fixture: &Fixture) -> Vec<Case> {
-    let holder = HolderHeader { id: HolderId(1), acknowledged: 0, abandoned: 0 };
+    let holder = HolderHeader { id: HolderId(1), acknowledged: 0, expired: 0, abandoned: 0 };
     let query = LeaseQuery::Inode(fixture.file.inode);
     let request = ForwardRequest::new(&fixture.once(ReserveInodes));
 
@@ -643,6 +643,7 @@ fn delegation_cases(fixture: &Fixture, user: &str) -> Vec<Case> {
     vec![
         batch_case(ChangeBatch { changes: vec![change], delegation: DelegationStep::Keep }),
         case(By::Nothing, ListDelegations { after: None }),
+        case(By::Nothing, fixture.once(TouchFiles { files: Vec::new() })),
         case(By::Nothing, ReportWrites { label: String::new(), inodes: Vec::new() }),
         case(By::Nothing, fixture.once(report)),
     ]

@@ -100,6 +100,7 @@ impl NamespaceServer {
             Once<MakeLink> => raft.write_for(client, request),
             Once<ReserveInodes> => raft.write_for(client, request),
             Once<SetAttributes> => raft.write_for(client, request),
+            Once<TouchFiles> => raft.write_for(client, request),
             Once<Purge> => raft.write_for(client, request),
 
             // Snapshots.

@@ -13,7 +13,7 @@ use dfs_core::meta::{
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{HolderId, RequestId};
 use dfs_core::wire::metadata::{
-    CachedItem, EndLeases, HolderHeader, HolderReply, LeaseAnswer, LeaseFacts, LeaseQuery,
+    CachedItem, EndLeases, HolderHeader, HolderReply, LeaseAnswer, LeaseGrants, LeaseQuery,
     LeaseRenewal, LeasedRead, ReadLeased, Recalls, RenewLeases, StartLeases, WriteIntent,
 };
 use dfs_engine::raft::TermLeases;
@@ -115,8 +115,8 @@ impl NamespaceServer {
         if let LeaseAnswer::Entry(entry) = &mut answer {
             entry.locations = self.with_tokens(groups, client)?;
         }
-        let facts = holder.zip(mark).map(|(holder, mark)| holder.grant(mark, candidates));
-        Ok(LeasedRead { answer, facts: facts.unwrap_or_default() })
+        let grants = holder.zip(mark).map(|(holder, mark)| holder.grant(mark, candidates));
+        Ok(LeasedRead { answer, grants: grants.unwrap_or_default() })
     }
 
     /// Answers a query. Omits the candidates if they would need a recall, or a wait for a holder.
@@ -179,7 +179,8 @@ impl NamespaceServer {
         let holder = envelope.holder.map(|header| self.own_holder(header, client)).transpose()?;
         let Some(holder) = holder.flatten() else {
             let (reply, level) = enclosed.await?.into_content();
-            return Ok(HolderReply { reply, level, facts: Vec::new(), recalls: Recalls::Ended });
+            let grants = LeaseGrants::default();
+            return Ok(HolderReply { reply, level, grants, recalls: Recalls::Ended });
         };
 
         let guard = holder.record_intent(envelope.intent.clone())?;
@@ -189,9 +190,9 @@ impl NamespaceServer {
         // The request has succeeded, so nothing below may fail it.
         let intent = envelope.intent.filter(|_| reply.len() <= DESCRIBED_REPLY_BYTES_MAX);
         let items = intent.map(|intent| intent.items).unwrap_or_default();
-        let facts = self.describe_items(&holder, items, client).await.unwrap_or_default();
+        let grants = self.describe_items(&holder, items, client).await.unwrap_or_default();
         let recalls = holder.recalls().unwrap_or(Recalls::Ended);
-        Ok(HolderReply { reply, level, facts, recalls })
+        Ok(HolderReply { reply, level, grants, recalls })
     }
 
     /// Returns the state of `items`, as far as the holder gets leases on them.
@@ -202,9 +203,9 @@ impl NamespaceServer {
         holder: &OwnHolder,
         items: Vec<CachedItem>,
         client: &Caller,
-    ) -> Result<Vec<LeaseFacts>, Refusal> {
+    ) -> Result<LeaseGrants, Refusal> {
         if items.is_empty() || !self.raft.grants_leases() {
-            return Ok(Vec::new());
+            return Ok(LeaseGrants::default());
         }
 
         let mark = holder.begin_read()?;
@@ -243,7 +244,7 @@ impl OwnHolder {
     /// Returns true if the query reads a directory that changes too often to be leased.
     fn is_in_busy_directory(&self, query: &LeaseQuery) -> bool {
         match query {
-            LeaseQuery::Inode(_) => false,
+            LeaseQuery::Inode(_) | LeaseQuery::Alone(_) => false,
             LeaseQuery::Name { directory, .. } | LeaseQuery::Page { directory, .. } => {
                 self.leases.update(|table, now| table.is_busy(*directory, now)) == Ok(true)
             }
@@ -251,14 +252,22 @@ impl OwnHolder {
     }
 
     /// Asks for the leases of a read that began at `mark`, and returns the facts of those granted.
-    fn grant(&self, mark: JournalMark, candidates: Vec<LeaseCandidate>) -> Vec<LeaseFacts> {
+    fn grant(&self, mark: JournalMark, candidates: Vec<LeaseCandidate>) -> LeaseGrants {
+        let id = self.header.id;
         let paths = candidates.iter().map(|candidate| &candidate.path);
-        let inodes = self.leases.update(|table, now| table.grant(self.header.id, mark, paths, now));
-        let inodes = inodes.unwrap_or_default();
+        let named = candidates.iter().filter(|candidate| candidate.name.is_some());
+        let leases = self.leases.update(|table, now| {
+            let names = table.grant_names(id, mark, named.map(|candidate| &candidate.path), now);
+            (names, table.grant(id, mark, paths, now))
+        });
+        let (names, inodes) = leases.unwrap_or_default();
 
-        let granted_candidates =
-            candidates.into_iter().filter(|candidate| inodes.contains(&candidate.path.inode));
-        granted_candidates.map(|candidate| candidate.facts).collect()
+        let mut grants = LeaseGrants::default();
+        for LeaseCandidate { path, facts, name } in candidates {
+            grants.names.extend(name.filter(|_| names.contains(&path.inode)));
+            grants.facts.extend(inodes.contains(&path.inode).then_some(facts));
+        }
+        grants
     }
 
     /// Takes the holder's acknowledgements, and records its write intent until the guard is dropped.
@@ -285,13 +294,13 @@ impl Drop for IntentGuard<'_> {
 
 /// Returns true if a query needs a permit for scans.
 fn lists_entries(query: &LeaseQuery) -> bool {
-    !matches!(query, LeaseQuery::Inode(_) | LeaseQuery::Name { listing: None, .. })
+    matches!(query, LeaseQuery::Page { .. } | LeaseQuery::Name { listing: Some(_), .. })
 }
 
 /// Reduces a query to its answer, because the holder could not cache anything further.
 fn stop_listing_ahead(query: &mut LeaseQuery) {
     match query {
-        LeaseQuery::Inode(_) => {}
+        LeaseQuery::Inode(_) | LeaseQuery::Alone(_) => {}
         LeaseQuery::Name { listing, .. } => *listing = None,
         LeaseQuery::Page { walk_root, .. } => *walk_root = None,
     }

@@ -131,18 +131,33 @@ impl NamespaceServer {
         client: &Caller,
     ) -> Result<ClaimOutcome, Refusal> {
         // Recall first, because a conflict uses up the request's number.
-        let inode = request.inode;
+        let SetClaim { session, inode, .. } = request;
         if let Some(locks) = &request.locks
             && (1..=FILE_LOCKS_MAX).contains(&locks.len())
         {
-            self.recall_conflicts(Some(request.session), inode, locks, client).await?;
+            self.recall_conflicts(Some(session), inode, locks, client).await?;
         }
 
         let outcome = self.raft.write_for(client, request).await?;
-        if outcome != ClaimOutcome::Conflict {
+        if outcome == ClaimOutcome::Conflict {
+            self.explain_conflict(Some(session), inode, client).await;
+        } else {
             self.sessions.wake(Some(inode));
         }
         Ok(outcome)
+    }
+
+    /// Records an event if a conflict is about an SQLite WAL index.
+    async fn explain_conflict(&self, session: Option<SessionId>, inode: InodeId, client: &Caller) {
+        let caller = client.clone();
+        let event = self
+            .raft
+            .read_local(move |view| Access::of(view, &caller)?.explain_conflict(session, inode))
+            .await;
+
+        if let Ok(Some(decision)) = event {
+            self.events.add_provoked(decision);
+        }
     }
 
     /// Returns a lock that conflicts with the requested one, if there is any.
@@ -163,9 +178,12 @@ impl NamespaceServer {
             let locks = std::slice::from_ref(&request.lock);
             self.recall_conflicts(request.session, inode, locks, client).await?;
 
-            let request = request.clone();
+            let test = request.clone();
             let (conflict, expired) =
-                self.look_up(client, move |access| access.test_lock(&request)).await?;
+                self.look_up(client, move |access| access.test_lock(&test)).await?;
+            if conflict.is_some() {
+                self.explain_conflict(request.session, inode, client).await;
+            }
             if !expired.sessions.is_empty() {
                 // Forget the expired locks, and test again. If a session is resumed first, the next
                 // round finds its lock. Keep the sessions if these locks may be unused cached ones.

@@ -1,6 +1,7 @@
 //! `dfs-cli mount`: mounts the cluster as a directory.
 
 pub mod fstab;
+mod remount;
 
 use crate::command::bandwidth::BandwidthArgs;
 use crate::command::connect::ClusterChoice;
@@ -15,6 +16,7 @@ use dfs_client::naming::base_directory::BaseDirectory;
 use dfs_client::naming::location::Location;
 use dfs_client::report::moment;
 use dfs_client::{Client, ClientSettings, FileName, World};
+use dfs_core::limit::backoff::Backoff;
 use dfs_core::types::task::TaskName;
 use dfs_core::types::unit::{ByteCount, InvalidByteCount};
 use dfs_machine::interrupt::Interrupt;
@@ -34,8 +36,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use tracing_subscriber::prelude::*;
 
-/// Pause between attempts to reach a cluster at startup. An attempt itself takes a few seconds.
-const START_PAUSE: Duration = Duration::from_secs(2);
+/// What the mount logs.
+const LOG_FILTER: &str =
+    "dfs_mount=info,dfs_supervision=warn,dfs_transport::renewal=info,dfs_transport::world=warn";
+/// Pause between attempts at the first contact. It grows only after refusals, because an attempt
+/// that gets no response backs off by itself, and takes a few seconds.
+const START_BACKOFF: Backoff = Backoff::new(1_000, 20_000);
 /// How long a new mount tries to find out whether the cluster allows `--write-back`.
 const WRITE_BACK_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -53,7 +59,8 @@ With --write-back, other clients still see every closed file, but only fsync and
 wait until it is durable. If the mount crashes, it loses its latest changes.";
 
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES, allow_missing_positional = true)]
+// mount(8) appends the options of its command line to those in fstab, so an option may repeat.
+#[command(after_help = EXAMPLES, allow_missing_positional = true, args_override_self = true)]
 pub struct MountArgs {
     /// What to mount, as dfs:PATH or CLUSTER:PATH [default: the whole cluster]
     #[arg(conflicts_with = "prefix")]
@@ -82,7 +89,7 @@ pub struct MountArgs {
     /// If the cluster does not respond, keep trying until --timeout
     #[arg(long)]
     wait: bool,
-    /// If the cluster does not respond, return and keep trying in the background
+    /// Return at once, and keep trying in the background while programs wait
     #[arg(long, requires = "detach")]
     wait_in_background: bool,
     /// Only change --read-only and --noexec on the existing mount
@@ -184,14 +191,7 @@ impl MountArgs {
                     format_args!("no cluster is mounted on {}", self.directory.display()),
                 ));
             };
-            if self.sync && !mount.is_synchronous() {
-                return Err(Failure::new(FailureKind::Usage, "a remount cannot turn on sync")
-                    .hint("unmount the directory and mount it again"));
-            }
-
-            let outcome = mount.remount(self.read_only, self.noexec);
-            return outcome
-                .map_err(|cause| Failure::local_file("remount", &self.directory, &cause));
+            return self.remount(&mount);
         }
         if self.if_absent && live_mount.is_some() {
             return Ok(());
@@ -233,7 +233,7 @@ impl MountArgs {
         );
 
         let log = tracing_subscriber::fmt()
-            .with_env_filter("dfs_mount=info,dfs_transport::renewal=info,dfs_transport::world=warn")
+            .with_env_filter(LOG_FILTER)
             .with_ansi(false)
             .with_writer(io::stderr);
         let _ = log.finish().with(Repeats::default()).try_init();
@@ -287,45 +287,38 @@ impl MountArgs {
             ..ClientSettings::default()
         };
         let client = connect::open(world, &cluster, self.bandwidth.limit(client_settings))?;
+        self.check_not_hidden(&cluster)?;
 
         let mut log = if self.detached { Some(self.open_log()?) } else { None };
         let settings = self.mount_settings(&cluster)?;
-        let hides_files =
-            self.directory.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+        // Do not list an earlier mount, which may be waiting for its cluster.
+        let hides_files = MountPoint::find(&self.directory).is_none()
+            && self.directory.read_dir().is_ok_and(|mut entries| entries.next().is_some());
         let directory = absolute(&self.directory)?;
 
-        // With `--wait` or `--wait-in-background`, retry while the cluster is unavailable.
-        let start_time = Instant::now();
-        let start = async {
-            loop {
-                let failure =
-                    match Mount::start(world, client.clone(), &directory, settings.clone()).await {
-                        Ok(mount) => return Ok(mount),
-                        Err(error) => self.explain(error),
-                    };
+        let mount = Mount::start(world, client.clone(), &directory, settings)
+            .map_err(|error| self.explain(error))?;
+        if hides_files {
+            note(format_args!(
+                "the files in {} are hidden until it is unmounted",
+                self.directory.display()
+            ));
+        }
+        if let Some(log) = log.take_if(|_| self.wait_in_background) {
+            leave_terminal(log);
+        }
 
-                let may_wait =
-                    self.wait_in_background || (self.wait && start_time.elapsed() < timeout);
-                if failure.kind != FailureKind::Unavailable || !may_wait {
-                    return Err(failure);
-                }
-
-                // After the first failure, detach, so that the command returns while the retries
-                // continue.
-                if self.wait_in_background
-                    && let Some(log) = log.take()
-                {
-                    note("the cluster is not responding; it will be mounted once it responds");
-                    leave_terminal(log);
-                }
-                sleep(START_PAUSE).await;
+        let contact = tokio::select! {
+            outcome = self.connect(world, &mount) => outcome,
+            () = mount.ended() => {
+                Err(Failure::new(FailureKind::Other, "unmounted before the cluster responded"))
             }
+            () = interrupt.received() => Err(Failure::interrupted()),
         };
-        let mount = tokio::select! {
-            mount = start => mount?,
-            failure = world.scope.failed() => return Err(Failure::new(FailureKind::Other, failure)),
-            () = interrupt.received() => return Err(Failure::interrupted()),
-        };
+        if let Err(failure) = contact {
+            mount.stop().await.map_err(|error| self.explain(error))?;
+            return Err(failure);
+        }
 
         let panics = inject_panics(world, self.panic_on_signal);
         if self.write_back
@@ -334,12 +327,6 @@ impl MountArgs {
                     .await
         {
             note(format_args!("warning: --write-back has no effect {obstacle}"));
-        }
-        if hides_files {
-            note(format_args!(
-                "the files in {} are hidden until it is unmounted",
-                self.directory.display()
-            ));
         }
         // A background process that still has its `log` has not detached from the terminal yet.
         match log {
@@ -363,21 +350,62 @@ impl MountArgs {
             let signal = if was_interrupted { "Ctrl-C" } else { "a second Ctrl-C" };
             note(format_args!("waiting until {pending} stored; {signal} stops waiting"));
         }
+        let abandonment = mount.abandonment();
         let second_signal = async {
             if !was_interrupted {
                 interrupt.received().await;
             }
             interrupt.received().await;
+            abandonment.await;
         };
         tokio::select! {
             outcome = mount.stop() => outcome.map_err(|error| self.explain(error))?,
             () = second_signal => {
-                note("stopped waiting; changes that were not yet stored are lost");
+                note("stopped waiting; the remaining changes were not stored");
                 return Err(Failure::interrupted());
             }
         }
 
         client.close().await;
+        Ok(())
+    }
+
+    /// Fails if the mount would hide its client file, which it keeps reading and renewing.
+    ///
+    /// It would then use the cluster's file at that path, which other users may have written.
+    fn check_not_hidden(&self, cluster: &Path) -> Result<(), Failure> {
+        let Ok(directory) = self.directory.canonicalize() else { return Ok(()) };
+        let mut steps = cluster.ancestors().filter_map(|path| path.canonicalize().ok());
+
+        if steps.any(|path| path.starts_with(&directory)) {
+            let message = format!("the mount would hide its client file {}", cluster.display());
+            return Err(Failure::new(FailureKind::Usage, message)
+                .hint("move the client file out of the directory"));
+        }
+        Ok(())
+    }
+
+    /// Makes the first contact with the cluster, and retries for as long as the options allow.
+    async fn connect(&self, world: &World, mount: &Mount) -> Result<(), Failure> {
+        let start_time = Instant::now();
+        let mut refusals = 0;
+        let mut last_kind = None;
+
+        while let Err(error) = mount.connect().await {
+            let reason = error.to_string();
+            let failure = self.explain(error);
+            let is_unavailable = failure.kind == FailureKind::Unavailable;
+            let may_wait = self.wait && is_unavailable && start_time.elapsed() < self.timeout;
+            if !may_wait && !self.wait_in_background {
+                return Err(failure);
+            }
+
+            if self.wait_in_background && last_kind.replace(failure.kind) != Some(failure.kind) {
+                note(format_args!("cannot connect, and will keep trying: {reason}"));
+            }
+            refusals = if is_unavailable { 0 } else { refusals + 1 };
+            sleep(START_BACKOFF.after(refusals, world.entropy.number())).await;
+        }
         Ok(())
     }
 

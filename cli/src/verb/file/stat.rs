@@ -117,6 +117,7 @@ fn heading(file: &FileInfo) -> String {
         ("size", format!("{} ({} bytes)", ByteCount(file.size), file.size)),
         layout_line,
         ("copies", file.replication.to_string()),
+        ("created", format!("{} UTC", utc(file.created))),
         ("modified", format!("{} UTC", utc(file.attributes.modified))),
         ("changed", format!("{} UTC", utc(file.changed))),
         (
@@ -156,6 +157,7 @@ mod tests {
                 "links      2"
             ]
         );
+        assert!(lines.contains(&"created    1970-01-01 00:00:01 UTC"), "{heading}");
         assert!(lines.contains(&"changed    1970-01-01 00:00:01 UTC"), "{heading}");
     }
 

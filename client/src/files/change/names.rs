@@ -11,7 +11,7 @@ use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     DeleteFile, DirectoryInfo, ExchangeNames, FileAttributes, FileInfo, FilePath, FileTarget,
     ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, Once, RemoveDirectory, Replication,
-    SetAttributes, SetReplication,
+    SetAttributes, SetReplication, TouchFiles,
 };
 
 impl Tree {
@@ -198,6 +198,17 @@ impl Tree {
     /// The target does not exist, or its extended attributes would be too large.
     pub async fn update(&self, request: SetAttributes) -> Result<ListEntry, ClientError> {
         self.change(request.clone(), Subject::File(&request.target)).await
+    }
+
+    /// Advances the modification times of files that are being written. Returns the skipped ones.
+    ///
+    /// The request does not wait for deferred changes, so none of the files may have any.
+    ///
+    /// # Errors
+    /// The cluster does not respond, or there are too many files.
+    pub async fn touch_files(&self, request: TouchFiles) -> Result<Vec<InodeId>, ClientError> {
+        let request = self.new_key().await?.of(request);
+        self.client.leader.ask_with_intent(&request, &request.describe(), Subject::Cluster).await
     }
 
     /// Changes the number of replicas of a file, or of new files below a directory.

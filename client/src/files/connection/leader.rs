@@ -351,6 +351,11 @@ impl LeaderClient {
         self.leader.seeds()
     }
 
+    /// Waits until requests find no working leader.
+    pub(crate) async fn outage(&self) {
+        self.leader.outage().await;
+    }
+
     /// Asks any one metadata node which node is the leader.
     pub(crate) async fn who_leads(&self) -> Result<Leadership, ClientError> {
         let stopwatch = self.scope.stopwatch();

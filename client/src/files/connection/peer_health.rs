@@ -19,6 +19,8 @@ use tokio::time::Instant;
 const RECENT: Duration = Duration::from_secs(15);
 /// How long a storage node keeps its longer write timeout after a write to it timed out.
 const PATIENCE_KEPT: Duration = Duration::from_secs(300);
+/// How long a write may stall if the client has not tried any other storage node yet.
+const FIRST_STALL_MAX: Duration = Duration::from_secs(3);
 
 /// The recent speed and failures of all storage nodes, as one client has seen them.
 #[derive(Debug)]
@@ -138,20 +140,24 @@ impl PeerHealth {
             .unwrap_or_default()
     }
 
-    /// Returns true if another node is clearly faster than `node`, whose write has stalled.
+    /// Returns true if another node is probably faster than `node`, whose write has stalled.
     ///
-    /// The other node must have stored a chunk during the `stall`, and taken less than half as
-    /// long. `stall` excludes the time for which this process was `suspended`, but the age of a
-    /// record includes it.
-    pub(crate) fn others_are_quicker(
-        &self,
-        node: NodeId,
-        stall: Duration,
-        suspended: Duration,
-    ) -> bool {
-        let is_quicker =
-            |write: &TimedRecord| write.age() < stall + suspended && 2 * write.duration < stall;
-        self.records.lock().writes.iter().any(|(other, write)| *other != node && is_quicker(write))
+    /// Another node's last write must have taken less than half as long as the `stall`. Only writes
+    /// since the last timeout count, so the client stops switching if a switch did not help.
+    pub(crate) fn others_are_quicker(&self, node: NodeId, stall: Duration) -> bool {
+        let records = self.records.lock();
+        let last_timeout = records.patience.values().map(|record| record.recorded_at).max();
+        let quickest = records
+            .writes
+            .iter()
+            .filter(|(other, write)| **other != node && Some(write.recorded_at) >= last_timeout)
+            .map(|(_, write)| write.duration)
+            .min();
+
+        match quickest {
+            Some(duration) => 2 * duration < stall,
+            None => last_timeout.is_none() && stall >= FIRST_STALL_MAX,
+        }
     }
 
     /// Returns true if a node outside `late` recently served a read in less than `time`.
@@ -353,50 +359,30 @@ mod tests {
         assert_eq!((rank(&health, ONE), rank(&health, TWO)), (PeerRank::Good, PeerRank::Good));
     }
 
-    /// A stalled write counts as slow only if another node meanwhile wrote in under half the time.
     #[tokio::test(start_paused = true)]
     async fn a_writer_is_behind_only_if_others_are_much_quicker() {
-        // Node 1 finishes a write in one second, while a write to node 2 has stalled since `start`.
         let health = PeerHealth::new();
-        let start = Instant::now();
-        advance(SECOND).await;
-        health.record_write(NodeId(1), SECOND);
-        let after_write = Instant::now();
+        health.record_write(ONE, SECOND);
 
-        // After exactly twice node 1's time, node 2 is not yet behind. One millisecond later, it
-        // is.
-        advance(SECOND).await;
-        assert!(
-            !health.others_are_quicker(NodeId(2), start.elapsed(), Duration::ZERO),
-            "it may be as slow as the others"
-        );
-
-        advance(Duration::from_millis(1)).await;
-        assert!(health.others_are_quicker(NodeId(2), start.elapsed(), Duration::ZERO));
-
-        advance(7 * SECOND).await;
-        assert!(
-            !health.others_are_quicker(NodeId(1), start.elapsed(), Duration::ZERO),
-            "a node is not compared with itself"
-        );
-        // Node 1's write does not count against a stall that began after it.
-        assert!(
-            !health.others_are_quicker(NodeId(2), after_write.elapsed(), Duration::ZERO),
-            "that was before"
-        );
+        // The age of that write does not matter: a client may write one chunk at a time.
+        advance(100 * SECOND).await;
+        assert!(!health.others_are_quicker(TWO, 2 * SECOND), "it may be as slow as the others");
+        assert!(health.others_are_quicker(TWO, 2 * SECOND + Duration::from_millis(1)));
+        assert!(!health.others_are_quicker(ONE, FIRST_STALL_MAX / 2));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_suspension_of_the_client_does_not_hide_a_quicker_node() {
-        // A write to node 2 stalls. A second later, node 1 finishes a write.
+    async fn a_client_leaves_a_stalled_node_again_only_if_that_helped() {
         let health = PeerHealth::new();
-        advance(SECOND).await;
+        assert!(health.others_are_quicker(TWO, FIRST_STALL_MAX));
         health.record_write(ONE, SECOND);
 
-        // The client is suspended for ten seconds, and then runs for another two.
-        let suspended = 10 * SECOND;
-        advance(suspended + 2 * SECOND).await;
-        assert!(health.others_are_quicker(TWO, 3 * SECOND, suspended));
-        assert!(!health.others_are_quicker(TWO, 3 * SECOND, Duration::ZERO));
+        advance(SECOND).await;
+        health.record_write_timeout(&[TWO], SECOND);
+        assert!(!health.others_are_quicker(NodeId(3), 100 * SECOND));
+
+        advance(SECOND).await;
+        health.record_write(ONE, SECOND);
+        assert!(health.others_are_quicker(NodeId(3), 3 * SECOND));
     }
 }

@@ -7,7 +7,7 @@ use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     Change, ChangeResult, Commit, CommitTarget, DeleteFile, ExchangeNames, FilePath, FileTarget,
     MakeDirectory, MakeLink, MoveName, Once, RemoveDirectory, RequestKey, SetAttributes,
-    SetReplication, UploadedBytes,
+    SetReplication, TouchFiles, UploadedBytes,
 };
 
 /// A request that changes names or inodes.
@@ -123,6 +123,13 @@ impl TreeChange for Once<SetAttributes> {
 
     fn reply_from(result: ChangeResult) -> Option<Self::Reply> {
         if let ChangeResult::SetAttributes(reply) = result { Some(reply) } else { None }
+    }
+}
+
+impl TreeChange for Once<TouchFiles> {
+    fn describe(&self) -> ChangeDescription {
+        let targets = self.request.files.iter().map(|file| FileTarget::Inode(file.inode)).collect();
+        ChangeDescription::new(self.key, targets, None)
     }
 }
 

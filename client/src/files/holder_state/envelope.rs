@@ -77,7 +77,7 @@ impl RunningRequest<'_> {
             self.state.handle_recalls(header.id, &reply.recalls);
         }
         if let Some(change) = self.change.take() {
-            self.state.cache.lock().finish_change(change, reply.facts);
+            self.state.cache.lock().finish_change(change, reply.grants);
         }
 
         ReceivedMessage::enclosed(reply.level, reply.reply)

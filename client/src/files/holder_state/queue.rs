@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dfs_core::format::encoding;
 use dfs_core::lease::delegation::{
     BATCH_BYTES_MAX, ChangeNumber, ChangeScope, Confirmation, DelegationHolder, KnownTree, Overlay,
-    Prediction, QueuedChange, SubqueueId, Subqueues, fold,
+    Prediction, QueueCapacity, QueuedChange, SubqueueId, Subqueues, fold,
 };
 use dfs_core::lease::read_lease::LeaseCache;
 use dfs_core::limit::DEFERRED_BYTES_MAX;
@@ -44,8 +44,6 @@ pub struct DeferredChange {
     pub operation: Option<OperationId>,
     /// The session on whose locks the change depends.
     pub session: Option<SessionId>,
-    /// True for a creation with `O_EXCL`, which a program may use as a lock.
-    pub is_exclusive: bool,
     /// Keeps the content for reads after the change is stored.
     pub cache: Arc<dyn ContentCache>,
     /// Receives the change's outcome.
@@ -125,6 +123,7 @@ pub(crate) struct QueueState {
     /// When the latest delegation arrived, by this machine's clock.
     pub delegated_at: FileTime,
     pub subqueues: Subqueues<PendingChange>,
+    pub capacity: QueueCapacity,
     pub overlay: Overlay,
     /// A delegated directory in which concurrent changes have just prevented a prediction.
     pub contended_directory: Option<InodeId>,
@@ -174,11 +173,18 @@ impl QueueState {
             holder: DelegationHolder::default(),
             delegated_at: FileTime::default(),
             subqueues: Subqueues::new(DelegationMode::NewFiles),
+            capacity: QueueCapacity::default(),
             overlay: Overlay::default(),
             contended_directory: None,
             parent_of_removed: None,
             obsolete_uploads: Vec::new(),
         }
+    }
+
+    /// Returns true if the link would soon carry `bytes` of content behind the queued uploads.
+    pub fn has_capacity(&self, bytes: u64, now: Duration) -> bool {
+        let queued = self.subqueues.awaiting_upload().map(|item| item.payload.content.len() as u64);
+        bytes == 0 || self.capacity.holds(queued.chain([bytes]), now)
     }
 
     /// Decides whether a change can be deferred.
@@ -237,11 +243,10 @@ impl QueueState {
     ) -> ChangeResult {
         let ChangeAdmission { delegation, prediction, scope } = admission;
         let subqueue = submitted.subqueue;
-        let is_lock = submitted.is_exclusive && !self.subqueues.is_write_back();
         let has_content = !submitted.content.is_empty();
         let payload = PendingChange::new(world, submitted, &prediction, slot);
         let bytes = entry_bytes(&payload.change);
-        let item = QueuedChange { subqueue, scope, delegation, is_lock, bytes, payload };
+        let item = QueuedChange { subqueue, scope, delegation, bytes, payload };
 
         let number = if let Some((number, change)) = self.plan_fold(&item, &prediction) {
             self.fold_into(number, change, item.payload);

@@ -15,7 +15,7 @@ use dfs_core::wire::metadata::{EndLeases, Recalls, RenewLeases, StartLeases};
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 /// The pause after a start that failed or was declined.
 const START_BACKOFF: Backoff = Backoff::new(1_000, 20_000);
@@ -91,7 +91,7 @@ impl LeaseHolder {
         let mut failures = 0;
 
         while state.used_at.lock().elapsed() < IDLE_TIME_MAX {
-            state.wait_for_kernel().await;
+            state.wait_for_kernel(LeaseCache::kernel_wait).await;
             let Some(holder) = state.with_cache(LeaseCache::header) else { return };
             let next_idle_renewal = Instant::now() + LEASE_RENEWAL_WAIT / 10;
             let sent_at = state.now();
@@ -117,7 +117,13 @@ impl LeaseHolder {
             if let Recalls::Listed { last, .. } | Recalls::All { last } = renewal.recalls
                 && last <= holder.acknowledged
             {
-                sleep_until(next_idle_renewal).await;
+                if holder.expired < holder.acknowledged {
+                    // A rename waits for these names, so report their expiry at once.
+                    let expiry = state.wait_for_kernel(LeaseCache::name_wait);
+                    let _ = timeout_at(next_idle_renewal, expiry).await;
+                } else {
+                    sleep_until(next_idle_renewal).await;
+                }
             }
         }
     }
@@ -125,7 +131,8 @@ impl LeaseHolder {
     /// Drops all leases, and tells the leader. If that fails, they expire there.
     async fn end_epoch(&self, id: HolderId, leader: &LeaderClient) {
         self.state.handle_recalls(id, &Recalls::Ended);
-        self.state.wait_for_kernel().await;
+        self.state.wait_for_kernel(LeaseCache::kernel_wait).await;
+        self.state.wait_for_kernel(LeaseCache::name_wait).await;
 
         let request = EndLeases { holder: id };
         let _ = timeout(READ_LEASE_TERM, leader.ask(&request, Subject::Cluster)).await;

@@ -79,7 +79,8 @@ impl ChangeQueue {
 
     /// Waits until the queue has space for a change with `bytes` of content.
     ///
-    /// If that takes too long, [`ChangeQueue::defer`] declines the slot.
+    /// If that takes too long, or if the content is too large for the link's recent speed,
+    /// [`ChangeQueue::defer`] declines the slot.
     pub async fn reserve(&self, bytes: u64) -> QueueSlot {
         let contended_directory = self.shared().state.lock().contended_directory;
         if let Some(directory) = contended_directory {
@@ -88,9 +89,17 @@ impl ChangeQueue {
             self.shared().state.lock().contended_directory = None;
         }
 
-        let bytes = bytes.clamp(SLOT_BYTES_MIN, DEFERRED_BYTES_MAX) as u32;
-        let acquisition = Arc::clone(&self.shared().free_bytes).acquire_many_owned(bytes);
-        QueueSlot(timeout(BURST_REST, acquisition).await.ok().and_then(Result::ok))
+        let acquisition = async {
+            let slot_bytes = bytes.clamp(SLOT_BYTES_MIN, DEFERRED_BYTES_MAX) as u32;
+            let permit = Arc::clone(&self.shared().free_bytes).acquire_many_owned(slot_bytes).await;
+
+            // Each upload that ends frees space, and may raise the capacity.
+            let fits = |state: &QueueState| state.has_capacity(bytes, self.holder().now());
+            let is_idle = |state: &QueueState| state.subqueues.awaiting_upload().next().is_none();
+            self.wait_until(|state| fits(state) || is_idle(state)).await;
+            permit.ok().filter(|_| fits(&self.shared().state.lock()))
+        };
+        QueueSlot(timeout(BURST_REST, acquisition).await.ok().flatten())
     }
 
     /// Queues a change, and returns its predicted result.
@@ -179,12 +188,7 @@ impl ChangeQueue {
         match self.flush_all().await {
             Err(error) if !self.is_empty() => {
                 let cause = Arc::new(error);
-                let first = |state: &mut QueueState, _| {
-                    state.subqueues.iter().next().map(|(number, _)| number)
-                };
-                while let Some(number) = self.holder().with_queue(first) {
-                    self.lose(number, &cause);
-                }
+                self.abandon(&cause);
                 Err(ClientError::NotStored(cause))
             }
             result => {
@@ -192,6 +196,17 @@ impl ChangeQueue {
                 let _ = timeout(DELEGATION_RETURN_MAX, returning).await;
                 result
             }
+        }
+    }
+
+    /// Drops all deferred changes at once, and notifies their observers.
+    ///
+    /// The cluster may still apply the changes that are in flight.
+    pub fn abandon(&self, cause: &Arc<ClientError>) {
+        let first =
+            |state: &mut QueueState, _| state.subqueues.iter().next().map(|(number, _)| number);
+        while let Some(number) = self.holder().with_queue(first) {
+            self.lose(number, cause);
         }
     }
 

@@ -68,9 +68,16 @@ pub(crate) async fn stage<S: Source>(
     source: S,
     request: StageRequest<'_>,
 ) -> Result<StagedUpload, ClientError> {
+    let started_at = Instant::now();
     let mut stager = Stager::new(client, source, request);
     let outcome = stager.stage().await;
     stager.finish(outcome.as_ref().err()).await;
+
+    // A mount sizes its queue of deferred changes by the speed of all its uploads.
+    if let (Ok(upload), Some(holder)) = (&outcome, &client.leader.holder) {
+        let capacity = &mut holder.queue.state.lock().capacity;
+        capacity.handle_upload(upload.size(), started_at.elapsed(), holder.now());
+    }
     outcome
 }
 

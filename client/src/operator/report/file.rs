@@ -36,6 +36,8 @@ pub struct FileReport {
     pub chunks: Option<u64>,
     /// Number of replicas of each chunk that the cluster maintains.
     pub replication: u8,
+    /// When the file was created (birth time), in RFC 3339 format.
+    pub created: String,
     /// The modification time (mtime), in RFC 3339 format.
     pub modified: String,
     /// When the file's contents, attributes or names last changed (ctime), in RFC 3339 format. It
@@ -59,6 +61,7 @@ impl From<&FileInfo> for FileReport {
             chunk_size_bytes: file.chunk_size.bytes(),
             chunks: chunk_count(file),
             replication: file.replication,
+            created: rfc3339(file.created),
             modified: rfc3339(file.attributes.modified),
             changed: rfc3339(file.changed),
             mode: posix_mode(&file.attributes, &file.extended).map(|mode| mode.to_string()),

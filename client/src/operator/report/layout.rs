@@ -31,6 +31,8 @@ pub struct DirectoryStatReport {
     pub subdirectories: u64,
     /// Number of replicas that new files get.
     pub replication: u8,
+    /// When the directory was created (birth time), in RFC 3339 format.
+    pub created: String,
     /// The modification time (mtime), in RFC 3339 format.
     pub modified: String,
     /// The time of the last change (ctime), in RFC 3339 format.
@@ -52,6 +54,7 @@ pub fn directory_report(
         entries: info.entries,
         subdirectories: info.subdirectories,
         replication,
+        created: rfc3339(info.created),
         modified: rfc3339(info.attributes.modified),
         changed: rfc3339(info.changed),
         mode: posix_mode(&info.attributes, &info.extended).map(|mode| mode.to_string()),

@@ -175,7 +175,7 @@ impl DelegationHolder {
                     self.retire(id);
                 }
                 Recall::Lease(id) if self.directory(id).is_some() => self.end(),
-                Recall::Lease(_) | Recall::Claim(_) => {}
+                Recall::Lease(_) | Recall::Name(_) | Recall::Claim(_) => {}
             }
         }
     }

@@ -8,7 +8,7 @@ use super::{ChangeNumber, ChangeScope};
 use crate::limit::{
     BATCH_CHANGES_MAX, COMMAND_BYTES_MAX, CREATION_DELAY, METADATA_WORK_MS, WRITE_BACK_DELAY,
 };
-use crate::model::{DelegationFence, DelegationMode};
+use crate::model::DelegationMode;
 use crate::types::id::{DelegationId, InodeId};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -36,8 +36,6 @@ pub struct QueuedChange<P> {
     pub scope: ChangeScope,
     /// The delegation under which it was deferred.
     pub delegation: DelegationId,
-    /// True for an exclusive creation, on which the later changes of other subqueues may rely.
-    pub is_lock: bool,
     /// Its estimated size in a log entry, in bytes.
     pub bytes: usize,
     /// The owner's data.
@@ -86,7 +84,6 @@ struct QueueEntry<P> {
     queued_at: Duration,
     is_awaited: bool,
     was_sent: bool,
-    follows_lost_lock: bool,
 }
 
 #[derive(Debug, Default)]
@@ -149,6 +146,14 @@ impl<P> Subqueues<P> {
         self.entries.iter().map(|(number, entry)| (*number, &entry.change))
     }
 
+    /// Returns the changes whose content is not uploaded yet.
+    pub fn awaiting_upload(&self) -> impl Iterator<Item = &QueuedChange<P>> {
+        let entries = self.entries.values().filter(|entry| {
+            matches!(entry.readiness, Readiness::NeedsUpload | Readiness::Uploading(_))
+        });
+        entries.map(|entry| &entry.change)
+    }
+
     /// Returns a change, unless it was removed.
     pub fn get_mut(&mut self, number: ChangeNumber) -> Option<&mut QueuedChange<P>> {
         self.entries.get_mut(&number).map(|entry| &mut entry.change)
@@ -177,7 +182,6 @@ impl<P> Subqueues<P> {
             queued_at: now,
             is_awaited: false,
             was_sent: false,
-            follows_lost_lock: false,
         };
         self.entries.insert(number, entry);
         number
@@ -298,26 +302,10 @@ impl<P> Subqueues<P> {
         times.flatten().filter(|time| *time > now).min()
     }
 
-    /// Returns the condition under which a change may be applied.
-    #[must_use]
-    pub fn fence(&self, number: ChangeNumber) -> Option<DelegationFence> {
-        let entry = self.entries.get(&number)?;
-        let id = entry.change.delegation;
-
-        let relies_on_lock = entry.follows_lost_lock || self.follows_foreign_lock(number);
-        Some(if relies_on_lock { DelegationFence::Holds(id) } else { DelegationFence::Covers(id) })
-    }
-
-    /// Returns true if a lock file that was created before a change is lost.
-    #[must_use]
-    pub fn follows_lost_lock(&self, number: ChangeNumber) -> bool {
-        self.entries.get(&number).is_some_and(|entry| entry.follows_lost_lock)
-    }
-
     /// Marks a change and its dependents as lost. Returns them in order, to be removed.
     pub fn lose(&mut self, first: ChangeNumber) -> Vec<ChangeNumber> {
         let Some(entry) = self.entries.get(&first) else { return Vec::new() };
-        let QueuedChange { subqueue, is_lock, .. } = entry.change;
+        let subqueue = entry.change.subqueue;
         let mut lost_scope = entry.change.scope.clone();
         let stops_subqueue = self.is_write_back();
 
@@ -331,7 +319,6 @@ impl<P> Subqueues<P> {
                 entry.readiness = Readiness::Lost;
                 losses.push(*number);
             }
-            entry.follows_lost_lock |= is_lock;
         }
         losses
     }
@@ -399,12 +386,6 @@ impl<P> Subqueues<P> {
     #[must_use]
     pub fn has_direct_in(&self, directory: InodeId) -> bool {
         self.direct_changes.values().any(|scope| scope.touches(directory))
-    }
-
-    fn follows_foreign_lock(&self, number: ChangeNumber) -> bool {
-        let subqueue = self.entries[&number].change.subqueue;
-        let mut earlier = self.entries.range(..number).map(|(_, entry)| &entry.change);
-        earlier.any(|change| change.is_lock && change.subqueue != subqueue)
     }
 
     /// Returns how many of a subqueue's leading changes are ready, and fit into one batch.

@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::lease::read_lease::{LateRecall, LeaseOwner, Penalties, ReadLeaseTable};
+use crate::lease::read_lease::{LeaseOwner, Penalties, ReadLeaseTable};
 use crate::limit::{
     CHARGED_RETURN_MAX, DELEGATION_RETURN_MAX, DIRECTORY_BAR_TIME, PROMPT_RETURN,
     REVOKED_DELEGATION_KEPT, TREE_BAR_TIME, WRITE_BACK_RETURN_MAX,
@@ -110,12 +110,19 @@ impl ActiveDelegation {
         self.recalled_at.is_some_and(|recalled_at| now >= recalled_at + return_time)
     }
 
-    /// Returns the wait for this delegation, while it counts towards a ban.
-    fn late_recall(&self, now: Duration) -> Option<LateRecall<'_>> {
-        let since = self.awaited_since?;
-        let wait = now.saturating_sub(since);
-        let recall = LateRecall { user: &self.owner.user, mount: self.owner.mount, since };
-        (PROMPT_RETURN < wait && wait <= CHARGED_RETURN_MAX).then_some(recall)
+    /// Charges the wait for this delegation, while it counts towards a ban.
+    fn charge(&self, penalties: &mut Penalties, leases: &ReadLeaseTable, now: Duration) {
+        let Some(since) = self.awaited_since else { return };
+        let late_at = since + PROMPT_RETURN;
+        if now <= late_at || now > since + CHARGED_RETURN_MAX {
+            return;
+        }
+
+        let MountOrigin { user, mount } = &self.owner;
+        penalties.charge_mount(user, *mount, since..now);
+        if let Some(alive_at) = leases.renewed_at(self.holder).filter(|time| *time > late_at) {
+            penalties.charge_user(user, since..alive_at);
+        }
     }
 }
 
@@ -208,8 +215,9 @@ impl DelegationTable {
             }
         }
 
-        let late_recalls = self.active.values().filter_map(|active| active.late_recall(now));
-        self.penalties.charge(late_recalls.collect(), now);
+        for delegation in self.active.values() {
+            delegation.charge(&mut self.penalties, leases, now);
+        }
 
         self.penalties.prune(now);
         self.barred_directories.prune(now);

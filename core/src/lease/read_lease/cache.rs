@@ -3,6 +3,7 @@
 //! An answer from the cache is as good as the leader's answer to a request that took no time.
 
 mod content;
+mod directory_names;
 mod kernel;
 mod names;
 mod prefetch;
@@ -10,12 +11,14 @@ mod prefetch;
 pub use kernel::{KernelLease, KernelLeaseId};
 
 use super::journal::{Journal, JournalMark};
+use super::kind::{Lease, LeaseKind};
 use crate::limit::{INTENT_ITEMS_MAX, KERNEL_LEASE_MAX, READ_LEASE_TERM};
 use crate::types::id::{HolderId, InodeId, RequestId};
 use crate::types::name::{FileName, NameBytes};
 use crate::wire::metadata::{
-    CachedItem, EntryPage, FileInfo, FileTarget, FoundEntry, HolderHeader, LeaseFacts, LeaseQuery,
-    LeaseRenewal, LeasedName, ListEntry, ListedRange, Recall, Recalls, Right, WriteIntent,
+    CachedItem, DirectoryName, EntryPage, FileInfo, FileTarget, FoundEntry, HolderHeader,
+    LeaseFacts, LeaseGrants, LeaseQuery, LeaseRenewal, LeasedName, ListEntry, ListedRange, Recalls,
+    Right, WriteIntent,
 };
 use content::CacheContent;
 use kernel::KernelLeases;
@@ -51,7 +54,7 @@ struct Epoch {
     valid_until: Duration,
     /// The number of the last recall whose lease was dropped.
     received: u64,
-    /// The number of the last recall that the kernel's cache has also caught up with.
+    /// The number of the last recall whose names of files have also expired in the kernel.
     acknowledged: u64,
 }
 
@@ -92,37 +95,48 @@ impl LeaseCache {
 
     /// Begins an epoch, after the reply to a `StartLeases` that was first sent at `sent_at`.
     pub fn handle_started(&mut self, id: HolderId, sent_at: Duration) {
-        self.drop_all();
+        self.end();
         let valid_until = sent_at + READ_LEASE_TERM;
         self.epoch = Some(Epoch { id, valid_until, received: 0, acknowledged: 0 });
     }
 
-    /// Ends the epoch. Send `EndLeases` once the [kernel's wait](LeaseCache::kernel_wait) is over.
+    /// Ends the epoch.
+    ///
+    /// Send `EndLeases` only after [`LeaseCache::kernel_wait`] and [`LeaseCache::name_wait`].
     pub fn end(&mut self) {
-        self.drop_all();
+        self.drop_all(0);
         self.epoch = None;
     }
 
     /// Returns the header for a request, or `None` between two epochs.
     pub fn header(&mut self, now: Duration) -> Option<HolderHeader> {
         let epoch = self.epoch.as_mut()?;
-        if self.kernel_leases.recall_wait(now).is_zero() {
+        if self.kernel_leases.recall_wait(LeaseKind::Content, now).is_zero() {
             epoch.acknowledged = epoch.received;
         }
 
         Some(HolderHeader {
             id: epoch.id,
             acknowledged: epoch.acknowledged,
+            expired: epoch.acknowledged.min(self.kernel_leases.last_expired(now)),
             abandoned: self.last_abandoned_change,
         })
     }
 
-    /// Returns how much longer the kernel may use names under leases that were dropped.
+    /// Returns how much longer the kernel may use names of files under dropped leases.
     ///
     /// Their recalls are acknowledged only afterwards. [`LeaseCache::confirm_kernel_lease`] shortens it.
     #[must_use]
     pub fn kernel_wait(&self, now: Duration) -> Duration {
-        self.kernel_leases.recall_wait(now)
+        self.kernel_leases.recall_wait(LeaseKind::Content, now)
+    }
+
+    /// Like [`LeaseCache::kernel_wait`], for the names of directories.
+    ///
+    /// It delays only [`HolderHeader::expired`].
+    #[must_use]
+    pub fn name_wait(&self, now: Duration) -> Duration {
+        self.kernel_leases.recall_wait(LeaseKind::Name, now)
     }
 
     /// Applies the reply to a renewal of holder `id` that was first sent at `sent_at`.
@@ -160,19 +174,24 @@ impl LeaseCache {
     pub fn handle_recalls(&mut self, id: HolderId, recalls: &Recalls) {
         let Some(recalls) = self.unseen_recalls(id, recalls) else { return };
         let Some(epoch) = &mut self.epoch else { return };
+        let previous = epoch.received;
 
         match recalls {
             Recalls::Listed { last, recalls } => {
                 epoch.received = last;
-                for recall in &recalls {
-                    let Recall::Lease(lease) = recall else { continue };
-                    self.invalidate(CachedItem::Lease(*lease));
-                    self.kernel_leases.recall(*lease);
+                for lease in recalls.into_iter().filter_map(Lease::of) {
+                    let item = CachedItem::Lease(lease.inode);
+                    match lease.kind {
+                        LeaseKind::Content => self.content.remove(&item),
+                        LeaseKind::Name => self.content.directory_names.remove(lease.inode),
+                    }
+                    self.journal.push(item);
+                    self.kernel_leases.recall(lease, previous);
                 }
             }
             Recalls::All { last } => {
                 epoch.received = last;
-                self.drop_all();
+                self.drop_all(previous);
             }
             Recalls::Ended => self.end(),
         }
@@ -198,7 +217,8 @@ impl LeaseCache {
     /// Returns true if the kernel may still use names from a listing of the directory.
     #[must_use]
     pub fn is_cached_by_kernel(&self, directory: InodeId, now: Duration) -> bool {
-        self.kernel_leases.is_cached_by_kernel(directory, now)
+        let lease = LeaseKind::Content.on(directory);
+        self.kernel_leases.relies_on(lease..=lease, now)
     }
 
     /// Describes an inode. The name in the result is not meaningful.
@@ -236,6 +256,16 @@ impl LeaseCache {
         self.valid_content(now)?.look_up(directory, name)
     }
 
+    /// Returns the directory that has this name, if a valid name lease covers it.
+    pub fn subdirectory(
+        &mut self,
+        parent: InodeId,
+        name: &FileName,
+        now: Duration,
+    ) -> Option<InodeId> {
+        self.valid_content(now)?.directory_names.get(parent, name.into())
+    }
+
     /// Lists up to `limit` entries of a directory after the text `after`, which may be empty.
     ///
     /// # Errors
@@ -269,9 +299,9 @@ impl LeaseCache {
     }
 
     /// Caches the facts in the reply to `query`, except those that may have changed meanwhile.
-    pub fn finish_read(&mut self, ticket: ReadTicket, query: &LeaseQuery, facts: Vec<LeaseFacts>) {
+    pub fn finish_read(&mut self, ticket: ReadTicket, query: &LeaseQuery, grants: LeaseGrants) {
         if let Some(stale_items) = self.stale_since(ticket.mark) {
-            self.content.insert(facts, &stale_items, Some(query));
+            self.content.insert(grants, &stale_items, Some(query));
         }
     }
 
@@ -317,10 +347,10 @@ impl LeaseCache {
     }
 
     /// Applies the reply to a change that has succeeded. Handle the reply's recalls first.
-    pub fn finish_change(&mut self, change: OwnChange, facts: Vec<LeaseFacts>) {
+    pub fn finish_change(&mut self, change: OwnChange, grants: LeaseGrants) {
         self.running_changes.remove(&change.intent.number);
         if let Some(stale_items) = self.stale_since(change.mark) {
-            self.content.insert(facts, &stale_items, None);
+            self.content.insert(grants, &stale_items, None);
         }
         self.outdate_running_reads(change);
     }
@@ -331,7 +361,7 @@ impl LeaseCache {
     pub fn finish_batch(
         &mut self,
         batch: OwnChange,
-        mut facts: Vec<LeaseFacts>,
+        mut grants: LeaseGrants,
         unapplied_items: Vec<CachedItem>,
     ) {
         if !unapplied_items.is_empty() {
@@ -341,8 +371,8 @@ impl LeaseCache {
             self.journal.push(unapplied_item);
         }
 
-        facts.iter_mut().for_each(recognize_listing);
-        self.finish_change(batch, facts);
+        grants.facts.iter_mut().for_each(recognize_listing);
+        self.finish_change(batch, grants);
     }
 
     /// Ends a change that was refused, failed or was cancelled. A delayed attempt may still apply.
@@ -352,12 +382,30 @@ impl LeaseCache {
         self.outdate_running_reads(change);
     }
 
-    /// Allows the kernel to cache the names in one reply to a listing, if the term is long enough.
+    /// Allows the kernel to cache the files in one reply to a listing, if the term is long enough.
     ///
     /// It applies only to files that the cache [covers](LeaseCache::covers) at the same moment.
-    pub fn lease_to_kernel(&mut self, directory: InodeId, now: Duration) -> Option<KernelLease> {
+    /// `reply` is the kernel lease that the reply already has.
+    pub fn lease_to_kernel(
+        &mut self,
+        directory: InodeId,
+        reply: Option<KernelLease>,
+        now: Duration,
+    ) -> Option<KernelLease> {
         let is_leased = self.valid_content(now + KERNEL_LEASE_MAX)?.has_lease(directory);
-        is_leased.then(|| self.kernel_leases.lease_to_kernel(directory, now))
+        is_leased.then(|| self.kernel_leases.grant(LeaseKind::Content.on(directory), reply, now))
+    }
+
+    /// Like [`LeaseCache::lease_to_kernel`], for a directory's name in any reply.
+    pub fn lease_name_to_kernel(
+        &mut self,
+        DirectoryName { inode, parent, name }: DirectoryName,
+        reply: Option<KernelLease>,
+        now: Duration,
+    ) -> Option<KernelLease> {
+        let names = &self.valid_content(now + KERNEL_LEASE_MAX)?.directory_names;
+        let is_leased = names.get(parent, name) == Some(inode);
+        is_leased.then(|| self.kernel_leases.grant(LeaseKind::Name.on(inode), reply, now))
     }
 
     /// Returns true if a directory's lease covers a listed file, which has not changed since.
@@ -394,10 +442,11 @@ impl LeaseCache {
         self.journal.push(item);
     }
 
-    fn drop_all(&mut self) {
+    /// Drops all leases, after recall number `previous`.
+    fn drop_all(&mut self, previous: u64) {
         self.content.clear();
         self.journal.invalidate_all();
-        self.kernel_leases.recall_all();
+        self.kernel_leases.recall_all(previous);
     }
 
     /// Returns the cached items that a change of `targets` is expected to affect.
@@ -406,8 +455,8 @@ impl LeaseCache {
         // A rename or a link can put a file under another lease, whose recall would not wait for a
         // kernel lease under the old one. Leave such a target out, so that the change itself waits for it.
         let is_cached_by_kernel = |target: &FileTarget| match self.content.lease_of(target) {
-            Some(lease) => self.kernel_leases.is_cached_by_kernel(lease, now),
-            None => self.kernel_leases.has_any(now),
+            Some(lease) => self.is_cached_by_kernel(lease, now),
+            None => self.kernel_leases.relies_on(LeaseKind::Content.all(), now),
         };
         let is_within_directory = match targets {
             [FileTarget::Path(from), FileTarget::Path(to)] => from.start == to.start,
@@ -431,7 +480,7 @@ impl LeaseCache {
                     items.insert(CachedItem::Inode(inode));
 
                     // The inode's own lease can end without a recall, unless the kernel relies on it.
-                    if !self.kernel_leases.is_cached_by_kernel(inode, now)
+                    if !self.is_cached_by_kernel(inode, now)
                         || self.content.is_empty_directory(inode)
                     {
                         items.insert(CachedItem::Lease(inode));

@@ -8,14 +8,16 @@ mod holder;
 mod penalty;
 mod tree;
 
-pub(crate) use penalty::{LateRecall, Penalties};
+pub(crate) use penalty::Penalties;
 
 use super::journal::{Journal, JournalMark};
+use super::kind::{Lease, LeaseKind};
 use crate::limit::{
     HOLDER_LEASES_MAX, LEASE_HOLDERS_MAX, LEASES_MAX, PROMPT_ACKNOWLEDGEMENT,
     READ_LEASE_TERM_AT_LEADER, USER_LEASES_MAX,
 };
 use crate::meta::{AppliedChange, Invalidation, LeasePath, ReadSet};
+use crate::model::DelegationMode;
 use crate::types::id::{HolderId, InodeId, MountId, RequestId};
 use crate::wire::metadata::{CachedItem, HolderHeader, Recall, Recalls, WriteIntent};
 use holder::Holder;
@@ -33,8 +35,8 @@ const EVICTION_DIVISOR: usize = 32;
 /// The acknowledgements that a reply waits for. It opens within one term.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Barrier {
-    /// The number of the recall that each holder must acknowledge.
-    recalls: BTreeMap<HolderId, u64>,
+    /// The number of the recall that each holder must carry out, for each kind of lease.
+    recalls: BTreeMap<(HolderId, LeaseKind), u64>,
     /// True if the holders of earlier leaders must drop their leases too.
     awaits_former_holders: bool,
 }
@@ -46,8 +48,8 @@ impl Barrier {
         self.recalls.is_empty() && !self.awaits_former_holders
     }
 
-    fn add(&mut self, holder: HolderId, recall: u64) {
-        let latest = self.recalls.entry(holder).or_default();
+    fn add(&mut self, holder: HolderId, kind: LeaseKind, recall: u64) {
+        let latest = self.recalls.entry((holder, kind)).or_default();
         *latest = recall.max(*latest);
     }
 }
@@ -68,9 +70,10 @@ pub struct LeaseCounts {
 /// Who has caused an expiry or a ban, for the log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaseOwner {
-    user: String,
+    /// The user.
+    pub user: String,
     /// Absent for a ban of the whole user, and for a holder of an earlier leader.
-    mount: Option<MountId>,
+    pub mount: Option<MountId>,
 }
 
 impl fmt::Display for LeaseOwner {
@@ -85,7 +88,7 @@ impl fmt::Display for LeaseOwner {
 /// An [`Invalidation`] without the details that a grant does not depend on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum StaleScope {
-    Lease(InodeId),
+    Lease(Lease),
     Tree(InodeId),
     User(String),
 }
@@ -251,7 +254,19 @@ impl ReadLeaseTable {
     /// holder's [recalls](ReadLeaseTable::recalls).
     pub fn handle_renewal(&mut self, header: HolderHeader, now: Duration) -> Duration {
         self.handle_header(header);
-        self.holders.get_mut(&header.id).map_or(Duration::ZERO, |holder| holder.renew(now))
+        let Some(holder) = self.holders.get_mut(&header.id) else { return Duration::ZERO };
+
+        // The renewal shows that the mount was slow, and not dead.
+        if let Some(delay) = holder.latest_delay.take() {
+            self.penalties.charge_user(&holder.user, delay);
+        }
+        holder.renew(now)
+    }
+
+    /// Returns when a holder's latest term began. Its mount was alive then.
+    #[must_use]
+    pub fn renewed_at(&self, id: HolderId) -> Option<Duration> {
+        self.holders.get(&id).map(Holder::renewed_at)
     }
 
     /// Returns the recalls that a holder has not acknowledged.
@@ -264,13 +279,13 @@ impl ReadLeaseTable {
     pub fn recall_from(&mut self, id: HolderId, recall: Recall, now: Duration) -> bool {
         let Some(holder) = self.holders.get_mut(&id) else { return false };
 
-        match recall {
-            Recall::Lease(lease) => {
+        match Lease::of(recall) {
+            Some(lease) => {
                 if self.tree.state_mut(lease, id).is_some() {
                     self.recall(lease, id, now);
                 }
             }
-            Recall::Delegation(_) | Recall::Claim(_) => {
+            None => {
                 if holder.add_other_recall(recall, now) {
                     self.wakeups.insert(id);
                 }
@@ -290,15 +305,15 @@ impl ReadLeaseTable {
             self.former_holders.clear();
         }
 
-        let late_recalls = self.holders.values().filter_map(|holder| {
-            let since = holder.awaited_since()?;
-            let recall = LateRecall { user: &holder.user, mount: holder.mount, since };
-            (now > since + PROMPT_ACKNOWLEDGEMENT).then_some(recall)
-        });
-        self.penalties.charge(late_recalls.collect(), now);
-
         let mut expired_ids = Vec::new();
         for (id, holder) in &mut self.holders {
+            if let Some(since) = holder.awaited_since()
+                && now > since + PROMPT_ACKNOWLEDGEMENT
+            {
+                self.penalties.charge_mount(&holder.user, holder.mount, since..now);
+                holder.latest_delay = Some(since..now);
+            }
+
             if holder.has_expired(now) {
                 expired_ids.push(*id);
             } else if self.penalties.is_banned(&holder.user, holder.mount, now) {
@@ -336,12 +351,34 @@ impl ReadLeaseTable {
     /// Returns true if a lease was recalled too often to be granted now.
     #[must_use]
     pub fn is_busy(&self, lease: InodeId, now: Duration) -> bool {
-        self.busy_leases.contains(lease, now)
+        self.busy_leases.contains(LeaseKind::Content.on(lease), now)
     }
 
     /// Grants leases on what a holder has read since `mark`, and returns those that were granted.
     pub fn grant<'p>(
         &mut self,
+        id: HolderId,
+        mark: JournalMark,
+        paths: impl IntoIterator<Item = &'p LeasePath>,
+        now: Duration,
+    ) -> BTreeSet<InodeId> {
+        self.grant_kind(LeaseKind::Content, id, mark, paths, now)
+    }
+
+    /// Like [`ReadLeaseTable::grant`], for the names of directories.
+    pub fn grant_names<'p>(
+        &mut self,
+        id: HolderId,
+        mark: JournalMark,
+        paths: impl IntoIterator<Item = &'p LeasePath>,
+        now: Duration,
+    ) -> BTreeSet<InodeId> {
+        self.grant_kind(LeaseKind::Name, id, mark, paths, now)
+    }
+
+    fn grant_kind<'p>(
+        &mut self,
+        kind: LeaseKind,
         id: HolderId,
         mark: JournalMark,
         paths: impl IntoIterator<Item = &'p LeasePath>,
@@ -357,9 +394,13 @@ impl ReadLeaseTable {
 
         for path in paths {
             let mut trees = path.ancestors.iter().chain([&path.inode]);
-            let is_stale = stale_scopes.contains(&StaleScope::Lease(path.inode))
+
+            // A write-back delegation of a plain file's directory has outdated that directory's name.
+            let parent_name = path.is_plain_file.then(|| LeaseKind::Name.on(path.ancestors[0]));
+            let mut own_leases = parent_name.into_iter().chain([kind.on(path.inode)]);
+            let is_stale = own_leases.any(|lease| stale_scopes.contains(&StaleScope::Lease(lease)))
                 || trees.any(|root| stale_scopes.contains(&StaleScope::Tree(*root)));
-            if !is_stale && self.add_lease(path, id, &user, now) {
+            if !is_stale && self.add_lease(kind, path, id, &user, now) {
                 leases.insert(path.inode);
             }
         }
@@ -394,6 +435,7 @@ impl ReadLeaseTable {
         for invalidation in change.invalidations {
             match invalidation {
                 Invalidation::Item { lease, item } => {
+                    let lease = LeaseKind::Content.on(lease);
                     if stale_leases.insert(lease) {
                         self.journal.push(StaleScope::Lease(lease));
                     }
@@ -401,11 +443,32 @@ impl ReadLeaseTable {
                         |_, holder: &Holder| holder.has_intent_on(change.request, &item);
                     self.recall_lease(lease, is_author, &mut barrier, now);
                 }
-                Invalidation::Delegated { directory, grantee } => {
-                    if stale_leases.insert(directory) {
-                        self.journal.push(StaleScope::Lease(directory));
+                Invalidation::Delegated { directory, grantee, mode } => {
+                    // A mount that writes back may also remove the directory, and change its files.
+                    let mut leases = vec![LeaseKind::Content.on(directory)];
+                    if mode == DelegationMode::WriteBack {
+                        leases.push(LeaseKind::Name.on(directory));
+                        leases.extend(self.tree.plain_files_in(directory));
                     }
-                    self.recall_lease(directory, |id, _| id == grantee, &mut barrier, now);
+
+                    for lease in leases {
+                        if stale_leases.insert(lease) {
+                            self.journal.push(StaleScope::Lease(lease));
+                        }
+                        self.recall_lease(lease, |id, _| id == grantee, &mut barrier, now);
+                    }
+                }
+                Invalidation::Moved { old_name, path } => {
+                    let is_author =
+                        |_, holder: &Holder| holder.has_intent_on(change.request, &old_name);
+                    self.handle_move(&path, is_author, &mut barrier, now);
+                }
+                Invalidation::Names(root) => {
+                    self.journal.push(StaleScope::Tree(root));
+                    let is_author = |_, holder: &Holder| holder.is_author(change.request);
+                    for lease in self.tree.nodes_below(LeaseKind::Name.on(root)) {
+                        self.recall_lease(lease, is_author, &mut barrier, now);
+                    }
                 }
                 Invalidation::Tree(root) => {
                     self.journal.push(StaleScope::Tree(root));
@@ -461,17 +524,20 @@ impl ReadLeaseTable {
     ///
     /// It removes the leading recalls that are no longer pending from the barrier.
     pub fn poll_barrier(&self, barrier: &mut Barrier) -> bool {
-        let first_pending = self.pending_recalls(barrier).next().map(|(id, _)| id);
+        let first_pending = self.pending_recalls(barrier).next().map(|(key, _)| key);
         while barrier.recalls.keys().next().copied() != first_pending {
             barrier.recalls.pop_first();
         }
         self.is_open(barrier)
     }
 
-    fn pending_recalls(&self, barrier: &Barrier) -> impl Iterator<Item = (HolderId, u64)> {
-        let recalls = barrier.recalls.iter().map(|(id, recall)| (*id, *recall));
-        recalls.filter(|(id, recall)| {
-            self.holders.get(id).is_some_and(|holder| !holder.has_acknowledged(*recall))
+    fn pending_recalls(
+        &self,
+        barrier: &Barrier,
+    ) -> impl Iterator<Item = ((HolderId, LeaseKind), u64)> {
+        let recalls = barrier.recalls.iter().map(|(key, recall)| (*key, *recall));
+        recalls.filter(|((id, kind), recall)| {
+            self.holders.get(id).is_some_and(|holder| !holder.has_dropped(*kind, *recall))
         })
     }
 
@@ -480,8 +546,32 @@ impl ReadLeaseTable {
         // Visit each barrier once: all rows of a change share one, which can name every holder.
         let mut visited_barriers = BTreeSet::new();
         for other in others.filter(|other| visited_barriers.insert(Arc::as_ptr(other))) {
-            for (id, recall) in self.pending_recalls(other) {
-                barrier.add(id, recall);
+            for ((id, kind), recall) in self.pending_recalls(other) {
+                barrier.add(id, kind, recall);
+            }
+        }
+    }
+
+    /// Recalls the name of a directory that was moved or removed, except from the change's author.
+    ///
+    /// The author keeps its lease after a move, because its kernel keeps using the moved name.
+    fn handle_move(
+        &mut self,
+        path: &LeasePath,
+        is_author: impl Fn(HolderId, &Holder) -> bool,
+        barrier: &mut Barrier,
+        now: Duration,
+    ) {
+        let lease = LeaseKind::Name.on(path.inode);
+        self.journal.push(StaleScope::Lease(lease));
+        self.recall_lease(lease, is_author, barrier, now);
+        self.tree.relocate(path);
+
+        if path.ancestors.is_empty() {
+            for (id, state) in self.tree.holders_of(lease) {
+                if let LeaseState::Held { grant } = state {
+                    self.end_lease(lease, id, grant);
+                }
             }
         }
     }
@@ -489,7 +579,7 @@ impl ReadLeaseTable {
     /// Recalls a lease from all holders, except those that already know the change.
     fn recall_lease(
         &mut self,
-        lease: InodeId,
+        lease: Lease,
         is_spared: impl Fn(HolderId, &Holder) -> bool,
         barrier: &mut Barrier,
         now: Duration,
@@ -498,7 +588,7 @@ impl ReadLeaseTable {
         for (id, state) in self.tree.holders_of(lease) {
             if !is_spared(id, &self.holders[&id]) {
                 has_new_recalls |= matches!(state, LeaseState::Held { .. });
-                barrier.add(id, self.recall(lease, id, now));
+                barrier.add(id, lease.kind, self.recall(lease, id, now));
             }
         }
 
@@ -507,7 +597,7 @@ impl ReadLeaseTable {
         }
     }
 
-    /// Recalls the leases at and below `root`. Ends those that the change's author has dropped.
+    /// Recalls the content leases at and below `root`. Ends those that the change's author has dropped.
     fn recall_tree(
         &mut self,
         root: InodeId,
@@ -515,17 +605,14 @@ impl ReadLeaseTable {
         barrier: &mut Barrier,
         now: Duration,
     ) {
-        for lease in self.tree.inodes_below(root) {
+        for lease in self.tree.nodes_below(LeaseKind::Content.on(root)) {
             for (id, state) in self.tree.holders_of(lease) {
-                let holder = self.holders.get_mut(&id).expect("each lease has a holder");
                 if let LeaseState::Held { grant } = state
-                    && holder.has_intent_on(request, &CachedItem::Lease(lease))
+                    && self.holders[&id].has_intent_on(request, &CachedItem::Lease(lease.inode))
                 {
-                    holder.remove_grant(grant);
-                    let user = holder.user.clone();
-                    self.remove_lease(lease, id, &user);
+                    self.end_lease(lease, id, grant);
                 } else {
-                    barrier.add(id, self.recall(lease, id, now));
+                    barrier.add(id, lease.kind, self.recall(lease, id, now));
                 }
             }
         }
@@ -544,12 +631,12 @@ impl ReadLeaseTable {
             .collect();
 
         for (lease, id) in leases {
-            barrier.add(id, self.recall(lease, id, now));
+            barrier.add(id, lease.kind, self.recall(lease, id, now));
         }
     }
 
     /// Recalls an existing lease unless that has happened, and returns the number of its recall.
-    fn recall(&mut self, lease: InodeId, id: HolderId, now: Duration) -> u64 {
+    fn recall(&mut self, lease: Lease, id: HolderId, now: Duration) -> u64 {
         let state = self.tree.state_mut(lease, id).expect("only existing leases are recalled");
         match *state {
             LeaseState::Recalled { recall } => recall,
@@ -567,11 +654,19 @@ impl ReadLeaseTable {
     }
 
     /// Gives a holder a lease if the limits allow it. Returns true if the holder has it now.
-    fn add_lease(&mut self, path: &LeasePath, id: HolderId, user: &str, now: Duration) -> bool {
-        if !self.tree.agrees_with(path) {
+    fn add_lease(
+        &mut self,
+        kind: LeaseKind,
+        path: &LeasePath,
+        id: HolderId,
+        user: &str,
+        now: Duration,
+    ) -> bool {
+        let lease = kind.on(path.inode);
+        if !self.tree.agrees_with(kind, path) {
             return false;
         }
-        if let Some(state) = self.tree.state_mut(path.inode, id) {
+        if let Some(state) = self.tree.state_mut(lease, id) {
             return matches!(state, LeaseState::Held { .. });
         }
 
@@ -579,17 +674,26 @@ impl ReadLeaseTable {
         let has_space = holder.lease_count() < HOLDER_LEASES_MAX
             && self.user_leases.get(user).is_none_or(|count| *count < USER_LEASES_MAX)
             && self.tree.size() < LEASES_MAX;
-        if !has_space || self.busy_leases.contains(path.inode, now) {
+        if !has_space || self.busy_leases.contains(lease, now) {
             return false;
         }
 
-        let grant = holder.add_grant(path.inode);
-        self.tree.insert(path, id, LeaseState::Held { grant });
+        let grant = holder.add_grant(lease);
+        self.tree.insert(kind, path, id, LeaseState::Held { grant });
         *self.user_leases.entry(user.to_owned()).or_default() += 1;
         true
     }
 
-    fn remove_lease(&mut self, lease: InodeId, id: HolderId, user: &str) {
+    /// Ends a lease that its holder has dropped without a recall.
+    fn end_lease(&mut self, lease: Lease, id: HolderId, grant: u64) {
+        let holder = self.holders.get_mut(&id).expect("each lease has a holder");
+        holder.remove_grant(grant);
+
+        let user = holder.user.clone();
+        self.remove_lease(lease, id, &user);
+    }
+
+    fn remove_lease(&mut self, lease: Lease, id: HolderId, user: &str) {
         self.tree.remove(lease, id);
 
         let count = self.user_leases.get_mut(user).expect("each lease is counted");
@@ -615,7 +719,7 @@ impl ReadLeaseTable {
 
         // Pending recalls come first, so repeated calls recall no more until they are acknowledged.
         let count = holder.lease_count().div_ceil(EVICTION_DIVISOR);
-        let leases: Vec<InodeId> = holder.all_leases().take(count).collect();
+        let leases: Vec<Lease> = holder.all_leases().take(count).collect();
         for lease in leases {
             self.recall(lease, victim_id, now);
         }

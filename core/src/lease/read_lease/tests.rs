@@ -3,6 +3,7 @@
 mod cache;
 mod content;
 mod exhaustive;
+mod names;
 mod table;
 
 use super::*;
@@ -14,8 +15,8 @@ use crate::types::time::FileTime;
 use crate::types::unit::ChunkSize;
 use crate::wire::metadata::{
     CachedItem, DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, FilePath, FileTarget,
-    FileType, FoundEntry, HolderHeader, LeaseFacts, LeaseQuery, LeaseRenewal, LeasedName,
-    ListEntry, ListedRange, Recalls, Rights, WriteIntent,
+    FileType, FoundEntry, HolderHeader, LeaseFacts, LeaseGrants, LeaseQuery, LeaseRenewal,
+    LeasedName, ListEntry, ListedRange, Recalls, Rights, WriteIntent,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -34,6 +35,12 @@ const ATTRIBUTES: FileAttributes = FileAttributes {
     owner: None,
 };
 
+impl From<Vec<LeaseFacts>> for LeaseGrants {
+    fn from(facts: Vec<LeaseFacts>) -> LeaseGrants {
+        LeaseGrants { facts, names: Vec::new() }
+    }
+}
+
 fn name(text: &str) -> FileName {
     FileName::new(text).unwrap()
 }
@@ -43,7 +50,7 @@ fn path_target(directory: InodeId, text: &str) -> FileTarget {
 }
 
 fn below_root(inode: InodeId) -> LeasePath {
-    LeasePath { inode, ancestors: vec![InodeId::ROOT] }
+    LeasePath::new(inode, vec![InodeId::ROOT])
 }
 
 fn file_info(inode: InodeId, text: &str, version: u64) -> FileInfo {
@@ -55,6 +62,7 @@ fn file_info(inode: InodeId, text: &str, version: u64) -> FileInfo {
         chunk_size: ChunkSize::default(),
         replication: 3,
         attributes: ATTRIBUTES,
+        created: FileTime(0),
         changed: FileTime(0),
         links: 1,
         blob: None,
@@ -74,6 +82,7 @@ fn directory_entry(inode: InodeId, text: &str, parent: InodeId, entries: u64) ->
         subdirectories: 0,
         is_kept: true,
         attributes: ATTRIBUTES,
+        created: FileTime(0),
         changed: FileTime(0),
         extended: ExtendedAttributes::default(),
         snapshot: None,

@@ -10,7 +10,8 @@ use crate::meta::table::MetadataError;
 use crate::meta::tree::attribute;
 use crate::model::refusal::Refusal;
 use crate::model::{
-    FileTarget, ForgetSessions, ListEntry, Lock, LockMode, ResumeSession, Right, Rights, SetClaim,
+    Decision, FileTarget, ForgetSessions, ListEntry, Lock, LockMode, ResumeSession, Right, Rights,
+    SetClaim,
 };
 use crate::types::id::{InodeId, SessionId};
 use crate::types::name::FileName;
@@ -114,6 +115,18 @@ impl Access<'_> {
     pub fn find_conflict(&self, request: &FindConflict) -> Result<Option<Lock>, MetadataError> {
         self.require_open(request.inode, Rights::NONE)?;
         Ok(claim::find_conflict(self.view, request)?)
+    }
+
+    /// Returns the event for a conflict that the caller has just met, if it needs an explanation.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn explain_conflict(
+        &self,
+        session: Option<SessionId>,
+        inode: InodeId,
+    ) -> Result<Option<Decision>, MetadataError> {
+        Ok(claim::explain_conflict(self.view, self.user(), session, inode)?)
     }
 
     /// Returns the cached claims of other sessions that conflict with `locks`.

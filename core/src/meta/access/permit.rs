@@ -57,6 +57,7 @@ impl Permit {
             directory.subdirectories = 0;
             directory.is_kept = true;
             directory.attributes = FileTime::default().into();
+            directory.created = FileTime::default();
             directory.changed = FileTime::default();
         }
     }

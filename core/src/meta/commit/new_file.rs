@@ -176,6 +176,7 @@ impl<'c> NewFile<'c> {
         let NewAttributes { attributes, extended } = facts;
         let record = InodeRecord {
             attributes,
+            created: self.inode.birth_time(tx.request.time),
             changed: tx.request.time,
             extended,
             place,

@@ -1,10 +1,12 @@
 //! Checks the tables of delegations, for tests and the simulator.
 
+use super::revocation;
 use crate::meta::cluster::query;
 use crate::meta::inode::{bucket, fence, inodes, mark};
 use crate::meta::record::{TreeDelegations, UserDelegations};
 use crate::meta::state::{
-    COUNTERS, DELEGATED, DELEGATED_TREES, DELEGATION_INDEX, DELEGATIONS, USER_DELEGATIONS,
+    COUNTERS, DELEGATED, DELEGATED_TREES, DELEGATION_INDEX, DELEGATIONS, REVOKED_DIRECTORIES,
+    USED_NAMES, USER_DELEGATIONS,
 };
 use crate::meta::table::{DamagedRecord, StateError, StateReader};
 use crate::meta::tree::path;
@@ -25,6 +27,10 @@ pub fn check_delegations(view: &dyn StateReader) -> Result<(), StateError> {
     require(counts.total as usize == records.len(), COUNTERS.damaged(()))?;
     require(counts.revoked as usize == revoked_count, COUNTERS.damaged(()))?;
 
+    let name_count: u32 = records.iter().map(|(_, record)| record.used_names).sum();
+    let stored_names = USED_NAMES.range(..).keys(view, usize::MAX)?;
+    require(stored_names.len() == name_count as usize, COUNTERS.damaged(()))?;
+
     let mut users = BTreeMap::<String, UserDelegations>::new();
     for (id, record) in records {
         let directory_count = directories.iter().filter(|(_, other)| *other == id).count();
@@ -34,6 +40,7 @@ pub fn check_delegations(view: &dyn StateReader) -> Result<(), StateError> {
         let is_sound = id <= counts.last_id
             && other_of_mount.is_none()
             && index.contains(&(id, InodeId::ROOT))
+            && record.used_names as usize == revocation::used_names(view, id)?.len()
             && record.directories as usize == directory_count
             && record.indexed_directories as usize == index_count;
         require(is_sound, DELEGATIONS.damaged(id))?;
@@ -51,11 +58,16 @@ pub fn check_delegations(view: &dyn StateReader) -> Result<(), StateError> {
     let stored_trees = DELEGATED_TREES.range(..).rows(view, usize::MAX)?;
     require(trees.into_iter().eq(stored_trees), DELEGATED_TREES.damaged(InodeId::ROOT))?;
 
+    for key @ (directory, id) in REVOKED_DIRECTORIES.range(..).keys(view, usize::MAX)? {
+        let is_sound =
+            index.contains(&(id, directory)) && DELEGATIONS.referred(view, id)?.is_revoked;
+        require(is_sound, REVOKED_DIRECTORIES.damaged(key))?;
+    }
+
     for (directory, id) in directories {
-        require(index.contains(&(id, directory)), DELEGATED.damaged(directory))?;
-        if DELEGATIONS.referred(view, id)?.is_revoked {
-            continue;
-        }
+        let is_sound =
+            index.contains(&(id, directory)) && !DELEGATIONS.referred(view, id)?.is_revoked;
+        require(is_sound, DELEGATED.damaged(directory))?;
 
         let marked = mark::above(view, directory)?;
         let ancestors = path::ancestors_of(view, directory)?;

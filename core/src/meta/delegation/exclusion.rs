@@ -3,33 +3,30 @@
 //! The checks run around every command, so that no command can forget them.
 
 use super::write_set::WriteSet;
-use super::{index, lifetime, query};
-use crate::meta::state::{DELEGATED, Transaction};
+use super::{index, lifetime, query, revocation};
+use crate::meta::state::{DELEGATED, DELEGATIONS, Transaction};
 use crate::meta::table::MetadataError;
+use crate::model::DelegationConflict;
 use crate::model::refusal::Refusal;
-use crate::model::{DelegationConflict, DelegationFence};
 
 /// Runs before a command: checks that its sender still has the delegation that it relies on.
 ///
 /// Also keeps the ctime of a deferred change from predating the delegation.
 pub fn check_fence(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
-    let Some(fence) = tx.request.fence else { return Ok(()) };
-    let (own_id, record) = lifetime::of_sender(tx)?.ok_or(Refusal::DelegationLost)?;
+    let Some(id) = tx.request.fence else { return Ok(()) };
+    let own_delegation = lifetime::of_sender(tx)?.filter(|(own_id, _)| *own_id == id);
+    let (_, record) = own_delegation.ok_or(Refusal::DelegationLost)?;
 
-    match fence {
-        DelegationFence::Covers(id) if id == own_id => {
-            tx.request.time = tx.request.time.max(record.granted_at);
-            Ok(())
-        }
-        DelegationFence::Holds(id) if id == own_id && !record.is_revoked => Ok(()),
-        _ => Err(Refusal::DelegationLost.into()),
-    }
+    tx.request.time = tx.request.time.max(record.granted_at);
+    Ok(())
 }
 
 /// Runs after a command: checks its writes, and updates the delegations that they affect.
 ///
 /// # Errors
-/// [`Refusal::DelegationLost`] for a deferred change, and [`Refusal::Delegated`] for any other.
+/// [`Refusal::DelegationLost`] for a deferred change that its delegation does not cover.
+/// [`Refusal::Delegated`] if another mount has a directory now. A deferred change meets that only
+/// after its own delegation was revoked, so nobody waits for its mount in turn.
 pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     if tx.counters.delegations.total == 0 {
         return Ok(());
@@ -40,16 +37,8 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     let own_id = lifetime::of_sender(tx)?.map(|(id, _)| id);
     let mut conflicts = Vec::new();
     for &directory in &writes.directories {
-        let Some(delegation) = tx.get(DELEGATED, directory)?.filter(|id| Some(*id) != own_id)
-        else {
-            continue;
-        };
-
-        if query::of_directory(&tx.state, directory)?.is_some() {
+        if let Some(delegation) = tx.get(DELEGATED, directory)?.filter(|id| Some(*id) != own_id) {
             conflicts.push(DelegationConflict { delegation, directory, is_tree: false });
-        } else {
-            // The delegation is revoked. Its deferred changes must not overwrite this one.
-            index::take_out(tx, directory)?;
         }
     }
 
@@ -65,6 +54,7 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
         return Err(Refusal::Delegated(conflicts).into());
     }
 
+    revocation::record(tx, &writes, own_id)?;
     for directory in writes.removed_directories {
         index::remove_directory(tx, directory)?;
     }
@@ -73,11 +63,15 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
 
 /// Fails if a deferred change has written anything outside of its delegation.
 fn check_covered(tx: &Transaction<'_>, writes: &WriteSet) -> Result<(), MetadataError> {
-    let Some(DelegationFence::Covers(id)) = tx.request.fence else { return Ok(()) };
+    let Some(id) = tx.request.fence else { return Ok(()) };
 
-    let mut is_covered = writes.trees.is_empty() && !writes.has_hard_link;
+    let mut is_covered = writes.trees.is_empty() && !writes.has_uncovered_file;
     for &directory in &writes.directories {
-        is_covered &= tx.get(DELEGATED, directory)? == Some(id);
+        is_covered &= index::covers(&tx.state, id, directory)?;
     }
+    if is_covered && DELEGATIONS.referred(&tx.state, id)?.is_revoked {
+        is_covered = !revocation::has_conflict(&tx.state, id, writes)?;
+    }
+
     if is_covered { Ok(()) } else { Err(Refusal::DelegationLost.into()) }
 }

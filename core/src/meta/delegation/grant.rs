@@ -3,10 +3,10 @@
 //! A mount acknowledges a deferred change before the cluster has seen it. So it gets no directory
 //! in which such a change is likely to be refused.
 
-use super::{index, lifetime, query};
+use super::{index, lifetime, revocation};
 use crate::limit::{
     DELEGATED_DIRECTORIES_MAX, DELEGATION_FREE_BYTES_MIN, DELEGATION_FREE_FILES_MIN,
-    INDEXED_DIRECTORIES_MAX,
+    DIRECTORY_REVOCATIONS_MAX, INDEXED_DIRECTORIES_MAX,
 };
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::{bucket, description, fence, inodes, mark, quota};
@@ -54,6 +54,7 @@ pub fn extend(
                 granted_at: time,
                 first_directory: directory,
                 indexed_directories: 0,
+                used_names: 0,
             };
             lifetime::begin(tx, &record)?;
         }
@@ -66,7 +67,7 @@ pub fn inherit(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), Metad
     let Some((id, record)) = lifetime::of_sender(tx)? else { return Ok(()) };
     let Some(inode) = inodes::get(&tx.state, directory)? else { return Ok(()) };
     let Some(link) = inode.first_link() else { return Ok(()) };
-    if tx.get(DELEGATED, link.directory)? != Some(id) {
+    if !index::covers(&tx.state, id, link.directory)? {
         return Ok(());
     }
 
@@ -90,7 +91,7 @@ pub fn describe(
 
     let mut directories = Vec::new();
     for &directory in candidates {
-        if !record.is_revoked && DELEGATED.get(&tx.state, directory)? == Some(id) {
+        if DELEGATED.get(&tx.state, directory)? == Some(id) {
             directories.push(describe_directory(&tx.state, directory)?);
         }
     }
@@ -131,7 +132,10 @@ fn is_available(tx: &Transaction<'_>, directory: InodeId) -> Result<bool, StateE
     let view = &tx.state;
     let is_in_tree = inodes::get(view, directory)?
         .is_some_and(|record| record.directory().is_some() && record.links() > 0);
-    if !is_in_tree || query::of_directory(view, directory)?.is_some() {
+    if !is_in_tree
+        || DELEGATED.contains(view, directory)?
+        || revocation::in_directory(view, directory)?.len() >= DIRECTORY_REVOCATIONS_MAX
+    {
         return Ok(false);
     }
 

@@ -4,7 +4,9 @@
 //! finds the delegations in a tree. Former ancestors stay indexed, which costs at most a recall.
 
 use crate::limit::INDEXED_DIRECTORIES_MAX;
-use crate::meta::state::{DELEGATED, DELEGATED_TREES, DELEGATION_INDEX, DELEGATIONS, Transaction};
+use crate::meta::state::{
+    DELEGATED, DELEGATED_TREES, DELEGATION_INDEX, DELEGATIONS, REVOKED_DIRECTORIES, Transaction,
+};
 use crate::meta::table::{StateError, StateReader};
 use crate::meta::tree::path;
 use crate::types::id::{DelegationId, InodeId};
@@ -25,6 +27,16 @@ pub fn directories_of(
 ) -> Result<Vec<InodeId>, StateError> {
     let rows = DELEGATION_INDEX.range((id, InodeId(0))..=(id, InodeId(u64::MAX)));
     Ok(rows.keys(view, usize::MAX)?.into_iter().map(|(_, directory)| directory).collect())
+}
+
+/// Returns true if a delegation, which may be revoked, has a directory.
+pub fn covers(
+    view: &dyn StateReader,
+    id: DelegationId,
+    directory: InodeId,
+) -> Result<bool, StateError> {
+    Ok(DELEGATED.get(view, directory)? == Some(id)
+        || REVOKED_DIRECTORIES.contains(view, (directory, id))?)
 }
 
 /// Indexes a delegation at a directory and its ancestors. Returns false if they do not fit.
@@ -51,12 +63,12 @@ pub fn add_path(
         let mut delegations = DELEGATED_TREES.get(&tx.state, root)?.unwrap_or_default();
         delegations.0.insert(id);
         tx.put(DELEGATED_TREES, root, &delegations);
-        tx.put(DELEGATION_INDEX, (id, root), &());
+        tx.put(DELEGATION_INDEX, (id, root), &false);
     }
     Ok(true)
 }
 
-/// Moves a directory into a delegation. Returns false if it does not fit.
+/// Adds a directory without a delegation to one. Returns false if it does not fit.
 pub fn delegate(
     tx: &mut Transaction<'_>,
     id: DelegationId,
@@ -65,32 +77,33 @@ pub fn delegate(
     if !add_path(tx, id, directory)? {
         return Ok(false);
     }
-    take_out(tx, directory)?;
 
     let mut record = DELEGATIONS.referred(&tx.state, id)?;
-    record.directories += 1;
-    tx.put(DELEGATIONS, id, &record);
-    tx.put(DELEGATED, directory, &id);
+    if record.is_revoked {
+        tx.put(REVOKED_DIRECTORIES, (directory, id), &());
+    } else {
+        record.directories += 1;
+        tx.put(DELEGATIONS, id, &record);
+        tx.put(DELEGATED, directory, &id);
+    }
     Ok(true)
 }
 
-/// Takes a directory out of its delegation, if it has one.
-pub fn take_out(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
-    let Some(id) = DELEGATED.get(&tx.state, directory)? else { return Ok(()) };
-
-    let mut record = DELEGATIONS.referred(&tx.state, id)?;
-    record.directories -= 1;
-    tx.put(DELEGATIONS, id, &record);
-    tx.delete(DELEGATED, directory);
+/// Frees the directories of a delegation for other clients, and remembers them as revoked.
+pub fn revoke(tx: &mut Transaction<'_>, id: DelegationId) -> Result<(), StateError> {
+    for directory in directories_of(&tx.state, id)? {
+        if take_out(tx, id, directory)? {
+            tx.put(REVOKED_DIRECTORIES, (directory, id), &());
+        }
+    }
     Ok(())
 }
 
 /// Deletes all rows about a directory that was removed.
 pub fn remove_directory(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
-    take_out(tx, directory)?;
-
     for id in in_tree(&tx.state, directory)? {
         let mut record = DELEGATIONS.referred(&tx.state, id)?;
+        record.directories -= u32::from(take_out(tx, id, directory)?);
         record.indexed_directories -= 1;
         tx.put(DELEGATIONS, id, &record);
         tx.delete(DELEGATION_INDEX, (id, directory));
@@ -103,9 +116,7 @@ pub fn remove_directory(tx: &mut Transaction<'_>, directory: InodeId) -> Result<
 pub fn remove_delegation(tx: &mut Transaction<'_>, id: DelegationId) -> Result<(), StateError> {
     for directory in directories_of(&tx.state, id)? {
         tx.delete(DELEGATION_INDEX, (id, directory));
-        if DELEGATED.get(&tx.state, directory)? == Some(id) {
-            tx.delete(DELEGATED, directory);
-        }
+        take_out(tx, id, directory)?;
 
         let mut delegations = DELEGATED_TREES.referred(&tx.state, directory)?;
         delegations.0.remove(&id);
@@ -116,4 +127,19 @@ pub fn remove_delegation(tx: &mut Transaction<'_>, id: DelegationId) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Takes a directory out of a delegation. Returns true if the delegation was in force there.
+fn take_out(
+    tx: &mut Transaction<'_>,
+    id: DelegationId,
+    directory: InodeId,
+) -> Result<bool, StateError> {
+    let is_in_force = DELEGATED.get(&tx.state, directory)? == Some(id);
+    if is_in_force {
+        tx.delete(DELEGATED, directory);
+    } else if REVOKED_DIRECTORIES.contains(&tx.state, (directory, id))? {
+        tx.delete(REVOKED_DIRECTORIES, (directory, id));
+    }
+    Ok(is_in_force)
 }

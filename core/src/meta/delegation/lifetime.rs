@@ -1,15 +1,15 @@
 //! Begins, revokes and ends delegations.
 //!
 //! A revoked delegation stays until its mount returns it, or the leader forgets it. Until then, the
-//! mount can still store what it has deferred in the directories that nobody else has touched.
+//! mount can still store the deferred changes that [`revocation`] allows.
 
-use super::{index, query};
+use super::{index, query, revocation};
 use crate::limit::{
     DELEGATIONS_MAX, INDEXED_DIRECTORIES_MAX, STOP_REASON_CHARS_MAX, USER_DELEGATIONS_MAX,
 };
 use crate::meta::cluster::event;
 use crate::meta::record::DelegationRecord;
-use crate::meta::state::{DELEGATIONS, Transaction, USER_DELEGATIONS};
+use crate::meta::state::{DELEGATIONS, Transaction, USED_NAMES, USER_DELEGATIONS};
 use crate::meta::table::{MetadataError, StateError};
 use crate::model::{Decision, ReportStoppedQueue};
 use crate::types::id::{DelegationId, InodeId};
@@ -64,6 +64,10 @@ pub fn begin(tx: &mut Transaction<'_>, record: &DelegationRecord) -> Result<(), 
 pub fn end(tx: &mut Transaction<'_>, id: DelegationId) -> Result<(), StateError> {
     let record = DELEGATIONS.referred(&tx.state, id)?;
     index::remove_delegation(tx, id)?;
+    for key in revocation::used_names(&tx.state, id)? {
+        tx.delete(USED_NAMES, key);
+    }
+
     tx.delete(DELEGATIONS, id);
     tx.counters.delegations.total -= 1;
     tx.counters.delegations.revoked -= u32::from(record.is_revoked);
@@ -93,7 +97,9 @@ pub fn revoke(tx: &mut Transaction<'_>, command: &RevokeDelegation) -> Result<()
         return Ok(());
     };
 
+    index::revoke(tx, command.id)?;
     record.is_revoked = true;
+    record.directories = 0;
     tx.put(DELEGATIONS, command.id, &record);
     tx.counters.delegations.revoked += 1;
 
@@ -105,12 +111,12 @@ pub fn revoke(tx: &mut Transaction<'_>, command: &RevokeDelegation) -> Result<()
 
 /// Executes [`ForgetDelegations`].
 pub fn forget(tx: &mut Transaction<'_>, command: &ForgetDelegations) -> Result<(), MetadataError> {
-    let mut released_directories = 0;
+    let mut deleted_rows = 0;
     for &id in &command.ids {
-        if released_directories < INDEXED_DIRECTORIES_MAX
+        if deleted_rows < INDEXED_DIRECTORIES_MAX
             && let Some(record) = tx.get(DELEGATIONS, id)?.filter(|record| record.is_revoked)
         {
-            released_directories += record.indexed_directories;
+            deleted_rows += record.indexed_directories + record.used_names;
             end(tx, id)?;
         }
     }

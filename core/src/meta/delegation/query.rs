@@ -51,8 +51,7 @@ pub fn of_directory(
     directory: InodeId,
 ) -> Result<Option<(DelegationId, DelegationRecord)>, StateError> {
     let Some(id) = DELEGATED.get(view, directory)? else { return Ok(None) };
-    let record = DELEGATIONS.referred(view, id)?;
-    Ok((!record.is_revoked).then_some((id, record)))
+    Ok(Some((id, DELEGATIONS.referred(view, id)?)))
 }
 
 /// Returns the delegations that may be in force at or below a directory.

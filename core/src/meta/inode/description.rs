@@ -113,10 +113,11 @@ pub fn entry(
 pub fn of_record(inode: InodeId, name: FileName, record: InodeRecord) -> ListEntry {
     let links = record.links();
     let parent = record.first_link().map_or(InodeId::ROOT, |link| link.directory);
-    let InodeRecord { attributes, changed, extended, body, .. } = record;
+    let InodeRecord { attributes, created, changed, extended, body, .. } = record;
 
     match body {
         InodeBody::File(version, redundancy) => ListEntry::File(FileInfo {
+            created,
             changed,
             links,
             extended,
@@ -131,6 +132,7 @@ pub fn of_record(inode: InodeId, name: FileName, record: InodeRecord) -> ListEnt
                 subdirectories,
                 is_kept,
                 attributes,
+                created,
                 changed,
                 extended,
                 snapshot: None,
@@ -191,6 +193,7 @@ fn of_version(
         chunk_size: version.chunk_size,
         replication: redundancy.copies(),
         attributes,
+        created: version.committed_at,
         changed: version.committed_at,
         links: 0,
         blob,

@@ -90,6 +90,7 @@ pub fn new_directory(
 ) -> InodeRecord {
     InodeRecord {
         attributes: FileAttributes { file_type: FileType::Regular, ..attributes },
+        created: now,
         changed: now,
         extended: ExtendedAttributes::default(),
         place,

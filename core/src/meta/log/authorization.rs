@@ -82,6 +82,8 @@ impl Command {
             // A batch checks each change and each grant. A mount that has lost its rights must
             // still be able to return its delegation, and to report what it could not store.
             Command::CheckedBatch(_) | Command::ReportStoppedQueue(_) => Ok(Permit::ALL),
+            // This command checks each file, and skips those that the caller may not write.
+            Command::TouchFiles(_) => Ok(Permit::ALL),
             // This command affects only the caller's own key.
             Command::SetKeyHost(_) => Ok(Permit::ALL),
             Command::CreateUpload(create) => {

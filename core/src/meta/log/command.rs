@@ -17,6 +17,7 @@
 
 use super::batch::{self, CheckedBatch};
 use super::entry::Entry;
+use super::touch;
 use crate::format::FormatLevel;
 use crate::limit::{
     CLAIMED_FILES_MAX, DELEGATED_DIRECTORIES_MAX, FREED_PARTS_PER_ENTRY_MAX,
@@ -89,6 +90,7 @@ use crate::model::{
     SetBucketLimit, SetBucketOwner, SetClaim, SetIssuer, SetKeyHost, SetMembership,
     SetMirroredFacts, SetNodeMode, SetNote, SetQuota, SetReferenceCopies, SetReplication,
     SetSnapshotSchedule, SkipRevocationLists, SnapshotInfo, StoredObject, TakeMirrorSnapshot,
+    TouchFiles,
 };
 use crate::settings::ClusterSettings;
 use crate::types::id::{Incarnation, InodeId, KeyId, NodeId, SessionId};
@@ -262,6 +264,8 @@ commands! {
         { files } "delete {:?}", Vec::from_iter(files.iter().map(|file| file.path.to_string()));
     once       SetAttributes   => ListEntry,       attribute::set;
         { target } "set attributes of {target}";
+    once       TouchFiles      => Vec<InodeId>,    touch::execute, with_entry;
+        { files } "advance the times of {} files that are being written", files.len();
 
     // Quotas and deleted data.
     once       SetQuota        => ChangedQuota,    quota::set;
@@ -467,6 +471,7 @@ impl Command {
     pub fn changes_max(&self) -> usize {
         let changes = match self {
             Command::DeleteFiles(DeleteFiles { files, .. }) => files.len(),
+            Command::TouchFiles(TouchFiles { files }) => files.len(),
             Command::RecordCopies(RecordCopies { reports, .. }) => reports.len(),
             Command::RecordReceipts(RecordReceipts { receipts, .. }) => receipts.len(),
             Command::UncountCopies(UncountCopies { records, .. }) => records.len(),

@@ -137,6 +137,7 @@ impl Command {
             | Command::RecordRevocations(_)
             | Command::RecordEvents(_)
             | Command::SetAttributes(_)
+            | Command::TouchFiles(_)
             | Command::ExcuseMembers(_)
             | Command::DescribeHost(_)
             | Command::OpenSession(_)

@@ -25,8 +25,8 @@ use crate::model::{FilePath, FileTarget, ListEntry, Right, Rights, SNAPSHOTS_DIR
 use crate::types::id::InodeId;
 use crate::types::name::{FileName, NameBytes};
 use crate::wire::metadata::{
-    CachedItem, EntryPage, FoundEntry, GroupLocations, GroupPage, LeaseAnswer, LeaseFacts,
-    LeaseQuery, LeasedName, ListLevel, ListedRange, OpenedEntry,
+    CachedItem, DirectoryName, EntryPage, FoundEntry, GroupLocations, GroupPage, LeaseAnswer,
+    LeaseFacts, LeaseQuery, LeasedName, ListLevel, ListedRange, OpenedEntry,
 };
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -38,6 +38,8 @@ pub struct LeaseCandidate {
     pub path: LeasePath,
     /// The facts. Their subject is named by its number.
     pub facts: LeaseFacts,
+    /// A directory's name, if the caller may see it. It gets a lease of its own.
+    pub name: Option<DirectoryName>,
 }
 
 /// The result of [`Access::read_leased`].
@@ -80,6 +82,17 @@ impl Access<'_> {
                 let reply = self.find_entry(&FileTarget::Inode(*id))?;
                 if mode == CandidateMode::Collect && reply.entry.is_some() {
                     candidates.add_inode(*id)?;
+                }
+                (entry_answer(reply), Vec::new())
+            }
+            LeaseQuery::Alone(id) => {
+                let reply = self.find_entry(&FileTarget::Inode(*id))?;
+                if mode == CandidateMode::Collect
+                    && reply.entry.is_some()
+                    && let Some(record) = inodes::get(self.view, *id)?
+                    && record.links() > 0
+                {
+                    candidates.add_subject(*id, record)?;
                 }
                 (entry_answer(reply), Vec::new())
             }
@@ -148,6 +161,7 @@ impl Access<'_> {
 struct PartialCandidate {
     path: LeasePath,
     subject: FoundEntry,
+    name: Option<DirectoryName>,
     names: BTreeMap<NameBytes, LeasedName>,
     listed: Option<ListedRange>,
 }
@@ -188,8 +202,9 @@ impl<'a> CandidateBuilder<'a> {
     }
 
     fn finish(self) -> Vec<LeaseCandidate> {
-        let complete = |PartialCandidate { path, subject, names, listed }| LeaseCandidate {
+        let complete = |PartialCandidate { path, subject, name, names, listed }| LeaseCandidate {
             path,
+            name,
             facts: LeaseFacts { subject, names: names.into_values().collect(), listed },
         };
         self.candidates.into_values().map(complete).collect()
@@ -239,7 +254,7 @@ impl<'a> CandidateBuilder<'a> {
         Ok(())
     }
 
-    /// Adds the lease of a directory or of a file with several names, if the caller may have it.
+    /// Adds the own lease of a directory or file, if the caller may have it.
     fn add_subject(&mut self, id: InodeId, record: InodeRecord) -> Result<(), StateError> {
         let parent = record.first_link().map(|link| link.directory);
         let scope = match parent {
@@ -247,6 +262,7 @@ impl<'a> CandidateBuilder<'a> {
             _ => self.directory_scope(id)?,
         };
         let Some(scope) = scope else { return Ok(()) };
+        let is_plain_file = covering_lease(id, &record) != Some(id);
 
         let is_empty = record.directory().is_some_and(|state| state.entries == 0);
         let listed = (is_empty && scope.rights.has(Right::List))
@@ -255,15 +271,23 @@ impl<'a> CandidateBuilder<'a> {
         // A holder that defers a directory's change must know which name in the parent shows it.
         let shows_name = record.directory().is_some() && scope.rights.has(Right::List);
         let link = record.first_link().filter(|_| shows_name);
+        let directory_name = link.map(|link| DirectoryName {
+            inode: id,
+            parent: link.directory,
+            name: link.component.clone(),
+        });
         let name = link.and_then(|link| FileName::new(link.component.clone()).ok());
         let name = name.unwrap_or_else(|| FileName::of_nameless(id));
 
         let subject = scope.reply(description::entry(self.view, id, name, record));
-        let path = LeasePath { inode: id, ancestors: self.scopes.path_from(parent) };
+        let path = LeasePath { inode: id, ancestors: self.scopes.path_from(parent), is_plain_file };
 
         self.bytes += encoding::size(&subject) + size_of_val(path.ancestors.as_slice());
-        self.candidates
-            .insert(id, PartialCandidate { path, subject, names: BTreeMap::new(), listed });
+        self.bytes += encoding::size(&directory_name);
+
+        let names = BTreeMap::new();
+        let candidate = PartialCandidate { path, subject, name: directory_name, names, listed };
+        self.candidates.insert(id, candidate);
         Ok(())
     }
 
@@ -281,7 +305,7 @@ impl<'a> CandidateBuilder<'a> {
         Ok(grant_paths.contains(id).then_some(scope))
     }
 
-    /// Returns the scope of the first of a file's several names, if the caller may lease the file.
+    /// Returns the scope of a file's first name, if the caller may lease the file.
     fn file_scope(
         &mut self,
         id: InodeId,
@@ -351,7 +375,7 @@ impl<'a> CandidateBuilder<'a> {
     /// Adds an entry that the caller may see, together with its own lease if it needs one.
     fn add_entry(&mut self, directory: InodeId, entry: ListEntry) -> Result<(), StateError> {
         let id = entry.inode();
-        let name = entry.text().without_slash().into();
+        let name = NameBytes::from(entry.text().without_slash());
         let fact = match entry {
             ListEntry::File(file) if file.links == 1 => {
                 return self.add_name(directory, name, LeasedName::File(Box::new(file)));
@@ -360,8 +384,19 @@ impl<'a> CandidateBuilder<'a> {
             ListEntry::Directory(subdirectory) => LeasedName::Directory(subdirectory.name, id),
         };
 
-        self.add_name(directory, name, fact)?;
-        self.add_inode(id)
+        let is_directory = matches!(fact, LeasedName::Directory(..));
+        self.add_name(directory, name.clone(), fact)?;
+        self.add_inode(id)?;
+
+        // The caller knows this name, even if it may not list the directory.
+        if let Some(candidate) = self.candidates.get_mut(&id)
+            && is_directory
+            && candidate.name.is_none()
+        {
+            candidate.name = Some(DirectoryName { inode: id, parent: directory, name });
+            self.bytes += encoding::size(&candidate.name);
+        }
+        Ok(())
     }
 
     fn add_name(

@@ -9,7 +9,7 @@ use crate::meta::delegation::{self, grant};
 use crate::meta::inode::{bucket, description, fence, grants, inodes, mark};
 use crate::meta::log::command::Command;
 use crate::meta::log::entry::{AppliedEntry, Entry, apply};
-use crate::meta::read_lease::invalidation::{AppliedChange, Invalidation};
+use crate::meta::read_lease::invalidation::{AppliedChange, Invalidation, LeasePath};
 use crate::meta::record::{InodeRecord, MarkedDirectories};
 use crate::meta::state::{
     ACCOUNTS, BUCKETS, DELEGATED, ENTRIES, GRANTED_BY, GRANTED_TO, GRANTS, INODES, QUOTAS,
@@ -98,13 +98,15 @@ impl Comparison<'_> {
                 if let Some((_, record)) = delegation::query::of_directory(self.after, directory)?
                     && inodes::get(self.before, directory)?.is_some()
                 {
-                    self.invalidate(Invalidation::Delegated { directory, grantee: record.holder });
+                    let (grantee, mode) = (record.holder, record.mode);
+                    self.invalidate(Invalidation::Delegated { directory, grantee, mode });
                     self.hide(key);
                 }
             }
             RowKind::Grants => {
                 let directory = GRANTS.decode_key(key)?;
                 self.invalidate(Invalidation::Tree(directory));
+                self.invalidate(Invalidation::Names(directory));
                 if !GRANTS.contains(self.before, directory)? {
                     self.invalidate_shared_files(directory)?;
                 }
@@ -184,11 +186,22 @@ impl Comparison<'_> {
         let Some(lease) = covering_lease(id, &old).filter(|_| !looks_the_same) else {
             return Ok(());
         };
-        self.invalidate(Invalidation::Item { lease, item: CachedItem::Inode(id) });
+        // A file with one name can have a lease of its own too.
+        for lease in [lease, id] {
+            self.invalidate(Invalidation::Item { lease, item: CachedItem::Inode(id) });
+        }
+
+        if let Some(link) = old.first_link().filter(|_| old.directory().is_some())
+            && new.as_ref().and_then(InodeRecord::first_link) != Some(link)
+        {
+            let old_name = CachedItem::Name(link.directory, link.component.clone());
+            let path = LeasePath::new(id, path::ancestors_of(self.after, id)?);
+            self.invalidate(Invalidation::Moved { old_name, path });
+        }
 
         let new_parent = new.as_ref().and_then(parent_of);
         let new_lease = new.as_ref().and_then(|new| covering_lease(id, new));
-        if lease == id && (new_lease != Some(id) || new_parent != parent_of(&old)) {
+        if new_parent != parent_of(&old) || (lease == id && new_lease != Some(id)) {
             self.invalidate(Invalidation::Tree(id));
             if old.directory().is_some() {
                 self.handle_departure(id, &old, new_parent)?;
@@ -218,6 +231,7 @@ impl Comparison<'_> {
             self.invalidate_path_to_grant(id, &path::ancestors_of(self.after, id)?)?;
         }
         if self.differs(|view| nearest_with_grants(view, id))? {
+            self.invalidate(Invalidation::Names(id));
             self.invalidate_shared_files(id)?;
         }
         Ok(())
@@ -226,7 +240,7 @@ impl Comparison<'_> {
     /// Recalls the former ancestors of a granted directory, which its grantee may no longer see.
     ///
     /// The root and the directories in `remaining` stay visible. A cached name of a subdirectory is
-    /// useless without that subdirectory's lease, so it needs no recall.
+    /// useless without that subdirectory's attributes, so it needs no recall.
     fn invalidate_path_to_grant(
         &mut self,
         directory: InodeId,

@@ -21,7 +21,7 @@ use crate::meta::state::ENTRIES;
 use crate::meta::table::{Key, ReadScope, StateError, StateReader};
 use crate::meta::tree::path;
 use crate::model::refusal::Refusal;
-use crate::model::{BatchResult, DelegationConflict, DelegationFence, DelegationMode};
+use crate::model::{BatchResult, DelegationConflict, DelegationMode};
 use crate::types::id::{InodeId, MountId};
 use crate::types::name::NameBytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -196,8 +196,8 @@ pub(super) fn review_refusal(
             Ok(Outcome::CheckedBatch(BatchResult { results, refusal: Some(refusal), .. })),
             Command::CheckedBatch(batch),
         ) => {
-            // A deferred change waits for no other mount, which may be waiting for this one.
-            if matches!(batch.changes[results.len()].fence, Some(DelegationFence::Covers(_))) {
+            // A refused deferred change waits for no other mount, which may be waiting for this one.
+            if batch.changes[results.len()].fence.is_some() {
                 return Ok(());
             }
             refusal

@@ -1,17 +1,28 @@
 //! What the lease table learns about log entries and reads. [`crate::meta`] derives it from rows.
 
+use crate::model::DelegationMode;
 use crate::types::id::{HolderId, InodeId, RequestId};
 use crate::wire::metadata::CachedItem;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
 /// An inode that can be leased, and its place in the tree.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeasePath {
-    /// A directory, or a file with several names.
+    /// A directory or a file.
     pub inode: InodeId,
     /// The directories above the inode's first name, from its parent up to the root.
     pub ancestors: Vec<InodeId>,
+    /// True for a file with one name. A delegation of its directory includes the file.
+    pub is_plain_file: bool,
+}
+
+impl LeasePath {
+    /// Returns the path of a directory, or of a file with several names.
+    #[must_use]
+    pub fn new(inode: InodeId, ancestors: Vec<InodeId>) -> LeasePath {
+        LeasePath { inode, ancestors, is_plain_file: false }
+    }
 }
 
 /// Cached metadata that a log entry has made stale.
@@ -24,14 +35,25 @@ pub enum Invalidation {
         /// The item.
         item: CachedItem,
     },
-    /// The leases on an inode and below it, because it has another parent, rights or quota.
+    /// The content leases on an inode and below it, because it has another parent, rights or quota.
     Tree(InodeId),
+    /// The name lease of a directory that was renamed or removed.
+    Moved {
+        /// The name that the directory had.
+        old_name: CachedItem,
+        /// The directory and its new ancestors. A removed directory has none.
+        path: LeasePath,
+    },
+    /// The name leases of a directory and below it, because it has other rights.
+    Names(InodeId),
     /// The leases on a directory that was delegated, except that of the grantee.
     Delegated {
         /// The directory.
         directory: InodeId,
         /// The holder that may now defer changes there.
         grantee: HolderId,
+        /// The changes that it may defer.
+        mode: DelegationMode,
     },
     /// All leases of a user.
     User(String),

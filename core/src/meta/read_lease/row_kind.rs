@@ -91,7 +91,9 @@ impl RowKind {
             TableId::Delegation
             | TableId::UserDelegations
             | TableId::DelegatedTree
-            | TableId::DelegationIndex => None,
+            | TableId::DelegationIndex
+            | TableId::RevokedDirectory
+            | TableId::UsedName => None,
             // Leases cover no usage.
             TableId::Usage
             | TableId::Charge

@@ -17,9 +17,9 @@ pub struct DelegationRecord {
     pub holder: HolderId,
     /// Which changes the mount defers.
     pub mode: DelegationMode,
-    /// Number of delegated directories.
+    /// Number of delegated directories. Zero after a revocation.
     pub directories: u32,
-    /// True if the delegation blocks nobody, and only tracks which directories are untouched.
+    /// True if the delegation blocks nobody, and only records what others change.
     pub is_revoked: bool,
     /// When the delegation began, by the mount's clock. Zero if that batch had no change.
     pub granted_at: FileTime,
@@ -27,6 +27,8 @@ pub struct DelegationRecord {
     pub first_directory: InodeId,
     /// Number of indexed directories: the delegated ones, and their present and former ancestors.
     pub indexed_directories: u32,
+    /// Number of names that other clients have used since the revocation.
+    pub used_names: u32,
 }
 
 impl DelegationRecord {

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 pub struct InodeRecord {
     /// The type, times, permissions and owner.
     pub attributes: FileAttributes,
+    /// When the inode was created (birth time). It never changes.
+    pub created: FileTime,
     /// When this record last changed (ctime).
     pub changed: FileTime,
     /// The extended attributes.

@@ -66,11 +66,10 @@ pub struct FileFingerprint {
 pub struct FileClaims(pub BTreeMap<SessionId, Vec<Lock>>);
 
 impl FileClaims {
-    /// Returns a lock that conflicts with `lock`, ignoring the locks of `own_session`.
+    /// Returns a lock that conflicts with `lock`.
     #[must_use]
-    pub fn conflict(&self, own_session: Option<SessionId>, lock: &Lock) -> Option<&Lock> {
-        let other_claims = self.0.iter().filter(|(session, _)| Some(**session) != own_session);
-        other_claims.flat_map(|(_, locks)| locks).find(|other| other.conflicts_with(lock))
+    pub fn conflict(&self, lock: &Lock) -> Option<&Lock> {
+        self.0.values().flatten().find(|other| other.conflicts_with(lock))
     }
 }
 

@@ -2,8 +2,9 @@
 //!
 //! `apply` treats a cached claim like any other, so mutual exclusion never depends on a recall.
 
+use super::claim;
 use crate::limit::CACHED_CLAIMS_MAX;
-use crate::meta::state::{CACHED_CLAIMS, CLAIMS, SESSIONS};
+use crate::meta::state::{CACHED_CLAIMS, SESSIONS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::Lock;
 use crate::types::id::{HolderId, InodeId, SessionId};
@@ -55,8 +56,8 @@ pub fn in_conflict(
     let conflicts = |other: &Lock| locks.iter().any(|lock| lock.conflicts_with(other));
     let mut claims = Vec::new();
 
-    for (session, other_locks) in CLAIMS.get(view, inode)?.unwrap_or_default().0 {
-        if Some(session) != own_session && other_locks.iter().any(conflicts) {
+    for (session, other_locks) in claim::of_others(view, own_session, inode)?.0 {
+        if other_locks.iter().any(conflicts) {
             claims.extend(cached_claim(view, session, inode)?);
         }
     }

@@ -3,6 +3,9 @@
 //! A claim is *lost* when its user loses the rights for it. Other sessions can then lock the file,
 //! and the file can be freed. The client is not notified, so its session can neither lock nor
 //! change the file until it releases the claim.
+//!
+//! Only one session at a time can have locks on a *WAL index*, the `-shm` file of an SQLite database.
+//! Programs share that file through memory, which works only within one mount (ADR 0118).
 
 use super::{expired, lifetime};
 use crate::limit::{CHECKED_INODES_MAX, CLAIMED_FILES_MAX, FILE_LOCKS_MAX, USER_LOCKS_MAX};
@@ -12,13 +15,15 @@ use crate::meta::record::{FileClaims, Resource, SessionRecord};
 use crate::meta::state::{CACHED_CLAIMS, CLAIMED_BY, CLAIMS, LOST_CLAIMS, SESSIONS, Transaction};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::model::refusal::Refusal;
-use crate::model::{CacheClaim, Lock, SetClaim};
+use crate::model::{CacheClaim, Decision, EventPlace, Lock, LockKind, LockMode, SetClaim};
 use crate::types::id::{HolderId, InodeId, SessionId};
 use crate::types::name::FileName;
 use crate::wire::metadata::{ClaimInfo, ClaimOutcome, FindConflict, FindUnlinked, ListClaims};
 
 /// The maximum size of an encoded lock, in bytes.
 const LOCK_BYTES_MAX: usize = 32;
+/// The end of a WAL index's name. Source: <https://sqlite.org/walformat.html>.
+const WAL_INDEX_SUFFIX: &[u8] = b"-shm";
 
 /// Sets or releases a session's claim on a file: its locks, or a hold that keeps it readable.
 ///
@@ -104,7 +109,7 @@ fn replace_claim(
         check_space(tx, &claims, new_count)?;
     }
     if let Some(locks) = locks
-        && !can_add(&claims, locks)?
+        && !can_add(&tx.state, session, inode, locks)?
     {
         return Ok(false);
     }
@@ -143,7 +148,7 @@ pub(super) fn restore(
 ) -> Result<(), MetadataError> {
     let mut claims = tx.get(CLAIMS, inode)?.unwrap_or_default();
     check_space(tx, &claims, count(&locks))?;
-    if !can_add(&claims, &locks)? {
+    if !can_add(&tx.state, session, inode, &locks)? {
         return Err(Refusal::SessionEnded.into());
     }
 
@@ -233,12 +238,72 @@ pub fn check_not_lost(tx: &Transaction<'_>, inode: InodeId) -> Result<(), Metada
 }
 
 /// Returns false if one of the locks conflicts with the claims of other sessions.
-fn can_add(other_claims: &FileClaims, locks: &[Lock]) -> Result<bool, Refusal> {
+fn can_add(
+    view: &dyn StateReader,
+    session: SessionId,
+    inode: InodeId,
+    locks: &[Lock],
+) -> Result<bool, MetadataError> {
     if locks.iter().any(|lock| lock.range.is_empty() || lock.range.end > Lock::WHOLE_FILE.end) {
-        Err(Refusal::Malformed)
-    } else {
-        Ok(locks.iter().all(|lock| other_claims.conflict(None, lock).is_none()))
+        return Err(Refusal::Malformed.into());
     }
+
+    let other_claims = of_others(view, Some(session), inode)?;
+    Ok(locks.iter().all(|lock| other_claims.conflict(lock).is_none()))
+}
+
+/// Returns the locks of other sessions, as they apply to `own_session`.
+///
+/// Any lock on a WAL index counts as exclusive locks of the whole file. `F_GETLK` must show that too.
+/// After a shared lock, SQLite would trust the index, although its holder may die a moment later.
+pub(super) fn of_others(
+    view: &dyn StateReader,
+    own_session: Option<SessionId>,
+    inode: InodeId,
+) -> Result<FileClaims, StateError> {
+    let mut claims = CLAIMS.get(view, inode)?.unwrap_or_default();
+    let own_locks = own_session.and_then(|session| claims.0.remove(&session)).unwrap_or_default();
+    claims.0.retain(|_, locks| !locks.is_empty());
+
+    // A session that had locks before the file got such a name must be able to weaken them.
+    if own_locks.is_empty() && !claims.0.is_empty() && is_wal_index(view, inode)? {
+        for locks in claims.0.values_mut() {
+            let process = locks[0].process;
+            let whole_file =
+                |kind| Lock { kind, mode: LockMode::Exclusive, range: Lock::WHOLE_FILE, process };
+            *locks = vec![whole_file(LockKind::Record), whole_file(LockKind::Flock)];
+        }
+    }
+    Ok(claims)
+}
+
+fn is_wal_index(view: &dyn StateReader, inode: InodeId) -> Result<bool, StateError> {
+    let record = inodes::get(view, inode)?;
+    let link = record.as_ref().and_then(|record| record.first_link());
+    Ok(link.is_some_and(|link| link.component.ends_with(WAL_INDEX_SUFFIX)))
+}
+
+/// Returns the event that explains why `user` gets no lock on a file, if that is a WAL index.
+pub fn explain_conflict(
+    view: &dyn StateReader,
+    user: &str,
+    own_session: Option<SessionId>,
+    inode: InodeId,
+) -> Result<Option<Decision>, StateError> {
+    if !is_wal_index(view, inode)? {
+        return Ok(None);
+    }
+    let Some((session, _)) = of_others(view, own_session, inode)?.0.pop_first() else {
+        return Ok(None);
+    };
+
+    let path = description::path_bytes_of(view, inode, &inodes::referred(view, inode)?)?;
+    Ok(Some(Decision::WalIndexRefused {
+        user: user.to_owned(),
+        place: EventPlace::new(inode, &path),
+        session,
+        label: SESSIONS.referred(view, session)?.label,
+    }))
 }
 
 /// Returns another session's lock that conflicts with the requested one.
@@ -249,9 +314,7 @@ pub fn find_conflict(
     view: &dyn StateReader,
     request: &FindConflict,
 ) -> Result<Option<Lock>, StateError> {
-    Ok(CLAIMS
-        .get(view, request.inode)?
-        .and_then(|claims| claims.conflict(request.session, &request.lock).cloned()))
+    Ok(of_others(view, request.session, request.inode)?.conflict(&request.lock).cloned())
 }
 
 /// Returns the requested files that have no name but are still readable.

@@ -206,12 +206,13 @@ tables! {
     48 DELEGATIONS: Table<DelegationId, DelegationRecord> => Delegation;
     /// An index of `DELEGATIONS`, by user and mount.
     49 USER_DELEGATIONS: Table<String, UserDelegations> => UserDelegations;
-    /// The delegation of each directory that has one.
+    /// The delegation that is in force in each directory that has one.
     50 DELEGATED: Table<InodeId, DelegationId> => Delegated;
     /// The delegations at or below each directory. The root's row has all of them.
     51 DELEGATED_TREES: Table<InodeId, TreeDelegations> => DelegatedTree;
-    /// An index of `DELEGATED_TREES`, by delegation.
-    52 DELEGATION_INDEX: Table<(DelegationId, InodeId), ()> => DelegationIndex;
+    /// An index of `DELEGATED_TREES`, by delegation. True if another client has moved the
+    /// directory since the delegation was revoked.
+    52 DELEGATION_INDEX: Table<(DelegationId, InodeId), bool> => DelegationIndex;
     /// The claims that may have more locks than programs hold, with the receivers of their recalls.
     53 CACHED_CLAIMS: Table<(SessionId, InodeId), HolderId> => CachedClaim;
 
@@ -356,6 +357,11 @@ tables! {
     117 PREPARED_ITEMS: Table<(InodeId, u128), SetupItem> => PreparedItem;
     /// The next commit number at the last change of any setup. Updated only while mirrors exist.
     118 SETUP_STAMP: Table<(), CommitNumber> => SetupStamp;
+
+    /// The directories in which the mounts of revoked delegations may still store changes.
+    119 REVOKED_DIRECTORIES: Table<(InodeId, DelegationId), ()> => RevokedDirectory;
+    /// The digests of the names that other clients have used there since the revocation.
+    120 USED_NAMES: Table<(DelegationId, u128), ()> => UsedName;
 }
 
 /// Implements [`Record`] for types that have one version.
@@ -375,7 +381,7 @@ records! {
     PastNumbers, PastRow, Quota, ReceiptRecord, RecoveryRecord, ReplacedSigners, RequestId,
     RequestRecord, Revoked, Rights, RootRecord, ScanRecord, SecretRecord, SessionRecord,
     SettingsRecord, SetupEntryRecord, SetupItem, SetupRecord, SnapshotInfo, StoreCensus, TrashKey,
-    TrashRecord, TreeDelegations, TreeUsage, UploadRecord, UserDelegations, u64,
+    TrashRecord, TreeDelegations, TreeUsage, UploadRecord, UserDelegations, bool, u64,
 }
 
 impl Record for UserRecord {

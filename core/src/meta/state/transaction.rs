@@ -6,10 +6,11 @@ use crate::meta::record::{ClusterRecord, Counters, NodeRecord, VersionId};
 use crate::meta::table::{
     Changes, Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table,
 };
+use crate::model::CredentialId;
 use crate::model::refusal::Refusal;
-use crate::model::{CredentialId, DelegationFence};
 use crate::types::id::{
-    BlobNumber, CommitNumber, Incarnation, InodeId, MountId, NodeId, OperationId, SessionId,
+    BlobNumber, CommitNumber, DelegationId, Incarnation, InodeId, MountId, NodeId, OperationId,
+    SessionId,
 };
 use crate::types::time::{ClusterTime, FileTime, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,8 +65,8 @@ pub struct RequestOrigin {
     pub session: Option<SessionId>,
     /// The mount that sent the request, if the log entry records it.
     pub mount: Option<MountId>,
-    /// How a change in a batch relies on that mount's delegation.
-    pub fence: Option<DelegationFence>,
+    /// The delegation under which that mount has deferred a change in a batch.
+    pub fence: Option<DelegationId>,
     /// The reserved id for the directory that a change in a batch makes.
     pub directory_id: Option<InodeId>,
 }

@@ -4,6 +4,7 @@
 
 mod batch;
 mod reads;
+mod revocation;
 
 use super::access::user;
 use super::recovery::recover;
@@ -15,7 +16,6 @@ use crate::limit::{
 use crate::meta::Invalidation;
 use crate::model::Change;
 use crate::types::id::{DelegationId, HolderId, MountId};
-use DelegationFence::{Covers, Holds};
 use DelegationMode::{NewFiles, WriteBack};
 use DelegationStep::{Keep, Return};
 
@@ -105,7 +105,7 @@ impl Machine {
     /// Builds a batch with fresh request keys, which keeps the delegation.
     fn batch_of(
         &self,
-        fence: Option<DelegationFence>,
+        fence: Option<DelegationId>,
         changes: impl IntoIterator<Item = CheckedChange>,
     ) -> CheckedBatch {
         let first_id = (self.log.len() as u128) << 32;
@@ -124,7 +124,7 @@ impl Machine {
     fn send_change(
         &mut self,
         mount: TestMount,
-        fence: Option<DelegationFence>,
+        fence: Option<DelegationId>,
         change: CheckedChange,
     ) -> Result<(), Refusal> {
         self.send_batch(mount, self.batch_of(fence, [change])).refusal.map_or(Ok(()), Err)
@@ -202,6 +202,8 @@ fn only_the_holder_changes_a_delegated_directory() {
         machine.clone().send_change(ALICE, None, change).unwrap();
     }
     assert!(is_delegated(machine.link(file, "top/e/link")));
+    let files = vec![super::times::touch_of(&machine.by_id(file).unwrap())];
+    assert!(is_delegated(machine.once(TouchFiles { files })));
 
     machine.send_step(BOB, Return(id));
     assert!(has_delegations(&machine.state).unwrap());
@@ -217,7 +219,7 @@ fn changes_below_a_delegated_directory_and_of_its_rights_do_not_wait() {
     machine.set_mount_rights(MALLORY, "top/d", Rights::ALL);
     machine.set_mount_rights(ALICE, "top", Rights::NONE);
 
-    let result = machine.send_change(ALICE, Some(Covers(id)), unlink("top/d/f"));
+    let result = machine.send_change(ALICE, Some(id), unlink("top/d/f"));
     assert!(matches!(result, Err(Refusal::AccessDenied { .. })));
     assert_eq!(machine.send_step(ALICE, Return(id)), None);
 }
@@ -315,7 +317,7 @@ fn delegations_and_their_directories_are_bounded() {
     record.directories = DELEGATED_DIRECTORIES_MAX as u32;
     machine.tamper(|state| DELEGATIONS.put(state, id, &record));
     assert_eq!(machine.ask_for(ALICE, WriteBack, "top/e").unwrap().directories, []);
-    machine.send_change(ALICE, Some(Covers(id)), mkdir("top/d/new", None)).unwrap();
+    machine.send_change(ALICE, Some(id), mkdir("top/d/new", None)).unwrap();
     assert_eq!(machine.delegation_of("top/d/new"), Some(id));
 }
 
@@ -338,45 +340,21 @@ fn new_directories_join_a_delegation_and_removed_ones_leave_it() {
 }
 
 #[test]
-fn a_revoked_delegation_covers_only_untouched_directories() {
-    let (mut machine, id) = with_delegation(WriteBack);
-    for text in ["top/d/sub", "top/e"] {
-        machine.ask_for(ALICE, WriteBack, text).unwrap();
-    }
-    machine.apply(RevokeDelegation { id }).unwrap();
-    assert!(!has_delegations(&machine.state).unwrap());
-    assert_eq!(machine.ask_for(ALICE, WriteBack, "top").unwrap().directories, []);
-
-    let linked_file = machine.inode("top/d/sub/g");
-    machine.link(linked_file, "top/link").unwrap();
-    machine.ask_for(BOB, NewFiles, "top/e").unwrap();
-
-    let mut store = |change| machine.send_change(ALICE, Some(Covers(id)), change);
-    assert_eq!(store(mkdir("top/d/new", None)), Ok(()));
-    assert_eq!(store(create("top/d/new/x")), Ok(()));
-    for change in [create("top/d/sub/x"), touch(linked_file), unlink("top/e/h")] {
-        assert_eq!(store(change), Err(Refusal::DelegationLost));
-    }
-}
-
-#[test]
 fn a_fence_stops_new_changes_but_no_retries() {
     let (mut machine, id) = with_delegation(NewFiles);
     let lost = Err(Refusal::DelegationLost);
     machine.apply(ForgetDelegations { ids: vec![id] }).unwrap();
-    assert_eq!(machine.send_change(BOB, Some(Covers(id)), create("top/d/x")), lost);
+    assert_eq!(machine.send_change(BOB, Some(id), create("top/d/x")), lost);
 
-    let batch = machine.batch_of(Some(Holds(id)), [create("top/e/x")]);
+    let batch = machine.batch_of(Some(id), [create("top/d/x")]);
     let results = machine.send_batch(ALICE, batch.clone()).results;
     assert_eq!(results.len(), 1);
 
-    machine.apply(RevokeDelegation { id }).unwrap();
-    assert_eq!(machine.send_change(ALICE, Some(Holds(id)), create("top/e/y")), lost);
-
     // A later delegation of the same directory does not revive the earlier one's changes.
+    machine.apply(RevokeDelegation { id }).unwrap();
     machine.apply(ForgetDelegations { ids: vec![id] }).unwrap();
     assert!(machine.ask_for(ALICE, NewFiles, "top/d").unwrap().id > id);
-    assert_eq!(machine.send_change(ALICE, Some(Covers(id)), create("top/d/y")), lost);
+    assert_eq!(machine.send_change(ALICE, Some(id), create("top/d/y")), lost);
     assert_eq!(machine.send_batch(ALICE, batch).results, results);
 }
 

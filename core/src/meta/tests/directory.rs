@@ -112,6 +112,7 @@ fn the_pages_of_a_listing_have_all_directories() {
         subdirectories: 0,
         is_kept: true,
         attributes: WallTime(7).into(),
+        created: file_time(0),
         changed: file_time(0),
         extended: Default::default(),
     };

@@ -202,6 +202,8 @@ fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
             assert_eq!(change(&mut machine, &file), refused(ReadOnly), "{number}");
             assert_eq!(change(&mut with_source(), &file), Ok(()), "{number}");
         }
+        let files = vec![super::times::touch_of(&file)];
+        assert_eq!(machine.once(TouchFiles { files }), Ok(vec![file.inode]), "the file is skipped");
 
         // An administrator may still make changes that leave the mirrored contents as they are.
         machine.send(merge_of(&file, 0..30)).unwrap();

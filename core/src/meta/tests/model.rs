@@ -171,10 +171,11 @@ pub fn comparable_entry(entry: ListEntry) -> ListEntry {
 fn comparable_file(file: FileInfo) -> FileInfo {
     let chunk_size = ChunkSize::default();
     let changed = FileTime::default();
-    FileInfo { chunk_size, changed, blob: None, extents: 0, ..file }
+    FileInfo { chunk_size, created: changed, changed, blob: None, extents: 0, ..file }
 }
 
 /// Resets the fields of a directory that the model does not predict.
 fn comparable_directory(directory: DirectoryInfo) -> DirectoryInfo {
-    DirectoryInfo { attributes: START.into(), changed: FileTime::default(), ..directory }
+    let changed = FileTime::default();
+    DirectoryInfo { attributes: START.into(), created: changed, changed, ..directory }
 }

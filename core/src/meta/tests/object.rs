@@ -317,6 +317,8 @@ fn every_interface_keeps_versions_and_none_edits_them() {
     ] {
         assert_eq!(machine.send(commit), refused(BucketRefusal::Sealed));
     }
+    let files = vec![super::times::touch_of(&file)];
+    assert_eq!(machine.once(TouchFiles { files }), Ok(vec![file.inode]), "the file is skipped");
     for (inode, name) in [(file.inode, "link"), (old.inode, "link"), (outside.inode, "pics/link")] {
         assert_eq!(machine.link(inode, name), refused(BucketRefusal::Sealed));
     }

@@ -109,7 +109,8 @@ impl Comparison {
         Some(match action {
             Action::Create => {
                 self.next_file.0 += 1;
-                let new = NewInode { id: Some(self.next_file), ..attributes.into() };
+                let created = Some(FileTime(1));
+                let new = NewInode { id: Some(self.next_file), created, ..attributes.into() };
                 let target = CommitTarget::Path(path, new);
                 Change::Commit(Box::new(Commit::whole(target, Expect::Absent, size)))
             }

@@ -187,7 +187,8 @@ fn an_ordinary_users_grant_recalls_only_its_own_tree() {
     let withdrawal =
         machine.lease_effect(|machine| machine.withdraw_all("home/alice/shared", "bob"));
     for change in [grant, withdrawal] {
-        assert_eq!(change.invalidations, [Invalidation::Tree(shared)].into());
+        let recalls = [Invalidation::Tree(shared), Invalidation::Names(shared)];
+        assert_eq!(change.invalidations, recalls.into());
     }
     check_last_entries(&machine, 2);
 }
@@ -225,6 +226,28 @@ fn a_grant_above_a_second_name_recalls_the_file() {
 }
 
 #[test]
+fn only_its_own_changes_recall_a_file_that_is_leased_alone() {
+    let mut machine = with_files(&["d/a", "e/other"]);
+    let file = machine.stat("d/a").unwrap();
+    let id = file.inode;
+    let recall = Invalidation::Item { lease: id, item: CachedItem::Inode(id) };
+    assert_eq!(machine.candidate_leases(ADMIN, &LeaseQuery::Alone(id)), [id]);
+
+    let creation = machine.lease_effect(|machine| machine.add_empty_file("d/b"));
+    assert!(!creation.invalidations.contains(&recall));
+
+    let commit = machine.stage(rewrite(&file, 9));
+    let change = machine.lease_effect(|machine| machine.once(commit).unwrap());
+    assert!(change.invalidations.contains(&recall));
+
+    // Another directory can give other rights, so even the author must drop its lease.
+    let rename = MoveName { from: path("d/a"), to: path("e/a"), replaces: false, expected: None };
+    let change = machine.lease_effect(|machine| machine.once(rename).unwrap());
+    assert!(change.invalidations.contains(&Invalidation::Tree(id)));
+    check_last_entries(&machine, 4);
+}
+
+#[test]
 fn a_removed_user_and_the_setting_recall_whole_caches() {
     let mut machine = with_files(&[]);
     let removal = machine.lease_effect(|machine| machine.once(RemoveUser { name: "bob".into() }));
@@ -249,7 +272,7 @@ where
     cache.finish_read(
         ticket,
         &walk,
-        candidates.into_iter().map(|candidate| candidate.facts).collect(),
+        Vec::from_iter(candidates.into_iter().map(|candidate| candidate.facts)).into(),
     );
 
     let items = cache.begin_change(RequestId(1), targets, now).unwrap().intent.items;
@@ -258,6 +281,8 @@ where
         let has_intent = match &invalidation {
             Invalidation::Item { item, .. } => items.contains(item),
             Invalidation::Tree(root) => items.contains(&CachedItem::Lease(*root)),
+            Invalidation::Moved { old_name, .. } => items.contains(old_name),
+            Invalidation::Names(_) => true,
             Invalidation::Delegated { .. } | Invalidation::User(_) | Invalidation::All => false,
         };
         assert!(has_intent, "{invalidation:?} is not among {items:?}");

@@ -448,3 +448,41 @@ fn an_expired_session_stays_ended_only_if_one_of_its_own_locks_is_forgotten() {
         assert_eq!(refusal, is_locked_file.then_some(Refusal::SessionEnded));
     }
 }
+
+#[test]
+fn locks_on_a_wal_index_exclude_all_locks_of_other_sessions() {
+    let (mut machine, _) = with_100_byte_file_a();
+    machine.once(new_file("db-shm", Expect::Absent, 0)).unwrap();
+    let file = machine.stat("db-shm").unwrap();
+    let first = open(&mut machine);
+    let second = open(&mut machine);
+    let in_use = [lock(Shared, 128..129)];
+
+    // A session that only holds the file open excludes nobody.
+    assert_eq!(claim(&mut machine, second, &file, Some(&[])), Ok(true));
+    let claim_request = request(&machine, first, &file, Some(&in_use));
+    let outcome = machine.apply(CacheClaim { claim: claim_request, holder: HolderId(1) });
+    assert!(matches!(outcome, Ok(ClaimOutcome::Granted(_))));
+
+    let flock = Lock { kind: LockKind::Flock, ..lock(Shared, Lock::WHOLE_FILE) };
+    for lock in [lock(Shared, 128..129), lock(Exclusive, 120..121), flock] {
+        let locks = [lock.clone()];
+        let test = FindConflict { session: Some(second), inode: file.inode, lock, waits: false };
+        let conflict = find_conflict(&machine.state, &test).unwrap();
+        let recalls = cached::in_conflict(&machine.state, Some(second), file.inode, &locks);
+
+        assert_eq!(conflict.map(|lock| lock.mode), Some(Exclusive));
+        assert_eq!(recalls.unwrap().len(), 1);
+        assert_eq!(claim(&mut machine, second, &file, Some(&locks)), Ok(false));
+    }
+
+    let event = query(machine.access().explain_conflict(Some(second), file.inode)).unwrap();
+    assert!(matches!(event, Some(Decision::WalIndexRefused { session, .. }) if session == first));
+
+    // The first session is not restricted, and cannot resume once the second has taken over.
+    assert_eq!(claim(&mut machine, first, &file, Some(&[lock(Exclusive, 0..200)])), Ok(true));
+    let expiry = machine.entry(ExpireSession { session: first });
+    machine.execute(Entry { caller: Caller::Cluster, ..expiry }).unwrap();
+    assert_eq!(claim(&mut machine, second, &file, Some(&in_use)), Ok(true));
+    assert_eq!(machine.apply(ResumeSession { session: first }), Err(Refusal::SessionEnded));
+}

@@ -1,8 +1,9 @@
 //! The timestamps of files and directories.
 
+use super::access::user;
 use super::edit::with_100_byte_file_a;
 use super::*;
-use crate::limit::CLIENT_CLOCK_AHEAD_MAX_MS;
+use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, TOUCHED_FILES_MAX};
 use crate::model::IfNotEmpty;
 
 #[test]
@@ -122,4 +123,99 @@ fn a_time_far_ahead_of_the_leaders_is_replaced() {
         machine.execute(entry).unwrap();
         assert_eq!(machine.stat("a").unwrap().changed, file_time(stored_ms));
     }
+}
+
+#[test]
+fn an_inode_keeps_its_birth_time_and_a_copy_gets_its_own() {
+    let mut machine = Machine::checked();
+    machine.now = 1;
+    let file = machine.send(new_file("d/a", Expect::Absent, 100)).unwrap();
+
+    machine.now = 2;
+    machine.send(rewrite(&file, file.size)).unwrap();
+    machine.set_attributes("d/a", AttributeChange::default());
+    machine.make_directory(1, "d/e").unwrap();
+    machine.remove("d/a");
+    machine.link(file.inode, "restored").unwrap();
+    let file = machine.stat("restored").unwrap();
+    let copy = machine.send(copy_of(&file, "copy", Expect::Absent)).unwrap();
+
+    assert_eq!([file.created, machine.directory("d").created], [file_time(1); 2]);
+    assert_eq!([copy.created, machine.directory("d/e").created], [file_time(2); 2]);
+}
+
+#[test]
+fn a_mount_proposes_a_birth_time_that_is_not_after_the_commit() {
+    let mut machine = Machine::checked();
+    machine.now = 5;
+
+    for (text, proposed_ms, stored_ms) in [("early", 3, 3), ("late", 9, 5)] {
+        let inode = NewInode { created: Some(file_time(proposed_ms)), ..new_inode() };
+        let target = CommitTarget::Path(path(text), inode);
+        let file = machine.send(Commit { target, ..new_file(text, Expect::Absent, 0) }).unwrap();
+        assert_eq!(file.created, file_time(stored_ms));
+    }
+}
+
+/// Returns a touch at 7 ms by a mount that knows the file in this state.
+pub(super) fn touch_of(file: &FileInfo) -> FileTouch {
+    FileTouch { inode: file.inode, expected_ctime: file.changed, time: file_time(7), session: None }
+}
+
+#[test]
+fn a_touch_changes_only_the_times_and_never_undoes_a_later_change() {
+    let (mut machine, file) = with_100_byte_file_a();
+    let [dated, written, removed] = ["b", "c", "d"].map(|text| machine.upload(text, 1));
+
+    // This `utimes` keeps the mtime, as a program does that hides its write.
+    machine.now = 8;
+    let modified = Some(dated.attributes.modified);
+    machine.set_attributes("b", AttributeChange { modified, ..AttributeChange::default() });
+    machine.send(append("c", 1)).unwrap();
+    machine.remove("d");
+
+    let files = [&dated, &written, &file, &removed].map(touch_of).to_vec();
+    let skipped_files = machine.once(TouchFiles { files });
+    assert_eq!(skipped_files, Ok(vec![dated.inode, written.inode, removed.inode]));
+    assert_eq!(machine.stat("b").unwrap().attributes, dated.attributes);
+
+    let attributes = FileAttributes { modified: file_time(7), ..file.attributes };
+    assert_eq!(machine.stat("a"), Ok(FileInfo { attributes, changed: file_time(7), ..file }));
+}
+
+#[test]
+fn a_touch_needs_the_write_right_and_the_writers_session() {
+    let mut machine = Machine::checked();
+    let [own, foreign] = ["own/a", "foreign/a"].map(|text| machine.upload(text, 1));
+    let settings = UserSettings::default();
+    machine.once(AddUser { name: "alice".to_owned(), home: None, settings }).unwrap();
+    machine.grant("own", user("alice"), "write").unwrap();
+    machine.grant("foreign", user("alice"), "list,read").unwrap();
+
+    machine.as_user("alice", |machine| {
+        let open = || OpenSession { label: "host".to_owned() };
+        let [ended, live] = [machine.once(open()).unwrap(), machine.once(open()).unwrap()];
+        machine.apply(EndSession { session: ended }).unwrap();
+
+        for (file, session, is_skipped) in
+            [(&foreign, None, true), (&own, Some(ended), true), (&own, Some(live), false)]
+        {
+            let files = vec![FileTouch { session, ..touch_of(file) }];
+            let skipped_files = machine.once(TouchFiles { files }).unwrap();
+            assert_eq!(skipped_files.contains(&file.inode), is_skipped);
+        }
+    });
+    assert_eq!(machine.stat("foreign/a"), Ok(foreign));
+}
+
+#[test]
+fn the_largest_touch_fits_in_a_log_entry() {
+    let (mut machine, file) = with_100_byte_file_a();
+    let time = FileTime(i64::MIN);
+    let session = Some(machine.once(OpenSession { label: String::new() }).unwrap());
+    let touch = FileTouch { inode: InodeId(u64::MAX), expected_ctime: time, time, session };
+
+    assert!(machine.once(TouchFiles { files: vec![touch; TOUCHED_FILES_MAX] }).is_ok());
+    let files = vec![touch_of(&file); TOUCHED_FILES_MAX + 1];
+    assert_eq!(machine.once(TouchFiles { files }), Err(Refusal::TooLarge));
 }

@@ -601,6 +601,29 @@ events! {
         "{user}'s mount could not store changes made by uid {local_user} (changes: {changes}, \
          files saved on its disk: {saved_files}): {reason:?}"
     );
+
+    /// A mount could not lock an SQLite database's `-shm` file, which another mount uses.
+    WalIndexRefused(session) {
+        /// The user of the mount that was refused.
+        user: String,
+        /// The `-shm` file.
+        place: EventPlace [rename = "file"],
+        /// The id of the session that has locked the file.
+        session: SessionId,
+        /// That session's host and mount point, as reported by its mount.
+        label: String,
+    } => format!(
+        "{user}'s mount could not lock {place}, which session {session} ({label:?}) uses: \
+         only one mount at a time can open an SQLite database in WAL mode"
+    );
+
+    /// A user's mounts kept other clients waiting, and all of them are slower for two minutes.
+    UserBanned(session) {
+        /// The user.
+        user: String,
+        /// What the mounts do not get: `read leases` or `delegations`.
+        withheld: String,
+    } => format!("{user}'s mounts kept other clients waiting and were denied {withheld} for a while");
 }
 
 /// Returns a phrase such as ` and 2 others`, or nothing if there are none.

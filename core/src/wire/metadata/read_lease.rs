@@ -49,6 +49,8 @@ pub struct HolderHeader {
     pub id: HolderId,
     /// The holder has carried out all recalls up to this number. The first has the number 1.
     pub acknowledged: u64,
+    /// The holder's kernel no longer uses the [names](Recall::Name) of the recalls up to this number.
+    pub expired: u64,
     /// The [write intents](WriteIntent) up to this number are void.
     ///
     /// The holder has stopped waiting for that change, which may still be applied.
@@ -60,6 +62,8 @@ pub struct HolderHeader {
 pub enum Recall {
     /// The read lease on this inode.
     Lease(InodeId),
+    /// The lease on this directory's name.
+    Name(InodeId),
     /// A delegation. The holder then stores what it has deferred, and returns it.
     Delegation(DelegationId),
     /// The cached claim on this file. The holder then reduces it to the locks that programs hold.
@@ -99,6 +103,8 @@ pub struct ReadLeased {
 pub enum LeaseQuery {
     /// Describes an inode, like [`FindEntry`](super::FindEntry).
     Inode(InodeId),
+    /// The same, under a lease on this inode alone. Changes beside a file do not recall that.
+    Alone(InodeId),
     /// Looks up one name, like [`OpenEntry`](super::OpenEntry).
     Name {
         /// The directory.
@@ -147,13 +153,33 @@ pub struct LeasedRead {
     /// The result of the query.
     pub answer: LeaseAnswer,
     /// The metadata that the holder may cache.
+    pub grants: LeaseGrants,
+}
+
+/// The leases that one reply grants.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseGrants {
+    /// The leases on directories and files.
     pub facts: Vec<LeaseFacts>,
+    /// The leases on the names of directories.
+    pub names: Vec<DirectoryName>,
+}
+
+/// The name of a directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryName {
+    /// The directory.
+    pub inode: InodeId,
+    /// The directory that has the name.
+    pub parent: InodeId,
+    /// A single component.
+    pub name: NameBytes,
 }
 
 /// Metadata that one granted lease covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseFacts {
-    /// The leased directory, or file with several names, and the holder's rights on it.
+    /// The leased directory or file, and the holder's rights on it.
     ///
     /// These rights also apply to a directory's files and absent names.
     pub subject: FoundEntry,
@@ -233,7 +259,7 @@ pub struct HolderReply {
     /// The format level at which `reply` is encoded.
     pub level: FormatLevel,
     /// The state of the announced items after the change.
-    pub facts: Vec<LeaseFacts>,
+    pub grants: LeaseGrants,
     /// The leases that the holder must drop before it uses the reply.
     pub recalls: Recalls,
 }

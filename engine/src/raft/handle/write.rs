@@ -154,7 +154,7 @@ impl RaftHandle {
             } else {
                 Vec::new()
             };
-            paths.push(LeasePath { inode, ancestors });
+            paths.push(LeasePath::new(inode, ancestors));
         }
 
         leases.with_delegations(|table, leases, now| {

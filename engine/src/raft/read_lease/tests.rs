@@ -9,7 +9,8 @@ use futures_util::FutureExt;
 use std::pin::pin;
 use tokio::time::{Instant, advance};
 
-const HOLDER: HolderHeader = HolderHeader { id: HolderId(7), acknowledged: 0, abandoned: 0 };
+const HOLDER: HolderHeader =
+    HolderHeader { id: HolderId(7), acknowledged: 0, expired: 0, abandoned: 0 };
 
 /// Opens a table for term 1, in which [`HOLDER`] has a lease.
 fn with_lease(slot: &LeaseSlot) -> Arc<TermLeases> {
@@ -17,7 +18,7 @@ fn with_lease(slot: &LeaseSlot) -> Arc<TermLeases> {
     let leases = slot.current().unwrap();
     assert!(leases.add_holder(HOLDER.id, "alice", MountId(1)).unwrap());
 
-    let path = LeasePath { inode: InodeId(1), ancestors: Vec::new() };
+    let path = LeasePath::new(InodeId(1), Vec::new());
     let mark = leases.update(|table, _| table.begin_read(HOLDER)).unwrap();
     leases.update(|table, now| table.grant(HOLDER.id, mark, [&path], now)).unwrap();
     leases

@@ -70,6 +70,8 @@ fn tone(decision: &Decision) -> Tone {
         | Decision::RepairBegan { .. }
         | Decision::RepairStuck { .. }
         | Decision::DelegationRevoked { .. }
+        | Decision::UserBanned { .. }
+        | Decision::WalIndexRefused { .. }
         | Decision::MetadataRecovered { .. } => Tone::Warning,
         Decision::QueueStopped { .. } => Tone::Critical,
         Decision::RepairEnded { .. } => Tone::Good,

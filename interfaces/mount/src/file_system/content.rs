@@ -4,7 +4,7 @@ use super::FileSystem;
 use crate::interface::{HandleNumber, WriteOrigin};
 use crate::limit::{COPIED_BYTES_MAX, SPARSE_COPY_BYTES_MAX, SPARSE_READ_BYTES};
 use crate::state::Author;
-use crate::writing::WrittenBytes;
+use crate::writing::{WrittenBytes, check_size};
 use bytes::Bytes;
 use dfs_client::SpanKind;
 use dfs_core::types::range::FileSpan;
@@ -18,10 +18,18 @@ use std::task::Poll;
 
 impl FileSystem {
     /// Reads a range. The result is shorter only at the end of the file.
-    pub async fn read(&self, handle: HandleNumber, span: FileSpan) -> Result<Bytes, Errno> {
+    ///
+    /// `flags` are the handle's current flags, which fcntl(2) may have changed since `open`.
+    pub async fn read(
+        &self,
+        handle: HandleNumber,
+        span: FileSpan,
+        flags: i32,
+    ) -> Result<Bytes, Errno> {
         let file = self.volume.kernel.file(handle)?;
         // Fail if a lock taken through this handle was lost with its session.
         self.volume.locks.session_of_handle(&file, handle)?;
+        self.volume.reading.handle_flags(&file.inode, flags).await;
         self.volume.reading.read(&file, span).await
     }
 
@@ -54,6 +62,7 @@ impl FileSystem {
         file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
 
         let record_failure = |error: &Errno| {
+            self.volume.writing.losses.handle_failure(file.subqueue, *error);
             self.volume.locks.handle_failure(self.caller.process, handle, &file, *error)
         };
         self.volume
@@ -88,6 +97,13 @@ impl FileSystem {
         self.volume.writing.extend(&file, size, author).await
     }
 
+    /// Fails if a file could not be extended to `size` bytes through `handle`. Changes nothing.
+    pub fn check_size(&self, handle: HandleNumber, size: u64) -> Result<(), Errno> {
+        let file = self.volume.kernel.file(handle)?;
+        self.volume.locks.session_through(self.caller.process, handle, &file)?;
+        file.check().and(check_size(size))
+    }
+
     /// Sets a range to zero and frees its space. The size stays the same.
     pub async fn punch_hole(&self, handle: HandleNumber, range: Range<u64>) -> Result<(), Errno> {
         let file = self.volume.kernel.file(handle)?;
@@ -116,7 +132,11 @@ impl FileSystem {
 
         let file = self.volume.kernel.file(target)?;
         let session = self.volume.locks.session_through(self.caller.process, target, &file)?;
-        let author = Author { session, clears_set_id: self.caller.clears_set_id };
+        let author = Author {
+            session,
+            process: self.caller.process,
+            clears_set_id: self.caller.clears_set_id,
+        };
 
         let outcome =
             self.volume.writing.copy_range(&source_file, span, &file, offset, author).await;
@@ -233,7 +253,11 @@ async fn copy_sparse(
         // Read ahead, so that neighbouring ranges of data share one request.
         if start >= buffer_span.end() {
             buffer = files
-                .read(source, (start..span.end().min(start + SPARSE_READ_BYTES)).into())
+                .read(
+                    source,
+                    (start..span.end().min(start + SPARSE_READ_BYTES)).into(),
+                    libc::O_RDONLY,
+                )
                 .await?;
             buffer_span = FileSpan { offset: start, length: buffer.len() as u64 };
         }

@@ -3,6 +3,7 @@
 
 use crate::limit::{ANCESTORS_MAX, CACHE_TIME, THREADS_MAX};
 use crate::{InodeNumber, ProcessTree};
+use dfs_transport::world::Worker;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
@@ -53,6 +54,27 @@ impl ProcessCache {
         MutexGuard::map(cache, |cache| {
             cache.threads.entry(thread).or_insert_with(|| read_thread_info(thread))
         })
+    }
+}
+
+/// Returns true if a thread belongs to umount(8), or to mount(8) with the option `remount`.
+///
+/// They probe the mount point, and read the mount table instead if that fails. So an error serves
+/// them better than a wait for the cluster.
+///
+/// `worker` reads the command line. That needs the lock on the process's memory, and another of its
+/// threads can hold that lock while it waits for this mount.
+pub async fn is_unmounting_or_remounting(thread: u32, worker: &Worker) -> bool {
+    let read =
+        move |name| std::fs::read_to_string(format!("/proc/{thread}/{name}")).unwrap_or_default();
+
+    match read("comm").trim_end() {
+        "umount" => true,
+        "mount" => {
+            let arguments = worker.run(move || read("cmdline")).await.unwrap_or_default();
+            arguments.split(['\0', ',', '=']).any(|word| matches!(word, "remount" | "-oremount"))
+        }
+        _ => false,
     }
 }
 

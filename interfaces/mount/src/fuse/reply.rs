@@ -7,7 +7,7 @@ use dfs_core::limit::COMPONENT_BYTES_MAX;
 use fuser::{
     FileAttr, FileHandle, FileType, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyCreate,
     ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs,
-    ReplyWrite, ReplyXattr,
+    ReplyStatx, ReplyWrite, ReplyXattr, StatxAttr,
 };
 use rustix::io::Errno;
 
@@ -52,6 +52,7 @@ replies! {
     ReplyOpen: Opened => |reply, file| reply.opened(FileHandle(file.handle.0), flags(file));
     ReplyOpen: HandleNumber => |reply, directory| reply.opened(FileHandle(directory.0), FopenFlags::empty());
     ReplyAttr: Attributes => |reply, inode| reply.attr(&inode.valid, &attributes(inode));
+    ReplyStatx: Attributes => send_statx;
     ReplyEntry: Entry => send_entry;
     ReplyCreate: (Entry, Opened) => |reply, (entry, file)| send_created(reply, entry, file);
     ReplyDirectoryPlus: DirectoryPage => send_entries;
@@ -97,6 +98,11 @@ fn flags(file: Opened) -> FopenFlags {
     flags.set(FopenFlags::FOPEN_KEEP_CACHE, file.keeps_cache);
     flags.set(FopenFlags::FOPEN_DIRECT_IO, file.is_direct);
     flags
+}
+
+fn send_statx(reply: ReplyStatx, inode: Attributes) {
+    let btime = inode.created.map(Into::into);
+    reply.statx(&inode.valid, &StatxAttr { btime, ..attributes(inode).into() });
 }
 
 fn send_entry(reply: ReplyEntry, entry: Entry) {

@@ -1,14 +1,15 @@
 //! Receives the kernel's requests on `fuser`'s thread, and calls the [`FileSystem`] for each.
 
-use super::reply::XattrValue;
+use super::reply::{Reply, XattrValue};
 use super::tasks::{KernelRequests, caller_of};
-use super::{lock, set_id};
+use super::{lock, process, set_id};
 use crate::fuse::lock::IfLocked;
 use crate::fuse::mount_point::{TASKS_ATTRIBUTE, describe_tasks};
 use crate::fuse::tasks::SetId;
 use crate::limit::REQUEST_BYTES_MAX;
 use crate::{
-    AttributeRequest, Caller, FileSystem, HandleNumber, InodeNumber, NewTime, WriteOrigin,
+    AttributeRequest, Attributes, Caller, FileSystem, HandleNumber, InodeNumber, NewTime,
+    WriteOrigin,
 };
 use dfs_client::SpanKind;
 use dfs_client::mount_point::{FAILED_STATUS, SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE};
@@ -19,12 +20,13 @@ use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, INodeNo, InitFlags,
     KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
     ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs,
-    ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
+    ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
 };
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 /// The most background requests, such as read-ahead, that the kernel may have in flight.
@@ -53,6 +55,21 @@ fn new_time(time: TimeOrNow) -> NewTime {
     }
 }
 
+impl KernelRequests {
+    fn serve_attributes(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        handle: Option<FileHandle>,
+        reply: impl Reply<Attributes>,
+    ) {
+        self.serve(request, reply, async move |files| match handle {
+            Some(handle) => files.attributes_of_open(inode(number), handle_number(handle)).await,
+            None => files.attributes(inode(number)).await,
+        });
+    }
+}
+
 impl Filesystem for KernelRequests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         // Without `FUSE_AUTO_INVAL_DATA`, the kernel would never revalidate its cached pages.
@@ -64,7 +81,7 @@ impl Filesystem for KernelRequests {
 
         // Leave access control lists off in a personal (single-user) mount, where only the cluster
         // checks access. They would make the kernel enforce modes too.
-        if !self.files.is_personal() {
+        if !self.startup.settings.is_personal {
             required_flags |= InitFlags::FUSE_POSIX_ACL;
         }
 
@@ -92,7 +109,7 @@ impl Filesystem for KernelRequests {
     }
 
     fn forget(&self, _: &Request, number: INodeNo, lookups: u64) {
-        let files = self.files.clone();
+        let Some(files) = self.startup.files().cloned() else { return };
         self.spawn(async move { files.forget(inode(number), lookups) });
     }
 
@@ -103,10 +120,20 @@ impl Filesystem for KernelRequests {
         handle: Option<FileHandle>,
         reply: ReplyAttr,
     ) {
-        self.serve(request, reply, async move |files| match handle {
-            Some(handle) => files.attributes_of_open(inode(number), handle_number(handle)).await,
-            None => files.attributes(inode(number)).await,
-        });
+        self.serve_attributes(request, number, handle, reply);
+    }
+
+    /// Linux sends this instead of `getattr` if the program also asks for the birth time.
+    fn statx(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        handle: Option<FileHandle>,
+        _flags: u32,
+        _mask: StatxMask,
+        reply: ReplyStatx,
+    ) {
+        self.serve_attributes(request, number, handle, reply);
     }
 
     fn access(&self, request: &Request, number: INodeNo, mask: AccessFlags, reply: ReplyEmpty) {
@@ -332,13 +359,13 @@ impl Filesystem for KernelRequests {
         handle: FileHandle,
         offset: u64,
         length: u32,
-        _: OpenFlags,
+        flags: OpenFlags,
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
         let span = FileSpan { offset, length: length.into() };
         self.serve(request, reply, async move |files| {
-            files.read(handle_number(handle), span).await
+            files.read(handle_number(handle), span, flags.0).await
         });
     }
 
@@ -361,8 +388,9 @@ impl Filesystem for KernelRequests {
             if is_from_mapping { WriteOrigin::Mapping } else { WriteOrigin::Call(flags.0) };
 
         let length = bytes.len() as u32;
-        // If one of these steps panics, return. The dropped reply then sends `EIO`.
-        let Ok(bytes) = self.scope.run_request(|| self.files.receive(bytes)) else { return };
+        // If one of these steps fails or panics, return. The dropped reply then sends `EIO`.
+        let Some(files) = self.startup.files() else { return };
+        let Ok(bytes) = self.scope.run_request(|| files.receive(bytes)) else { return };
         let Ok(process) = self.scope.run_request(|| self.processes.process_of(request.pid()))
         else {
             return;
@@ -395,6 +423,7 @@ impl Filesystem for KernelRequests {
             // Extend the file, although this reserves no space. If we returned an error, the C
             // library would fall back to writing a byte into each block.
             0 => files.extend(handle_number(handle), offset + length).await,
+            libc::FALLOC_FL_KEEP_SIZE => files.check_size(handle_number(handle), offset + length),
             PUNCH_HOLE => files.punch_hole(handle_number(handle), offset..offset + length).await,
             _ => Err(Errno::OPNOTSUPP),
         });
@@ -525,7 +554,13 @@ impl Filesystem for KernelRequests {
     }
 
     fn statfs(&self, request: &Request, number: INodeNo, reply: ReplyStatfs) {
-        self.serve(request, reply, async move |files| files.space(inode(number)).await);
+        let startup = Arc::clone(&self.startup);
+        self.serve(request, reply, async move |files| {
+            if process::is_unmounting_or_remounting(files.caller().thread, &startup.worker).await {
+                return Err(Errno::IO);
+            }
+            files.space(inode(number)).await
+        });
     }
 
     fn setxattr(
@@ -574,30 +609,32 @@ impl Filesystem for KernelRequests {
         reply: ReplyXattr,
     ) {
         // The mount serves the `system.dfs.*` attributes itself.
-        let is_owner =
-            request.uid().is_some_and(|user| user == 0 || user == self.files.owner().user);
-        if name == STATUS_ATTRIBUTE && is_owner {
-            return self.serve(request, reply, async move |files| {
-                if files.has_failed() {
+        let is_owner = || {
+            request
+                .uid()
+                .is_some_and(|user| user == 0 || user == rustix::process::geteuid().as_raw())
+        };
+        if name == STATUS_ATTRIBUTE && is_owner() {
+            return self.serve_state(reply, move |startup| {
+                if startup.files().is_some_and(FileSystem::has_failed) {
                     return Err(FAILED_STATUS);
                 }
-                Ok(XattrValue { bytes: files.status().encode(), buffer_size })
+                Ok(XattrValue { bytes: startup.status().encode(), buffer_size })
             });
         }
 
-        if name == TASKS_ATTRIBUTE && is_owner {
+        if name == TASKS_ATTRIBUTE && is_owner() {
             let panics = self.scope.task_statistics().request_panics;
-            return self.serve(request, reply, async move |files| {
-                Ok(XattrValue {
-                    bytes: describe_tasks(panics, &files.loops()).into_bytes(),
-                    buffer_size,
-                })
+            return self.serve_state(reply, move |startup| {
+                let loops = startup.files().map(FileSystem::loops).unwrap_or_default();
+                Ok(XattrValue { bytes: describe_tasks(panics, &loops).into_bytes(), buffer_size })
             });
         }
 
         if name == SOURCE_ATTRIBUTE {
-            return self.serve(request, reply, async move |files| {
-                Ok(XattrValue { bytes: files.source().ok_or(Errno::NODATA)?.encode(), buffer_size })
+            return self.serve_state(reply, move |startup| {
+                let source = startup.source().ok_or(Errno::NODATA)?;
+                Ok(XattrValue { bytes: source.encode(), buffer_size })
             });
         }
 

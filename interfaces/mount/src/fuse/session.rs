@@ -1,5 +1,7 @@
 //! Mounts and unmounts a directory.
 
+use super::process::ProcessCache;
+use super::startup::Startup;
 use super::tasks::KernelRequests;
 use crate::fuse::mount_point;
 use crate::writing::rescue;
@@ -8,7 +10,8 @@ use dfs_client::mount_point::{MountPoint, MountStatus};
 use dfs_client::{Client, World};
 use dfs_core::types::range::FileSpan;
 use dfs_core::types::task::TaskName;
-use dfs_transport::world::{OwnedTask, Scope, Worker};
+use dfs_supervision::supervisor::GaveUp;
+use dfs_transport::world::{OwnedTask, Worker};
 use fuser::{Config, INodeNo, MountOption, Notifier, Session, SessionACL, SessionUnmounter};
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -18,8 +21,10 @@ use tokio::sync::Notify;
 
 /// A mounted cluster.
 pub struct Mount {
-    files: FileSystem,
-    scope: Scope,
+    world: World,
+    startup: Arc<Startup>,
+    cache: Arc<FuseCache>,
+    processes: Arc<ProcessCache>,
     /// This mount's entry in the kernel's table; absent without `/proc`.
     mount_point: Option<MountPoint>,
     unmounter: SessionUnmounter,
@@ -30,11 +35,13 @@ pub struct Mount {
 impl Mount {
     /// Mounts the cluster on a directory, replacing a mount whose process has died.
     ///
+    /// Programs then wait until [`Mount::connect`] has succeeded.
+    ///
     /// Needs a single-threaded Tokio runtime. The mount fails if any task in `world`'s scope fails.
     ///
     /// # Errors
-    /// The cluster does not respond, a directory cannot be used, or the kernel refuses.
-    pub async fn start(
+    /// A directory cannot be used, or the kernel refuses.
+    pub fn start(
         world: &World,
         client: Client,
         path: &Path,
@@ -49,9 +56,10 @@ impl Mount {
             rescue::prepare_directory(directory, &path).map_err(MountError::RescueDirectory)?;
         }
 
-        let scope = world.scope.clone();
-        let files = FileSystem::start(world, client, settings).await?;
-        let requests = KernelRequests::new(files.clone(), &scope);
+        let scope = &world.scope;
+        let startup = Arc::new(Startup::new(client, settings, scope.worker(TaskName::Fuse)));
+        let requests = KernelRequests::new(Arc::clone(&startup), scope);
+        let processes = Arc::clone(&requests.processes);
         let poller = Arc::clone(&requests.poller);
 
         let mut session = Session::new(requests, &path, &config).map_err(MountError::Kernel)?;
@@ -60,23 +68,55 @@ impl Mount {
 
         let cache =
             Arc::new(FuseCache { notifier: session.notifier(), is_served: AtomicBool::new(true) });
-        files.connect(cache.clone());
         let mount_point = MountPoint::find(&path);
         if let Some(mount_point) = &mount_point {
             mount_point::raise_read_ahead(mount_point);
         }
 
         let unmounted = Arc::new(Notify::new());
-        let request_loop = serve(scope.worker(TaskName::Fuse), session, cache, unmounted.clone());
+        let request_loop =
+            serve(scope.worker(TaskName::Fuse), session, cache.clone(), unmounted.clone());
         let session = scope.spawn_permanent(TaskName::Fuse, request_loop);
-        Ok(Mount { files, scope, mount_point, unmounter, unmounted, _session: session })
+        Ok(Mount {
+            world: world.clone(),
+            startup,
+            cache,
+            processes,
+            mount_point,
+            unmounter,
+            unmounted,
+            _session: session,
+        })
+    }
+
+    /// Makes one attempt at the first contact with the cluster. Call it until it succeeds.
+    ///
+    /// # Errors
+    /// The cluster does not respond, and programs keep waiting. Or it refuses, and they get errors.
+    pub async fn connect(&self) -> Result<(), MountError> {
+        let Startup { client, settings, .. } = &*self.startup;
+        let files = FileSystem::start(&self.world, client.clone(), settings.clone())
+            .await
+            .inspect_err(|error| self.startup.handle_failure(error))?;
+
+        files.connect(self.cache.clone());
+        files.connect_processes(self.processes.clone());
+        self.startup.handle_contact(files);
+        Ok(())
     }
 
     /// Waits until the directory is unmounted or the mount fails. Call [`Mount::stop`] next.
     pub async fn ended(&self) {
+        let failure = async {
+            match self.startup.files() {
+                Some(files) => _ = files.failed().await,
+                None => _ = self.world.scope.failed().await,
+            }
+        };
+
         tokio::select! {
             biased;
-            _ = self.files.failed() => {}
+            () = failure => {}
             () = self.unmounted.notified() => {}
         }
     }
@@ -84,7 +124,20 @@ impl Mount {
     /// Returns the mount's status, including the number of files with unstored changes.
     #[must_use]
     pub fn status(&self) -> MountStatus {
-        self.scope.in_turn(|| self.files.status())
+        self.world.scope.in_turn(|| self.startup.status())
+    }
+
+    /// Returns a future that drops the changes that are not stored yet, once it is awaited.
+    ///
+    /// With write-back, it saves their files on the local disk. Keep a running [`Mount::stop`]
+    /// alive meanwhile, because it may be saving some of them.
+    pub fn abandonment(&self) -> impl Future<Output = ()> + use<> {
+        let startup = Arc::clone(&self.startup);
+        async move {
+            if let Some(files) = startup.files() {
+                files.abandon().await;
+            }
+        }
     }
 
     /// Unmounts the directory, even if it is in use, and writes back all pending changes.
@@ -95,7 +148,7 @@ impl Mount {
     /// # Errors
     /// The mount has failed, or changes of some files could not be stored. The log names them.
     pub async fn stop(self) -> Result<(), MountError> {
-        let Mount { files, scope, mount_point, mut unmounter, .. } = self;
+        let Mount { world: World { scope, .. }, startup, mount_point, mut unmounter, .. } = self;
 
         // A bind mount or an open file keeps this process running after an unmount, so the path may
         // have another mount by now.
@@ -106,13 +159,18 @@ impl Mount {
                 Ok(())
             }
         };
-        if !files.has_failed()
+        let failure = scope.failure().map(GaveUp::SharedTaskFailed);
+        if failure.is_none()
+            && !startup.files().is_some_and(FileSystem::has_failed)
             && let Ok(Err(error)) = scope.blocking(unmount).await
         {
             tracing::warn!(%error, "could not unmount");
         }
 
-        files.stop().await
+        match startup.files() {
+            Some(files) => files.stop().await,
+            None => failure.map_or(Ok(()), |failure| Err(MountError::Failed(failure))),
+        }
     }
 }
 
@@ -209,5 +267,11 @@ impl KernelCache for FuseCache {
 
     fn drop_pages(&self, inode: InodeNumber, span: FileSpan) {
         self.invalidate(inode, span.offset.cast_signed(), span.length.cast_signed());
+    }
+
+    fn store_byte(&self, inode: InodeNumber, offset: u64, byte: u8) {
+        if self.is_served.load(Ordering::Relaxed) {
+            let _ = self.notifier.store(INodeNo(inode.0), offset, &[byte]);
+        }
     }
 }

@@ -9,6 +9,7 @@ use super::polling::RequestPoller;
 use super::process::ProcessCache;
 use super::reply::Reply;
 use super::signal;
+use super::startup::Startup;
 use crate::{Caller, FileSystem, HandleNumber, LockRequest};
 use dfs_transport::world::{Scope, TaskStarter};
 use fuser::{ReplyEmpty, Request};
@@ -39,7 +40,7 @@ pub(super) enum SetId {
 
 /// Dispatches FUSE requests to the [`FileSystem`].
 pub struct KernelRequests {
-    pub(super) files: FileSystem,
+    pub(super) startup: Arc<Startup>,
     pub(super) scope: Scope,
     tasks: TaskStarter,
     pub(super) processes: Arc<ProcessCache>,
@@ -50,17 +51,13 @@ pub struct KernelRequests {
 }
 
 impl KernelRequests {
-    pub fn new(files: FileSystem, scope: &Scope) -> KernelRequests {
-        let processes = Arc::new(ProcessCache::default());
-        let interrupts = InterruptTable::default();
-        files.connect_processes(processes.clone());
-
+    pub fn new(startup: Arc<Startup>, scope: &Scope) -> KernelRequests {
         KernelRequests {
-            files,
+            startup,
             scope: scope.clone(),
             tasks: scope.starter(),
-            processes,
-            interrupts,
+            processes: Arc::default(),
+            interrupts: InterruptTable::default(),
             poller: Arc::default(),
             has_warned: Once::new(),
         }
@@ -71,17 +68,27 @@ impl KernelRequests {
         self.tasks.start(Box::pin(task));
     }
 
+    /// Replies with some of the mount's own state, which never waits for the cluster.
+    pub(super) fn serve_state<T>(
+        &self,
+        reply: impl Reply<T>,
+        read: impl FnOnce(&Startup) -> Result<T, Errno> + Send + 'static,
+    ) {
+        let startup = Arc::clone(&self.startup);
+        self.spawn(async move { reply.send(read(&startup)) });
+    }
+
     /// Runs an operation until it ends or its program is interrupted, and replies.
     pub(super) fn serve<T: Send, F>(
         &self,
         request: &Request,
         reply: impl Reply<T>,
-        operation: impl FnOnce(FileSystem) -> F,
+        operation: impl FnOnce(FileSystem) -> F + Send + 'static,
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
         let caller = caller_of(request);
-        self.serve_thread(caller.thread, reply, |files| operation(files.called_by(caller)));
+        self.serve_thread(caller.thread, reply, move |files| operation(files.called_by(caller)));
     }
 
     /// Looks up the caller's process id, runs an operation on its behalf, and replies.
@@ -93,7 +100,7 @@ impl KernelRequests {
         request: &Request,
         set_id: SetId,
         reply: impl Reply<T>,
-        operation: impl FnOnce(FileSystem) -> F,
+        operation: impl FnOnce(FileSystem) -> F + Send + 'static,
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
@@ -104,7 +111,7 @@ impl KernelRequests {
         let caller =
             Caller { process, clears_set_id: set_id == SetId::Clear, ..caller_of(request) };
 
-        self.serve(request, reply, |files| operation(files.called_by(caller)));
+        self.serve(request, reply, move |files| operation(files.called_by(caller)));
     }
 
     /// Runs an operation that creates an inode, with the caller's process id and umask, and
@@ -114,11 +121,11 @@ impl KernelRequests {
         request: &Request,
         umask: u32,
         reply: impl Reply<T>,
-        operation: impl FnOnce(FileSystem) -> F,
+        operation: impl FnOnce(FileSystem) -> F + Send + 'static,
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
-        self.serve_with_process(request, SetId::Keep, reply, |files| {
+        self.serve_with_process(request, SetId::Keep, reply, move |files| {
             operation(files.called_by(Caller { umask, ..files.caller() }))
         });
     }
@@ -147,19 +154,22 @@ impl KernelRequests {
         });
     }
 
-    /// Runs an operation in its own task, and replies with its result.
+    /// Runs an operation in its own task after the first contact, and replies with its result.
     ///
     /// A fatal signal for `thread` interrupts it with `EINTR`. Thread 0 is never interrupted.
     pub(super) fn serve_thread<T: Send, F>(
         &self,
         thread: u32,
         reply: impl Reply<T>,
-        operation: impl FnOnce(FileSystem) -> F,
+        operation: impl FnOnce(FileSystem) -> F + Send + 'static,
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
-        let operation =
-            Box::pin(operation(self.files.called_by(Caller { thread, ..Caller::default() })));
+        let startup = Arc::clone(&self.startup);
+        let operation = Box::pin(async move {
+            let files = startup.wait(thread).await?;
+            operation(files.called_by(Caller { thread, ..Caller::default() })).await
+        });
 
         self.spawn(async move {
             let outcome = tokio::select! {

@@ -2,13 +2,12 @@
 
 use super::Inode;
 use crate::entry_name::EntryName;
-use crate::inode::name_table::NameTable;
+use crate::inode::name_table::{NameTable, Walk};
 use crate::inode::page_records::PageRecords;
 use crate::inode::past_id::PastIds;
 use crate::inode::small_numbers::SmallNumbers;
-use crate::inode::walk::{FoundName, Walk};
 use crate::interface::InodeNumber;
-use crate::limit::{CACHE_TIME, FILE_READS_BYTES_MAX};
+use crate::limit::{FILE_READS_BYTES_MAX, FORMER_NAMES_MAX};
 use crate::settings::NumberWidth;
 use crate::state::{Access, InodeState};
 use dfs_client::{InodeId, Revision};
@@ -256,34 +255,16 @@ impl LiveInodes {
         self.named(name).filter(|inode| inode.is_local())
     }
 
-    /// Compares the result of a lookup, sent at `asked_at`, with the cached names.
-    ///
-    /// Detects a name that now has another inode, and a renamed inode whose old name the kernel
-    /// may still have cached.
-    pub fn compare(&self, name: &EntryName, entry: &ListEntry, asked_at: Instant) -> FoundName {
-        let inode = self.id_of(entry);
-        let has_leased_name = matches!(entry, ListEntry::File(file) if file.links == 1)
-            && self.get(inode).is_some_and(|file| {
-                file.state.lock().kernel.cached_name(asked_at).is_some_and(|other| other != name)
-            });
-        let names = self.names.lock();
+    /// Returns true if the kernel has an entry for this name, as far as the mount remembers.
+    pub fn is_known_to_kernel(&self, name: &EntryName) -> bool {
+        self.names.lock().contains(name)
+    }
 
-        // Allow twice the cache time, because the kernel starts its timer only when it gets the
-        // reply.
-        let is_cached = |other| {
-            names
-                .seen_at(other)
-                .is_some_and(|seen_at| seen_at <= asked_at && asked_at < seen_at + 2 * CACHE_TIME)
-        };
-        // The inode's other known names in the same directory.
-        let mut siblings =
-            names.of(inode).filter(|other| other.directory == name.directory && *other != name);
-
-        FoundName {
-            inode,
-            is_replaced: names.get(name).is_some_and(|cached_id| cached_id != inode),
-            has_cached_name: has_leased_name
-                || (matches!(entry, ListEntry::Directory(_)) && siblings.any(is_cached)),
+    /// Records that the kernel has dropped its entry for a former name.
+    pub fn forget_former_name(&self, name: &EntryName) {
+        let mut names = self.names.lock();
+        if names.get(name).is_none() {
+            names.remove(name);
         }
     }
 
@@ -305,7 +286,7 @@ impl LiveInodes {
             // Forget the name if it is gone, or now refers to another inode.
             if entry.map(|entry| self.id_of(entry)) != Some(cached_inode.id) {
                 cached_inode.state.lock().freshness.expire(asked_at);
-                self.names.lock().remove(name);
+                self.names.lock().retire(name);
             }
         }
 
@@ -320,11 +301,13 @@ impl LiveInodes {
             self.get(name.directory).map_or(Access::NONE, |directory| directory.access());
         inode.state.lock().handle_named(name, entry, directory_access, asked_at);
 
-        // An inode without hard links has only this name, so forget its older ones.
+        // An inode without hard links has only this name. The kernel moves a directory's entry, but
+        // keeps the older ones of a file.
         let mut names = self.names.lock();
-        let has_hard_links = matches!(entry, ListEntry::File(file) if file.links > 1);
-        if !has_hard_links {
-            names.remove_old(inode.id, asked_at);
+        match entry {
+            ListEntry::Directory(_) => names.remove_old(inode.id, asked_at, 0),
+            ListEntry::File(file) if file.links > 1 => {}
+            ListEntry::File(_) => names.remove_old(inode.id, asked_at, FORMER_NAMES_MAX),
         }
         names.insert(name.clone(), inode.id, asked_at);
 
@@ -388,9 +371,9 @@ impl LiveInodes {
         self.new_file(name).is_some() || self.names.lock().is_newer(name, asked_at)
     }
 
-    /// Returns the number of an inode's known names.
+    /// Returns the number of an inode's known and former names.
     pub fn name_count(&self, id: InodeId) -> usize {
-        self.names.lock().of(id).len()
+        self.names.lock().with_former(id).len()
     }
 
     pub fn first_name(&self, id: InodeId) -> Option<EntryName> {

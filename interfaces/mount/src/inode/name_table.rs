@@ -2,9 +2,11 @@
 //!
 //! Other clients can change names at any time, so these may be stale. They tell the mount which
 //! inode the kernel expects when it removes or renames a name.
+//!
+//! The table also keeps *former* names, which another client has taken from their inodes. The kernel
+//! has an entry for such a name until a lookup of it fails.
 
 use crate::entry_name::EntryName;
-use crate::inode::walk::Walk;
 use crate::limit::CACHE_TIME;
 use dfs_client::{FileName, InodeId, NameBytes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +18,11 @@ use tokio::time::Instant;
 /// How many lookups of a name one cached directory listing may answer.
 const GUESSES_PER_NAME: u8 = 2;
 
+/// A thread that has a directory open, like `ls -l`. Its listing can answer its lookups.
+pub struct Walk {
+    pub thread: u32,
+}
+
 /// Maps names to inodes, and inodes to their names.
 #[derive(Default)]
 pub struct NameTable {
@@ -25,8 +32,8 @@ pub struct NameTable {
 
 struct NamedInode {
     id: InodeId,
-    /// When the inode was last known to have the name.
-    seen_at: Instant,
+    /// When the inode was last known to have the name, or `None` for a former name.
+    seen_at: Option<Instant>,
     /// The directory scan that listed this name. The reference expires when the scan ends.
     walk: Weak<Walk>,
     /// The number of lookups that the listing may still answer.
@@ -35,12 +42,12 @@ struct NamedInode {
 
 impl NameTable {
     pub fn get(&self, name: &EntryName) -> Option<InodeId> {
-        self.inodes.get(name).map(|inode| inode.id)
+        self.inodes.get(name).filter(|inode| inode.seen_at.is_some()).map(|inode| inode.id)
     }
 
-    /// Returns when the name was last found or created.
-    pub fn seen_at(&self, name: &EntryName) -> Option<Instant> {
-        self.inodes.get(name).map(|inode| inode.seen_at)
+    /// Returns true if this is a known or a former name.
+    pub fn contains(&self, name: &EntryName) -> bool {
+        self.inodes.contains_key(name)
     }
 
     /// Records that the directory scan `walk` listed a name.
@@ -77,17 +84,22 @@ impl NameTable {
         inode.guesses = remaining_guesses;
 
         let is_own_walk = inode.walk.upgrade()?.thread == thread;
-        let is_fresh = now < inode.seen_at + CACHE_TIME;
+        let is_fresh = now < inode.seen_at? + CACHE_TIME;
         (is_own_walk && is_fresh).then_some(inode.id)
     }
 
     /// Returns true if the name was found or created after this time.
     pub fn is_newer(&self, name: &EntryName, time: Instant) -> bool {
-        self.seen_at(name) > Some(time)
+        self.inodes.get(name).is_some_and(|inode| inode.seen_at > Some(time))
     }
 
     /// Returns an inode's known names.
-    pub fn of(&self, inode: InodeId) -> impl ExactSizeIterator<Item = &EntryName> {
+    pub fn of(&self, inode: InodeId) -> impl Iterator<Item = &EntryName> {
+        self.with_former(inode).filter(|name| self.get(name).is_some())
+    }
+
+    /// Returns an inode's known and former names.
+    pub fn with_former(&self, inode: InodeId) -> impl ExactSizeIterator<Item = &EntryName> {
         self.names.get(&inode).map(BTreeSet::iter).unwrap_or_default()
     }
 
@@ -96,6 +108,7 @@ impl NameTable {
         let entries = self.inodes.range(EntryName::new(directory, "")..);
         entries
             .take_while(move |(name, _)| name.directory == directory)
+            .filter(|(_, inode)| inode.seen_at.is_some())
             .map(|(name, inode)| (&*name.name, inode.id))
     }
 
@@ -103,6 +116,7 @@ impl NameTable {
     pub fn insert(&mut self, name: EntryName, inode: InodeId, seen_at: Instant) {
         self.remove(&name);
         self.names.entry(inode).or_default().insert(name.clone());
+        let seen_at = Some(seen_at);
         self.inodes.insert(name, NamedInode { id: inode, seen_at, walk: Weak::new(), guesses: 0 });
     }
 
@@ -115,12 +129,22 @@ impl NameTable {
         }
     }
 
-    /// Removes the names of an inode, except those that were found after the time `until`.
-    pub fn remove_old(&mut self, inode: InodeId, until: Instant) {
+    /// Turns a known name into a former one.
+    pub fn retire(&mut self, name: &EntryName) {
+        if let Some(inode) = self.inodes.get_mut(name) {
+            inode.seen_at = None;
+        }
+    }
+
+    /// Takes away the names of an inode, except those that were found after the time `until`.
+    ///
+    /// Up to `former_max` of them stay as former names.
+    pub fn remove_old(&mut self, inode: InodeId, until: Instant, former_max: usize) {
         let old_names: Vec<EntryName> =
-            self.of(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
-        for name in &old_names {
-            self.remove(name);
+            self.with_former(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
+
+        for (index, name) in old_names.iter().enumerate() {
+            if index < former_max { self.retire(name) } else { self.remove(name) }
         }
     }
 
@@ -181,8 +205,13 @@ mod tests {
         assert_eq!(table.of(InodeId(5)).collect::<Vec<_>>(), [&EntryName::new(InodeId(2), "b")]);
         assert_eq!(table.entries(InodeId(1)).collect::<Vec<_>>(), [(OsStr::new("a"), InodeId(6))]);
 
+        // A former name leads to no inode.
+        let name = EntryName::new(InodeId(1), "a");
+        table.remove_old(InodeId(6), Instant::now(), 1);
+        assert!(table.contains(&name) && table.get(&name).is_none());
+
         table.remove_all(InodeId(5));
-        table.remove_old(InodeId(6), Instant::now());
+        table.remove_old(InodeId(6), Instant::now(), 0);
         assert!(table.inodes.is_empty() && table.names.is_empty());
     }
 

@@ -57,11 +57,10 @@ pub struct UploadStream {
 }
 
 impl UploadStream {
-    /// Returns true if this upload should end before a write at `offset`.
+    /// Returns the offset at which this upload should end.
     ///
-    /// That is the case if it uses small chunks, and the file has grown large enough for normal
-    /// ones.
-    pub fn ends_before(&self, offset: u64) -> bool {
-        offset >= SHORT_STREAM_BYTES && self.has_small_chunks.load(Ordering::Relaxed)
+    /// An upload with small chunks ends once the file is large enough for normal ones.
+    pub fn limit(&self) -> u64 {
+        if self.has_small_chunks.load(Ordering::Relaxed) { SHORT_STREAM_BYTES } else { u64::MAX }
     }
 }

@@ -46,12 +46,28 @@ impl Kernel {
         inode.state.lock().kernel.handle_pages_dropped(generation);
     }
 
+    /// Makes the kernel write back a file's dirty pages, and drop all of them.
+    pub async fn drop_cache(&self, inode: &Inode) {
+        inode.state.lock().kernel.outdate_pages();
+        self.drop_outdated_cache(inode).await;
+    }
+
+    /// Raises the kernel's size of a file to include a byte. The byte does not stay cached.
+    pub async fn store_byte(&self, inode: &Inode, offset: u64, byte: u8) {
+        let Some(kernel) = self.cache.get().cloned() else { return };
+        let number = inode.number();
+
+        let store = move || kernel.store_byte(number, offset, byte);
+        let _ = self.context.world.scope.blocking(store).await;
+        self.drop_cache(inode).await;
+    }
+
     /// Drops outdated pages if the kernel cannot detect the change from the attributes.
     ///
     /// In all other cases, dropping pages is harmful: the kernel would ignore the reply that it is
     /// waiting for, and miss a new size.
     pub async fn drop_unnoticed_stale_pages(&self, inode: &Inode) {
-        if inode.state.lock().shown().has_unnoticed_stale_pages() {
+        if inode.state.lock().shown().has_unnoticed_stale_pages(Instant::now()) {
             self.drop_outdated_cache(inode).await;
         }
     }
@@ -89,8 +105,7 @@ impl Kernel {
     /// Makes the kernel write back a file's dirty mapped pages, by invalidating them.
     pub async fn flush_mapping(&self, file: &OpenFile) {
         if file.is_writer && !file.is_direct {
-            file.inode.state.lock().kernel.outdate_pages();
-            self.drop_outdated_cache(&file.inode).await;
+            self.drop_cache(&file.inode).await;
         }
     }
 

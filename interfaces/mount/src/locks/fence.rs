@@ -12,10 +12,10 @@ use rustix::io::Errno;
 impl Locks {
     /// Returns the session if the caller holds locks, so that its changes can be fenced.
     ///
-    /// Fails with `EIO` if the caller has lost a lock, or an exclusive create.
+    /// Fails with `EIO` if the caller has lost a lock.
     pub fn session_of(&self, process: u32) -> Result<Option<SessionId>, Errno> {
-        self.writing.losses.check_fence(process)?;
-        self.session_of_process(process)
+        let has_locks = self.claims.check_process(process, self.kernel.processes())?;
+        Ok(if has_locks { self.context.session.id() } else { None })
     }
 
     /// Returns the session that fences a change, if the caller holds locks or the file is locked.
@@ -29,12 +29,6 @@ impl Locks {
         file: &OpenFile,
     ) -> Result<Option<SessionId>, Errno> {
         Ok(self.session_of(process)?.or(self.session_of_handle(file, handle)?))
-    }
-
-    /// Returns the session if a process holds locks. Fails if the process has lost a lock.
-    fn session_of_process(&self, process: u32) -> Result<Option<SessionId>, Errno> {
-        let has_locks = self.claims.check_process(process, self.kernel.processes())?;
-        Ok(if has_locks { self.context.session.id() } else { None })
     }
 
     /// Returns the session if a handle's file is locked. Fails if the handle has lost a lock.

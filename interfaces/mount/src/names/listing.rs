@@ -7,11 +7,10 @@ use super::position::{AFTER_DOT, AFTER_DOT_DOT, RecentPositions};
 use super::{Names, position};
 use crate::context::Context;
 use crate::entry_name::EntryName;
-use crate::inode::Inode;
-use crate::inode::walk::Walk;
+use crate::inode::{Inode, Walk};
 use crate::interface::{Caller, Entry, FileKind, HandleNumber, InodeNumber};
 use crate::kernel::{HandleTable, Kernel};
-use crate::limit::{CACHE_TIME, LISTED_ENTRIES_MAX};
+use crate::limit::LISTED_ENTRIES_MAX;
 use crate::settings::NumberWidth;
 use dfs_client::{NameBytes, Revision};
 use dfs_core::lease::read_lease::{KernelLease, KernelLeaseId};
@@ -163,7 +162,8 @@ impl Listings {
         let directory = OpenDirectory {
             number,
             inode,
-            walk: Walk::begin(caller.thread),
+            // Thread 0 stands for all unknown threads.
+            walk: (caller.thread != 0).then(|| Arc::new(Walk { thread: caller.thread })),
             new_files: Vec::new(),
             page: Vec::new(),
             start: None,
@@ -350,7 +350,7 @@ impl Listings {
     /// Passes the page's entries to `add`, until it returns true because its buffer is full.
     ///
     /// `add` receives the position after the entry, the name and the entry. The reply must be sent
-    /// at once, because it may lease the names of leased files to the kernel.
+    /// at once, because it may lease names to the kernel.
     pub fn list(
         &self,
         directory: &mut OpenDirectory,
@@ -359,11 +359,9 @@ impl Listings {
     ) {
         let parent = &directory.inode;
         let now = Instant::now();
-        let is_outdated = parent.state.lock().freshness.is_listing_outdated(directory.asked_at);
         // Cached names would let other programs enter a successor without the mount's check.
-        let can_cache_names = !is_outdated && parent.number() == directory.number;
-        let lease =
-            self.context.leases.cached(parent.id).filter(|_| parent.number() == directory.number);
+        let can_cache_names = parent.number() == directory.number;
+        let lease = self.context.leases.cached(parent.id).filter(|_| can_cache_names);
         let mut kernel_lease: Option<KernelLease> = None;
 
         for ListedName { position, name, entry } in self.entries(directory) {
@@ -395,11 +393,11 @@ impl Listings {
                 attributes.number = self.names.live.number(self.names.live.parent_of(parent));
             }
 
-            // Let the kernel cache a directory's name while the page is fresh.
-            let is_cached =
-                can_cache_names && entry.is_some() && attributes.kind == FileKind::Directory;
-            let remaining_time = (directory.asked_at + CACHE_TIME).saturating_duration_since(now);
-            let mut name_valid = if is_cached { remaining_time } else { Duration::ZERO };
+            let mut name_valid = Duration::ZERO;
+            if can_cache_names && entry.is_some() && attributes.kind == FileKind::Directory {
+                name_valid =
+                    self.names.lease_directory_name(&entry_name, &inode, &mut kernel_lease);
+            }
 
             // Lease it a leased file's name. No lookup then brings the rights for an `open`.
             if let Some((file, lease)) = leased_file.zip(lease.as_ref()) {
@@ -408,14 +406,12 @@ impl Listings {
                 if inode.id == file.inode
                     && state.shown().can_be_leased(file.revision())
                     && !needs_lookup
+                    && let Some(granted) =
+                        self.context.leases.lease_to_kernel(parent.id, kernel_lease)
                 {
-                    kernel_lease =
-                        kernel_lease.or_else(|| self.context.leases.lease_to_kernel(parent.id));
-                    name_valid =
-                        kernel_lease.map_or(Duration::ZERO, |kernel_lease| kernel_lease.validity);
-                    if kernel_lease.is_some() {
-                        state.kernel.handle_kernel_lease(entry_name.clone(), now);
-                    }
+                    kernel_lease = Some(granted);
+                    name_valid = granted.validity;
+                    state.kernel.handle_kernel_lease(entry_name.clone(), now);
                 }
             }
 

@@ -1,15 +1,21 @@
-//! Resolves names and inode numbers to inodes. [`crate::inode::walk`] explains when a listing can answer a
-//! lookup.
+//! Resolves names and inode numbers to inodes.
+//!
+//! The first of these answers a lookup: a new file of this mount, the directory's lease, the lease
+//! on a subdirectory's name, the thread's recent listing, and the cluster.
+//! [`super::thread_table`] explains when a listing answers a lookup, and when the mount refuses one.
 
 use super::Names;
+use super::thread_table::ThreadState;
 use crate::entry_name::EntryName;
+use crate::error::errno;
 use crate::inode::Inode;
-use crate::inode::walk::Walk;
 use crate::interface::{Caller, InodeNumber};
-use crate::limit::LISTED_AHEAD_ENTRIES;
+use crate::limit::RENAME_LOOKUP_DELAY_MAX;
 use crate::state::Validity;
-use dfs_client::{InodeId, NameBytes, Right, Rights};
+use dfs_client::{InodeId, Right, Rights};
+use dfs_core::limit::KERNEL_LEASE_MAX;
 use dfs_core::wire::metadata::{FoundEntry, ListEntry, OpenedEntry};
+use parking_lot::{MappedMutexGuard, MutexGuard};
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -24,15 +30,14 @@ impl Names {
         let id = self.live.id(number)?;
 
         // If a listing answered this thread's lookup, verify the name now.
-        let guessed_name = self.walks.lock().take_guess(caller.thread, id);
+        let guessed_name = self.thread(caller.thread).take_guess(id);
         if let Some(name) = guessed_name {
             let asked_at = Instant::now();
             let reply = self.find(&name).await?;
-            return self
-                .live
-                .enter_found(&name, &reply, asked_at)
-                .filter(|inode| inode.id == id)
-                .ok_or(Errno::STALE);
+            return match self.live.enter_found(&name, &reply, asked_at) {
+                Some(inode) if inode.id == id => Ok(inode),
+                _ => Err(self.restart_call(caller.thread)),
+            };
         }
 
         self.unverified_inode(number, caller).await
@@ -44,7 +49,7 @@ impl Names {
         number: InodeNumber,
         caller: Caller,
     ) -> Result<Arc<Inode>, Errno> {
-        if let Some(kernel_lease) = self.walks.lock().take_kernel_lease(caller.thread) {
+        if let Some(kernel_lease) = self.thread(caller.thread).kernel_lease.take() {
             self.context.leases.confirm_kernel_lease(kernel_lease);
         }
 
@@ -113,10 +118,36 @@ impl Names {
         self.inodes.lock().remember(inode, 1);
     }
 
-    /// Records that a thread has removed a file. Many removals in a row trigger a prefetch of
-    /// names.
-    pub fn handle_removal(&self, thread: u32, directory: InodeId) {
-        self.walks.lock().handle_removal(thread, directory, Instant::now());
+    /// Returns what a thread has asked recently.
+    fn thread(&self, thread: u32) -> MappedMutexGuard<'_, ThreadState> {
+        MutexGuard::map(self.threads.lock(), |threads| threads.get(thread, Instant::now()))
+    }
+
+    /// Returns the error that makes the kernel restart a thread's system call, and records that.
+    fn restart_call(&self, thread: u32) -> Errno {
+        self.thread(thread).handle_restart(Instant::now());
+        Errno::STALE
+    }
+
+    /// Records that this mount changed an inode's names.
+    pub fn handle_relinked(&self, inode: &Inode) {
+        self.threads.lock().handle_relinked(inode.id);
+        self.kernel.handle_relinked(inode);
+    }
+
+    /// Restarts an `open` once if the kernel may have ignored the size in the reply to its lookup.
+    ///
+    /// `sendfile` and mappings rely on that size. Whichever reply the kernel takes in the second
+    /// attempt was requested after the first. A shared mount gets that second request anyway, when
+    /// the kernel checks permissions.
+    pub fn check_size_shown(&self, inode: &Inode, flags: i32, thread: u32) -> Result<(), Errno> {
+        let can_restart = self.thread(thread).handle_open(inode.id) && thread != 0;
+        let reads_content = flags & libc::O_ACCMODE != libc::O_WRONLY && flags & libc::O_TRUNC == 0;
+
+        let needs_restart = self.context.settings.is_personal
+            && reads_content
+            && inode.state.lock().kernel.is_contended(Instant::now());
+        if needs_restart && can_restart { Err(self.restart_call(thread)) } else { Ok(()) }
     }
 
     /// Discards this thread's guess: a name that it resolved from a cached listing, and that would
@@ -124,7 +155,7 @@ impl Names {
     ///
     /// The caller's next request makes the cluster check the inode instead.
     pub fn drop_guess(&self, thread: u32) {
-        self.walks.lock().drop_guess(thread);
+        self.thread(thread).drop_guess();
     }
 
     /// Drops `lookups` of the kernel's references to an inode.
@@ -139,7 +170,14 @@ impl Names {
     pub fn begin_lookup(&self, directory: InodeNumber, name: &OsStr) -> Option<Arc<()>> {
         let name = EntryName::new(self.live.id(directory).ok()?, name);
         let inode = self.live.named(&name)?;
-        Some(inode.state.lock().kernel.begin_request())
+        let mut state = inode.state.lock();
+
+        // The kernel may prefer the reply to a later request, so that must not be older.
+        let now = Instant::now();
+        if state.kernel.is_contended(now) {
+            state.freshness.require_refresh_after(now);
+        }
+        Some(state.kernel.begin_request())
     }
 
     /// Looks up a name among the new files, under a lease, in a recent listing, or in the cluster.
@@ -153,27 +191,22 @@ impl Names {
         prefetch: impl Future<Output = ()>,
     ) -> Result<Arc<Inode>, Errno> {
         let name = EntryName::new(parent.id, name);
-        self.walks.lock().handle_lookup(thread, parent.id);
-
         if let Some(inode) = self.live.new_file(&name) {
             return Ok(inode);
         }
 
-        let mut asked_at = Instant::now();
+        let asked_at = Instant::now();
+        let is_revalidation = self.is_revalidation(&name, thread);
+        let cached_since = self.oldest_name_in_use(thread, asked_at);
         let was_gone = parent.is_vanished_directory();
         let reply =
             if let Some(reply) = self.context.leases.cached_name(parent.id, &name.path()?.name) {
                 Ok(reply)
-            } else if let Some(inode) = self.guess(&name, thread) {
+            } else if let Some(inode) =
+                self.leased_directory(&name, thread).or_else(|| self.guess(&name, thread))
+            {
                 return Ok(inode);
             } else {
-                // Prefetch the following names if the thread is removing one file after another.
-                let walk = self.walks.lock().poll_listing(thread, parent.id, Instant::now());
-                if let Some(walk) = walk {
-                    Box::pin(self.list_ahead(&name, &walk)).await?;
-                    asked_at = Instant::now();
-                }
-
                 let (reply, ()) = tokio::join!(biased; self.find(&name), prefetch);
                 reply
             };
@@ -185,13 +218,20 @@ impl Names {
             reply => reply,
         }?;
 
-        // If another machine has just renamed the inode, the kernel may still know its old name.
-        // `ESTALE` makes it resolve the system call's paths again.
-        let comparison =
-            reply.entry.as_ref().map(|entry| self.live.compare(&name, entry, asked_at));
-        let must_repeat = self.walks.lock().handle_found(thread, &name, comparison, Instant::now());
-        if must_repeat {
-            return Err(Errno::STALE);
+        // The thread may be making a rename that another machine has just made too.
+        if let Some((id, old_name)) = self.find_old_name(&name, &reply, thread, cached_since).await
+        {
+            // The kernel drops its entry for a name whose lookup fails.
+            self.live.enter(&name, None, asked_at);
+            if is_revalidation {
+                self.thread(thread).failed_revalidation = Some(name);
+                return Err(Errno::STALE);
+            }
+
+            if let Some(inode) = self.live.get(id) {
+                inode.state.lock().kernel.forget_cached_name(&old_name);
+            }
+            return Err(self.restart_call(thread));
         }
 
         // The reply's rights are also the parent's, unless the entry is a directory, which can have
@@ -199,7 +239,88 @@ impl Names {
         if !matches!(reply.entry, Some(ListEntry::Directory(_))) {
             parent.state.lock().adopt_access(&reply);
         }
-        self.live.enter_found(&name, &reply, asked_at).ok_or(Errno::NOENT)
+        let Some(inode) = self.live.enter_found(&name, &reply, asked_at) else {
+            if is_revalidation {
+                self.thread(thread).failed_revalidation = Some(name);
+            }
+            return Err(Errno::NOENT);
+        };
+
+        // Unknown threads cannot be told apart, so treat their names as ones that need no lookup.
+        if thread == 0 {
+            inode.state.lock().kernel.handle_kernel_lease(name, Instant::now());
+        }
+        Ok(inode)
+    }
+
+    /// Answers a lookup under the lease on a directory's name, while its attributes are fresh.
+    fn leased_directory(&self, name: &EntryName, thread: u32) -> Option<Arc<Inode>> {
+        let id = self.context.leases.subdirectory(name.directory, &name.path().ok()?.name)?;
+        let inode = self.live.named(name).filter(|inode| inode.id == id)?;
+
+        // A directory that may have had another name needs the checks of a full lookup.
+        let previous_name = self.thread(thread).handle_lookup(name, Some(id));
+        let state = inode.state.lock();
+        let is_moved = previous_name.is_some() || state.kernel.cached_name(None) != Some(name);
+        (!is_moved && !state.needs_refresh(Instant::now())).then(|| Arc::clone(&inode))
+    }
+
+    /// Returns true if a lookup probably revalidates one of the kernel's entries.
+    ///
+    /// Other threads can still find an entry after its revalidation has failed. Only the second
+    /// lookup shows that it is gone.
+    fn is_revalidation(&self, name: &EntryName, thread: u32) -> bool {
+        // The lookups of other unknown threads can come in between.
+        let failed_name =
+            self.thread(thread).failed_revalidation.take_if(|other| thread != 0 || other == name);
+        if failed_name.as_ref() == Some(name) {
+            self.live.forget_former_name(name);
+            return false;
+        }
+        self.live.is_known_to_kernel(name)
+    }
+
+    /// Returns the time after which a cached name must expire for a thread's call to be using it.
+    ///
+    /// Returns `None` if the call may be using any name.
+    fn oldest_name_in_use(&self, thread: u32, now: Instant) -> Option<Instant> {
+        // A lapsed lease suggests that the mount was stopped, with this request already waiting.
+        let is_lapsed =
+            self.context.settings.uses_leases && self.context.leases.valid_epoch().is_none();
+        let oldest = now.checked_sub(RENAME_LOOKUP_DELAY_MAX).filter(|_| !is_lapsed);
+
+        // A restarted call uses no cached names, and would report a second refusal to its program.
+        let restarted_at = self.thread(thread).restarted_at().filter(|_| thread != 0);
+        oldest.max(restarted_at.map(|time| time + KERNEL_LEASE_MAX))
+    }
+
+    /// Records a lookup. Returns its inode and a name that it has lost, if the call may be using that.
+    ///
+    /// That name is from the thread's previous lookup, or was in the kernel's cache after
+    /// `cached_since`.
+    async fn find_old_name(
+        &self,
+        name: &EntryName,
+        reply: &FoundEntry,
+        thread: u32,
+        cached_since: Option<Instant>,
+    ) -> Option<(InodeId, EntryName)> {
+        let id = reply.entry.as_ref().map(|entry| self.live.id_of(entry));
+        let previous_name = self.thread(thread).handle_lookup(name, id);
+        let id = id.filter(|id| !id.is_in_snapshots())?;
+
+        // Only the cluster knows whether a file with hard links has both names.
+        if matches!(&reply.entry, Some(ListEntry::File(file)) if file.links > 1) {
+            let previous_name = previous_name?;
+            let entry =
+                Box::pin(self.find(&previous_name)).await.ok().and_then(|reply| reply.entry);
+            return entry.is_none_or(|entry| entry.inode() != id).then_some((id, previous_name));
+        }
+
+        let old_name = previous_name.or_else(|| {
+            self.live.get(id)?.state.lock().kernel.cached_name(cached_since).cloned()
+        })?;
+        (old_name != *name).then_some((id, old_name))
     }
 
     /// Checks that the mount's user has these rights on an inode.
@@ -226,40 +347,11 @@ impl Names {
     /// Records the answer as a guess, which is verified before the thread uses the inode.
     fn guess(&self, name: &EntryName, thread: u32) -> Option<Arc<Inode>> {
         let now = Instant::now();
-        let is_unchecked = self.walks.lock().has_guess(thread, name);
+        let is_unchecked = self.thread(thread).has_guess(name);
         let inode = self.live.guess(name, thread, is_unchecked, now)?;
 
-        self.walks.lock().handle_guess(thread, name.clone(), inode.id, now);
+        self.thread(thread).handle_guess(name, inode.id);
         Some(inode)
-    }
-
-    /// Prefetches the files that follow `name` in its directory.
-    async fn list_ahead(&self, name: &EntryName, walk: &Arc<Walk>) -> Result<(), Errno> {
-        let after = Some(NameBytes::from(&name.path()?.name));
-        let asked_at = Instant::now();
-        let page = match self.request_entries(name.directory, after, LISTED_AHEAD_ENTRIES).await {
-            // Skip the prefetch: the lookup must succeed even if the user may not list the
-            // directory.
-            Err(Errno::ACCESS) => return Ok(()),
-            page => page?,
-        };
-
-        // Cache each file without a lease, and let the listing answer its next lookup.
-        for entry in &page.entries {
-            let ListEntry::File(file) = entry else { continue };
-            if self.context.leases.covers(name.directory, file) {
-                continue;
-            }
-
-            let entry_name = EntryName::listed(name.directory, entry);
-            if let Some(inode) = self.live.enter(&entry_name, Some(entry), asked_at) {
-                self.live.handle_listed(&entry_name, walk);
-                let kernel_references = 0;
-                self.inodes.lock().remember(&inode, kernel_references);
-            }
-        }
-
-        Ok(())
     }
 
     /// Looks up a name in the cluster.
@@ -282,7 +374,13 @@ impl Names {
         // snapshot.
         let id = if inode.id.is_in_snapshots() { inode.id } else { inode.cluster_id() };
         let asked_at = Instant::now();
-        let reply = self.request_inode(id).await?;
+
+        // Each direct read comes here, so it must not depend on the lease of a busy directory.
+        let reply = if inode.state.lock().handles.has_direct_reader() {
+            self.context.leases.find_alone(id).await.map_err(errno)?
+        } else {
+            self.request_inode(id).await?
+        };
 
         let mut state = inode.state.lock();
         state.adopt_access(&reply);

@@ -2,7 +2,7 @@
 //!
 //! Before each read, the kernel refreshes expired attributes, and drops its pages if they show a
 //! change. So a read never returns older data than `stat` has shown. Taking a lock expires the
-//! attributes of all open files.
+//! attributes of all open files. Those of a file that is read with `O_DIRECT` are always expired.
 //!
 //! Mappings and `sendfile` use pages without asking, and the kernel does not say which files are
 //! mapped. So the mount checks all open files that were read: at each lock or lock file, after
@@ -10,11 +10,13 @@
 
 use super::Reading;
 use crate::inode::Inode;
+use crate::kernel::OpenFile;
 use crate::limit::{CACHE_TIME, REGAINED_LEASES_MAX, UPDATED_FILES_MAX};
 use crate::state::Validity;
 use dfs_client::{InodeId, Right};
 use dfs_core::wire::metadata::ListEntry;
 use futures_util::future::join_all;
+use libc::{O_ACCMODE, O_DIRECT, O_WRONLY};
 use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -26,7 +28,11 @@ impl Reading {
     ///
     /// The mount point keeps its cached attributes even if its directory was removed.
     pub async fn update_attributes(&self, inode: &Arc<Inode>) -> Result<(), Errno> {
-        let is_old = inode.state.lock().needs_refresh(Instant::now());
+        let (is_direct, is_old) = {
+            let state = inode.state.lock();
+            let is_direct = state.handles.has_direct_reader() && state.lifecycle().is_shared();
+            (is_direct, is_direct || state.needs_refresh(Instant::now()))
+        };
         if is_old && inode.is_local() {
             // The cluster does not have this file yet, so only check whether its name is still
             // free.
@@ -36,7 +42,7 @@ impl Reading {
 
             // Ask again if a concurrent commit by this mount superseded the reply, but left the
             // cache expired, for example because a lock was granted meanwhile.
-            if validity == Validity::Undecided && inode.state.lock().is_expired() {
+            if validity == Validity::Undecided && (is_direct || inode.state.lock().is_expired()) {
                 validity = self.names.refresh(inode).await?;
             }
 
@@ -53,20 +59,55 @@ impl Reading {
         self.combine_changes(inode).await
     }
 
-    /// Brings an inode up to date before a lookup from `began_at` returns it to the kernel.
-    pub async fn update_found(&self, inode: &Arc<Inode>, began_at: Instant) -> Result<(), Errno> {
+    /// Brings an inode up to date before a thread's lookup returns it to the kernel.
+    pub async fn update_found(&self, inode: &Arc<Inode>, thread: u32) -> Result<(), Errno> {
         // If another machine has created or changed the same file, commit our changes on top of
         // theirs. Then drop any outdated pages that the kernel would not notice.
         self.names.check_new_name(inode).await;
         self.combine_changes(inode).await?;
         self.kernel.drop_unnoticed_stale_pages(inode).await;
 
-        // If the name is new to the mount, the lookup was not counted as running on this inode.
-        // Another reply may then have given the kernel attributes that it would keep.
-        if inode.state.lock().shown().has_outdated_attributes_since(began_at) {
-            self.kernel.expire_attributes(std::slice::from_ref(inode)).await;
+        // The kernel may keep another thread's older attributes, so wait until they have expired.
+        let expiry = inode.state.lock().kernel.handle_asked(thread, Instant::now());
+        if let Some(expiry) = expiry {
+            tokio::time::sleep_until(expiry).await;
         }
         Ok(())
+    }
+
+    /// Stops caching a file's attributes by time, if a handle with these flags reads directly.
+    pub async fn handle_flags(&self, inode: &Arc<Inode>, flags: i32) {
+        let reads_directly = flags & O_DIRECT != 0 && flags & O_ACCMODE != O_WRONLY;
+        if !reads_directly || inode.id.is_in_snapshots() {
+            return;
+        }
+
+        let size = inode.size();
+        if inode.state.lock().handles.add_direct_reader(size) {
+            self.kernel.expire_attributes(std::slice::from_ref(inode)).await;
+        }
+    }
+
+    /// Makes sure that a direct read does not stop at an older size than `size`.
+    ///
+    /// The kernel ignores a reply with attributes if another thread's older reply gets there first.
+    /// It never ignores a stored byte, which must then be the file's last one.
+    pub async fn announce_growth(&self, file: &OpenFile, size: u64) -> Result<(), Errno> {
+        let inode = &file.inode;
+        if !inode.state.lock().handles.has_outgrown_kernel(size) {
+            return Ok(());
+        }
+
+        // A mapping may have changed that byte.
+        self.kernel.drop_cache(inode).await;
+        let last_byte = self.read(file, (size - 1..size).into()).await;
+        if let Ok(&[byte]) = last_byte.as_deref() {
+            self.kernel.store_byte(inode, size - 1, byte).await;
+        }
+
+        // Fail only once, so that an unreadable end does not block the rest of the file.
+        inode.state.lock().handles.handle_kernel_size(size);
+        last_byte.map(drop)
     }
 
     /// Commits the pending changes if another client has changed the file too, so that reads see

@@ -3,7 +3,7 @@
 use super::InodeState;
 use super::view::{CommitPlanner, CommitTracker, Editor, Shown};
 use crate::interface::{Attributes, FileKind, InodeNumber};
-use crate::limit::CACHE_TIME;
+use crate::limit::{CACHE_TIME, KERNEL_ATTRIBUTES_TIME};
 use crate::state::ownership::Ownership;
 use dfs_client::InodeId;
 use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
@@ -50,6 +50,8 @@ impl AttributeUpdate {
 pub struct CachedAttributes {
     stored: FileAttributes,
     extended: ExtendedAttributes,
+    /// The birth time. A new file proposes its own to the cluster.
+    pub(super) created: FileTime,
     /// The stored ctime.
     changed: FileTime,
     /// The time of the last unstored change to the file, or to the directory's entries.
@@ -62,6 +64,7 @@ impl CachedAttributes {
         CachedAttributes {
             stored: attributes,
             extended: ExtendedAttributes::default(),
+            created: attributes.modified,
             // There is no stored ctime yet, so use one that any real time supersedes.
             changed: FileTime(i64::MIN),
             touched: Some(attributes.modified),
@@ -96,6 +99,11 @@ impl CachedAttributes {
     /// Returns true if the stored ctime is later than `time`.
     pub(super) fn has_changed_after(&self, time: FileTime) -> bool {
         self.changed > time
+    }
+
+    /// Returns true if the stored ctime is earlier than `time`.
+    pub(super) fn is_older_than(&self, time: FileTime) -> bool {
+        self.changed < time
     }
 
     /// Adopts the attributes and the ctime in a reply.
@@ -142,8 +150,8 @@ impl CachedAttributes {
 /// An inode's mtime and ctime in the cluster.
 #[derive(Clone, Copy)]
 pub(super) struct StoredTimes {
-    modified: FileTime,
-    changed: FileTime,
+    pub modified: FileTime,
+    pub changed: FileTime,
 }
 
 impl InodeState {
@@ -179,6 +187,7 @@ impl InodeState {
             kind,
             size,
             stored_bytes: data_bytes.min(size),
+            created: Some(self.attributes.created).filter(|time| *time != FileTime::default()),
             modified: attributes.modified,
             accessed: attributes.accessed.unwrap_or(attributes.modified),
             changed: self.shown().changed(),
@@ -223,19 +232,26 @@ impl Shown<'_> {
         // bits, and a commit changes the times of a directory, or of a file that needs no lookup.
         let may_change = self.has_set_id()
             || self.has_set_group_id()
-            || (self.has_changes() && self.kernel.cached_name(now).is_some())
+            || (self.has_changes() && self.kernel.cached_name(Some(now)).is_some())
             || (self.is_directory() && self.attributes.has_newer_local_change());
 
         // Do not cache the size of an open file that was rolled back. The kernel would report an
         // early end of file.
         let has_older_size = self.handles.is_open() && self.is_rolled_back();
 
-        // Do not cache a file's attributes while another request waits for them. Its reply may be
-        // newer, but the kernel will ignore it.
-        let is_overlapped = !self.is_directory() && self.kernel.awaits_reply();
+        // Do not cache a file's attributes if another request waits for them, or probably will. Its
+        // reply may be newer, but the kernel will ignore it.
+        let is_overlapped =
+            !self.is_directory() && (self.kernel.awaits_reply() || self.kernel.is_contended(now));
 
-        let is_unsafe = may_change || has_older_size || is_overlapped || self.is_expired();
-        if is_unsafe { Duration::ZERO } else { CACHE_TIME }
+        let must_ask = self.is_expired() || self.handles.has_direct_reader();
+        if may_change || has_older_size || is_overlapped || must_ask {
+            Duration::ZERO
+        } else if self.is_directory() {
+            CACHE_TIME
+        } else {
+            KERNEL_ATTRIBUTES_TIME
+        }
     }
 
     /// Returns the attributes with the pending changes.

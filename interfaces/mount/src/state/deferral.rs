@@ -10,7 +10,7 @@ use crate::state::dirty::{DirtyBytes, FilePart};
 use bytes::Bytes;
 use dfs_client::{FileInfo, FileRevision, SubqueueId};
 use dfs_core::lease::delegation::Confirmation;
-use dfs_core::limit::SMALL_FILE_BYTES_MAX;
+use dfs_core::limit::{CREATION_DELAY, SMALL_FILE_BYTES_MAX};
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{Commit, CommitTarget, Committed, Expect};
 use rustix::io::Errno;
@@ -25,6 +25,8 @@ pub struct Deferral {
     /// The number of unconfirmed changes that affect the inode.
     queued_count: u32,
     content: Option<ProvisionalContent>,
+    /// When an exclusive create of the file returned. Absent after the first `close`.
+    created_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -36,7 +38,7 @@ struct ProvisionalContent {
 
 impl Deferral {
     pub(super) const NONE: Deferral =
-        Deferral { subqueue: SubqueueId(0), queued_count: 0, content: None };
+        Deferral { subqueue: SubqueueId(0), queued_count: 0, content: None, created_at: None };
 
     /// Returns the subqueue in which the pending changes are stored.
     pub fn subqueue(&self) -> SubqueueId {
@@ -50,6 +52,17 @@ impl Deferral {
     /// Returns the bytes of the file's provisional revision, if it has one.
     pub fn provisional_bytes(&self) -> Option<&Bytes> {
         self.content.as_ref().map(|content| &content.bytes)
+    }
+
+    pub fn set_created_at(&mut self, time: Option<Instant>) {
+        self.created_at = time;
+    }
+
+    /// Returns true for as long as a deferred creation of the file would have stayed in the queue.
+    ///
+    /// So its data and attributes share one commit, even if the creation itself had to wait.
+    pub fn is_just_created(&self, now: Instant) -> bool {
+        self.created_at.is_some_and(|time| now < time + CREATION_DELAY)
     }
 
     /// Counts a deferred change that affects this inode.

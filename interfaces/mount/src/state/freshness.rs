@@ -14,7 +14,7 @@ use tokio::time::Instant;
 pub struct Freshness {
     /// Replies to requests from before this time are outdated.
     known_since: Instant,
-    /// When this mount last changed an entry of this directory.
+    /// When this mount last changed an entry of this directory, or touched this file.
     entry_changed_at: Option<Instant>,
     /// When the cached attributes were requested, or `None` if they have expired.
     refreshed_at: Option<Instant>,
@@ -106,18 +106,18 @@ impl Freshness {
         self.refreshed_at = is_after_doubt.then_some(asked_at);
     }
 
-    /// Returns true if a listing of this directory may lack a change by this mount.
-    pub fn is_listing_outdated(&self, asked_at: Instant) -> bool {
-        self.entry_changed_at >= Some(asked_at)
-    }
-
     /// Expires the attributes after a recall, or the grant of a lock that may protect this file.
     ///
     /// Replies that are already in flight are still applied, but do not count as a refresh.
     pub fn doubt(&mut self, now: Instant) {
+        self.require_refresh_after(now);
+        self.require_revalidation_after(now);
+    }
+
+    /// Makes `stat` ask the cluster, until a request from `now` or later has been answered.
+    pub fn require_refresh_after(&mut self, now: Instant) {
         self.doubted_at = Some(now);
         self.refreshed_at = None;
-        self.require_revalidation_after(now);
     }
 
     /// Invalidates the cached state, because the inode changed in the cluster before `time`.

@@ -3,12 +3,16 @@
 //! Linux ignores the attributes in a reply if it has updated or dropped the inode's attributes
 //! since it sent the request (`attr_version` in `fs/fuse/inode.c`). So of two overlapping requests,
 //! the first reply wins, even if the second one is newer.
+//!
+//! That matters for a *contended* file: one that several threads use while another machine changes
+//! it. The kernel may not cache its attributes, so `stat` asks for them, and shows the reply itself.
+//! Invalidating them is no remedy: a concurrent `read` would lose its reply, and end at an old size.
 
 use super::view::Shown;
 use super::{InodeState, Lifecycle};
 use crate::entry_name::EntryName;
 use crate::job::JobFlag;
-use crate::limit::CACHE_TIME;
+use crate::limit::{CACHE_TIME, CONTENTION_TIME, KERNEL_ATTRIBUTES_MAX};
 use dfs_client::Revision;
 use dfs_core::limit::KERNEL_LEASE_MAX;
 use dfs_core::types::time::FileTime;
@@ -22,6 +26,8 @@ pub struct KernelView {
     content_generation: u64,
     /// The kernel has cached nothing from before this generation.
     cached_generation: u64,
+    /// The last generation that the kernel can detect from a new size or mtime in a reply.
+    announced_generation: u64,
     /// True if the kernel may have pages from before the inode entered the mount's cache.
     ///
     /// `open` must then drop them.
@@ -34,6 +40,15 @@ pub struct KernelView {
     attributes_valid_until: Option<Instant>,
     /// The last attributes that the kernel was allowed to cache.
     cacheable: Option<CacheableAttributes>,
+    /// When the attributes from before another machine's last change expire in the kernel.
+    outdated_until: Option<Instant>,
+    /// When the mount last found a change by another machine.
+    remote_change_at: Option<Instant>,
+    /// The thread that last asked for the attributes.
+    thread: u32,
+    asked_at: Option<Instant>,
+    /// When any other thread last asked for them.
+    other_asked_at: Option<Instant>,
     /// Counts the running lookups and requests for the attributes: each holds a clone.
     requests: Arc<()>,
     /// Set while a job makes the kernel drop its cache.
@@ -69,7 +84,7 @@ impl KernelView {
 
     /// Returns true if `open` may let the kernel keep its pages.
     pub fn can_keep_pages(&self) -> bool {
-        !self.may_have_older_pages
+        !self.may_have_older_pages && !self.has_outdated_pages()
     }
 
     /// Returns the content's generation if the kernel may have pages of an older one.
@@ -77,12 +92,42 @@ impl KernelView {
         (self.cached_generation < self.content_generation).then_some(self.content_generation)
     }
 
-    /// Returns the name under which the kernel may find the file without a lookup at `time`.
-    pub fn cached_name(&self, time: Instant) -> Option<&EntryName> {
+    /// Returns the name that the kernel may use without a lookup after `time`, or ever could.
+    pub fn cached_name(&self, time: Option<Instant>) -> Option<&EntryName> {
         self.cached_name
             .as_ref()
-            .filter(|kernel_lease| time < kernel_lease.until)
+            .filter(|kernel_lease| time < Some(kernel_lease.until))
             .map(|kernel_lease| &kernel_lease.name)
+    }
+
+    /// Records that the kernel no longer uses `name` without a lookup.
+    pub fn forget_cached_name(&mut self, name: &EntryName) {
+        self.cached_name.take_if(|kernel_lease| kernel_lease.name == *name);
+    }
+
+    /// Records that a reply showed a change to this file that the mount did not know.
+    pub(super) fn handle_remote_change(&mut self, now: Instant) {
+        self.remote_change_at = self.shown.map(|_| now);
+        self.outdated_until = self.cacheable.map(|last| last.shown_at + KERNEL_ATTRIBUTES_MAX);
+    }
+
+    /// Records that a thread is about to get the attributes. Thread 0 is another one each time.
+    ///
+    /// Returns until when the kernel may keep outdated attributes instead, if it may at all.
+    pub fn handle_asked(&mut self, thread: u32, now: Instant) -> Option<Instant> {
+        if thread != self.thread || thread == 0 {
+            self.other_asked_at = self.asked_at;
+        }
+        self.thread = thread;
+        self.asked_at = Some(now);
+
+        self.outdated_until.filter(|until| now < *until && self.is_contended(now))
+    }
+
+    /// Returns true if several threads use this file while another machine changes it.
+    pub fn is_contended(&self, now: Instant) -> bool {
+        let earlier_event = self.remote_change_at.min(self.other_asked_at);
+        earlier_event.is_some_and(|time| now < time + CONTENTION_TIME)
     }
 
     /// Counts a lookup or a request for the attributes as running, until the result is dropped.
@@ -164,6 +209,10 @@ impl KernelView {
 impl InodeState {
     /// Records that the current attributes are being sent to the kernel, valid for `cache_time`.
     pub(super) fn handle_shown(&mut self, cache_time: Duration, now: Instant) {
+        if !self.shown().has_shown_size_and_mtime() {
+            self.kernel.announced_generation = self.kernel.content_generation;
+        }
+
         let changed = self.shown().changed();
         self.kernel.shown = Some(ShownAttributes {
             size: self.size(),
@@ -243,12 +292,22 @@ impl Shown<'_> {
     ///
     /// The kernel compares only the size and the mtime, and a program can change bytes but preserve
     /// both.
-    pub fn has_unnoticed_stale_pages(&self) -> bool {
-        let is_same = |shown: ShownAttributes| {
-            shown.size == self.size() && shown.modified == self.attributes().modified
-        };
+    pub fn has_unnoticed_stale_pages(&self, now: Instant) -> bool {
+        // Rely on an earlier reply if an invalidation would void the replies to other threads.
+        let kernel = &self.kernel;
+        let is_announced =
+            kernel.is_contended(now) && kernel.announced_generation == kernel.content_generation;
+
         self.handles.is_open()
-            && self.kernel.has_outdated_pages()
-            && self.kernel.shown.is_some_and(is_same)
+            && kernel.has_outdated_pages()
+            && self.has_shown_size_and_mtime()
+            && !is_announced
+    }
+
+    /// Returns true if the kernel's last reply had the current size and mtime.
+    fn has_shown_size_and_mtime(&self) -> bool {
+        self.kernel.shown.is_some_and(|shown| {
+            shown.size == self.size() && shown.modified == self.attributes().modified
+        })
     }
 }

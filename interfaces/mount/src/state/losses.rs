@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// Records how often, and why, a file's changes were dropped.
 #[derive(Clone, Copy, Debug)]
-pub struct Losses {
+pub struct LossRecord {
     count: u32,
     /// The cause of the latest loss.
     error: Errno,
@@ -16,8 +16,8 @@ pub struct Losses {
     includes_name: bool,
 }
 
-impl Losses {
-    pub const NONE: Losses = Losses { count: 0, error: Errno::IO, includes_name: false };
+impl LossRecord {
+    pub const NONE: LossRecord = LossRecord { count: 0, error: Errno::IO, includes_name: false };
 
     /// Clears the record that a failed write-back unlinked the file, so that writes succeed again.
     pub(super) fn forget_lost_name(&mut self) {

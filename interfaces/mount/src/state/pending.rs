@@ -1,6 +1,7 @@
 //! The changes of a file that are not stored yet, and the calls that add to them.
 
 use super::space::SpaceReservation;
+use super::touch::Touches;
 use super::view::{CommitPlanner, Editor};
 use super::write_back::WriteBackStatus;
 use super::{InodeState, OnFailure};
@@ -49,6 +50,8 @@ pub struct AcceptedWrite {
 pub struct Author {
     /// The mount's session if the program holds locks. The change is refused once it has ended.
     pub session: Option<SessionId>,
+    /// The process id, or zero if it is unknown.
+    pub process: u32,
     /// True if the file loses its set-ID bits.
     pub clears_set_id: bool,
 }
@@ -65,6 +68,7 @@ pub struct PendingChanges {
     /// The number of bytes that were written to the temporary file.
     spilled_bytes: u64,
     pub(super) store: WriteBackStatus,
+    pub(super) touches: Touches,
     pub(super) reservation: Option<SpaceReservation>,
     /// True if another client has changed the stored file. The next commit combines both changes.
     is_behind: bool,
@@ -72,6 +76,8 @@ pub struct PendingChanges {
     has_offsets: bool,
     publishes: bool,
     session: Option<SessionId>,
+    /// The last known process that made one of the changes, or zero.
+    pub process: u32,
 }
 
 impl PendingChanges {
@@ -113,7 +119,7 @@ impl PendingChanges {
 
     /// Returns true if the changes have reached a limit, and must be written back before the next
     /// one.
-    pub fn is_full(&self, mount_has_too_many_ranges: bool) -> bool {
+    pub(super) fn is_full(&self, mount_has_too_many_ranges: bool) -> bool {
         let has_too_many_ranges =
             mount_has_too_many_ranges && self.dirty.count() >= DIRTY_RANGES_MIN;
         has_too_many_ranges || self.spilled_bytes >= SPILLED_BYTES_MAX || self.dirty.fills_commit()
@@ -179,11 +185,14 @@ impl Editor<'_> {
         }
     }
 
-    /// Records the session of a change, and whether the change clears the set-ID bits.
+    /// Records the process and the session of a change, and whether the change clears the set-ID bits.
     ///
     /// Must be called right after each change to the content, so that the new bytes and the new
     /// mode are committed together.
-    fn handle_author(&mut self, author: Author) {
+    pub fn handle_author(&mut self, author: Author) {
+        if author.process != 0 {
+            self.pending.process = author.process;
+        }
         self.depend_on(author.session);
         self.pending.attributes.clears_set_id |= author.clears_set_id && self.has_changes();
     }
@@ -232,6 +241,8 @@ impl Editor<'_> {
             self.freshness.require_revalidation_after(now);
         }
 
+        self.handles.handle_kernel_size(kernel_offset + (range.end - range.start));
+
         // The kernel's page cache is wrong if the write bypassed it, or landed at another offset
         // than the kernel expects.
         if is_direct || range.start != kernel_offset {
@@ -244,6 +255,9 @@ impl Editor<'_> {
         let fills_request = range.end - range.start + PAGE_BYTES_MAX > REQUEST_BYTES_MAX as u64;
         let may_be_split = fills_request || (!is_direct && range.end % PAGE_BYTES == 0);
         self.pending.store.expect_rest_of_append(is_append && may_be_split);
+
+        let stored_mtime = self.attributes.times().modified;
+        self.pending.touches.handle_write(stored_mtime, now);
 
         let position = if is_append { WritePosition::End } else { WritePosition::Offset };
         self.handle_write(range, bytes, position, time);
@@ -328,7 +342,7 @@ impl CommitPlanner<'_> {
     /// That is the case if a failed commit must be retried unchanged. Also, if other machines can
     /// change the file, appends cannot share a commit with changes at fixed offsets, because the
     /// cluster chooses an append's offset at commit time.
-    pub fn conflicts_with(&self, position: WritePosition) -> bool {
+    pub(super) fn conflicts_with(&self, position: WritePosition) -> bool {
         let has_only_appends = !self.pending.has_offsets;
         let mixes_appends_and_offsets =
             self.has_new_bytes() && has_only_appends != (position == WritePosition::End);

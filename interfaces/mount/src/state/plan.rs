@@ -22,6 +22,16 @@ impl<'a> CommitPlanner<'a> {
         was_never_stored || self.has_new_bytes() || self.draft_to_publish().is_some()
     }
 
+    /// Returns true if a program relies on the pending changes that `error` has prevented.
+    pub fn has_accepted_changes(&self, error: Errno) -> bool {
+        // `symlink`, `mknod` and an exclusive `open` are still waiting, and return the error.
+        let is_awaited = !self.attributes.is_regular()
+            || matches!(self.lifecycle, Lifecycle::New(NewFile { is_exclusive: true, .. }));
+        let is_refused_empty = matches!(error, Errno::EXIST | Errno::DQUOT) && self.size() == 0;
+
+        !is_awaited && !is_refused_empty
+    }
+
     /// Returns the name that the next commit gives to the file.
     pub fn committed_path(&self) -> Option<&'a FilePath> {
         if let Lifecycle::New(new) = &self.0.lifecycle {
@@ -45,7 +55,8 @@ impl<'a> CommitPlanner<'a> {
         // A file's first commit asks for the inode id that the mount reserved for it. Otherwise the
         // cluster chooses one.
         let id = (self.is_id_reserved && self.file().is_none()).then_some(self.id);
-        let new_inode = NewInode { id, ..self.shown().attributes().into() };
+        let created = Some(self.attributes.created);
+        let new_inode = NewInode { id, created, ..self.shown().attributes().into() };
 
         // Create an inode if the file needs one. Otherwise edit the stored file.
         let creation = match &self.lifecycle {
@@ -136,7 +147,7 @@ impl CommitTracker<'_> {
         if !is_expected {
             self.kernel.outdate_pages();
         }
-        self.0.write_back.handle_stored(self.0.pending.dirty());
+        self.0.write_back.handle_stored(&self.0.pending, now);
 
         let session = self.pending.session();
         self.id = file.inode;

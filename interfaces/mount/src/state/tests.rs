@@ -1,9 +1,10 @@
 use super::Validity::{Current, Gone, Undecided};
 use super::*;
-use crate::interface::Caller;
-use crate::limit::{CACHE_TIME, STREAM_BYTES_MIN};
+use crate::interface::{Caller, InodeNumber};
+use crate::limit::{CACHE_TIME, CONTENTION_TIME, STREAM_BYTES_MIN};
 use crate::state::WritePosition;
 use crate::state::dirty::DirtyBytes;
+use crate::state::ownership::Ownership;
 use crate::state::permissions::Credentials;
 use dfs_client::{ChunkSize, FileName, FilePath, Revision};
 use dfs_core::types::id::CommitNumber;
@@ -32,6 +33,7 @@ pub(super) fn info(commit: u64, size: u64) -> FileInfo {
         chunk_size: ChunkSize::default(),
         replication: 3,
         attributes: FileTime(1).into(),
+        created: FileTime(commit as i64),
         changed: FileTime(commit as i64),
         links: 1,
         blob: None,
@@ -69,6 +71,12 @@ pub(super) fn created(creation: Creation) -> InodeState {
         FileAttributes { owner: Some(USER), ..FileTime(1).into() },
         Instant::now(),
     )
+}
+
+#[test]
+fn a_creation_whose_call_gets_the_error_loses_nothing() {
+    assert!(!created(Creation::Exclusive).plan().has_accepted_changes(Errno::ACCESS));
+    assert!(created(Creation::Plain).plan().has_accepted_changes(Errno::ACCESS));
 }
 
 /// The page cache becomes stale if a lookup finds another commit or no file, but not after a merge.
@@ -279,6 +287,7 @@ fn a_directory_shows_the_time_of_its_last_new_file() {
         subdirectories: 3,
         is_kept: true,
         attributes: FileTime(1).into(),
+        created: FileTime(10),
         changed: FileTime(10),
         extended: ExtendedAttributes::default(),
     };
@@ -417,4 +426,31 @@ fn pages_outlive_an_evicted_inode_only_if_the_revision_is_the_same() {
     // Pages that the kernel has not dropped yet do not belong to a newer revision.
     state.handle_found(Some(&file(11, 100)), now);
     assert_eq!(state.shown().revision_of_pages(), None);
+}
+
+/// The kernel ignores a lookup's reply if it takes another thread's older one in the meantime.
+#[test]
+fn attributes_from_before_a_remote_change_expire_before_another_thread_gets_a_reply() {
+    let ownership = Ownership::of_process(true, None);
+    let show = |state: &mut InodeState, now| state.show(InodeNumber(5), ownership, now).valid;
+
+    for (second_thread, is_contended) in [(7, false), (8, true)] {
+        let (mut state, start) = stored_file();
+        assert_eq!(state.kernel.handle_asked(7, start), None);
+        let cache_time = show(&mut state, start);
+
+        let now = start + MOMENT;
+        state.handle_found(Some(&file(11, 101)), now);
+        let expiry = state.kernel.handle_asked(second_thread, now);
+        assert_eq!(expiry > Some(start + cache_time), is_contended);
+        assert_eq!(show(&mut state, now).is_zero(), is_contended);
+        assert!(!state.kernel.can_keep_pages());
+
+        // The kernel has got the new size, so it drops the pages of a contended file by itself.
+        state.handle_opened(false);
+        assert_eq!(state.shown().has_unnoticed_stale_pages(now), !is_contended);
+
+        // The kernel caches the attributes again once the changes have ended.
+        assert_eq!(show(&mut state, now + CONTENTION_TIME), cache_time);
+    }
 }

@@ -8,7 +8,6 @@ use crate::job::JobFlag;
 use crate::limit::{
     FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, STORE_BACKOFF, STORE_DELAY, STORE_POSTPONEMENT,
 };
-use crate::state::dirty::DirtyRanges;
 use dfs_client::{CommitTries, StagedUpload};
 use rustix::io::Errno;
 use tokio::time::Instant;
@@ -81,16 +80,20 @@ impl WriteBackStatus {
 
 /// The part of a file's write-back state that is kept across commits.
 #[derive(Debug, Default)]
-pub struct WriteBack {
+pub struct WriteBackState {
     /// Set while a job writes back the changes in the background, or waits for its turn.
     job: JobFlag,
     /// The offset after the bytes of the last write-back, if they were streamed.
     stream_end: Option<u64>,
+    /// True if the last write-back stored writes that had waited long enough to be touched.
+    pub(super) was_late: bool,
 }
 
-impl WriteBack {
-    /// Remembers where a committed streaming upload ended, so that the next one can continue there.
-    pub(super) fn handle_stored(&mut self, dirty: &DirtyRanges) {
+impl WriteBackState {
+    /// Remembers how the stored changes were written, because the next ones may continue them.
+    pub(super) fn handle_stored(&mut self, pending: &PendingChanges, now: Instant) {
+        let dirty = pending.dirty();
+        self.was_late = pending.touches.is_due(now);
         self.stream_end = if dirty.is_streamed() { dirty.run().map(|run| run.end) } else { None };
     }
 

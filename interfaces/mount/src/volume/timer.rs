@@ -1,4 +1,4 @@
-//! The one loop for all work that waits only for a time.
+//! The loop that runs the periodic jobs. Write reports and renewals keep their own pace.
 //!
 //! Each round starts the jobs that are due. They run concurrently, so a slow one delays no other.
 
@@ -41,10 +41,13 @@ pub(super) async fn run(volume: Arc<Volume>) -> Infallible {
     let mut jobs = Jobs::default();
     let mut keep_alive = Periodic::new(Duration::from_millis(SNAPSHOT_KEEP_ALIVE_MS));
     let mut open_file_check = Periodic::new(OPEN_FILES_CHECK_INTERVAL);
+    // This job sets its own pace, because rounds are too slow if many files are open.
+    let mut touches = Periodic::new(Duration::ZERO);
 
     loop {
         keep_alive.poll(&mut jobs, listings.keep_snapshots());
         open_file_check.poll(&mut jobs, locks.check_open_files());
+        touches.poll(&mut jobs, writing.touch_written_files());
         jobs.run_during(sleep(kernel.round_pause())).await;
 
         kernel.start_invalidations(&mut jobs);

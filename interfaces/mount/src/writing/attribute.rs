@@ -97,7 +97,13 @@ impl Writing {
             let change =
                 inode.state.lock().shown().complete_update(update, self.context.ownership.stored());
             return self
-                .truncate(inode, lock, size, change, Author { session, clears_set_id: false })
+                .truncate(
+                    inode,
+                    lock,
+                    size,
+                    change,
+                    Author { session, process: requester.process, clears_set_id: false },
+                )
                 .await;
         }
         if !inode.state.lock().has_private_changes() {

@@ -33,7 +33,7 @@ impl Writing {
         span: FileSpan,
         target: &OpenFile,
         offset: u64,
-        Author { session, clears_set_id }: Author,
+        Author { session, clears_set_id, .. }: Author,
     ) -> Result<u32, Errno> {
         let available_bytes = source.inode.size().saturating_sub(span.offset);
         let length = span.length.min(available_bytes).min(COPIED_BYTES_MAX.into());

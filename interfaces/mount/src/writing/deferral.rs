@@ -6,6 +6,7 @@
 //! | | by default | with write-back |
 //! |---|---|---|
 //! | may be deferred | the content and attributes of a new file that is open | any change |
+//! | an exclusive create waits | unless its thread copies in bulk | never |
 //! | a subqueue belongs to | a thread, and the files that it creates | a user |
 //! | `close` waits for | its file | nothing |
 //! | `fsync` waits for | its file or directory | also the user's subqueue; at the root, all subqueues |
@@ -14,19 +15,23 @@
 //! Waits that span several subqueues ignore losses, which each subqueue or handle reports by
 //! itself.
 
+use super::bulk_copies::BulkCopies;
 use super::losses::{Losses, QueueObserver};
 use super::space::Space;
 use crate::context::Context;
-use crate::error::errno;
+use crate::error::{errno, stale_errno};
 use crate::inode::Inode;
 use crate::interface::Caller;
 use crate::names::Names;
-use crate::state::{Lifecycle, NewFile, SpaceReservation, WholeCommit};
+use crate::state::{SpaceReservation, WholeCommit};
 use bytes::Bytes;
 use dfs_client::{ClientError, DeferredChange, InodeId, QueueSlot, SessionId, SubqueueId, Tree};
 use dfs_core::types::id::OperationId;
 use dfs_core::types::time::FileTime;
-use dfs_core::wire::metadata::{Change, ChangeResult, DirectoryInfo, MakeDirectory, QuotaAmount};
+use dfs_core::wire::metadata::{
+    Change, ChangeResult, DirectoryInfo, FilePath, ListEntry, MakeDirectory, QuotaAmount,
+};
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -35,6 +40,8 @@ use tokio::time::Instant;
 #[derive(Clone, Copy, Debug)]
 pub struct Requester {
     pub subqueue: SubqueueId,
+    /// The process id, or zero if it is unknown.
+    pub process: u32,
     /// The mount's session if the program holds locks. The change is refused once it has ended.
     pub session: Option<SessionId>,
     /// The group of removals that `undelete` undoes together.
@@ -42,7 +49,7 @@ pub struct Requester {
 }
 
 /// How far a file's changes must have come when a call returns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Durability {
     /// They may still be in the queue.
     Queued,
@@ -55,8 +62,6 @@ struct SubmittedChange {
     change: Change<()>,
     content: Bytes,
     time: FileTime,
-    /// True for a creation with `O_EXCL`, which a program may use as a lock.
-    is_exclusive: bool,
     /// The inodes that it affects, apart from their directories.
     inodes: Vec<Arc<Inode>>,
     reservation: Option<SpaceReservation>,
@@ -64,14 +69,7 @@ struct SubmittedChange {
 
 impl SubmittedChange {
     fn new(change: Change<()>, inodes: Vec<Arc<Inode>>, time: FileTime) -> SubmittedChange {
-        SubmittedChange {
-            change,
-            content: Bytes::new(),
-            time,
-            is_exclusive: false,
-            inodes,
-            reservation: None,
-        }
+        SubmittedChange { change, content: Bytes::new(), time, inodes, reservation: None }
     }
 }
 
@@ -81,6 +79,7 @@ pub struct DeferredChanges {
     names: Arc<Names>,
     space: Arc<Space>,
     losses: Arc<Losses>,
+    bulk_copies: Mutex<BulkCopies<(FilePath, InodeId)>>,
 }
 
 impl DeferredChanges {
@@ -95,12 +94,39 @@ impl DeferredChanges {
             names: Arc::clone(names),
             space: Arc::clone(space),
             losses: Arc::clone(losses),
+            bulk_copies: Mutex::new(BulkCopies::new()),
         })
     }
 
     /// Returns what `close` guarantees. Calls that create a file without a handle do the same.
     pub fn close_durability(&self) -> Durability {
         if self.context.writes_back() { Durability::Queued } else { Durability::Stored }
+    }
+
+    /// Records that a thread creates a file with `O_EXCL`, and returns what that call guarantees.
+    pub fn exclusive_durability(&self, thread: u32, inode: &Inode) -> Durability {
+        if self.context.writes_back() {
+            return Durability::Queued;
+        }
+
+        let path = inode.state.lock().plan().committed_path().cloned();
+        let file = (path.expect("a file that was just created has a pending name"), inode.id);
+        let is_copy = |(path, id): &(FilePath, InodeId)| self.is_finished_copy(path, *id);
+        if self.bulk_copies.lock().handle_create(thread, file, Instant::now(), is_copy) {
+            Durability::Queued
+        } else {
+            Durability::Stored
+        }
+    }
+
+    /// Returns true if a file is closed, and a lease shows that it has data and this name.
+    fn is_finished_copy(&self, path: &FilePath, id: InodeId) -> bool {
+        let reply = self.context.leases.cached_name(path.start, &path.name);
+        let Some(ListEntry::File(file)) = reply.and_then(|reply| reply.entry) else { return false };
+
+        let inode = self.names.live.get(id);
+        let is_open = inode.is_some_and(|inode| inode.state.lock().handles.has_writers());
+        file.inode == id && file.size > 0 && !is_open
     }
 
     /// Returns true if changes of the names in a directory may be deferred.
@@ -116,7 +142,8 @@ impl DeferredChanges {
             if state.is_directory() { Some(inode.id) } else { name.map(|name| name.directory) };
 
         // By default, whatever can be lost has a handle that reports it.
-        let is_new_and_open = state.is_being_created() && state.handles.has_writers();
+        let is_new = state.is_being_created() || state.deferral.is_just_created(Instant::now());
+        let is_new_and_open = is_new && state.handles.has_writers();
         (self.context.writes_back() || is_new_and_open)
             && directory.is_some_and(|id| self.context.queue.is_delegated(id))
     }
@@ -154,7 +181,27 @@ impl DeferredChanges {
     /// stopped.
     pub(super) fn tree_for(&self, requester: Requester) -> Result<Tree, Errno> {
         self.losses.admit_change(requester.subqueue)?;
+        Ok(self.unadmitted_tree(requester))
+    }
 
+    /// Sends a removal directly. Unlike other changes, it outlives the losses of other processes.
+    pub(super) async fn send_removal<T, F: Future<Output = Result<T, ClientError>>>(
+        &self,
+        requester: Requester,
+        send: impl Fn(Tree) -> F,
+    ) -> Result<T, Errno> {
+        loop {
+            self.losses.admit_removal(requester.subqueue, requester.process)?;
+            match send(self.unadmitted_tree(requester)).await {
+                // The removal was not applied, and the changes before it have left the queue.
+                Err(ClientError::NotStored(_)) if self.context.writes_back() => {}
+                outcome => return outcome.map_err(stale_errno),
+            }
+        }
+    }
+
+    /// Returns a namespace client for direct changes, even if the requester's subqueue has stopped.
+    pub(super) fn unadmitted_tree(&self, requester: Requester) -> Tree {
         let tree = self
             .context
             .client
@@ -162,10 +209,10 @@ impl DeferredChanges {
             .clone()
             .in_session(requester.session)
             .in_subqueue(requester.subqueue);
-        Ok(match requester.operation {
+        match requester.operation {
             Some(operation) => tree.in_operation(operation),
             None => tree,
-        })
+        }
     }
 
     /// Defers a removal, a rename or a change of attributes, and returns its predicted result.
@@ -240,6 +287,7 @@ impl DeferredChanges {
         let path = state.plan().committed_path().cloned();
         let requester = Requester {
             subqueue: state.deferral.subqueue(),
+            process: state.pending.process,
             session: state.pending.session(),
             operation: None,
         };
@@ -247,10 +295,6 @@ impl DeferredChanges {
             change: Change::Commit(Box::new(commit)),
             content: content.clone(),
             time: change_time.unwrap_or_else(|| self.context.now()),
-            is_exclusive: matches!(
-                state.lifecycle(),
-                Lifecycle::New(NewFile { is_exclusive: true, .. })
-            ),
             inodes: vec![Arc::clone(inode)],
             reservation: Some(reservation),
         };
@@ -276,9 +320,8 @@ impl DeferredChanges {
         submitted: SubmittedChange,
         requester: Requester,
     ) -> Option<ChangeResult> {
-        let SubmittedChange { change, content, time, is_exclusive, inodes, reservation } =
-            submitted;
-        let Requester { subqueue, session, operation } = requester;
+        let SubmittedChange { change, content, time, inodes, reservation } = submitted;
+        let Requester { subqueue, process, session, operation } = requester;
         if self.context.is_stopping()
             || self
                 .losses
@@ -292,22 +335,13 @@ impl DeferredChanges {
         let observer = Box::new(QueueObserver {
             losses: Arc::downgrade(&self.losses),
             inodes: inodes.clone(),
+            process,
             session,
-            is_exclusive,
             _reservation: reservation,
         });
         let cache = Arc::clone(&self.context.read_cache);
-        let change = DeferredChange {
-            subqueue,
-            change,
-            content,
-            time,
-            operation,
-            session,
-            is_exclusive,
-            cache,
-            observer,
-        };
+        let change =
+            DeferredChange { subqueue, change, content, time, operation, session, cache, observer };
         let result = self.context.queue.defer(slot, change)?;
 
         for inode in inodes {

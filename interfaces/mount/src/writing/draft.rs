@@ -30,7 +30,9 @@ impl Writing {
 
         let lock = self.losses.lock_inode(inode).await;
         let name = self.names.live.first_name(inode.id);
-        inode.state.lock().edit().prepare_draft(name, truncates, is_locked())?;
+        // Ask first, because the answer needs the inode's state.
+        let is_locked = is_locked();
+        inode.state.lock().edit().prepare_draft(name, truncates, is_locked)?;
         Ok(truncates.then_some(lock))
     }
 

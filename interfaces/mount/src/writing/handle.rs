@@ -4,9 +4,9 @@ use super::{Durability, Writing};
 use crate::entry_name::EntryName;
 use crate::error::{WriteBackError, errno};
 use crate::inode::Inode;
-use crate::interface::HandleNumber;
+use crate::interface::{Caller, HandleNumber};
 use crate::kernel::OpenFile;
-use crate::state::{InodeState, Lifecycle, SpaceEstimate};
+use crate::state::{InodeState, Lifecycle, OnFailure, SpaceEstimate};
 use dfs_client::{Right, SubqueueId};
 use dfs_core::wire::metadata::{FileAttributes, FileType};
 use libc::O_CREAT;
@@ -121,7 +121,23 @@ impl Writing {
         file: &OpenFile,
         durability: Durability,
     ) -> Result<(), Errno> {
+        // The call reports a failure. A retry would later leave a lock file that nobody holds.
+        file.inode.state.lock().pending.set_failure_policy(OnFailure::Lose);
         self.store_open(file, durability).await.and(self.losses.take_loss(file))
+    }
+
+    /// Like [`Writing::store_created`] for `O_EXCL`, which may need more than `durability`.
+    pub async fn store_exclusive(
+        &self,
+        file: &OpenFile,
+        caller: Caller,
+        durability: Durability,
+    ) -> Result<(), Errno> {
+        let needed_durability = self.deferred.exclusive_durability(caller.thread, &file.inode);
+        self.store_created(file, durability.max(needed_durability)).await?;
+
+        file.inode.state.lock().deferral.set_created_at(Some(Instant::now()));
+        Ok(())
     }
 
     /// Stores a directory's new files and its queued changes, for `fsync` on the directory.
@@ -152,9 +168,8 @@ impl Writing {
         }
 
         let outcome = self.store_open(file, self.deferred.close_durability()).await;
-        self.losses.lift_fence(&file.inode);
-        // If the cause is a stopped subqueue, this call has reported it.
-        outcome.or_else(|error| self.losses.admit_change(file.subqueue).and(Err(error)))
+        file.inode.state.lock().deferral.set_created_at(None);
+        outcome
     }
 
     /// Writes back an open file, and fails if any of its changes were lost while it was open.
@@ -176,7 +191,9 @@ impl Writing {
         };
 
         self.kernel.update_cache(file).await;
-        outcome.and(file.check())
+        outcome
+            .and(file.check())
+            .inspect_err(|error| self.losses.handle_failure(file.subqueue, *error))
     }
 
     /// Drops a handle, and writes back the changes that remain after its `close`.
@@ -210,7 +227,6 @@ impl Writing {
                     WriteBackError::Final(error),
                 );
             }
-            self.losses.lift_fence(&file.inode);
         }
 
         self.kernel.remove_handle(handle, &file);

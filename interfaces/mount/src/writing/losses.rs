@@ -36,8 +36,10 @@ pub struct Losses {
     queue_losses: Mutex<QueueLosses>,
     /// Notified when a deferred change is lost.
     loss_signal: Notify,
-    /// Held while the files of stopped subqueues are saved.
+    /// Held while the files of stopped subqueues are saved, and their events are recorded.
     rescue_turn: tokio::sync::Mutex<()>,
+    /// Held only while the files are saved.
+    save_turn: tokio::sync::Mutex<()>,
 }
 
 impl Losses {
@@ -56,6 +58,7 @@ impl Losses {
             queue_losses: Mutex::default(),
             loss_signal: Notify::new(),
             rescue_turn: ().into(),
+            save_turn: ().into(),
         })
     }
 
@@ -99,9 +102,10 @@ impl Losses {
         files
     }
 
-    /// Names the files whose pending changes end with the mount.
-    pub fn log_unstored_files(&self) {
+    /// Logs the files whose pending changes end with the mount, and keeps them for the rescue.
+    pub fn abandon_unstored_files(&self) {
         for inode in self.unstored_files() {
+            self.keep_for_rescue(&inode, "the mount stopped");
             tracing::error!(file = inode.describe(), "changes to a file were lost");
         }
     }
@@ -193,15 +197,17 @@ impl Losses {
     pub fn drop_changes_as_lost(&self, inode: &Inode, lock: &mut WriteLock, cause: WriteBackError) {
         let error = Errno::from(cause);
 
-        // Do not log a loss for an empty file that another machine created first, such as a lock
-        // file, or that a quota refused.
-        let is_harmless = matches!(error, Errno::EXIST | Errno::DQUOT) && inode.size() == 0;
-        if !is_harmless {
+        if inode.state.lock().plan().has_accepted_changes(error) {
             tracing::error!(
                 file = inode.describe(),
                 cause = %std::io::Error::from(error),
                 "changes to a file were lost"
             );
+        }
+
+        let subqueue = inode.state.lock().deferral.subqueue();
+        if self.check_subqueue(subqueue) == Err(error) {
+            self.keep_for_rescue(inode, "the file was closed while the queue was stopped");
         }
 
         // Cancel the streaming upload, if any, which the lock guards.

@@ -4,7 +4,7 @@ use super::{Requester, Writing};
 use crate::entry_name::EntryName;
 use crate::error::{errno, stale_errno};
 use crate::inode::{Inode, WriteLock};
-use dfs_client::{ClientError, FileTarget};
+use dfs_client::{ClientError, FileTarget, Tree};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{EntryKind, IfExists, IfNotEmpty};
 use dfs_core::wire::metadata::{
@@ -73,7 +73,7 @@ impl Writing {
 
         let tree = self.deferred.tree_for(requester)?;
         let outcome = tree.link(id, name.path()?, IfExists::Fail).await;
-        self.kernel.handle_relinked(inode);
+        self.names.handle_relinked(inode);
 
         let entry = outcome.map_err(stale_errno)?;
         let time = inode.state.lock().handle_changed(&entry, Instant::now());
@@ -115,6 +115,7 @@ impl Writing {
         kind: EntryKind,
         requester: Requester,
     ) -> Result<(), Errno> {
+        self.losses.admit_removal(requester.subqueue, requester.process)?;
         let name = EntryName::new(parent.id, name);
         let inode = self.names.live.named(&name).ok_or(Errno::STALE)?;
         // Take the write lock, and resolve any first commit whose outcome is unknown.
@@ -123,7 +124,8 @@ impl Writing {
         // The cases are an unpublished version, an uncommitted new file, a stored file, and a
         // directory.
         if inode.is_draft() {
-            self.remove_draft(&inode, parent, name, &self.deferred.tree_for(requester)?).await?;
+            self.remove_draft(&inode, parent, name, &self.deferred.unadmitted_tree(requester))
+                .await?;
         } else if inode.is_local() {
             self.names.live.unlink_new_file(&inode, parent, &name, self.context.now());
         } else if kind == EntryKind::File {
@@ -152,15 +154,15 @@ impl Writing {
         let change = Change::DeleteFile(DeleteFile { path: path.clone(), expected });
         let file = match self.deferred.defer(change, vec![Arc::clone(inode)], requester).await {
             Some(ChangeResult::DeleteFile(file)) => file,
-            _ => self
-                .deferred
-                .tree_for(requester)?
-                .delete(path, expected)
-                .await
-                .map_err(stale_errno)?,
+            _ => {
+                let path = &path;
+                let send = |tree: Tree| async move { tree.delete(path.clone(), expected).await };
+                self.deferred.send_removal(requester, send).await?
+            }
         };
 
-        self.kernel.handle_relinked(inode);
+        self.names.handle_relinked(inode);
+        inode.state.lock().kernel.forget_cached_name(&name);
         let time = inode.state.lock().handle_deleted(file, Instant::now());
         self.names.live.record_name(name, None, Some(time));
         Ok(())
@@ -179,8 +181,11 @@ impl Writing {
         let removal = RemoveDirectory { path: path.clone(), when_empty: false, expected };
         let change = Change::RemoveDirectory(removal);
         if self.deferred.defer(change, vec![Arc::clone(inode)], requester).await.is_none() {
-            let tree = self.deferred.tree_for(requester)?;
-            tree.remove_directory(path, IfNotEmpty::Fail, expected).await.map_err(stale_errno)?;
+            let path = &path;
+            let send = |tree: Tree| async move {
+                tree.remove_directory(path.clone(), IfNotEmpty::Fail, expected).await
+            };
+            self.deferred.send_removal(requester, send).await?;
         }
 
         inode.state.lock().handle_unlinked(Instant::now());
@@ -238,7 +243,7 @@ impl Writing {
                 Some(ChangeResult::MoveName(reply)) => Ok(reply),
                 _ => self.deferred.tree_for(requester)?.rename(request).await,
             };
-        self.kernel.handle_relinked(&inode);
+        self.names.handle_relinked(&inode);
         let reply = outcome.map_err(|error| match error {
             ClientError::Refused(
                 reason @ (Refusal::CrossesMark | Refusal::Bucket(BucketRefusal::Sealed)),
@@ -257,16 +262,17 @@ impl Writing {
         let now = Instant::now();
         if let Some(replaced_inode) = &replaced_inode {
             replaced_inode.state.lock().handle_unlinked(now);
-            self.kernel.handle_relinked(replaced_inode);
+            self.names.handle_relinked(replaced_inode);
         }
 
-        inode.state.lock().kernel.move_cached_name(&new);
-        inode.state.lock().space.expire(now);
-        match reply {
-            MovedName::File(file) => {
-                _ = inode.state.lock().handle_changed(&ListEntry::File(file), now)
+        {
+            let mut state = inode.state.lock();
+            state.kernel.move_cached_name(&new);
+            state.space.expire(now);
+            match reply {
+                MovedName::File(file) => _ = state.handle_changed(&ListEntry::File(file), now),
+                MovedName::Directory => state.handle_moved(new.directory, now),
             }
-            MovedName::Directory => inode.state.lock().handle_moved(new.directory, now),
         }
 
         // In the cache, remove the old name, and point the new one to the inode.
@@ -312,7 +318,7 @@ impl Writing {
         let new_names = [(first_name, second), (second_name, first)];
         for ((name, inode), entry) in new_names.into_iter().zip(entries) {
             inode.state.lock().handle_changed(&entry, Instant::now());
-            self.kernel.handle_relinked(&inode);
+            self.names.handle_relinked(&inode);
             inode.state.lock().kernel.move_cached_name(&name);
             inode.state.lock().space.expire(Instant::now());
             self.names.live.record_name(name, Some(&inode), None);

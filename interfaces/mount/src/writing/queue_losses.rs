@@ -1,17 +1,14 @@
 //! Decides which calls fail after deferred changes were lost, and keeps what must be reported.
 //!
 //! With write-back, a loss *stops* the user's subqueue. Its changes then fail, so that no program
-//! continues as if the lost ones were stored. The subqueue resumes:
-//!
-//! - at once, when an `fsync` of a directory has reported a loss below it;
-//! - a moment after any other `fsync`, which may come from an unrelated program, so that the one
-//!   whose changes were lost fails too;
-//! - when a change has reported the loss, and the user has then paused.
+//! continues as if the lost ones were stored. The stop lasts until a call has reported it, and
+//! [`STOP_AFTER_REPORT`] more: that call may come from an unrelated program, and the one whose
+//! changes were lost must fail too. Meanwhile, the other processes may remove files (ADR 0117).
 
 use crate::limit::UNREPORTED_DIRECTORIES_MAX;
 use crate::writing::rescue::{Rescue, RescuedFile};
 use dfs_client::{InodeId, SubqueueId};
-use dfs_core::limit::BURST_REST;
+use dfs_core::limit::STOP_AFTER_REPORT;
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
@@ -23,20 +20,11 @@ pub struct QueueLosses {
     stops: BTreeMap<SubqueueId, SubqueueStop>,
     /// The losses that no `fsync` of a directory above them has reported yet.
     unreported: BTreeMap<LossLocation, Errno>,
-    /// The programs whose exclusive creates were lost, by the files that they still have open.
-    fenced: BTreeMap<InodeId, FencedProgram>,
     /// The inodes whose predicted attributes the kernel may still have.
     mispredicted: BTreeSet<InodeId>,
     unsaved: BTreeMap<SubqueueId, Rescue>,
     dropped_count: u64,
     rescued_to: String,
-}
-
-/// A program whose changes fail, because it may rely on a lock file that it does not have.
-pub struct FencedProgram {
-    pub process: u32,
-    /// The subqueue of its thread, by which calls that are already running fail too.
-    pub subqueue: Option<SubqueueId>,
 }
 
 /// A directory in which a subqueue has lost changes.
@@ -49,22 +37,30 @@ struct LossLocation {
 
 struct SubqueueStop {
     error: Errno,
-    /// When a change last failed because of this stop.
+    /// The processes whose changes were lost. Zero stands for all unknown ones.
+    processes: BTreeSet<u32>,
+    /// When the first call failed because of this stop.
     reported_at: Option<Instant>,
-    /// When an `fsync` has reported this stop.
-    synced_at: Option<Instant>,
+    /// True once an `fsync` has reported this stop.
+    is_synced: bool,
 }
 
 impl SubqueueStop {
     fn is_active(&self, now: Instant) -> bool {
-        [self.reported_at, self.synced_at].into_iter().flatten().all(|time| now < time + BURST_REST)
+        self.reported_at.is_none_or(|time| now < time + STOP_AFTER_REPORT)
     }
 }
 
 impl QueueLosses {
-    /// Stops a subqueue because one of its changes was dropped.
-    pub fn stop(&mut self, subqueue: SubqueueId, error: Errno) {
-        self.stops.insert(subqueue, SubqueueStop { error, reported_at: None, synced_at: None });
+    /// Stops a subqueue because a change of `process` was dropped.
+    pub fn stop(&mut self, subqueue: SubqueueId, process: u32, error: Errno) {
+        // The changes of one stop are dropped together, before any call can report it.
+        let earlier = self.stops.remove(&subqueue).filter(|stop| stop.reported_at.is_none());
+        let mut processes = earlier.map(|stop| stop.processes).unwrap_or_default();
+        processes.insert(process);
+
+        let stop = SubqueueStop { error, processes, reported_at: None, is_synced: false };
+        self.stops.insert(subqueue, stop);
     }
 
     /// Makes the subqueue's next `fsync` of one of `directories` fail. The last is the mounted one.
@@ -80,16 +76,16 @@ impl QueueLosses {
         self.unreported.insert(LossLocation { subqueue, directories }, error);
     }
 
-    /// Keeps a dropped change for its subqueue's rescue, with the file that it would have stored.
+    /// Keeps a dropped change for its subqueue's rescue, with the files that it would have stored.
     pub fn add_dropped(
         &mut self,
         subqueue: SubqueueId,
         change: String,
-        file: Option<RescuedFile>,
+        files: impl IntoIterator<Item = RescuedFile>,
         reason: String,
     ) {
         let rescue = self.unsaved.entry(subqueue).or_insert(Rescue { reason, ..Rescue::default() });
-        rescue.files.extend(file);
+        rescue.files.extend(files);
 
         // Changes that were folded into one are each reported with its description.
         if rescue.changes.last() != Some(&change) {
@@ -98,23 +94,37 @@ impl QueueLosses {
         }
     }
 
-    /// Fails while a subqueue is stopped or fenced. No program needs to see the error.
+    /// Fails while a subqueue is stopped. No program needs to see the error.
     pub fn check(&self, subqueue: SubqueueId, now: Instant) -> Result<(), Errno> {
         match self.stops.get(&subqueue) {
             Some(stop) if stop.is_active(now) => Err(stop.error),
-            _ if self.fenced.values().any(|program| program.subqueue == Some(subqueue)) => {
-                Err(Errno::IO)
-            }
             _ => Ok(()),
         }
     }
 
-    /// Fails while a subqueue is stopped or fenced. The caller must return the error to a program.
+    /// Fails while a subqueue is stopped. The caller must return the error to a program.
     pub fn report_to_change(&mut self, subqueue: SubqueueId, now: Instant) -> Result<(), Errno> {
-        if let Some(stop) = self.stops.get_mut(&subqueue).filter(|stop| stop.is_active(now)) {
-            stop.reported_at = Some(now);
+        self.check(subqueue, now).inspect_err(|error| self.handle_failure(subqueue, *error, now))
+    }
+
+    /// Like [`QueueLosses::report_to_change`], but only for a process that has lost changes.
+    pub fn report_to_removal(
+        &mut self,
+        subqueue: SubqueueId,
+        process: u32,
+        now: Instant,
+    ) -> Result<(), Errno> {
+        match self.stops.get(&subqueue) {
+            Some(stop) if !stop.processes.contains(&process) => Ok(()),
+            _ => self.report_to_change(subqueue, now),
         }
-        self.check(subqueue, now)
+    }
+
+    /// Records that a change has returned `error` to a program, which may report a stop.
+    pub fn handle_failure(&mut self, subqueue: SubqueueId, error: Errno, now: Instant) {
+        if let Some(stop) = self.stops.get_mut(&subqueue).filter(|stop| stop.error == error) {
+            stop.reported_at.get_or_insert(now);
+        }
     }
 
     /// Fails if a subqueue has stopped since its last `fsync`, or has lost changes below `target`.
@@ -134,29 +144,12 @@ impl QueueLosses {
             !is_covered
         });
 
-        if loss.is_some() {
-            self.stops.remove(&subqueue);
-        } else if let Some(stop) = self.stops.get_mut(&subqueue)
-            && stop.synced_at.is_none()
-        {
-            stop.synced_at = Some(now);
+        if let Some(stop) = self.stops.get_mut(&subqueue).filter(|stop| !stop.is_synced) {
+            stop.is_synced = true;
+            stop.reported_at.get_or_insert(now);
             loss = Some(stop.error);
         }
         loss.map_or(Ok(()), Err)
-    }
-
-    /// Fences a program until it closes `file`, which may be its lock file.
-    pub fn fence(&mut self, file: InodeId, program: FencedProgram) {
-        self.fenced.insert(file, program);
-    }
-
-    pub fn lift_fence(&mut self, file: InodeId) {
-        self.fenced.remove(&file);
-    }
-
-    /// Returns true if a process is fenced. Zero stands for any unknown process, and never is.
-    pub fn is_fenced(&self, process: u32) -> bool {
-        process != 0 && self.fenced.values().any(|program| program.process == process)
     }
 
     /// Records that the kernel must drop an inode's attributes.
@@ -202,59 +195,67 @@ mod tests {
     const UNRELATED: InodeId = InodeId(30);
 
     #[test]
-    fn a_stopped_subqueue_resumes_only_after_a_report_and_a_pause() {
+    fn a_stop_ends_a_fixed_time_after_its_first_report_but_the_next_fsync_fails() {
         let mut losses = QueueLosses::default();
         let start = Instant::now();
-        let at = |half_rests: u32| start + BURST_REST / 2 * half_rests;
-        losses.stop(SUBQUEUE, Errno::DQUOT);
+        let at = |fifths: u32| start + STOP_AFTER_REPORT / 5 * fifths;
+        losses.stop(SUBQUEUE, 7, Errno::DQUOT);
 
         assert_eq!(losses.report_to_change(SubqueueId(0), at(0)), Ok(()));
         assert_eq!(losses.check(SUBQUEUE, at(0)), Err(Errno::DQUOT));
+        losses.handle_failure(SUBQUEUE, Errno::NOENT, at(0));
         for time in 100..105 {
             assert_eq!(losses.report_to_change(SUBQUEUE, at(time)), Err(Errno::DQUOT));
         }
 
-        assert_eq!(losses.report_to_change(SUBQUEUE, at(106)), Ok(()));
+        assert_eq!(losses.report_to_change(SUBQUEUE, at(105)), Ok(()));
         assert_eq!(losses.report_to_sync(SUBQUEUE, UNRELATED, at(106)), Err(Errno::DQUOT));
+        assert_eq!(losses.report_to_change(SUBQUEUE, at(106)), Ok(()));
     }
 
     #[test]
-    fn only_closing_a_lost_lock_file_lifts_its_fence() {
-        let mut losses = QueueLosses::default();
-        losses.fence(InodeId(9), FencedProgram { process: 7, subqueue: Some(SUBQUEUE) });
-
-        assert_eq!(losses.report_to_sync(SUBQUEUE, ROOT, Instant::now()), Ok(()));
-        assert_eq!(losses.report_to_change(SUBQUEUE, Instant::now()), Err(Errno::IO));
-        assert!(losses.is_fenced(7) && !losses.is_fenced(8));
-
-        losses.lift_fence(InodeId(9));
-        assert!(losses.check(SUBQUEUE, Instant::now()).is_ok() && !losses.is_fenced(7));
-    }
-
-    #[test]
-    fn an_fsync_above_a_loss_reports_it_once_and_resumes_the_subqueue() {
+    fn only_the_processes_that_lost_changes_in_this_stop_may_not_remove_files() {
         let mut losses = QueueLosses::default();
         let now = Instant::now();
-        losses.stop(SUBQUEUE, Errno::IO);
+        let may_remove = |losses: &mut QueueLosses| {
+            [0, 7, 8].map(|process| losses.report_to_removal(SUBQUEUE, process, now).is_ok())
+        };
+
+        losses.stop(SUBQUEUE, 0, Errno::NOSPC);
+        losses.stop(SUBQUEUE, 7, Errno::NOSPC);
+        assert_eq!(may_remove(&mut losses), [false, false, true]);
+
+        losses.stop(SUBQUEUE, 8, Errno::NOSPC);
+        assert_eq!(may_remove(&mut losses), [true, true, false]);
+    }
+
+    #[test]
+    fn an_fsync_above_a_loss_reports_it_once() {
+        let mut losses = QueueLosses::default();
+        let now = Instant::now();
+        losses.stop(SUBQUEUE, 7, Errno::IO);
         losses.add_location(SUBQUEUE, vec![DIRECTORY, ROOT], Errno::IO);
 
         assert_eq!(losses.report_to_sync(SubqueueId(0), ROOT, now), Ok(()));
         assert_eq!(losses.report_to_sync(SUBQUEUE, ROOT, now), Err(Errno::IO));
         assert_eq!(losses.report_to_sync(SUBQUEUE, DIRECTORY, now), Ok(()));
-        assert_eq!(losses.check(SUBQUEUE, now), Ok(()));
+        assert_eq!(losses.check(SUBQUEUE, now + STOP_AFTER_REPORT), Ok(()));
     }
 
     #[test]
     fn an_unrelated_fsync_does_not_hide_a_loss() {
         let mut losses = QueueLosses::default();
         let start = Instant::now();
-        let end = start + BURST_REST;
-        losses.stop(SUBQUEUE, Errno::IO);
+        let end = start + STOP_AFTER_REPORT;
+        losses.stop(SUBQUEUE, 7, Errno::IO);
         losses.add_location(SUBQUEUE, vec![DIRECTORY, ROOT], Errno::IO);
 
         assert_eq!(losses.report_to_sync(SUBQUEUE, UNRELATED, start), Err(Errno::IO));
         assert_eq!(losses.report_to_sync(SUBQUEUE, UNRELATED, start), Ok(()));
-        assert_eq!(losses.report_to_change(SUBQUEUE, start + BURST_REST / 2), Err(Errno::IO));
+        assert_eq!(
+            losses.report_to_change(SUBQUEUE, start + STOP_AFTER_REPORT / 2),
+            Err(Errno::IO)
+        );
 
         assert_eq!(losses.report_to_change(SUBQUEUE, end), Ok(()));
         assert_eq!(losses.report_to_sync(SUBQUEUE, DIRECTORY, end), Err(Errno::IO));

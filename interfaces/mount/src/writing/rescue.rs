@@ -4,11 +4,13 @@
 //! with the paths that the files last had in the mount, and `changes.txt`, which lists all dropped
 //! changes. Symbolic links are only listed, so no path leads out of that directory.
 
+use crate::state::dirty::{DirtyBytes, FilePart};
 use bytes::Bytes;
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 const PRIVATE_MODE: u32 = 0o700;
 
@@ -22,11 +24,14 @@ pub struct Rescue {
     pub files: Vec<RescuedFile>,
 }
 
-/// The last queued content of a regular file.
+/// The last queued content of a regular file, or its buffered writes.
 pub struct RescuedFile {
     /// The path below the mount point.
     pub path: PathBuf,
-    pub content: Bytes,
+    /// The parts that are neither in memory nor in `spill` become holes.
+    pub parts: Vec<FilePart>,
+    /// The temporary file with the writes that did not fit into memory.
+    pub spill: Option<Arc<File>>,
 }
 
 /// Where a rescue was saved.
@@ -66,7 +71,7 @@ impl Rescue {
             // The local file system may refuse the path, for example because it is too long.
             let outcome = file.save(&directory.join("files")).or_else(|_| {
                 let name = format!("file-{index}");
-                fs::write(directory.join(&name), &file.content)?;
+                file.write_to(&directory.join(&name))?;
                 writeln!(list, "# {name} is {}", file.path.display())
             });
             match outcome {
@@ -81,6 +86,11 @@ impl Rescue {
 }
 
 impl RescuedFile {
+    pub fn whole(path: PathBuf, content: Bytes) -> RescuedFile {
+        let part = ((0..content.len() as u64).into(), Some(DirtyBytes::Memory(0, content)));
+        RescuedFile { path, parts: vec![part], spill: None }
+    }
+
     fn save(&self, root: &Path) -> io::Result<()> {
         if !self.path.components().all(|component| matches!(component, Component::Normal(_))) {
             return Err(io::ErrorKind::InvalidInput.into());
@@ -88,10 +98,28 @@ impl RescuedFile {
 
         let path = root.join(&self.path);
         fs::create_dir_all(path.parent().unwrap_or(root))?;
+        self.write_to(&path)
+    }
 
-        // Leave no partial file, which could be taken for the whole.
-        let outcome = File::create_new(&path)?.write_all(&self.content);
-        outcome.inspect_err(|_| drop(fs::remove_file(&path)))
+    fn write_to(&self, path: &Path) -> io::Result<()> {
+        let mut file = File::create_new(path)?;
+        let outcome = self.parts.iter().try_for_each(|(span, location)| {
+            match (location, self.spill.as_deref()) {
+                (Some(DirtyBytes::Memory(buffer_offset, bytes)), _) => {
+                    let start = (span.offset - buffer_offset) as usize;
+                    file.write_all_at(&bytes[start..][..span.length as usize], span.offset)
+                }
+                (Some(DirtyBytes::Spilled), Some(mut spill)) => {
+                    spill.seek(SeekFrom::Start(span.offset))?;
+                    file.seek(SeekFrom::Start(span.offset))?;
+                    io::copy(&mut spill.take(span.length), &mut file).map(drop)
+                }
+                _ => file.set_len(span.end()),
+            }
+        });
+
+        // Leave no truncated file, which could be taken for the whole.
+        outcome.inspect_err(|_| drop(fs::remove_file(path)))
     }
 }
 
@@ -102,8 +130,8 @@ mod tests {
     #[test]
     fn all_files_are_saved_inside_a_private_directory() {
         let parent = tempfile::tempdir().unwrap();
-        let files = ["a/b", "a/b/c", "../../d"]
-            .map(|path| RescuedFile { path: path.into(), content: path.into() });
+        let files =
+            ["a/b", "a/b/c", "../../d"].map(|path| RescuedFile::whole(path.into(), path.into()));
         let rescue = Rescue {
             reason: "no space".to_owned(),
             changes: vec!["remove e".to_owned()],
@@ -117,5 +145,22 @@ mod tests {
         assert_eq!(["files/a/b", "file-1", "file-2"].map(read), ["a/b", "a/b/c", "../../d"]);
         assert!(read("changes.txt").contains("no space\nremove e\n# file-1 is a/b/c"));
         assert_eq!(fs::metadata(&directory).unwrap().permissions().mode() & 0o777, PRIVATE_MODE);
+    }
+
+    #[test]
+    fn buffered_writes_are_saved_at_their_offsets() {
+        let root = tempfile::tempdir().unwrap();
+        let spill = tempfile::tempfile().unwrap();
+        spill.write_all_at(b"xxxxcdx", 0).unwrap();
+        let parts = vec![
+            ((0..2).into(), None),
+            ((2..4).into(), Some(DirtyBytes::Memory(1, "xabx".into()))),
+            ((4..6).into(), Some(DirtyBytes::Spilled)),
+            ((6..7).into(), Some(DirtyBytes::Zero)),
+        ];
+
+        let file = RescuedFile { path: "f".into(), parts, spill: Some(spill.into()) };
+        file.save(root.path()).unwrap();
+        assert_eq!(fs::read(root.path().join("f")).unwrap(), b"\0\0abcd\0");
     }
 }

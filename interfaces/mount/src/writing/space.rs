@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::error::{WriteBackError, errno};
 use crate::inode::Inode;
 use crate::interface::SpaceUse;
-use crate::limit::{CACHE_TIME, SPACE_CHECK_INTERVAL, SPACE_WAIT_MAX};
+use crate::limit::{CACHE_TIME, SPACE_WAIT_MAX};
 use crate::names::Names;
 use crate::state::{CreationRun, SpaceEstimate, SpaceLedger, SpaceReservation, is_scarce};
 use dfs_client::{ClientError, ErrorKind, FileTarget, InodeId, Right};
@@ -15,7 +15,7 @@ use dfs_core::wire::metadata::{QuotaAmount, QuotaKind};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::sync::Arc;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// What the mount knows about the free space in the cluster and in its quotas.
 pub struct Space {
@@ -210,17 +210,7 @@ impl Space {
             return Err(FULL);
         }
 
-        let wait_until_full = async {
-            sleep(SPACE_CHECK_INTERVAL).await;
-            while !self.is_full(inode).await {
-                sleep(SPACE_CHECK_INTERVAL).await;
-            }
-        };
-        let outcome = tokio::select! {
-            biased;
-            outcome = upload => outcome,
-            () = wait_until_full => return Err(FULL),
-        };
+        let outcome = upload.await;
         self.known_space.lock().handle_upload(&outcome, Instant::now());
 
         // These errors can mean either full or offline nodes, so ask the cluster which it is.

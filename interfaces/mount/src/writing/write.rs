@@ -11,7 +11,10 @@ use crate::interface::WriteOrigin;
 use crate::kernel::OpenFile;
 use crate::limit::SPACE_WAIT_MAX;
 use crate::state::dirty::DirtyBytes;
-use crate::state::{AcceptedWrite, Author, OnFailure, Reshaping, WritePosition};
+use crate::state::{
+    AcceptedWrite, Admission, Author, Placement, ReshapeStep, Reshaping, WriteCall, WritePosition,
+    WriteStep,
+};
 use dfs_core::limit::EDITED_FILE_BYTES_MAX;
 use dfs_core::wire::metadata::AttributeChange;
 use rustix::io::Errno;
@@ -34,8 +37,6 @@ impl Writing {
         let inode = &file.inode;
         let length = bytes.len() as u64;
         let is_append = matches!(origin, WriteOrigin::Call(flags) if flags & libc::O_APPEND != 0);
-        // An append's offset is the current size, which can change at each await.
-        let start = || if is_append { inode.size() } else { offset };
 
         // Never refuse memory-mapped pages, because their program may have exited and would miss
         // the error. A symbolic link needs no check, because it is committed before its call
@@ -66,39 +67,50 @@ impl Writing {
             return Err(Errno::NOSPC);
         }
 
-        // A write that may exceed a quota gets its own commit, so store the earlier changes first.
-        // Also do so if the running stream must end here.
-        let can_buffer =
-            !can_refuse || inode.state.lock().plan().has_space(length, &self.space.ledger);
-        let is_versioned = inode.is_versioned();
-        let needs_new_commit =
-            !can_buffer || lock.as_ref().is_some_and(|stream| stream.ends_before(start()));
-        if needs_new_commit && !is_versioned {
-            lock = self.write_back.store_early(inode, lock).await?;
-        }
-
-        let is_in_order = {
-            let start = start();
-            inode.state.lock().pending.dirty().continues_at(start)
+        let mut call = WriteCall {
+            offset,
+            length,
+            position: if is_append { WritePosition::End } else { WritePosition::Offset },
+            admission: if can_refuse { Admission::IfSpace } else { Admission::Always },
+            has_waited: false,
         };
-        let position = if is_append { WritePosition::End } else { WritePosition::Offset };
-        let mut lock = self.prepare_change(inode, lock, position, is_in_order).await?;
+        let placement = loop {
+            if self.context.is_stopping() {
+                return Err(self.context.stopping_error());
+            }
 
-        // A stream must not build on a queued change, whose loss could not cancel it.
-        let stream_offset = start();
-        let can_stream = lock.is_none()
-            && can_buffer
-            && inode.state.lock().plan().stream(stream_offset).is_some();
-        if can_stream {
-            self.deferred.wait_for_upload_target(inode).await.map_err(errno)?;
-        }
+            let buffer = self.write_back.buffer_status(&lock);
+            let step = inode.state.lock().plan().next_write_step(call, buffer, &self.space.ledger);
+            match step {
+                WriteStep::PrepareOwnCommit => {
+                    call.admission = Admission::OwnCommit;
+                    lock = self.write_back.store_early(inode, lock).await?;
+                }
+                WriteStep::StoreEarlierChanges => lock = self.store_earlier(inode, lock).await?,
+                WriteStep::WaitForQueue => {
+                    self.deferred.wait_for_upload_target(inode).await.map_err(errno)?;
+                    call.has_waited = true;
+                }
+                WriteStep::Accept(placement) => break placement,
+            }
+        };
+        self.accept(file, lock, call, placement, bytes, author).await
+    }
+
+    /// Adds a write to the file's pending changes, and commits them if `placement` says so.
+    async fn accept(
+        &self,
+        file: &OpenFile,
+        mut lock: WriteLock,
+        call: WriteCall,
+        Placement { range, base, starts_stream, own_commit }: Placement,
+        bytes: WrittenBytes,
+        author: Author,
+    ) -> Result<(), Errno> {
+        let inode = &file.inode;
         self.context.session.check(author.session)?;
-
-        let range = start()..start() + length;
         check_size(range.end)?;
-        let base = inode.state.lock().file().cloned();
-        // The lock guards the file's streaming upload. Try to start one if there is none.
-        if can_stream {
+        if starts_stream {
             *lock = self.write_back.start_stream(inode, range.start);
         }
 
@@ -124,9 +136,9 @@ impl Writing {
         let write = AcceptedWrite {
             range,
             bytes: location,
-            kernel_offset: offset,
+            kernel_offset: call.offset,
             base,
-            is_append,
+            is_append: call.position == WritePosition::End,
             is_direct: file.is_direct,
             author,
         };
@@ -134,17 +146,8 @@ impl Writing {
             let mut state = inode.state.lock();
             state.edit().add_write(write, self.context.now(), Instant::now());
             state.edit().reserve_space(&self.space.ledger);
-            if can_buffer {
-                return Ok(());
-            }
-
-            // The write may exceed a quota, so commit it now. If that fails, undo only this write,
-            // or drop the whole unpublished version.
-            state.pending.set_failure_policy(if is_versioned {
-                OnFailure::Lose
-            } else {
-                OnFailure::Undo
-            });
+            let Some(on_failure) = own_commit else { return Ok(()) };
+            state.pending.set_failure_policy(on_failure);
         }
         self.write_back.store_early(inode, lock).await.map(drop)
     }
@@ -182,33 +185,11 @@ impl Writing {
         }
     }
 
-    /// Writes back the pending changes if the next change cannot be added to them.
-    ///
-    /// `is_in_order` is true if a streaming upload can continue after that change.
-    async fn prepare_change(
-        &self,
-        inode: &Arc<Inode>,
-        lock: WriteLock,
-        position: WritePosition,
-        is_in_order: bool,
-    ) -> Result<WriteLock, Errno> {
-        let is_full =
-            inode.state.lock().pending.is_full(self.write_back.buffer.has_too_many_ranges());
-
-        // The lock guards the streaming upload, if any, which accepts only sequential writes.
-        let breaks_stream = lock.is_some() && !is_in_order;
-        if self.context.is_stopping() {
-            Err(self.context.stopping_error())
-        } else if inode.state.lock().plan().conflicts_with(position) {
-            self.write_back.store_early(inode, lock).await
-        } else if is_full || breaks_stream {
-            self.write_back
-                .store_early(inode, lock)
-                .await
-                .inspect(|_| self.write_back.count_dirty_ranges())
-        } else {
-            Ok(lock)
-        }
+    /// Writes back the pending changes, because the next change cannot be added to them.
+    async fn store_earlier(&self, inode: &Arc<Inode>, lock: WriteLock) -> Result<WriteLock, Errno> {
+        let lock = self.write_back.store_early(inode, lock).await?;
+        self.write_back.count_dirty_ranges();
+        Ok(lock)
     }
 
     /// Sets a file's size, and applies `attributes` in the same commit.
@@ -272,37 +253,23 @@ impl Writing {
             return Err(self.context.stopping_error());
         }
 
-        // If no other machine can change the file, buffer the change. A streaming upload can
-        // continue only if no written bytes are removed.
-        if !inode.is_shared() {
-            let keeps_all_bytes = match change {
-                Reshaping::Truncate(size, _) => size >= inode.size(),
-                Reshaping::Extend(_) => true,
-                Reshaping::Hole(_) => false,
-            };
-            lock = self.prepare_change(inode, lock, WritePosition::Offset, keeps_all_bytes).await?;
+        loop {
+            let buffer = self.write_back.buffer_status(&lock);
+            let step = inode.state.lock().plan().next_reshape_step(&change, buffer);
+            match step {
+                ReshapeStep::StoreEarlierChanges => lock = self.store_earlier(inode, lock).await?,
+                ReshapeStep::Buffer => {
+                    self.context.session.check(author.session)?;
+                    inode.state.lock().edit().reshape(change, author, self.context.now());
+                    return Ok(());
+                }
+                ReshapeStep::Commit => {
+                    self.context.session.check(author.session)?;
+                    inode.state.lock().edit().reshape_once(change, author, self.context.now());
+                    return self.write_back.store_early(inode, lock).await.map(drop);
+                }
+            }
         }
-
-        // Check again, because `prepare_change` may have committed the file, so that other machines
-        // can now change it.
-        if !inode.is_shared() {
-            self.context.session.check(author.session)?;
-            inode.state.lock().edit().reshape(change, author, self.context.now());
-            return Ok(());
-        }
-
-        // Commit earlier writes first, unless the change empties the file. Emptying then works even
-        // if those writes cannot be stored.
-        let drops_writes = matches!(change, Reshaping::Truncate(0, _))
-            && lock.is_none()
-            && !inode.has_unfinished_commit();
-        if !drops_writes {
-            lock = self.write_back.store_early(inode, lock).await?;
-        }
-
-        self.context.session.check(author.session)?;
-        inode.state.lock().edit().reshape_once(change, author, self.context.now());
-        self.write_back.store_early(inode, lock).await.map(drop)
     }
 
     /// Refreshes a file's rights and free space, if necessary, before a write of `bytes` bytes.
@@ -355,6 +322,6 @@ impl Writing {
 }
 
 /// Fails with `EFBIG` if a file would become too large.
-pub(super) fn check_size(size: u64) -> Result<(), Errno> {
+pub fn check_size(size: u64) -> Result<(), Errno> {
     if size <= EDITED_FILE_BYTES_MAX { Ok(()) } else { Err(Errno::FBIG) }
 }

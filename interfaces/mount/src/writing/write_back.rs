@@ -13,7 +13,7 @@ use crate::error::{WriteBackError, errno};
 use crate::inode::{Inode, UploadStream, WriteLock};
 use crate::job::Jobs;
 use crate::names::Names;
-use crate::state::{InodeState, WriteBackProgress};
+use crate::state::{BufferStatus, InodeState, StoreStep, WriteBackProgress};
 use dfs_client::{ClientError, CommitTries, StageRequest, StagedUpload};
 use dfs_core::limit::CHUNK_BYTES_DEFAULT;
 use dfs_core::placement::erasure::{SHORT_STREAM_BYTES, fitting_chunk_size};
@@ -114,24 +114,21 @@ impl WriteBack {
         mut lock: WriteLock,
         durability: Durability,
     ) -> Result<WriteLock, Errno> {
-        if inode.is_versioned() {
-            // Finish a failed commit before publishing, because its retry must be identical.
-            if inode.has_unfinished_commit() {
-                lock = self.store_early(inode, lock).await?;
+        let known_losses = loop {
+            let buffer = self.buffer_status(&lock);
+            {
+                let mut state = inode.state.lock();
+                match state.plan().next_store_step(buffer) {
+                    StoreStep::FinishCommit => {}
+                    StoreStep::Skip => return Ok(lock),
+                    StoreStep::Commit => {
+                        state.edit().request_publication();
+                        break state.losses.count();
+                    }
+                }
             }
-            inode.state.lock().edit().request_publication();
-        }
-
-        // The write lock guards the file's streaming upload, if there is one.
-        //
-        // Skip a nameless file, which cannot be opened again. But finish an upload that has
-        // started, because its space would otherwise stay allocated for days.
-        let has_stream = lock.is_some();
-        if inode.is_unreachable() && !has_stream && !inode.has_unfinished_commit() {
-            return Ok(lock);
-        }
-
-        let known_losses = inode.loss_count();
+            lock = self.store_early(inode, lock).await?;
+        };
         let lock = self.commit_or_defer(inode, lock, durability).await?;
 
         if durability == Durability::Stored && self.context.queue.is_queued(inode.cluster_id()) {
@@ -159,28 +156,31 @@ impl WriteBack {
         mut lock: WriteLock,
         durability: Durability,
     ) -> Result<WriteLock, Errno> {
-        if !inode.state.lock().plan().needs_commit() {
-            return Ok(lock);
-        }
+        let known_losses = match &*inode.state.lock() {
+            state if state.plan().needs_commit() => state.losses.count(),
+            _ => return Ok(lock),
+        };
 
         let write_back = Arc::clone(self);
         let inode = Arc::clone(inode);
-        let known_losses = inode.loss_count();
         let may_defer = lock.is_none() && self.deferred.may_defer_commit(&inode, durability);
         let mut work = Box::pin(async move {
             if may_defer && write_back.deferred.defer_commit(&inode).await.is_some() {
                 return Ok(lock);
             }
 
-            // If a queued commit is lost meanwhile, it takes the pending changes with it.
             let target_outcome = write_back.deferred.wait_for_upload_target(&inode).await;
-            if inode.loss_count() != known_losses && !inode.state.lock().has_reachable_changes() {
-                inode.state.lock().check_losses(known_losses)?;
-            }
+            let earlier_progress = {
+                // If a queued commit was lost meanwhile, it took the pending changes with it.
+                let mut state = inode.state.lock();
+                if state.losses.count() != known_losses && !state.has_reachable_changes() {
+                    state.check_losses(known_losses)?;
+                }
 
-            // Resume a failed write-back with its request id, so that its commit takes effect only
-            // once.
-            let earlier_progress = inode.state.lock().pending.resume_write_back();
+                // Resume a failed write-back with its request id, so that its commit takes effect
+                // only once.
+                state.pending.resume_write_back()
+            };
             let new_tries =
                 || CommitTries::new(RequestId(write_back.context.world.entropy.wide_number()));
             let mut progress = earlier_progress
@@ -316,6 +316,14 @@ impl WriteBack {
     /// Starts to read ranges of a file as it is now, with its pending changes.
     pub fn source(&self, state: &InodeState, spans: &[FileSpan]) -> PartSource {
         self.buffer.source(&self.context.client, self.context.cache_for(state), state, spans)
+    }
+
+    /// Describes the buffers, and the streaming upload that a file's `lock` guards.
+    pub(super) fn buffer_status(&self, lock: &WriteLock) -> BufferStatus {
+        BufferStatus {
+            stream_limit: lock.as_ref().map(UploadStream::limit),
+            has_too_many_ranges: self.buffer.has_too_many_ranges(),
+        }
     }
 
     pub fn count_dirty_ranges(&self) {

@@ -7,9 +7,9 @@ use dfs_core::limit::{
 };
 use dfs_core::types::id::{BlobNumber, DelegationId, Epoch, MountId};
 use dfs_core::wire::metadata::{
-    BatchResult, BatchedChange, Change, ChangeBatch, DelegationFence, DelegationMode,
-    DelegationRequest, DelegationStep, ForwardRequest, HolderHeader, Recall, Recalls, RenewLeases,
-    ServeHolder, ShowTime, StartLeases,
+    BatchResult, BatchedChange, Change, ChangeBatch, DelegationMode, DelegationRequest,
+    DelegationStep, ForwardRequest, HolderHeader, Recall, Recalls, RenewLeases, ServeHolder,
+    ShowTime, StartLeases,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
@@ -56,7 +56,7 @@ impl TestMount {
         loop {
             let started_at = Instant::now();
             let id = client.call(&StartLeases { mount: MOUNT }).await.unwrap().unwrap();
-            let holder = HolderHeader { id, acknowledged: 0, abandoned: 0 };
+            let holder = HolderHeader { id, acknowledged: 0, expired: 0, abandoned: 0 };
             if let Some(grant) = client.send_batch(Vec::new(), ask_for_root(holder)).await.grant {
                 return TestMount { client, holder, delegation: grant.id, started_at };
             }
@@ -81,7 +81,7 @@ impl TestMount {
 
     /// Sends a deferred commit, and returns the delegation.
     async fn drain(&self, commit: Commit) -> BatchResult {
-        let fence = Some(DelegationFence::Covers(self.delegation));
+        let fence = Some(self.delegation);
         let change = BatchedChange { key: key(1), fence, change: Change::Commit(Box::new(commit)) };
         self.client.send_batch(vec![change], DelegationStep::Return(self.delegation)).await
     }

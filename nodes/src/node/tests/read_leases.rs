@@ -27,10 +27,10 @@ impl TestClient {
     /// Starts a holder with a lease on the root directory.
     async fn lease_root(&self) -> Result<HolderHeader, LeaseLost> {
         let id = self.call(&StartLeases { mount: MountId(1) }).await.unwrap().ok_or(LeaseLost)?;
-        let holder = HolderHeader { id, acknowledged: 0, abandoned: 0 };
+        let holder = HolderHeader { id, acknowledged: 0, expired: 0, abandoned: 0 };
 
         let read = ReadLeased { holder, query: LeaseQuery::Inode(InodeId::ROOT) };
-        let facts = self.call(&read).await.unwrap().facts;
+        let facts = self.call(&read).await.unwrap().grants.facts;
         if facts.len() == 1 { Ok(holder) } else { Err(LeaseLost) }
     }
 
@@ -140,7 +140,7 @@ async fn a_announced_change_brings_facts_instead_of_a_recall() {
         }
 
         assert_eq!(reply.recalls, Recalls::Listed { last: 0, recalls: Vec::new() });
-        assert_eq!(reply.facts[0].names.len(), 1);
+        assert_eq!(reply.grants.facts[0].names.len(), 1);
         Ok(())
     })
     .await;
@@ -151,7 +151,7 @@ async fn a_holder_can_enclose_only_one_request_that_it_may_send_itself() {
     let mut cluster = TestCluster::new();
     let metadata = cluster.metadata_node().await;
     let client = cluster.client_as(Role::Client, "alice");
-    let holder = HolderHeader { id: HolderId(1), acknowledged: 0, abandoned: 0 };
+    let holder = HolderHeader { id: HolderId(1), acknowledged: 0, expired: 0, abandoned: 0 };
     let enclose =
         |request| ServeHolder { mount: MountId(1), holder: Some(holder), intent: None, request };
 

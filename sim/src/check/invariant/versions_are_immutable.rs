@@ -86,6 +86,7 @@ struct KnownInode {
     file_type: FileType,
     /// The current revision; absent for a directory.
     commit: Option<CommitNumber>,
+    created: FileTime,
     /// The ctime.
     changed: FileTime,
 }
@@ -93,13 +94,14 @@ struct KnownInode {
 impl KnownInode {
     fn of(record: &InodeRecord) -> KnownInode {
         let commit = record.version().map(|version| version.commit);
-        KnownInode { file_type: record.attributes.file_type, commit, changed: record.changed }
+        let InodeRecord { attributes, created, changed, .. } = *record;
+        KnownInode { file_type: attributes.file_type, commit, created, changed }
     }
 
     /// True if `before` may legally change into this state.
     ///
-    /// The type is fixed, the ctime never falls, and a new revision needs a higher commit number
-    /// and ctime.
+    /// The type and the birth time are fixed, the ctime never falls, and a new revision needs a
+    /// higher commit number and ctime.
     fn can_follow(&self, before: &KnownInode) -> bool {
         let moves_forward = if self.commit == before.commit {
             self.changed >= before.changed
@@ -107,7 +109,7 @@ impl KnownInode {
             self.commit > before.commit && before.commit.is_some() && self.changed > before.changed
         };
 
-        moves_forward && self.file_type == before.file_type
+        moves_forward && self.file_type == before.file_type && self.created == before.created
     }
 }
 

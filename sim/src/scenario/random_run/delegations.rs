@@ -9,7 +9,7 @@ use super::participant::{FaultsOver, Participant, Run};
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
 use crate::workload::common_files::{self, COLLEAGUE};
-use crate::workload::mount::burst::{BucketAccess, Burst, BurstPlan};
+use crate::workload::mount::burst::{BucketAccess, Burst, BurstFaults, BurstPlan};
 use crate::world::random::Random;
 use async_trait::async_trait;
 use dfs_client::FileName;
@@ -48,7 +48,7 @@ pub(super) async fn start<'w>(
         holder: admins[1],
         visitor: admins[0],
         bucket: if run.has(Feature::Objects) { Some(open_bucket(run).await?) } else { None },
-        expects_faults: false,
+        faults: BurstFaults::None,
         is_killed: false,
         has_visits: true,
         pause_ms_max: FAST_PAUSE_MS,
@@ -69,7 +69,7 @@ async fn open_bucket(run: &Run<'_>) -> Result<BucketAccess, AnyError> {
 #[async_trait(?Send)]
 impl Participant for Delegations<'_> {
     async fn during_faults(&mut self, faults_over: &FaultsOver) -> Verdict {
-        let plan = BurstPlan { expects_faults: true, ..self.healthy.clone() };
+        let plan = BurstPlan { faults: BurstFaults::Any, ..self.healthy.clone() };
         let reversed_plan =
             BurstPlan { holder: plan.visitor, visitor: plan.holder, ..plan.clone() };
 
@@ -88,19 +88,21 @@ impl Participant for Delegations<'_> {
 
         let killed_plan = BurstPlan { is_killed: true, has_visits: false, ..self.healthy.clone() };
         run_burst(killed_plan, &mut self.random).await?;
-        Box::pin(self.silence_holder(run)).await
+
+        let faults = [BurstFaults::Neighbour, BurstFaults::Any][self.random.index(2)];
+        Box::pin(self.silence_holder(run, faults)).await
     }
 }
 
 impl Delegations<'_> {
-    /// Freezes or cuts off a mount with deferred changes, until another client has got past it.
+    /// Freezes, cuts off or slows a mount with deferred changes, until another client is past it.
     ///
     /// Random faults seldom begin in the milliseconds for which a change is deferred.
-    async fn silence_holder(&mut self, run: &mut Run<'_>) -> Verdict {
-        let plan = BurstPlan { expects_faults: true, has_visits: false, ..self.healthy.clone() };
+    async fn silence_holder(&mut self, run: &mut Run<'_>, faults: BurstFaults) -> Verdict {
+        let plan = BurstPlan { faults, has_visits: false, ..self.healthy.clone() };
         let burst = Burst::prepare(plan, &mut self.random).await?;
-        let kind = [FaultKind::Pause, FaultKind::Unplug][self.random.index(2)];
-        let fault = Fault::new(kind, HOLDER_MACHINE);
+        let kinds = [FaultKind::Pause, FaultKind::Unplug, FaultKind::NarrowLink];
+        let fault = Fault::new(kinds[self.random.index(kinds.len())], HOLDER_MACHINE);
         let burst_random = self.random.fork();
 
         let silence = async {

@@ -37,6 +37,7 @@ pub enum Feature {
     Delegations,
     CachedLocks,
     WriteBack,
+    Races,
 }
 
 /// What a cluster must have for a feature.
@@ -56,7 +57,7 @@ pub(super) struct Needs {
 
 impl Feature {
     /// All features, in the order in which they act.
-    pub const ALL: [Feature; 17] = [
+    pub const ALL: [Feature; 18] = [
         Feature::Files,
         Feature::Mounts,
         Feature::Locks,
@@ -74,6 +75,7 @@ impl Feature {
         Feature::Delegations,
         Feature::CachedLocks,
         Feature::WriteBack,
+        Feature::Races,
     ];
 
     /// Returns the name that selects the feature in `--with`.
@@ -97,6 +99,7 @@ impl Feature {
             Feature::Delegations => "delegations",
             Feature::CachedLocks => "cached-locks",
             Feature::WriteBack => "write-back",
+            Feature::Races => "races",
         }
     }
 
@@ -121,6 +124,7 @@ impl Feature {
             Feature::Delegations => "Mounts defer creations and get killed. Closed files stay.",
             Feature::CachedLocks => "Mounts keep their claims. Only held locks conflict.",
             Feature::WriteBack => "Mounts queue changes and get killed. A prefix stays.",
+            Feature::Races => "Mounts race for names. One wins, and old paths are gone.",
         }
     }
 
@@ -133,7 +137,8 @@ impl Feature {
             | Feature::Locks
             | Feature::Delegations
             | Feature::CachedLocks
-            | Feature::WriteBack => Needs { admins: 2, ..nothing },
+            | Feature::WriteBack
+            | Feature::Races => Needs { admins: 2, ..nothing },
             // One more gateway serves the common files.
             Feature::Objects => {
                 Needs { gateways: crate::workload::objects::GATEWAYS + 1, ..nothing }

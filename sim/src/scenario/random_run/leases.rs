@@ -15,6 +15,7 @@ use crate::workload::mount::hot::{
 };
 use crate::world::random::Random;
 use async_trait::async_trait;
+use dfs_core::limit::WRITE_BACK_RETURN_MAX;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::types::id::{MountId, NodeId, Role};
 use futures_util::future::try_join_all;
@@ -35,6 +36,8 @@ const PLAIN_READ_PAUSE_MS: RangeInclusive<u64> = 1..=6_000;
 const DISTURBANCE_MS: RangeInclusive<u64> = 500..=12_000;
 /// Length of the faults that this feature adds. Some are shorter than a lease's term.
 const FAULT_MS: RangeInclusive<u64> = 500..=8_000;
+/// How long a holder has a narrow link.
+const NARROW_LINK_MS: RangeInclusive<u64> = 5_000..=40_000;
 
 pub(super) struct Leases<'w> {
     tree: HotTree<'w>,
@@ -59,6 +62,8 @@ pub(super) async fn start<'w>(run: &Run<'w>, random: Random) -> Result<Leases<'w
 }
 
 /// Draws a fault that silences a holder within `period`, often together with a metadata node.
+///
+/// Some silences outlast any revocation. Some rounds also narrow the holder's link.
 pub(super) fn draw_faults(
     plan: &RunPlan,
     period: Duration,
@@ -75,7 +80,18 @@ pub(super) fn draw_faults(
 
     let schedule =
         |fault| ScheduledFault { begins, ends: begins + draw_time(FAULT_MS, random), fault };
-    faults.into_iter().map(schedule).collect()
+    let mut faults: Vec<_> = faults.into_iter().map(schedule).collect();
+    if random.chance(300_000) {
+        faults[0].ends += WRITE_BACK_RETURN_MAX;
+    }
+
+    if random.chance(400_000) {
+        let begins = draw_time(0..=period.as_millis() as u64, random);
+        let fault = Fault { kind: FaultKind::NarrowLink, node: HOLDER_MACHINE, other: plan.victim };
+        let ends = begins + draw_time(NARROW_LINK_MS, random);
+        faults.push(ScheduledFault { begins, ends, fault });
+    }
+    faults
 }
 
 #[async_trait(?Send)]

@@ -37,8 +37,13 @@ const SHORT_LEASE_MS: u64 = 5_000;
 const LOCKING_FEATURES: [Feature; 2] = [Feature::Locks, Feature::CachedLocks];
 
 /// The features whose mounts must stop acting alone when the leader falls silent.
-const CACHING_FEATURES: [Feature; 4] =
-    [Feature::Leases, Feature::Delegations, Feature::CachedLocks, Feature::WriteBack];
+const CACHING_FEATURES: [Feature; 5] = [
+    Feature::Leases,
+    Feature::Delegations,
+    Feature::CachedLocks,
+    Feature::WriteBack,
+    Feature::Races,
+];
 
 /// The users without an administrator's rights, in runs with the feature `users`.
 const COLLEAGUE_AND_TENANTS: [&str; 4] = [COLLEAGUE, TENANTS[0], TENANTS[1], TENANTS[2]];

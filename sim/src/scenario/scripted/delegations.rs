@@ -6,6 +6,9 @@
 mod coherence;
 mod faults;
 mod limits;
+mod neighbours;
+mod queue;
+mod revocation;
 
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::Unplug;
@@ -23,7 +26,14 @@ const NEW: &str = "new";
 const PROMPTLY: Duration = seconds(2);
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
-    let scenarios = [coherence::all(), faults::all(), limits::all()];
+    let scenarios = [
+        coherence::all(),
+        faults::all(),
+        limits::all(),
+        neighbours::all(),
+        queue::all(),
+        revocation::all(),
+    ];
     scenarios.into_iter().flatten().map(ScriptedScenario::with_tenants).collect()
 }
 
@@ -59,9 +69,13 @@ async fn defer_file<'s>(
     mode: DelegationMode,
     path: &str,
 ) {
-    let mut calls = vec![create(DEFERRED, path), Call::Write(DEFERRED, 0, NEW.into())];
-    if mode == WriteBack {
-        calls.push(Call::Close(DEFERRED));
+    let mut calls = vec![Call::Write(DEFERRED, 0, NEW.into())];
+    match mode {
+        NewFiles => stage.defer_creation(program, DEFERRED, path).await,
+        WriteBack => {
+            calls.insert(0, create(DEFERRED, path));
+            calls.push(Call::Close(DEFERRED));
+        }
     }
 
     stage.execute_all(program, calls).await;

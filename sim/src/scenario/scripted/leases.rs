@@ -5,7 +5,7 @@
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{BadLink, Crash, CutOff, Pause, Unplug};
 use crate::scenario::stage::Nodes::{AllStorage, Leader, Metadata, User};
-use crate::workload::mount::hot::ChangeKind::{Append, Recreate, Regrant, Rename};
+use crate::workload::mount::hot::ChangeKind::{Append, MoveDirectory, Recreate, Regrant, Rename};
 use crate::workload::mount::hot::HotMount::{Guest, Holder, Peer, Plain};
 use crate::workload::mount::hot::{
     CLOCK_RATES_PERCENT, ChangeKind, HotTree, Misconduct, Subject, Writer,
@@ -13,7 +13,8 @@ use crate::workload::mount::hot::{
 use crate::workload::mount::{Access, Call, LockCall};
 use crate::world::network::Link;
 use dfs_core::limit::{
-    BUSY_LEASE_TIME, KERNEL_LEASE_PAUSE, LEASE_BAN_TIME, LEASE_RENEWAL_WAIT, READ_LEASE_TERM,
+    BUSY_LEASE_TIME, KERNEL_LEASE_MAX, KERNEL_LEASE_PAUSE, LEASE_BAN_TIME, LEASE_RENEWAL_WAIT,
+    READ_LEASE_TERM,
 };
 use dfs_core::types::id::MountId;
 use dfs_mount::Errno;
@@ -22,6 +23,8 @@ use std::time::Duration;
 
 /// The time of a change whose holders all respond.
 const PROMPTLY: Range<Duration> = Duration::ZERO..milliseconds(500);
+/// The time of a change that also waits for the name of a directory in a kernel.
+const AFTER_NAMES: Range<Duration> = Duration::ZERO..PROMPTLY.end.saturating_add(KERNEL_LEASE_MAX);
 /// The time of a change that waits until a holder expires. The last renewal is up to a second old.
 const AT_EXPIRY: Range<Duration> = seconds(2)..milliseconds(3_600);
 const WITHIN_A_TERM: Range<Duration> = Duration::ZERO..AT_EXPIRY.end;
@@ -51,7 +54,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             "A mount, and then a user, that keeps delaying changes gets no leases for a while.",
         ),
         scripted("leases-failover", 3, 3, fail_over)
-            .shows("A failover takes two seconds with live holders, and five with a silent one."),
+            .shows("A failover takes under 3 s with live holders, and 5 s with a silent one."),
         scripted("lease-leader-deposed", 3, 3, leader_deposed)
             .shows("A leader without a majority renews no lease."),
         scripted("leases-end", 1, 3, end)
@@ -97,7 +100,9 @@ async fn recalled(stage: &Stage<'_>) {
         for subject in &subjects {
             let writers = subject.kind.writers();
             stage.warm_up(&tree, subject).await;
-            stage.change_subject(&tree, writers[turn % writers.len()], subject, PROMPTLY).await;
+            let recalls_names = matches!(subject.kind, MoveDirectory | Regrant);
+            let times = if recalls_names { AFTER_NAMES } else { PROMPTLY };
+            stage.change_subject(&tree, writers[turn % writers.len()], subject, times).await;
             stage.wait(KERNEL_LEASE_PAUSE).await;
         }
         stage.wait(BUSY_LEASE_TIME).await;
@@ -245,6 +250,7 @@ async fn bans(stage: &Stage<'_>) {
 
     let new_mount = MountId(4);
     stage.expect_ban(&tree, new_mount, true).await;
+    stage.expect_events(&["were denied read leases"]).await;
     stage.read_subject(&tree, Guest, &subject).await;
 
     stage.wait(LEASE_BAN_TIME).await;
@@ -256,7 +262,8 @@ async fn bans(stage: &Stage<'_>) {
 async fn fail_over(stage: &Stage<'_>) {
     let (tree, subject) = start_warm(stage).await;
     stage.inject(Crash, Leader).await;
-    stage.change_subject(&tree, Writer::Client, &subject, Duration::ZERO..seconds(2)).await;
+    let time_max = seconds(2) + KERNEL_LEASE_MAX;
+    stage.change_subject(&tree, Writer::Client, &subject, Duration::ZERO..time_max).await;
 
     stage.recover_all().await;
     stage.until_healthy().await;

@@ -18,7 +18,7 @@ use dfs_core::limit::{
 };
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{DelegationInfo, DelegationMode, ListDelegations};
-use dfs_mount::{Attributes, MountSettings};
+use dfs_mount::{AttributeRequest, Attributes, MountSettings, NewTime};
 use std::fmt::Debug;
 use std::ops::RangeBounds;
 use std::time::Duration;
@@ -95,6 +95,17 @@ impl<'s> Stage<'s> {
         };
 
         self.step(format_args!("a burst gets a delegation of {directories:?}"), check).await;
+    }
+
+    /// Creates an empty file that stays open, and requires that its creation is queued.
+    pub async fn defer_creation(
+        &self,
+        program: &mut Program<'s>,
+        descriptor: Descriptor,
+        path: &str,
+    ) {
+        self.step(format_args!("create {path}"), create_with_time(program, descriptor, path)).await;
+        self.expect_queued(program, 1..).await;
     }
 
     /// Requires that a burst in a directory succeeds, and that the mount defers none of it.
@@ -244,10 +255,8 @@ async fn burst(program: &mut Program<'_>, directories: &[&str]) -> Result<bool, 
         let mut defers_all = true;
         for directory in directories {
             let path = format!("{directory}/probe");
-            let list = Call::List(directory.to_string());
-
-            let create = Call::Open(PROBE, path.clone(), Access::EXCLUSIVE);
-            call_all(program, &[list, create]).await?;
+            call_all(program, &[Call::List(directory.to_string())]).await?;
+            create_with_time(program, PROBE, &path).await?;
             defers_all &= program.files().status().queued_changes > 0;
 
             let write = Call::Write(PROBE, 0, "probe".into());
@@ -259,6 +268,17 @@ async fn burst(program: &mut Program<'_>, directories: &[&str]) -> Result<bool, 
         }
     }
     Ok(false)
+}
+
+/// Creates a file and sets its time. Unlike `O_EXCL`, that is deferred for any thread in any mode.
+async fn create_with_time(
+    program: &mut Program<'_>,
+    descriptor: Descriptor,
+    path: &str,
+) -> Verdict {
+    call_all(program, &[Call::Open(descriptor, path.to_owned(), Access::CREATE)]).await?;
+    let request = AttributeRequest { modified: Some(NewTime::Now), ..Default::default() };
+    Ok(program.set_attributes(descriptor, request).await?)
 }
 
 async fn call_all(program: &mut Program<'_>, calls: &[Call]) -> Verdict {

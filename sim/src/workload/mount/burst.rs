@@ -41,6 +41,8 @@ pub const MOUNTS_STORE_A_PREFIX: &str = "mounts-store-a-prefix";
 pub const DEFERRAL_IS_INVISIBLE: &str = "deferral-is-invisible";
 /// Name of the guarantee that only one exclusive create of a name succeeds.
 pub const ONE_CREATOR_WINS: &str = "one-creator-wins";
+/// Name of the guarantee that a neighbour's change to another name voids no deferred change.
+pub const NEIGHBOURS_VOID_NOTHING: &str = "neighbours-void-nothing";
 
 /// The user ids of the programs.
 const LOCAL_USERS: [u32; 2] = [1001, 1002];
@@ -55,6 +57,16 @@ const CACHE_BYTES: usize = 1 << 20;
 /// How long the steps around a burst are retried. It exceeds the faults of a round.
 const RETRY_TIME: Duration = OPERATION_TIMEOUT.saturating_mul(2);
 
+/// What can go wrong during a burst.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum BurstFaults {
+    None,
+    /// The mount may lose its delegation to a client that uses other names. Its calls must succeed.
+    Neighbour,
+    /// Calls may fail, and the mount may lose its delegation and its changes.
+    Any,
+}
+
 /// The circumstances of a burst.
 #[derive(Clone)]
 pub struct BurstPlan<'w> {
@@ -65,14 +77,19 @@ pub struct BurstPlan<'w> {
     pub visitor: CheckedUser<'w>,
     /// Present if the common files are a bucket.
     pub bucket: Option<BucketAccess>,
-    /// True if calls may fail, and if the mount may lose its delegation.
-    pub expects_faults: bool,
+    pub faults: BurstFaults,
     /// True if the mount is killed in the middle of the burst.
     pub is_killed: bool,
     /// True if other clients use the directory during the burst.
     pub has_visits: bool,
     /// Maximum pause of a user between two tasks, in milliseconds.
     pub pause_ms_max: u64,
+}
+
+impl BurstPlan<'_> {
+    fn expects_faults(&self) -> bool {
+        self.faults != BurstFaults::None
+    }
 }
 
 /// One burst, with what its clients were told.
@@ -191,11 +208,15 @@ impl<'w> Burst<'w> {
         machine: CheckedUser<'w>,
         mode: DelegationMode,
     ) -> Result<Program<'w>, AnyError> {
-        let settings = MountSettings {
+        let mut settings = MountSettings {
             delegations: Some(mode),
             inode_cache_bytes: CACHE_BYTES,
             ..mount_settings(&self.root)
         };
+        if self.plan.faults == BurstFaults::Neighbour {
+            // Let the calls outlast a revocation and the reconnection after it.
+            settings.timeout = OPERATION_TIMEOUT;
+        }
         Ok(Program::first_on(machine, Box::pin(mount_with(machine.user, settings)).await?))
     }
 
@@ -203,6 +224,9 @@ impl<'w> Burst<'w> {
     async fn unmount(&self, mount: &Program<'_>) -> Verdict {
         let result = self.plan.holder.user.process().run(Box::pin(mount.files().stop())).await;
         self.count("burst", if result.is_ok() { "done" } else { "loss reported" });
+        if self.plan.faults == BurstFaults::Neighbour {
+            self.require(NEIGHBOURS_VOID_NOTHING, result.is_ok(), format_args!("{result:?}"))?;
+        }
         if let Err(error) = result {
             return self.excuse(format_args!("umount fails: {error}"));
         }
@@ -280,8 +304,12 @@ impl<'w> Burst<'w> {
     /// Accepts an error if a fault can have caused it.
     fn excuse(&self, error: impl Display) -> Verdict {
         self.trace(&error);
+        if self.plan.faults == BurstFaults::Neighbour {
+            return self.judge(NEIGHBOURS_VOID_NOTHING, Err(error.to_string()));
+        }
+
         let detail = format!("without a fault, {error}");
-        self.require(DEFERRAL_IS_INVISIBLE, self.plan.expects_faults, detail)
+        self.require(DEFERRAL_IS_INVISIBLE, self.plan.expects_faults(), detail)
     }
 
     fn require(&self, guarantee: &'static str, holds: bool, detail: impl Display) -> Verdict {

@@ -5,7 +5,7 @@
 
 use dfs_core::types::range::FileSpan;
 use dfs_core::types::time::FileTime;
-use dfs_mount::{Attributes, Entry, InodeNumber, KernelCache};
+use dfs_mount::{Attributes, Entry, FileKind, InodeNumber, KernelCache};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,15 +23,29 @@ pub struct SharedCaches(pub Mutex<Caches>);
 #[derive(Default)]
 pub struct Caches {
     pub inodes: BTreeMap<InodeNumber, CachedInode>,
-    /// Maps a directory and a name to the name's inode and the time at which the entry expires.
-    pub names: BTreeMap<(InodeNumber, String), (InodeNumber, Instant)>,
+    pub names: BTreeMap<NameKey, CachedName>,
     /// Counts the updates and invalidations of attributes, like `attr_version` in Linux.
     pub version: u64,
+}
+
+/// A directory, and a name in it.
+pub type NameKey = (InodeNumber, String);
+
+/// A directory entry. After it has expired, the kernel revalidates it before each use.
+#[derive(Clone, Copy)]
+pub struct CachedName {
+    pub inode: InodeNumber,
+    pub valid_until: Instant,
 }
 
 /// The cached attributes and pages of one inode.
 #[derive(Default)]
 pub struct CachedInode {
+    pub is_directory: bool,
+    /// The name under which a directory was last cached.
+    directory_name: Option<NameKey>,
+    /// How often this kernel has removed or renamed one of a directory's entries.
+    pub removals: u64,
     pub size: u64,
     modified: Option<FileTime>,
     /// The value of [`Caches::version`] when the attributes were last updated or invalidated.
@@ -78,10 +92,7 @@ impl Caches {
         self.enter_found(directory, name, entry, self.version)
     }
 
-    /// Caches the reply to a lookup, increments the inode's lookup count, and returns the inode.
-    ///
-    /// `request_version` is [`Caches::version`] at the time of the request. The attributes are
-    /// ignored if they were updated or invalidated since.
+    /// Caches the name and the inode in the reply to a lookup, and returns the inode.
     pub fn enter_found(
         &mut self,
         directory: InodeNumber,
@@ -89,18 +100,47 @@ impl Caches {
         entry: &Entry,
         request_version: u64,
     ) -> InodeNumber {
+        let inode = self.enter_inode(entry, request_version);
+        let valid_until = Instant::now() + entry.name_valid;
+        self.insert_name((directory, name.to_owned()), CachedName { inode, valid_until });
+        inode
+    }
+
+    /// Caches the inode in a reply, increments its lookup count, and returns it.
+    ///
+    /// `request_version` is [`Caches::version`] at the time of the request. The attributes are
+    /// ignored if they were updated or invalidated since.
+    pub fn enter_inode(&mut self, entry: &Entry, request_version: u64) -> InodeNumber {
         let number = entry.attributes.number;
-        self.inode(number).entries += 1;
+        let inode = self.inode(number);
+        inode.entries += 1;
+        inode.is_directory = entry.attributes.kind == FileKind::Directory;
+
         self.update(&entry.attributes, entry.attributes_valid, request_version);
-        self.names
-            .insert((directory, name.to_owned()), (number, Instant::now() + entry.name_valid));
         number
     }
 
-    /// Returns the cached inode of a name, unless the entry has expired.
-    pub fn find(&self, directory: InodeNumber, name: &str) -> Option<InodeNumber> {
-        let (number, valid_until) = self.names.get(&(directory, name.to_owned()))?;
-        (Instant::now() < *valid_until).then_some(*number)
+    /// Caches a name. A directory loses its former one, as in `d_splice_alias`.
+    pub fn insert_name(&mut self, key: NameKey, name: CachedName) {
+        let inode = self.inode(name.inode);
+        if inode.is_directory
+            && let Some(former_key) = inode.directory_name.replace(key.clone())
+        {
+            self.invalidate_name(&former_key, name.inode);
+        }
+        self.names.insert(key, name);
+    }
+
+    /// Drops a name if it still refers to `inode`. Returns true if it did.
+    pub fn invalidate_name(&mut self, key: &NameKey, inode: InodeNumber) -> bool {
+        let is_cached = self.names.get(key).is_some_and(|name| name.inode == inode);
+        is_cached && self.names.remove(key).is_some()
+    }
+
+    /// Takes a name that this kernel has removed or renamed out of the cache.
+    pub fn remove_name(&mut self, key: &NameKey) -> Option<CachedName> {
+        self.inode(key.0).removals += 1;
+        self.names.remove(key)
     }
 }
 
@@ -165,6 +205,13 @@ impl KernelCache for SharedCaches {
         if let Some(inode) = self.0.lock().inodes.get_mut(&inode) {
             inode.pages.clear();
             inode.drops += 1;
+        }
+    }
+
+    fn store_byte(&self, inode: InodeNumber, offset: u64, _: u8) {
+        self.drop_content(inode);
+        if let Some(inode) = self.0.lock().inodes.get_mut(&inode) {
+            inode.size = inode.size.max(offset + 1);
         }
     }
 

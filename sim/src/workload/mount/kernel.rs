@@ -1,7 +1,7 @@
 //! A simulated kernel that turns one process's system calls into FUSE requests.
 //!
 //! It sends the same requests as Linux. Use [`Program`] for several processes that share the
-//! kernel's caches.
+//! kernel's caches. A [`Preemption`] lets other clients act between the requests of one call.
 //!
 //! Source: `fs/namei.c` and `fs/fuse/` of Linux 6, with `default_permissions` and
 //! `FUSE_AUTO_INVAL_DATA`, and without a write-back cache. Deliberately absent: permissions,
@@ -13,20 +13,21 @@ mod thread;
 pub use program::{LockCall, Program};
 pub use thread::Thread;
 
-use super::cache::{Caches, PAGE_BYTES, SharedCaches, pages_of};
+use super::cache::{CachedName, Caches, NameKey, PAGE_BYTES, SharedCaches, pages_of};
 use super::call::{Access, Call, Descriptor, Reply, components, split};
 use bytes::Bytes;
 use dfs_core::model::{EntryKind, IfExists};
 use dfs_core::wire::metadata::FileOwner;
 use dfs_mount::{
-    AttributeRequest, Errno, FileSystem, HandleNumber, InodeNumber, Opened, WriteOrigin,
+    AttributeRequest, Caller, Entry, Errno, FileSystem, HandleNumber, InodeNumber, Opened,
+    WriteOrigin,
 };
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Maximum size of a read or write request, in bytes.
 pub const REQUEST_BYTES: u64 = 256 * 1024;
@@ -36,6 +37,8 @@ const ENTRIES_PER_REPLY: usize = 3;
 const IDLE_TIME: Duration = Duration::from_secs(10);
 /// The programs run as root, so that permissions never matter.
 const OWNER: FileOwner = FileOwner { user: 0, group: 0 };
+/// The id of the thread that calls a new [`Kernel`]. No [`Program`] or [`Thread`] has it.
+const FIRST_THREAD: u32 = 1 << 20;
 
 /// The kernel as one process sees it: its open files, its working directory and the caches.
 pub struct Kernel {
@@ -49,6 +52,18 @@ pub struct Kernel {
     /// Handles of closed files. The next call releases them, so that the mount cannot rely on a
     /// prompt release after `close`.
     closed: Vec<HandleNumber>,
+    preemption: Mutex<Option<Preemption>>,
+}
+
+/// A pause of a thread in the middle of a system call.
+///
+/// A thread can be preempted before each LOOKUP, and before it handles the reply to a LOOKUP or a
+/// MKDIR. In the second case, the name's timeout begins after the pause.
+#[derive(Clone, Copy, Debug)]
+pub struct Preemption {
+    /// The number of those points that the thread passes first.
+    pub points_before: u64,
+    pub time: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -69,15 +84,20 @@ impl Kernel {
     pub fn new(files: FileSystem) -> Kernel {
         let caches = Arc::new(SharedCaches::default());
         files.connect(caches.clone());
+        Kernel::for_caller(&files, caches, Caller { thread: FIRST_THREAD, ..Caller::default() })
+    }
 
+    /// Returns the kernel as a new process sees it, which has no open files.
+    fn for_caller(files: &FileSystem, caches: Arc<SharedCaches>, caller: Caller) -> Kernel {
         Kernel {
-            files,
+            files: files.called_by(caller),
             caches,
-            process: 0,
+            process: caller.process,
             creator: OWNER,
             working_directory: InodeNumber::ROOT,
             open: BTreeMap::new(),
             closed: Vec::new(),
+            preemption: Mutex::default(),
         }
     }
 
@@ -205,20 +225,74 @@ impl Kernel {
         // Refresh the directory's attributes, as Linux does to check permissions.
         self.size(directory).await?;
 
-        let cached = self.caches().find(directory, name);
-        if cached.is_some() && lookup == Lookup::Cached {
-            return Ok(cached);
+        let key = (directory, name.to_owned());
+        let cached = self.caches().names.get(&key).copied();
+        if let Some(cached) = cached {
+            let is_trusted = lookup == Lookup::Cached && Instant::now() < cached.valid_until;
+            if is_trusted || Box::pin(self.revalidate(&key, cached.inode)).await {
+                return Ok(Some(cached.inode));
+            }
         }
 
-        // Ask the file system. The cache version reveals an invalidation that overtakes the reply.
-        self.caches().names.remove(&(directory, name.to_owned()));
+        // The cache version reveals an invalidation that overtakes the reply.
         let cache_version = self.caches().version;
-        match self.files.look_up(directory, name.as_ref()).await {
-            Ok(entry) => {
-                Ok(Some(self.caches().enter_found(directory, name, &entry, cache_version)))
+        let removals = self.caches().inode(directory).removals;
+        let entry = match self.look_up(directory, name).await {
+            Err(Errno::NOENT) => return Ok(None),
+            result => result?,
+        };
+
+        // Linux locks the directory, so its own removal or rename would have followed this lookup.
+        // It may have been of this name, so do not trust the name again.
+        let mut caches = self.caches();
+        if caches.inode(directory).removals != removals {
+            let inode = caches.enter_inode(&entry, cache_version);
+            caches.names.entry(key).or_insert(CachedName { inode, valid_until: Instant::now() });
+            return Ok(Some(inode));
+        }
+        Ok(Some(caches.enter_found(directory, name, &entry, cache_version)))
+    }
+
+    /// Checks that a cached name still refers to `inode`, and drops it otherwise.
+    ///
+    /// Like `fuse_dentry_revalidate`, it hides every error. A second lookup then follows.
+    async fn revalidate(&self, key: &NameKey, inode: InodeNumber) -> bool {
+        let (directory, name) = key;
+        let cache_version = self.caches().version;
+        let reply = self.look_up(*directory, name).await;
+
+        // Another thread may have renamed or removed the entry meanwhile.
+        let is_cached = self.caches().invalidate_name(key, inode);
+        let Ok(entry) = reply else { return false };
+        if entry.attributes.number != inode {
+            self.files.forget(entry.attributes.number, 1);
+            return false;
+        }
+
+        if is_cached {
+            self.caches().enter_found(*directory, name, &entry, cache_version);
+        } else {
+            self.caches().enter_inode(&entry, cache_version);
+        }
+        true
+    }
+
+    /// Sends a LOOKUP request.
+    async fn look_up(&self, directory: InodeNumber, name: &str) -> Result<Entry, Errno> {
+        self.pass_preemption_point().await;
+        let reply = self.files.look_up(directory, name.as_ref()).await;
+        self.pass_preemption_point().await;
+        reply
+    }
+
+    /// Pauses the thread if its [`Preemption`] is due.
+    async fn pass_preemption_point(&self) {
+        let Some(preemption) = self.preemption.lock().take() else { return };
+        match preemption.points_before.checked_sub(1) {
+            Some(points_before) => {
+                *self.preemption.lock() = Some(Preemption { points_before, ..preemption });
             }
-            Err(Errno::NOENT) => Ok(None),
-            Err(error) => Err(error),
+            None => sleep(preemption.time).await,
         }
     }
 
@@ -248,11 +322,7 @@ impl Kernel {
     }
 
     /// Resolves the parent directory of `path`. Returns it with the path's last component.
-    async fn walk_to_parent(
-        &self,
-        path: &str,
-        lookup: Lookup,
-    ) -> Result<(InodeNumber, String), Errno> {
+    async fn walk_to_parent(&self, path: &str, lookup: Lookup) -> Result<NameKey, Errno> {
         let (parent, name) = split(path);
         Ok((self.walk(parent, lookup).await?, name.to_owned()))
     }
@@ -267,6 +337,7 @@ impl Kernel {
 
         let entry =
             self.files.make_directory(directory, name.as_ref(), 0o755, self.creator).await?;
+        self.pass_preemption_point().await;
         self.caches().enter(directory, name, &entry);
         Ok(())
     }
@@ -277,7 +348,7 @@ impl Kernel {
         self.find(directory, name, lookup).await?.ok_or(Errno::NOENT)?;
 
         self.files.remove(directory, name.into(), kind).await?;
-        self.caches().names.remove(&(directory, name.to_owned()));
+        self.caches().remove_name(&(directory, name.to_owned()));
         Ok(())
     }
 
@@ -289,8 +360,14 @@ impl Kernel {
 
         let inode = self.find(old.0, &old.1, lookup).await?.ok_or(Errno::NOENT)?;
         if self.find(new.0, &new.1, Lookup::Fresh).await? == Some(inode) {
-            // Both names refer to the same inode. Linux then sends no request, even if the cached
-            // old name is stale.
+            // A lookup cannot move a cached directory to another parent while a rename is running:
+            // see `__d_unalias`.
+            if self.caches().inode(inode).is_directory && old.0 != new.0 {
+                return Err(Errno::STALE);
+            }
+
+            // Both names refer to the same inode. Linux then sends no request, even if the old name
+            // is stale.
             return Ok(());
         }
 
@@ -298,10 +375,10 @@ impl Kernel {
             .rename(old.0, (&old.1).into(), new.0, (&new.1).into(), IfExists::Replace)
             .await?;
 
-        let names = &mut self.caches().names;
-        names.remove(&new);
-        if let Some(cache_entry) = names.remove(&old) {
-            names.insert(new, cache_entry);
+        let mut caches = self.caches();
+        caches.remove_name(&new);
+        if let Some(cache_entry) = caches.remove_name(&old) {
+            caches.insert_name(new, cache_entry);
         }
         Ok(())
     }
@@ -321,14 +398,14 @@ impl Kernel {
         self.files.exchange(first.0, (&first.1).into(), second.0, (&second.1).into()).await?;
 
         // Swap the names in the cache too.
-        let names = &mut self.caches().names;
-        let second_entry = names.remove(&second);
-        let first_entry = names.remove(&first);
+        let mut caches = self.caches();
+        let second_entry = caches.remove_name(&second);
+        let first_entry = caches.remove_name(&first);
         if let Some(entry) = second_entry {
-            names.insert(first, entry);
+            caches.insert_name(first, entry);
         }
         if let Some(entry) = first_entry {
-            names.insert(second, entry);
+            caches.insert_name(second, entry);
         }
         Ok(())
     }
@@ -474,7 +551,10 @@ impl Kernel {
             // The page is not cached. Fetch it together with the following pages of the range.
             let request_range = page_start
                 ..(pages_of(&(position..end)).end * PAGE_BYTES).min(page_start + REQUEST_BYTES);
-            let reply = self.files.read(file.opened.handle, request_range.clone().into()).await?;
+            let reply = self
+                .files
+                .read(file.opened.handle, request_range.clone().into(), file.access.0)
+                .await?;
 
             let mut caches = self.caches();
             let cached = caches.inode(file.inode);
@@ -565,7 +645,7 @@ impl Kernel {
         Ok(())
     }
 
-    /// Drops all cached names, and forgets every inode that is not in use.
+    /// Forgets every inode that is not in use, and drops its names.
     fn drop_caches(&self) {
         let used_inodes: BTreeSet<InodeNumber> = self
             .open
@@ -575,7 +655,7 @@ impl Kernel {
             .collect();
         let unused_inodes: Vec<_> = {
             let mut caches = self.caches();
-            caches.names.clear();
+            caches.names.retain(|_, name| used_inodes.contains(&name.inode));
             caches.inodes.extract_if(.., |number, _| !used_inodes.contains(number)).collect()
         };
 

@@ -1,10 +1,17 @@
 //! `mount.dfs`: when run under this name, the program acts as a helper of mount(8).
+//!
+//! The kernel lists a mount with the type `fuse.dfs`. So to remount a directory that is not in
+//! fstab, mount(8) runs `mount.fuse.dfs`, and passes the options that the kernel lists.
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use std::ffi::OsString;
 use std::path::Path;
 
+/// The names under which mount(8) runs the program.
+const HELPER_NAMES: [&str; 2] = ["mount.dfs", "mount.fuse.dfs"];
+/// Options that only the kernel adds to those of a mount.
+const FROM_KERNEL: &str = "user_id group_id default_permissions seclabel";
 /// Options that only concern mount(8) and systemd, or that ask for what a mount does anyway.
 const HARMLESS: &str = "defaults rw auto noauto nofail _netdev user users nouser owner group \
                         comment exec async nodev nosuid noatime norelatime nodiratime nolazytime \
@@ -73,7 +80,9 @@ pub fn warning(name: &str) -> String {
 /// Returns this process's arguments, translated to `dfs-cli mount` if it runs as `mount.dfs`.
 pub fn arguments() -> Result<Vec<OsString>, clap::Error> {
     let raw_arguments: Vec<OsString> = std::env::args_os().collect();
-    if raw_arguments.first().is_none_or(|program| !Path::new(program).ends_with("mount.dfs")) {
+    let is_helper =
+        |program: &OsString| HELPER_NAMES.iter().any(|name| Path::new(program).ends_with(name));
+    if !raw_arguments.first().is_some_and(is_helper) {
         return Ok(raw_arguments);
     }
 
@@ -89,15 +98,14 @@ pub fn arguments() -> Result<Vec<OsString>, clap::Error> {
     }
     arguments.extend([helper.cluster, helper.directory]);
 
-    // Ignore unknown options with `remount`: mount(8) then also passes the options that the kernel
-    // shows.
+    // With `remount`, only warn about unknown options, because another kernel may list more.
     let is_remount = helper.options.iter().any(|option| option == "remount");
     for option in helper.options {
         // `value` is empty, or starts with `=`.
         let (name, value) = option.split_at(option.find('=').unwrap_or(option.len()));
-        let is_harmless = HARMLESS.split(' ').any(|harmless_name| harmless_name == name)
-            || name.starts_with("x-");
-        let is_unknown = !is_harmless && !is_remount;
+        let is_in = |list: &str| list.split(' ').any(|listed_name| listed_name == name);
+        let is_harmless =
+            is_in(HARMLESS) || name.starts_with("x-") || (is_remount && is_in(FROM_KERNEL));
 
         if name == "ro" {
             arguments.push("--read-only".into());
@@ -105,9 +113,11 @@ pub fn arguments() -> Result<Vec<OsString>, clap::Error> {
             arguments.push("--wait-in-background".into());
         } else if PASSED.contains(&name) {
             arguments.push(format!("--{}{value}", name.replace('_', "-")).into());
-        } else if reason_to_ignore(name).is_some() || (is_unknown && helper.sloppy) {
+        } else if is_harmless {
+            continue;
+        } else if reason_to_ignore(name).is_some() || helper.sloppy || is_remount {
             arguments.push(format!("--ignored-option={name}").into());
-        } else if is_unknown {
+        } else {
             let message =
                 format!("unknown option {name}; the options are ro, bg, {}", PASSED.join(", "));
             return Err(HelperArgs::command().error(ErrorKind::InvalidValue, message));

@@ -45,6 +45,7 @@ fn text(report: DirectoryStatReport, info: &DirectoryInfo) -> String {
             format!("{files}, {}", count(report.subdirectories, "directory", "directories")),
         ),
         ("copies", replication),
+        ("created", format!("{} UTC", utc(info.created))),
         ("modified", format!("{} UTC", utc(info.attributes.modified))),
         ("changed", format!("{} UTC", utc(info.changed))),
         ("mode", report.mode.unwrap_or_else(|| "-".to_owned())),

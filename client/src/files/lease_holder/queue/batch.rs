@@ -8,7 +8,7 @@ use dfs_core::lease::read_lease::{LeaseCache, OwnChange};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::metadata::{
-    BatchResult, BatchedChange, CachedItem, Change, ChangeBatch, FileTarget, LeaseFacts,
+    BatchResult, BatchedChange, CachedItem, Change, ChangeBatch, FileTarget, LeaseGrants,
     RequestKey, ServeHolder, UploadedBytes,
 };
 use dfs_transport::encoded::{EncodedRequest, ReceivedMessage};
@@ -88,13 +88,13 @@ impl<'q> RunningBatch<'q> {
             queue.holder().with_queue(|state, now| self.compose(state, trailing, time, now));
         let request = request.ok_or(ClientError::Stopped)?;
 
-        let (mut result, facts) = self.call(&request).await?;
+        let (mut result, grants) = self.call(&request).await?;
         let applied_count = result.results.len();
         let is_stuck = applied_count == 0 && result.refusal.is_none() && !self.items.is_empty();
         if is_stuck || applied_count > request.changes.len() {
             return Err(BAD_RESULT);
         }
-        self.confirm(&result, facts);
+        self.confirm(&result, grants);
 
         if let Some(number) = self.deferred.get(applied_count)
             && let Some(refusal) = result.refusal.take()
@@ -119,8 +119,9 @@ impl<'q> RunningBatch<'q> {
     ) -> Option<ChangeBatch> {
         let mut changes = Vec::new();
         for number in &self.deferred {
-            let fence = state.subqueues.fence(*number);
-            let pending = &mut state.subqueues.get_mut(*number)?.payload;
+            let item = state.subqueues.get_mut(*number)?;
+            let fence = Some(item.delegation);
+            let pending = &mut item.payload;
             let key = RequestKey {
                 id: pending.tries.id(),
                 first_tried: pending.tries.begin_unanswered(time),
@@ -150,10 +151,7 @@ impl<'q> RunningBatch<'q> {
     }
 
     /// Sends the request in its envelope, and carries out the recalls in the reply.
-    async fn call(
-        &self,
-        request: &ChangeBatch,
-    ) -> Result<(BatchResult, Vec<LeaseFacts>), ClientError> {
+    async fn call(&self, request: &ChangeBatch) -> Result<(BatchResult, LeaseGrants), ClientError> {
         let holder = self.queue.holder();
         let intent_header = self.intent.as_ref().map(|change| change.header);
         let header = intent_header.or_else(|| holder.with_cache(LeaseCache::header));
@@ -169,11 +167,11 @@ impl<'q> RunningBatch<'q> {
             holder.handle_recalls(header.id, &reply.recalls);
         }
         let result = ReceivedMessage::enclosed(reply.level, reply.reply).decode();
-        Ok((result.map_err(|_| BAD_RESULT)?, reply.facts))
+        Ok((result.map_err(|_| BAD_RESULT)?, reply.grants))
     }
 
     /// Replaces the predictions of the applied changes with the cluster's facts.
-    fn confirm(&mut self, result: &BatchResult, facts: Vec<LeaseFacts>) {
+    fn confirm(&mut self, result: &BatchResult, grants: LeaseGrants) {
         let holder = self.queue.holder();
         let applied_count = result.results.len();
         let mut reports = Vec::new();
@@ -181,7 +179,7 @@ impl<'q> RunningBatch<'q> {
         holder.with_queue(|state, now| {
             if let Some(intent) = self.intent.take() {
                 let unapplied_items = self.items[applied_count..].concat();
-                holder.cache.lock().finish_batch(intent, facts, unapplied_items);
+                holder.cache.lock().finish_batch(intent, grants, unapplied_items);
             }
             if applied_count == self.items.len() {
                 let old_delegation = state.holder.active();

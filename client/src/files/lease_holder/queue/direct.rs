@@ -20,7 +20,7 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    BatchedChange, CachedItem, Change, ChangeResult, DelegationFence, FileTarget, ListEntry, Once,
+    BatchedChange, CachedItem, Change, ChangeResult, FileTarget, ListEntry, Once,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,10 +102,6 @@ struct DirectChange<'c> {
     own_subqueue: Predecessors,
     /// The changes of other subqueues in this change's scope.
     overlapping: Predecessors,
-    /// The lock files of other subqueues. The change waits for them only if it cannot carry
-    /// `fence`.
-    locks: Predecessors,
-    fence: Option<DelegationFence>,
     /// True while the cluster may still apply the change.
     is_undecided: bool,
 }
@@ -131,10 +127,8 @@ impl<'c> DirectChange<'c> {
             let is_write_back = state.subqueues.is_write_back();
             let is_own = |item: &QueueItem| Some(item.subqueue) == subqueue;
             let overlaps = |item: &QueueItem| !is_own(item) && scope.excludes(&item.scope);
-            let is_lock = |item: &QueueItem| !is_own(item) && !overlaps(item) && item.is_lock;
             let is_required =
                 |item: &QueueItem| (is_write_back && is_own(item)) || scope.builds_on(&item.scope);
-            let first_lock = state.subqueues.iter().find(|(_, item)| is_lock(item));
 
             DirectChange {
                 queue,
@@ -143,8 +137,6 @@ impl<'c> DirectChange<'c> {
                 directories,
                 own_subqueue: Predecessors::new(state, is_own, is_required),
                 overlapping: Predecessors::new(state, overlaps, is_required),
-                locks: Predecessors::new(state, is_lock, is_required),
-                fence: first_lock.map(|(_, item)| DelegationFence::Holds(item.delegation)),
                 is_undecided: false,
                 id: state.subqueues.begin_direct(scope),
             }
@@ -168,7 +160,7 @@ impl<'c> DirectChange<'c> {
         self.own_subqueue.check()?;
         let Some(mut batch) = batch else { return Ok(None) };
 
-        let change = BatchedChange { key: *key, fence: self.fence, change: change.clone() };
+        let change = BatchedChange { key: *key, fence: None, change: change.clone() };
         self.is_undecided = true;
         let mut result = match batch.exchange(Some(TrailingChange { change, targets })).await {
             Ok(result) => result,
@@ -179,7 +171,7 @@ impl<'c> DirectChange<'c> {
 
         match result.refusal {
             None => Ok(result.results.pop()),
-            Some(Refusal::Delegated(_) | Refusal::DelegationLost) => Ok(None),
+            Some(Refusal::Delegated(_)) => Ok(None),
             Some(refusal) if refusal.is_retryable() => Ok(None),
             Some(refusal) => Err(ClientError::of_refusal(refusal, subject)),
         }
@@ -203,17 +195,15 @@ impl<'c> DirectChange<'c> {
                 && self.directories.iter().any(|id| state.holder.directory(*id).is_some());
             let extends = state.holder.request(&self.directories, now).is_some();
 
-            let needs_batch = inherits || extends || self.fence.is_some();
-            needs_batch.then(|| RunningBatch::new(queue, state, None, &self.directories, now))
+            (inherits || extends)
+                .then(|| RunningBatch::new(queue, state, None, &self.directories, now))
         }))
     }
 
     /// Waits until the change can be sent alone.
     async fn wait_for_all(&self) -> Result<(), ClientError> {
-        for predecessors in [&self.own_subqueue, &self.overlapping, &self.locks] {
-            self.queue.wait_for(predecessors).await?;
-        }
-        Ok(())
+        self.queue.wait_for(&self.own_subqueue).await?;
+        self.queue.wait_for(&self.overlapping).await
     }
 }
 

@@ -8,7 +8,7 @@ use dfs_core::lease::delegation::ChangeNumber;
 use dfs_core::limit::PEER_BACKOFF;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::time::ClusterTime;
-use dfs_core::wire::metadata::{BatchedChange, Change, DelegationFence, UploadedBytes};
+use dfs_core::wire::metadata::{BatchedChange, Change, UploadedBytes};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,19 +22,16 @@ impl ChangeQueue {
         time: ClusterTime,
     ) {
         let client = self.client();
-        let follows_lost_lock = self.shared().state.lock().subqueues.follows_lost_lock(number);
 
-        let error = match (refusal, request.key.session, request.fence) {
-            (Refusal::SessionEnded, Some(session), _) => match client.resume(session).await {
+        let error = match (refusal, request.key.session) {
+            (Refusal::SessionEnded, Some(session)) => match client.resume(session).await {
                 Ok(()) => return,
                 Err(error) => error,
             },
-            // The change may still pass once the lock files of the other subqueues are stored.
-            (Refusal::DelegationLost, _, Some(DelegationFence::Holds(_))) if !follows_lost_lock => {
-                self.holder().with_queue(|state, _| state.holder.end());
-                ClientError::Refused(Refusal::Unavailable)
-            }
-            (refusal, ..) => ClientError::of_refusal(refusal, Subject::Cluster),
+            // Another mount got the directory after a revocation. The leader waits for its return
+            // once this change leads a batch.
+            (Refusal::Delegated(_), _) => ClientError::Refused(Refusal::Unavailable),
+            (refusal, _) => ClientError::of_refusal(refusal, Subject::Cluster),
         };
 
         if let Change::Commit(commit) = &request.change {
@@ -150,6 +147,13 @@ fn retry_limit(
     settings: &ClientSettings,
     is_write_back: bool,
 ) -> Option<Duration> {
+    // The upload itself has retried this. Later changes, such as removals, must not wait longer.
+    if let ClientError::Refused(
+        Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. },
+    ) = error
+    {
+        return Some(Duration::ZERO);
+    }
     if let ClientError::Refused(refusal) = error
         && let Some(limit) = settings.shortage_timeout(refusal)
     {

@@ -4,7 +4,6 @@ use super::ChangeQueue;
 use crate::files::error::ClientError;
 use crate::files::holder_state::queue::{LossReport, QueueItem, QueueState};
 use dfs_core::lease::delegation::SubqueueBarrier;
-use dfs_core::model::refusal::Refusal;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +13,6 @@ pub(super) struct Predecessors {
     pub barrier: SubqueueBarrier,
     /// The changes whose loss is the waiter's failure.
     required: Vec<LossReport>,
-    /// The other lock files. They matter only if somebody else may have taken them.
-    locks: Vec<LossReport>,
 }
 
 impl Predecessors {
@@ -25,28 +22,18 @@ impl Predecessors {
         is_selected: impl Fn(&QueueItem) -> bool,
         is_required: impl Fn(&QueueItem) -> bool,
     ) -> Predecessors {
-        let barrier = state.subqueues.barrier(&is_selected);
-        let mut predecessors = Predecessors { barrier, ..Predecessors::default() };
+        let items = state.subqueues.iter().map(|(_, item)| item);
+        let required = items.filter(|item| is_selected(item) && is_required(item));
 
-        for (_, item) in state.subqueues.iter().filter(|(_, item)| is_selected(item)) {
-            if is_required(item) {
-                predecessors.required.push(Arc::clone(&item.payload.loss));
-            } else if item.is_lock {
-                predecessors.locks.push(Arc::clone(&item.payload.loss));
-            }
+        Predecessors {
+            barrier: state.subqueues.barrier(&is_selected),
+            required: required.map(|item| Arc::clone(&item.payload.loss)).collect(),
         }
-        predecessors
     }
 
-    /// Fails if a change that matters has been lost.
+    /// Fails if a required change has been lost.
     pub fn check(&self) -> Result<(), ClientError> {
-        let is_taken = |cause: &ClientError| {
-            matches!(cause, ClientError::Refused(Refusal::DelegationLost | Refusal::NameExists))
-        };
-        let taken_locks =
-            self.locks.iter().filter_map(|loss| loss.get()).filter(|cause| is_taken(cause));
-
-        match self.required.iter().filter_map(|loss| loss.get()).chain(taken_locks).next() {
+        match self.required.iter().find_map(|loss| loss.get()) {
             Some(cause) => Err(ClientError::NotStored(Arc::clone(cause))),
             None => Ok(()),
         }

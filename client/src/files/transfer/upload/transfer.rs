@@ -106,11 +106,8 @@ async fn attempt(
 
     // Abandon a stalled transfer early only if other nodes are faster. That detects a hanging disk,
     // but tolerates a cluster that is slow as a whole.
-    let stopwatch = client.world.scope.stopwatch();
     let should_abandon = |stalled_for| {
-        let suspended = stopwatch.suspended_time();
-        stalled_for >= stall
-            || client.peer_health.others_are_quicker(primary.node, stalled_for, suspended)
+        stalled_for >= stall || client.peer_health.others_are_quicker(primary.node, stalled_for)
     };
     tokio::select! {
         biased;

@@ -19,14 +19,7 @@ fn scope_in(parent: InodeId, subject: InodeId) -> ChangeScope {
 
 fn change(subqueue: SubqueueId, file: u64) -> QueuedChange<()> {
     let scope = scope_in(DIRECTORY, InodeId(file));
-    QueuedChange {
-        subqueue,
-        scope,
-        delegation: DELEGATION,
-        is_lock: false,
-        bytes: 600,
-        payload: (),
-    }
+    QueuedChange { subqueue, scope, delegation: DELEGATION, bytes: 600, payload: () }
 }
 
 fn push_uploading(subqueues: &mut Subqueues<()>, file: u64) -> UploadTicket {
@@ -165,25 +158,6 @@ fn a_loss_takes_its_file_or_with_write_back_its_subqueue() {
 
     assert_eq!(losses(NewFiles), [1, 4].map(ChangeNumber));
     assert_eq!(losses(WriteBack), [1, 2, 4].map(ChangeNumber));
-}
-
-#[test]
-fn a_lock_file_fences_later_changes_until_it_is_stored() {
-    let covers = Some(DelegationFence::Covers(DELEGATION));
-    let holds = Some(DelegationFence::Holds(DELEGATION));
-
-    for is_lost in [false, true] {
-        let mut subqueues = Subqueues::new(NewFiles);
-        let lock = subqueues.push(QueuedChange { is_lock: true, ..change(SUBQUEUE, 1) }, START);
-        let later = subqueues.push(change(OTHER_SUBQUEUE, 2), START);
-        assert_eq!([subqueues.fence(lock), subqueues.fence(later)], [covers, holds]);
-
-        if is_lost {
-            subqueues.lose(lock);
-        }
-        subqueues.remove(lock);
-        assert_eq!(subqueues.fence(later), if is_lost { holds } else { covers });
-    }
 }
 
 /// Subqueues whose uploads and batches end in any order, and in any way.

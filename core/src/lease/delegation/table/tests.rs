@@ -49,7 +49,8 @@ impl Leader {
     }
 
     fn wait(&mut self, time: Duration) {
-        let header = HolderHeader { id: HOLDER, acknowledged: u64::MAX, abandoned: 0 };
+        let header =
+            HolderHeader { id: HOLDER, acknowledged: u64::MAX, expired: u64::MAX, abandoned: 0 };
         let end = self.now + time;
         while self.now < end {
             self.now += TICK;
@@ -67,7 +68,7 @@ impl Leader {
     }
 
     fn is_barred(&self, inode: InodeId) -> bool {
-        let path = LeasePath { inode, ancestors: vec![PARENT, InodeId::ROOT] };
+        let path = LeasePath::new(inode, vec![PARENT, InodeId::ROOT]);
         !self.table.admits_directory(&path, &self.leases, self.now)
     }
 }
@@ -88,6 +89,7 @@ fn record(mode: DelegationMode) -> DelegationRecord {
         granted_at: FileTime(0),
         first_directory: DIRECTORY,
         indexed_directories: 1,
+        used_names: 0,
     }
 }
 
@@ -197,6 +199,35 @@ fn only_repeated_late_returns_lead_to_a_ban() {
     assert!(!leader.admits(&owner()));
     leader.wait(LEASE_BAN_TIME);
     assert!(leader.admits(&owner()));
+}
+
+#[test]
+fn only_live_holders_get_their_user_banned() {
+    for is_alive in [false, true] {
+        let mut leader = Leader::new();
+        for number in 10..20 {
+            let (holder, mount) = (HolderId(number), MountId(number));
+            assert!(leader.leases.handle_start(holder, &owner().user, mount, leader.now));
+            let record = DelegationRecord { holder, mount, ..record(DelegationMode::NewFiles) };
+            leader.table.handle_record(FIRST, Some(record), leader.now);
+            leader.contest(FIRST);
+
+            while !leader.is_overdue() {
+                if is_alive {
+                    let header = HolderHeader {
+                        id: holder,
+                        acknowledged: u64::MAX,
+                        expired: u64::MAX,
+                        abandoned: 0,
+                    };
+                    leader.leases.handle_renewal(header, leader.now);
+                }
+                leader.wait(TICK);
+            }
+            leader.remove(FIRST);
+        }
+        assert_eq!(leader.admits(&owner()), !is_alive);
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //!
 //! The leader does not learn of an eviction. It recalls the lease when that is needed.
 
+use super::directory_names::DirectoryNames;
 use super::names::{CachedNames, NameState};
 use super::prefetch::PrefetchCredit;
 use crate::format::encoding;
@@ -11,7 +12,7 @@ use crate::limit::{
 use crate::types::id::InodeId;
 use crate::types::name::FileName;
 use crate::wire::metadata::{
-    CachedItem, EntryPage, FileInfo, FileTarget, FoundEntry, LeaseFacts, LeaseQuery, LeasedName,
+    CachedItem, EntryPage, FileInfo, FileTarget, FoundEntry, LeaseGrants, LeaseQuery, LeasedName,
     ListEntry, ListingAhead, Rights, SNAPSHOTS_DIRECTORY,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,8 @@ pub(super) struct CacheContent {
     leases: BTreeMap<InodeId, CachedLease>,
     /// Each inode here has a lease of its own, or a cached name in the directory that covers it.
     inodes: BTreeMap<InodeId, CachedInode>,
+    pub directory_names: DirectoryNames,
+    /// The memory of `leases` and `inodes`.
     bytes: usize,
     bytes_max: usize,
     /// A logical clock that advances with each cached reply.
@@ -96,6 +99,7 @@ impl CacheContent {
         CacheContent {
             leases: BTreeMap::new(),
             inodes: BTreeMap::new(),
+            directory_names: DirectoryNames::default(),
             bytes: 0,
             bytes_max,
             clock: 0,
@@ -108,7 +112,7 @@ impl CacheContent {
     }
 
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.directory_names.bytes()
     }
 
     pub fn has_lease(&self, inode: InodeId) -> bool {
@@ -284,14 +288,22 @@ impl CacheContent {
     /// Caches the facts in a reply, except `stale_items`. `query` is absent for a change.
     pub fn insert(
         &mut self,
-        all_facts: Vec<LeaseFacts>,
+        grants: LeaseGrants,
         stale_items: &BTreeSet<CachedItem>,
         query: Option<&LeaseQuery>,
     ) {
         self.clock += 1;
         self.credit.handle_miss();
 
-        for facts in all_facts {
+        for name in grants.names {
+            let item = CachedItem::Name(name.parent, name.name.clone());
+            if !stale_items.contains(&item) && !stale_items.contains(&CachedItem::Lease(name.inode))
+            {
+                self.directory_names.insert(name);
+            }
+        }
+
+        for facts in grants.facts {
             let Some(id) = facts.subject.entry.as_ref().map(ListEntry::inode) else { continue };
             if stale_items.contains(&CachedItem::Lease(id)) {
                 continue;
@@ -392,7 +404,8 @@ impl CacheContent {
     pub fn remove(&mut self, item: &CachedItem) {
         match item {
             CachedItem::Name(directory, name) => {
-                self.set_name(*directory, name, NameState::Unknown)
+                self.directory_names.remove_name(*directory, name.clone());
+                self.set_name(*directory, name, NameState::Unknown);
             }
             CachedItem::Inode(id) => {
                 self.bytes -= self.inodes.remove(id).map_or(0, |inode| inode.bytes());
@@ -435,19 +448,23 @@ impl CacheContent {
 
     /// Above the limit, drops the least recently used leases until an eighth of the memory is free.
     pub fn evict_if_full(&mut self) {
-        if self.bytes <= self.bytes_max {
+        if self.bytes() <= self.bytes_max {
             return;
         }
 
         let mut leases: Vec<_> =
             self.leases.iter().map(|(id, lease)| (lease.last_use, *id)).collect();
+        // A name without its directory's lease has no time of use, and goes first.
+        let lone_names = self.directory_names.directories().filter(|id| !self.has_lease(*id));
+        leases.extend(lone_names.map(|id| (0, id)));
         leases.sort_unstable();
 
         for (_, id) in leases {
-            if self.bytes <= self.bytes_max - self.bytes_max / 8 {
+            if self.bytes() <= self.bytes_max - self.bytes_max / 8 {
                 break;
             }
             self.remove(&CachedItem::Lease(id));
+            self.directory_names.remove(id);
         }
     }
 }

@@ -1,26 +1,32 @@
 //! The leader's record of one holder: its term, its leases and its numbered recalls.
 
+use crate::lease::read_lease::kind::{Lease, LeaseKind};
 use crate::limit::{
-    HOLDER_INTENT_ITEMS_MAX, INTENT_ITEMS_MAX, LISTED_RECALLS_MAX, READ_LEASE_TERM,
-    READ_LEASE_TERM_AT_LEADER,
+    HOLDER_INTENT_ITEMS_MAX, INTENT_ITEMS_MAX, LISTED_RECALLS_MAX, NAME_EXPIRY_MAX,
+    READ_LEASE_TERM, READ_LEASE_TERM_AT_LEADER,
 };
-use crate::types::id::{InodeId, MountId, RequestId};
+use crate::types::id::{MountId, RequestId};
 use crate::wire::metadata::{CachedItem, HolderHeader, Recall, Recalls, WriteIntent};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Holder {
     pub user: String,
     pub mount: MountId,
+    /// The time for which a late recall was pending, unless the holder has renewed since.
+    pub latest_delay: Option<Range<Duration>>,
     /// When the holder's latest term began.
     renewed_at: Duration,
     /// True if the holder gets no further term or lease.
     is_dismissed: bool,
     /// The leases that are not recalled, by the number of their grant.
-    grants: BTreeMap<u64, InodeId>,
+    grants: BTreeMap<u64, Lease>,
     /// The recalls after number `acknowledged`, oldest first.
     pending: VecDeque<PendingRecall>,
+    /// The acknowledged recalls of names that the kernel may still use, by their numbers.
+    expiring: BTreeMap<u64, PendingRecall>,
     /// The pending recalls of delegations and claims. The lease tree indexes those of leases.
     other_recalls: BTreeSet<Recall>,
     acknowledged: u64,
@@ -37,11 +43,8 @@ struct PendingRecall {
 }
 
 impl PendingRecall {
-    fn lease(&self) -> Option<InodeId> {
-        match self.recall {
-            Recall::Lease(lease) => Some(lease),
-            Recall::Delegation(_) | Recall::Claim(_) => None,
-        }
+    fn lease(&self) -> Option<Lease> {
+        Lease::of(self.recall)
     }
 }
 
@@ -57,10 +60,12 @@ impl Holder {
         Holder {
             user: user.to_owned(),
             mount,
+            latest_delay: None,
             renewed_at: now,
             is_dismissed: false,
             grants: BTreeMap::new(),
             pending: VecDeque::new(),
+            expiring: BTreeMap::new(),
             other_recalls: BTreeSet::new(),
             acknowledged: 0,
             intents: BTreeMap::new(),
@@ -77,9 +82,14 @@ impl Holder {
             return Duration::ZERO;
         }
 
-        let start = self.awaited_since().unwrap_or(now);
+        let oldest = self.expiring.values().chain(&self.pending).next();
+        let start = oldest.map_or(now, |recall| recall.issued_at);
         self.renewed_at = self.renewed_at.max(start);
         READ_LEASE_TERM.saturating_sub(now.saturating_sub(start))
+    }
+
+    pub fn renewed_at(&self) -> Duration {
+        self.renewed_at
     }
 
     pub fn has_expired(&self, now: Duration) -> bool {
@@ -95,20 +105,21 @@ impl Holder {
     }
 
     /// Returns the recalled leases and then the others, each oldest first.
-    pub fn all_leases(&self) -> impl Iterator<Item = InodeId> {
-        self.pending.iter().filter_map(PendingRecall::lease).chain(self.grants.values().copied())
+    pub fn all_leases(&self) -> impl Iterator<Item = Lease> {
+        let recalls = self.expiring.values().chain(&self.pending);
+        recalls.filter_map(PendingRecall::lease).chain(self.grants.values().copied())
     }
 
     pub fn lease_count(&self) -> usize {
-        self.pending.len() - self.other_recalls.len() + self.grants.len()
+        self.pending_count() - self.other_recalls.len() + self.grants.len()
     }
 
     pub fn pending_count(&self) -> usize {
-        self.pending.len()
+        self.pending.len() + self.expiring.len()
     }
 
     /// Adds a lease, and returns the number of its grant.
-    pub fn add_grant(&mut self, lease: InodeId) -> u64 {
+    pub fn add_grant(&mut self, lease: Lease) -> u64 {
         let grant = self.grants.last_key_value().map_or(0, |(last, _)| last + 1);
         self.grants.insert(grant, lease);
         grant
@@ -119,8 +130,8 @@ impl Holder {
     }
 
     /// Adds the recall of a lease, and returns its number.
-    pub fn add_recall(&mut self, lease: InodeId, now: Duration) -> u64 {
-        self.pending.push_back(PendingRecall { recall: Recall::Lease(lease), issued_at: now });
+    pub fn add_recall(&mut self, lease: Lease, now: Duration) -> u64 {
+        self.pending.push_back(PendingRecall { recall: lease.recall(), issued_at: now });
         self.last_recall()
     }
 
@@ -151,27 +162,35 @@ impl Holder {
         }
     }
 
-    /// Returns when the oldest pending recall was issued.
+    /// Returns since when others wait for the holder itself, and not for its kernel's timers.
     pub fn awaited_since(&self) -> Option<Duration> {
-        self.pending.front().map(|recall| recall.issued_at)
+        let expiry = self.expiring.values().next().map(|recall| recall.issued_at + NAME_EXPIRY_MAX);
+        self.pending.front().map(|recall| recall.issued_at).into_iter().chain(expiry).min()
     }
 
-    pub fn has_acknowledged(&self, recall: u64) -> bool {
+    /// Returns true if the holder no longer uses the leases of a kind up to this recall.
+    pub fn has_dropped(&self, kind: LeaseKind, recall: u64) -> bool {
         recall <= self.acknowledged
+            && (kind == LeaseKind::Content || self.expiring.range(..=recall).next().is_none())
     }
 
-    /// Adopts the holder's progress, and returns the leases whose recalls it has acknowledged.
-    pub fn handle_header(&mut self, header: HolderHeader) -> Vec<InodeId> {
+    /// Adopts the holder's progress, and returns the leases that it no longer uses.
+    pub fn handle_header(&mut self, header: HolderHeader) -> Vec<Lease> {
         self.abandoned = self.abandoned.max(header.abandoned);
 
         let count = header.acknowledged.min(self.last_recall()).saturating_sub(self.acknowledged);
-        self.acknowledged += count;
-
         let mut leases = Vec::new();
         for pending in self.pending.drain(..count as usize) {
+            self.acknowledged += 1;
             self.other_recalls.remove(&pending.recall);
-            leases.extend(pending.lease());
+            match pending.recall {
+                Recall::Name(_) => _ = self.expiring.insert(self.acknowledged, pending),
+                _ => leases.extend(pending.lease()),
+            }
         }
+
+        let expired = self.expiring.extract_if(..=header.expired, |_, _| true);
+        leases.extend(expired.filter_map(|(_, recall)| recall.lease()));
         leases
     }
 
@@ -188,6 +207,11 @@ impl Holder {
 
     pub fn forget_intent(&mut self, request: RequestId) {
         self.intents.remove(&request);
+    }
+
+    /// Returns true if `request` is this holder's change.
+    pub fn is_author(&self, request: Option<RequestId>) -> bool {
+        request.is_some_and(|request| self.intents.contains_key(&request))
     }
 
     /// Returns true if `request` is this holder's change, and it has dropped `item` for it.

@@ -1,16 +1,18 @@
 //! Withholds leases where they would slow writers down: on busy inodes, and from slow holders.
 
 use super::LeaseOwner;
+use crate::lease::read_lease::kind::Lease;
 use crate::limit::{
     BUSY_LEASE_TIME, DELAY_MEMORY_FACTOR, LEASE_BAN_TIME, MOUNT_DELAY_MAX, USER_DELAY_MAX,
 };
-use crate::types::id::{InodeId, MountId};
+use crate::types::id::MountId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 /// The leases that changes have recalled recently.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct BusyLeases(BTreeMap<InodeId, RecentRecall>);
+pub(super) struct BusyLeases(BTreeMap<Lease, RecentRecall>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct RecentRecall {
@@ -19,12 +21,12 @@ struct RecentRecall {
 }
 
 impl BusyLeases {
-    pub fn handle_recall(&mut self, lease: InodeId, now: Duration) {
+    pub fn handle_recall(&mut self, lease: Lease, now: Duration) {
         let is_repeated = self.0.get(&lease).is_some_and(|recall| now < recall.forgotten_at);
         self.0.insert(lease, RecentRecall { forgotten_at: now + BUSY_LEASE_TIME, is_repeated });
     }
 
-    pub fn contains(&self, lease: InodeId, now: Duration) -> bool {
+    pub fn contains(&self, lease: Lease, now: Duration) -> bool {
         self.0.get(&lease).is_some_and(|recall| recall.is_repeated && now < recall.forgotten_at)
     }
 
@@ -33,15 +35,9 @@ impl BusyLeases {
     }
 }
 
-/// A recall that a mount has not carried out promptly, and that is still pending.
-pub(crate) struct LateRecall<'u> {
-    pub user: &'u str,
-    pub mount: MountId,
-    /// When the wait began.
-    pub since: Duration,
-}
-
 /// The recent delays of each user's recalls.
+///
+/// Many machines may share a user. So a mount that dies counts only against itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Penalties(BTreeMap<String, UserDelays>);
 
@@ -61,13 +57,17 @@ struct DelayAccount {
 }
 
 impl DelayAccount {
-    fn charge(&mut self, since: Duration, now: Duration, limit: Duration) {
-        let delay = now.saturating_sub(since.max(self.counted_until));
-        self.counted_until = now;
-        self.empty_at = self.empty_at.max(now) + delay * DELAY_MEMORY_FACTOR;
+    /// Adds the part of `delay` that follows all earlier ones, so that no time counts twice.
+    fn charge(&mut self, Range { start, end }: Range<Duration>, limit: Duration) {
+        let delay = end.saturating_sub(start.max(self.counted_until));
+        if delay.is_zero() {
+            return;
+        }
 
-        if self.empty_at - now >= limit * DELAY_MEMORY_FACTOR {
-            self.banned_until = now + LEASE_BAN_TIME;
+        self.counted_until = end;
+        self.empty_at = self.empty_at.max(end) + delay * DELAY_MEMORY_FACTOR;
+        if self.empty_at - end >= limit * DELAY_MEMORY_FACTOR {
+            self.banned_until = end + LEASE_BAN_TIME;
         }
     }
 
@@ -81,16 +81,15 @@ impl DelayAccount {
 }
 
 impl Penalties {
-    /// Charges mounts and their users for the waits so far. No time is counted twice.
-    pub fn charge(&mut self, mut recalls: Vec<LateRecall<'_>>, now: Duration) {
-        // Start with the longest wait, so that a shorter one of the same user cannot hide it.
-        recalls.sort_by_key(|recall| recall.since);
+    /// Charges a mount for a time during which others waited for it.
+    pub fn charge_mount(&mut self, user: &str, mount: MountId, delay: Range<Duration>) {
+        let mounts = &mut self.0.entry(user.to_owned()).or_default().mounts;
+        mounts.entry(mount).or_default().charge(delay, MOUNT_DELAY_MAX);
+    }
 
-        for LateRecall { user, mount, since } in recalls {
-            let delays = self.0.entry(user.to_owned()).or_default();
-            delays.total.charge(since, now, USER_DELAY_MAX);
-            delays.mounts.entry(mount).or_default().charge(since, now, MOUNT_DELAY_MAX);
-        }
+    /// Charges a user for the delay of a mount that was still alive at its end.
+    pub fn charge_user(&mut self, user: &str, delay: Range<Duration>) {
+        self.0.entry(user.to_owned()).or_default().total.charge(delay, USER_DELAY_MAX);
     }
 
     pub fn is_banned(&self, user: &str, mount: MountId, now: Duration) -> bool {

@@ -21,7 +21,7 @@ fn numbered_listing(directory: InodeId, file_count: u32) -> LeaseFacts {
 
 fn receive(cache: &mut LeaseCache, query: &LeaseQuery, facts: LeaseFacts) {
     let ticket = cache.begin_read(START).unwrap();
-    cache.finish_read(ticket, query, vec![facts]);
+    cache.finish_read(ticket, query, vec![facts].into());
 }
 
 fn receive_listing(cache: &mut LeaseCache, directory: InodeId, file_count: u32) {
@@ -145,7 +145,7 @@ fn a_renewal_cannot_give_more_than_a_term() {
 fn a_confirmed_kernel_lease_delays_an_acknowledgement_only_until_the_names_expire() {
     let mut cache = new_cache(usize::MAX);
     receive_listing(&mut cache, DIRECTORY, 1);
-    let kernel_lease = cache.lease_to_kernel(DIRECTORY, START).unwrap();
+    let kernel_lease = cache.lease_to_kernel(DIRECTORY, None, START).unwrap();
     recall(&mut cache, 1, OTHER_DIRECTORY);
     assert_eq!(cache.header(START).unwrap().acknowledged, 1);
 
@@ -160,7 +160,7 @@ fn a_confirmed_kernel_lease_delays_an_acknowledgement_only_until_the_names_expir
 fn a_file_in_the_kernel_does_not_move_to_another_lease_without_a_recall() {
     let mut cache = new_cache(usize::MAX);
     receive_listing(&mut cache, DIRECTORY, 1);
-    cache.lease_to_kernel(DIRECTORY, START).unwrap();
+    cache.lease_to_kernel(DIRECTORY, None, START).unwrap();
 
     let file = file_in(DIRECTORY, 0).inode;
     let rename = [path_target(DIRECTORY, "f0"), path_target(OTHER_DIRECTORY, "new")];
@@ -184,7 +184,7 @@ fn a_batch_caches_nothing_that_its_refused_changes_may_still_affect() {
 
     let batch = cache.begin_batch(RequestId(1), items, START).unwrap();
     let facts = vec![numbered_listing(DIRECTORY, 2)];
-    cache.finish_batch(batch, facts, vec![CachedItem::Inode(refused)]);
+    cache.finish_batch(batch, facts.into(), vec![CachedItem::Inode(refused)]);
 
     assert!(cache.find(applied, START).is_ok());
     assert!(cache.find(refused, START).is_err());
@@ -200,7 +200,7 @@ fn a_batch_that_names_all_entries_lists_its_directory() {
 
         let mut cache = new_cache(1 << 20);
         let batch = cache.begin_batch(RequestId(1), Vec::new(), START).unwrap();
-        cache.finish_batch(batch, vec![facts], Vec::new());
+        cache.finish_batch(batch, vec![facts].into(), Vec::new());
         cache.peek(DIRECTORY, &name("absent"), START).is_some()
     };
 

@@ -1,6 +1,7 @@
 //! The table's limits and penalties, and the cases that the exhaustive check is too small for.
 
 use super::*;
+use crate::model::DelegationMode;
 use crate::wire::metadata::Recall;
 use std::ops::Range;
 
@@ -83,7 +84,7 @@ impl Leader {
 }
 
 fn header(id: HolderId, acknowledged: u64) -> HolderHeader {
-    HolderHeader { id, acknowledged, abandoned: 0 }
+    HolderHeader { id, acknowledged, expired: acknowledged, abandoned: 0 }
 }
 
 fn directory(number: usize) -> InodeId {
@@ -93,7 +94,7 @@ fn directory(number: usize) -> InodeId {
 /// Returns the path through the numbered directories, from the top down.
 fn path(numbers: &[usize]) -> LeasePath {
     let mut inodes = numbers.iter().rev().copied().map(directory).chain([InodeId::ROOT]);
-    LeasePath { inode: inodes.next().unwrap(), ancestors: inodes.collect() }
+    LeasePath::new(inodes.next().unwrap(), inodes.collect())
 }
 
 #[test]
@@ -171,6 +172,20 @@ fn mounts_that_freeze_together_once_are_not_banned() {
 }
 
 #[test]
+fn mounts_that_die_one_after_another_do_not_ban_their_user() {
+    let mut leader = Leader::new();
+    for id in (10..50).map(HolderId) {
+        assert!(leader.start(id, USER));
+        leader.cause_recall(id);
+        leader.wait(READ_LEASE_TERM_AT_LEADER);
+
+        // A mount that was only cut off learns that its epoch is over.
+        leader.acknowledge_all(id);
+    }
+    assert_eq!(leader.table.counts(leader.now).bans, 0);
+}
+
+#[test]
 fn a_user_cannot_avoid_a_ban_with_new_mounts_and_one_faster_mount() {
     let mut leader = Leader::new();
     for slow_holder in (10..15).map(HolderId) {
@@ -180,6 +195,7 @@ fn a_user_cannot_avoid_a_ban_with_new_mounts_and_one_faster_mount() {
 
         leader.cause_recall(HOLDER);
         leader.wait(2 * PROMPT_ACKNOWLEDGEMENT);
+        leader.acknowledge_all(slow_holder);
         leader.acknowledge_all(HOLDER);
         leader.table.handle_end(slow_holder);
     }
@@ -448,7 +464,8 @@ fn a_delegation_leaves_only_its_grantee_a_lease() {
     leader.grant(HOLDER, path(&[0]));
     leader.grant(OTHER_HOLDER, path(&[0]));
 
-    let grant = Invalidation::Delegated { directory: directory(0), grantee: HOLDER };
+    let mode = DelegationMode::NewFiles;
+    let grant = Invalidation::Delegated { directory: directory(0), grantee: HOLDER, mode };
     assert!(!leader.invalidate(grant).is_empty());
     assert_eq!(leader.recalled_leases(HOLDER), []);
     assert_eq!(leader.recalled_leases(OTHER_HOLDER), [directory(0)]);
@@ -456,4 +473,27 @@ fn a_delegation_leaves_only_its_grantee_a_lease() {
     // A read from before the grant brings no new lease either.
     leader.acknowledge_all(OTHER_HOLDER);
     assert!(leader.table.grant(OTHER_HOLDER, mark, [&path(&[0])], START).is_empty());
+}
+
+#[test]
+fn a_file_that_is_leased_alone_outlasts_its_neighbours_but_not_a_write_back_delegation() {
+    let mut leader = Leader::new();
+    let file = LeasePath { is_plain_file: true, ..path(&[0, 1]) };
+    let delegated =
+        |mode| Invalidation::Delegated { directory: directory(0), grantee: OTHER_HOLDER, mode };
+    assert!(leader.grant(HOLDER, path(&[0, 2])));
+
+    let mark = leader.table.begin_read(header(HOLDER, 0));
+    leader.touch(directory(0));
+    assert!(!leader.table.grant(HOLDER, mark, [&file], START).is_empty());
+    assert!(leader.invalidate(delegated(DelegationMode::NewFiles)).is_empty());
+
+    leader.invalidate(delegated(DelegationMode::WriteBack));
+    assert_eq!(leader.recalled_leases(HOLDER), [file.inode]);
+
+    // A read from before a delegation brings no new lease either.
+    leader.acknowledge_all(HOLDER);
+    let mark = leader.table.begin_read(header(HOLDER, 0));
+    leader.invalidate(delegated(DelegationMode::WriteBack));
+    assert!(leader.table.grant(HOLDER, mark, [&file], START).is_empty());
 }

@@ -29,6 +29,7 @@ fn the_way_to_a_grant_shows_as_bare_directories() {
         subdirectories: 0,
         is_kept: true,
         attributes: epoch.into(),
+        created: epoch,
         changed: epoch,
         extended: ExtendedAttributes::default(),
     });

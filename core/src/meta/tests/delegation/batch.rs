@@ -118,7 +118,7 @@ fn a_deferred_ctime_lies_between_the_grant_and_now() {
     let id = machine.send_batch(ALICE, batch).grant.unwrap().id;
 
     let texts = ["top/d/early", "top/d/honest", "top/d/late"];
-    let mut batch = machine.batch_of(Some(Covers(id)), texts.map(create));
+    let mut batch = machine.batch_of(Some(id), texts.map(create));
     for (change, time) in batch.changes.iter_mut().zip([0, 1500, 2 * CLIENT_CLOCK_AHEAD_MAX_MS]) {
         change.key.time = file_time(time);
     }

@@ -105,7 +105,7 @@ fn a_change_that_only_reads_a_delegated_directory_recalls_it() {
         CheckedBatch::outcome(outcome_of(entry).unwrap()).unwrap().refusal
     };
     assert!(matches!(refusal_in_batch(None), Some(Refusal::Delegated(_))));
-    assert_eq!(refusal_in_batch(Some(Covers(own_id))), Some(Refusal::NameExists));
+    assert_eq!(refusal_in_batch(Some(own_id)), Some(Refusal::NameExists));
 
     // These would succeed.
     let bulk_deletion = machine.entry(machine.key(1).of(DeleteFiles { files: vec![deletion] }));
@@ -152,7 +152,8 @@ fn a_grant_recalls_the_leases_of_others_and_its_retry_waits_too() {
     let mut machine = with_tree();
     let grant = machine.lease_effect(|machine| machine.ask_for(ALICE, NewFiles, "top/d"));
     let directory = machine.inode("top/d");
-    let invalidation = Invalidation::Delegated { directory, grantee: HolderId(ALICE.number) };
+    let mode = DelegationMode::NewFiles;
+    let invalidation = Invalidation::Delegated { directory, grantee: HolderId(ALICE.number), mode };
     assert_eq!(grant.invalidations, [invalidation].into());
 
     let retry = machine.lease_effect(|machine| machine.ask_for(ALICE, NewFiles, "top/d"));
@@ -162,7 +163,7 @@ fn a_grant_recalls_the_leases_of_others_and_its_retry_waits_too() {
 #[test]
 fn the_author_of_a_batch_gets_complete_listings_of_its_new_directories() {
     let (mut machine, id) = with_delegation(WriteBack);
-    let batch = machine.batch_of(Some(Covers(id)), [mkdir("top/d/a", None), create("top/d/a/x")]);
+    let batch = machine.batch_of(Some(id), [mkdir("top/d/a", None), create("top/d/a/x")]);
     let effect = machine.lease_effect(|machine| machine.send_batch(ALICE, batch.clone()));
     assert_eq!(effect.request, Some(batch.changes[0].key.id));
 
@@ -182,7 +183,7 @@ fn a_burst_that_nears_its_quota_loses_its_lease() {
 
     for (numbers, is_recalled) in [(0..5, false), (5..25, true)] {
         let changes = numbers.map(|number| create(&format!("top/d/{number}")));
-        let batch = machine.batch_of(Some(Covers(id)), changes);
+        let batch = machine.batch_of(Some(id), changes);
         let effect = machine.lease_effect(|machine| machine.send_batch(ALICE, batch));
         assert_eq!(effect.invalidations.contains(&recall), is_recalled);
     }

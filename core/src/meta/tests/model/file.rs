@@ -340,6 +340,7 @@ impl Model {
             chunk_size: ChunkSize::default(),
             replication: 3,
             attributes: START.into(),
+            created: FileTime::default(),
             changed: FileTime::default(),
             links: self.links(inode),
             blob: None,

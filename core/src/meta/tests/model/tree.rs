@@ -374,6 +374,7 @@ impl Model {
                 as u64,
             is_kept: self.directories[&inode],
             attributes: START.into(),
+            created: FileTime::default(),
             changed: FileTime::default(),
             extended: Default::default(),
         }

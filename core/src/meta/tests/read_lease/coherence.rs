@@ -3,6 +3,7 @@
 //! The random tests of names, rights, objects and snapshots each check the end of their logs here.
 
 use super::*;
+use crate::wire::metadata::DirectoryName;
 
 /// Checks the last `count` entries of a machine whose state comes only from its log.
 pub fn check_last_entries(machine: &Machine, count: usize) {
@@ -59,6 +60,11 @@ fn check_entry(state: &Memory, entry: &Entry) {
         }
 
         for candidate in candidates {
+            if let Some(name) = &candidate.name {
+                assert!(has_name(&before, name), "{user} gets {name:?}");
+                assert_eq!(invalidates_name(&change, name), !has_name(&after, name), "{entry}");
+            }
+
             assert_eq!(
                 false_items(&before, user, &candidate.facts),
                 [],
@@ -85,7 +91,8 @@ fn all_queries(before: &Memory, after: &Memory) -> Vec<LeaseQuery> {
         }
     }
 
-    let mut queries: Vec<_> = inodes.into_iter().map(LeaseQuery::Inode).collect();
+    let mut queries: Vec<_> = inodes.iter().copied().map(LeaseQuery::Inode).collect();
+    queries.extend(inodes.into_iter().map(LeaseQuery::Alone));
     queries.extend(names.into_iter().map(|(id, text)| lookup(id, FileName::new(text).unwrap())));
     queries.extend(directories.into_iter().map(|id| listing(id, Some(InodeId::ROOT))));
     queries
@@ -98,8 +105,22 @@ fn invalidates(change: &AppliedChange, path: &LeasePath, stale_item: &CachedItem
             *lease == path.inode && (item == stale_item || *item == CachedItem::Lease(*lease))
         }
         Invalidation::Tree(root) => *root == path.inode || path.ancestors.contains(root),
-        Invalidation::Delegated { .. } | Invalidation::User(_) | Invalidation::All => false,
+        _ => false,
     })
+}
+
+/// Returns true if a change keeps any holder, even its author, from using a directory's old name.
+fn invalidates_name(change: &AppliedChange, name: &DirectoryName) -> bool {
+    change.invalidations.iter().any(|invalidation| {
+        matches!(invalidation, Invalidation::Moved { old_name, path }
+            if path.inode == name.inode
+                && *old_name == CachedItem::Name(name.parent, name.name.clone()))
+    })
+}
+
+fn has_name(state: &Memory, name: &DirectoryName) -> bool {
+    let key = (name.parent, NameBytes::concat(&[&name.name, b"/"]));
+    ENTRIES.get(state, key).unwrap().is_some_and(|target| target.inode() == name.inode)
 }
 
 /// Returns the items for which a cache with `facts` would answer differently from `state`.

@@ -2,18 +2,16 @@
 
 use super::Losses;
 use crate::entry_name::EntryName;
-use crate::error::{WriteBackError, loss_errno};
+use crate::error::loss_errno;
 use crate::inode::Inode;
 use crate::limit::{CACHE_TIME, STOP_REPORT_WAIT_MAX};
 use crate::state::SpaceReservation;
-use crate::writing::queue_losses::FencedProgram;
 use crate::writing::rescue::{Rescue, RescuedFile};
 use dfs_client::{
     ChangeObserver, ClientError, InodeId, LostChange, NameBytes, SessionId, SubqueueId,
 };
 use dfs_core::lease::delegation::Confirmation;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::{Change, CommitTarget, FilePath, FileType, ReportStoppedQueue};
 use rustix::io::Errno;
 use std::convert::Infallible;
@@ -27,8 +25,8 @@ pub struct QueueObserver {
     /// The changed inode, and then any replaced one. These references prevent their eviction.
     pub inodes: Vec<Arc<Inode>>,
     pub session: Option<SessionId>,
-    /// True for a creation with `O_EXCL`, which a program may use as a lock.
-    pub is_exclusive: bool,
+    /// The process that made the change, or zero if it is unknown.
+    pub process: u32,
     pub _reservation: Option<SpaceReservation>,
 }
 
@@ -47,24 +45,24 @@ impl ChangeObserver for QueueObserver {
 }
 
 impl Losses {
-    /// Fails if a subqueue is stopped or fenced. The caller must return the error to a program.
+    /// Fails if a subqueue is stopped. The caller must return the error to a program.
     pub fn admit_change(&self, subqueue: SubqueueId) -> Result<(), Errno> {
         self.queue_losses.lock().report_to_change(subqueue, Instant::now())
+    }
+
+    /// Fails like [`Losses::admit_change`], but only for a process that has lost changes.
+    pub fn admit_removal(&self, subqueue: SubqueueId, process: u32) -> Result<(), Errno> {
+        self.queue_losses.lock().report_to_removal(subqueue, process, Instant::now())
+    }
+
+    /// Records that an admitted change returns `error` to a program, which may report a stop.
+    pub fn handle_failure(&self, subqueue: SubqueueId, error: Errno) {
+        self.queue_losses.lock().handle_failure(subqueue, error, Instant::now());
     }
 
     /// Fails like [`Losses::admit_change`], but does not count as a report to a program.
     pub fn check_subqueue(&self, subqueue: SubqueueId) -> Result<(), Errno> {
         self.queue_losses.lock().check(subqueue, Instant::now())
-    }
-
-    /// Fails with `EIO` if a process still has a file open whose exclusive create was lost.
-    pub fn check_fence(&self, process: u32) -> Result<(), Errno> {
-        if self.queue_losses.lock().is_fenced(process) { Err(Errno::IO) } else { Ok(()) }
-    }
-
-    /// Ends the fence of a program whose exclusive create of this file was lost.
-    pub fn lift_fence(&self, inode: &Inode) {
-        self.queue_losses.lock().lift_fence(inode.id);
     }
 
     /// Fails if deferred changes of a subqueue were lost since its last `fsync`, or below `target`.
@@ -73,7 +71,7 @@ impl Losses {
     }
 
     /// Forgets what was predicted for a dropped change, and makes the affected programs fail.
-    fn handle_lost_change(self: &Arc<Self>, change: &QueueObserver, loss: &LostChange) {
+    fn handle_lost_change(&self, change: &QueueObserver, loss: &LostChange) {
         let error = loss_errno(&loss.cause);
         let now = Instant::now();
         let subject = change.inodes.first();
@@ -83,7 +81,7 @@ impl Losses {
         }
 
         if self.context.writes_back() {
-            self.stop_subqueue(subject, loss);
+            self.stop_subqueue(subject, change.process, loss);
             if change.session.is_some() {
                 self.mark_lock_holders(loss.subqueue);
             }
@@ -102,9 +100,6 @@ impl Losses {
 
         if let Some(inode) = subject {
             self.lose_change_of(inode, loss, error);
-            if change.is_exclusive {
-                self.fence_creator(inode, loss.subqueue);
-            }
         }
         self.loss_signal.notify_one();
     }
@@ -137,47 +132,12 @@ impl Losses {
         }
     }
 
-    /// Treats the program that has a lost exclusive file open like one that has lost a lock.
-    fn fence_creator(self: &Arc<Self>, inode: &Inode, subqueue: SubqueueId) {
-        if !inode.is_open() {
-            return;
-        }
-
-        let mut writers = self.kernel.open_files();
-        writers.retain(|file| file.is_writer && file.subqueue == subqueue);
-        let Some(creator) = writers.iter().find(|file| file.inode.id == inode.id) else { return };
-
-        // The kernel reports zero for all programs outside the mount's PID namespace.
-        let process = creator.opener;
-        if process == 0 {
-            return;
-        }
-        let subqueue = (!self.context.writes_back()).then_some(subqueue);
-        self.queue_losses.lock().fence(inode.id, FencedProgram { process, subqueue });
-
-        // Drop its buffered writes to other files, which may rely on that lock.
-        writers.retain(|file| subqueue.is_some() || file.opener == process);
-        for file in writers {
-            let losses = Arc::clone(self);
-            let inode = Arc::clone(&file.inode);
-            let own_subqueue = file.subqueue;
-            self.context.world.scope.spawn_transient(TaskName::FileStore, async move {
-                let mut lock = losses.lock_inode(&inode).await;
-                let is_own = inode.state.lock().deferral.subqueue() == own_subqueue;
-                if is_own && inode.state.lock().has_reachable_changes() {
-                    let cause = WriteBackError::Final(Errno::IO);
-                    losses.drop_changes_as_lost(&inode, &mut lock, cause);
-                }
-            });
-        }
-    }
-
     /// Stops the subqueue of a dropped change, and keeps the change for the rescue.
-    fn stop_subqueue(&self, subject: Option<&Arc<Inode>>, loss: &LostChange) {
+    fn stop_subqueue(&self, subject: Option<&Arc<Inode>>, process: u32, loss: &LostChange) {
         let description = self.describe_change(subject, loss);
-        let file = match (&loss.change, subject) {
-            (Change::Commit(_), Some(inode)) => self.file_to_rescue(inode),
-            _ => None,
+        let files = match (&loss.change, subject) {
+            (Change::Commit(_), Some(inode)) => self.files_to_rescue(inode),
+            _ => Vec::new(),
         };
 
         let error = loss_errno(&loss.cause);
@@ -187,9 +147,9 @@ impl Losses {
         }
 
         let mut losses = self.queue_losses.lock();
-        losses.stop(loss.subqueue, error);
+        losses.stop(loss.subqueue, process, error);
         if let Some(description) = description {
-            losses.add_dropped(loss.subqueue, description, file, loss.cause.to_string());
+            losses.add_dropped(loss.subqueue, description, files, loss.cause.to_string());
         }
     }
 
@@ -223,14 +183,37 @@ impl Losses {
         directories
     }
 
-    /// Returns a regular file's content and path after all queued changes, unless they remove it.
-    fn file_to_rescue(&self, inode: &Inode) -> Option<RescuedFile> {
-        let path = self.names.live.path(inode.id);
+    /// Returns a regular file's queued content and its buffered writes, unless it was removed.
+    fn files_to_rescue(&self, inode: &Inode) -> Vec<RescuedFile> {
+        let mut path = self.names.live.path(inode.id);
+        let size = inode.size();
         let state = inode.state.lock();
-        let content = state.deferral.provisional_bytes()?.clone();
+        let mut files = Vec::new();
+        if !state.attributes.is_regular() || state.links.is_nameless() {
+            return files;
+        }
 
-        let is_needed = state.attributes.is_regular() && !state.links.is_nameless();
-        is_needed.then_some(RescuedFile { path, content })
+        if let Some(content) = state.deferral.provisional_bytes() {
+            files.push(RescuedFile::whole(path.clone(), content.clone()));
+        }
+        if state.pending.dirty().data_bytes() > 0 {
+            path.as_mut_os_string().push(".partial");
+            let parts = state.shown().parts((0..size).into());
+            files.push(RescuedFile { path, parts, spill: state.pending.spill() });
+        }
+        files
+    }
+
+    /// With write-back, keeps the pending changes of a file for the rescue, before they are lost.
+    pub(super) fn keep_for_rescue(&self, inode: &Inode, reason: &str) {
+        let subqueue = inode.state.lock().deferral.subqueue();
+        let files = self.files_to_rescue(inode);
+
+        if self.context.writes_back() && !files.is_empty() {
+            let change = format!("write {}", inode.describe());
+            self.queue_losses.lock().add_dropped(subqueue, change, files, reason.to_owned());
+            self.loss_signal.notify_one();
+        }
     }
 
     /// Describes a dropped change in one line, unless its file's creation was dropped already.
@@ -282,6 +265,18 @@ impl Losses {
     /// Saves the files of all stopped subqueues, and reports each stop in the log and as an event.
     pub async fn rescue_stopped_subqueues(&self) {
         let _turn = self.rescue_turn.lock().await;
+
+        for report in self.save_stopped_subqueues().await {
+            let request = self.context.client.tree().report_stopped_queue(report);
+            if !matches!(timeout(STOP_REPORT_WAIT_MAX, request).await, Ok(Ok(()))) {
+                tracing::warn!("could not record an event about the stopped queue");
+            }
+        }
+    }
+
+    /// Saves and logs all dropped changes, without waiting for the cluster. Returns their events.
+    pub async fn save_stopped_subqueues(&self) -> Vec<ReportStoppedQueue> {
+        let _turn = self.save_turn.lock().await;
         let mut reports = Vec::new();
 
         loop {
@@ -295,13 +290,7 @@ impl Losses {
             let saved_files = self.save(rescue, user).await as u32;
             reports.push(ReportStoppedQueue { local_user: user, changes, saved_files, reason });
         }
-
-        for report in reports {
-            let request = self.context.client.tree().report_stopped_queue(report);
-            if !matches!(timeout(STOP_REPORT_WAIT_MAX, request).await, Ok(Ok(()))) {
-                tracing::warn!("could not record an event about the stopped queue");
-            }
-        }
+        reports
     }
 
     /// Saves a rescue if the mount has a directory for that. Returns the number of saved files.

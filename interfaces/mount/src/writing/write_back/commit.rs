@@ -210,6 +210,10 @@ impl FileChange for PendingCommit<'_> {
         };
         *self.written = Some(upload.clone());
 
+        // Other machines have seen the mtime move during the upload, and must not see it fall.
+        let mtime_min = self.inode.state.lock().commits().end_touches();
+        commit.attributes.modified = commit.attributes.modified.max(mtime_min);
+
         self.inherit(commit).await?;
         self.write_back.check_commit_order(self.inode)?;
         Ok(upload)

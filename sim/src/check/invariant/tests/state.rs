@@ -297,6 +297,7 @@ fn inode(place: InodePlace, body: InodeBody) -> InodeRecord {
     InodeRecord {
         named: Default::default(),
         attributes: FileTime(0).into(),
+        created: FileTime(5),
         changed: FileTime(5),
         extended: Default::default(),
         place,
@@ -352,6 +353,7 @@ pub fn info(inode: InodeId, text: &str, commit: u64) -> FileInfo {
         chunk_size: chunk_size(),
         replication: 3,
         attributes: FileTime(0).into(),
+        created: FileTime(5),
         changed: FileTime(5),
         links: 1,
         blob: None,

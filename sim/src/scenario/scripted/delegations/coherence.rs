@@ -293,8 +293,7 @@ async fn passed_through(stage: &Stage<'_>, mode: DelegationMode) {
 async fn keeps_ctime(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, peer] = start(stage, mode).await;
     stage.delegate(&mut holder, &["/d1"]).await;
-    stage.execute(&mut holder, [create(DEFERRED, "/d1/f")]).await;
-    stage.expect_queued(&holder, 1..).await;
+    stage.defer_creation(&mut holder, DEFERRED, "/d1/f").await;
 
     stage.wait(milliseconds(3)).await;
     stage.execute(&mut holder, [Call::Write(DEFERRED, 0, NEW.into())]).await;

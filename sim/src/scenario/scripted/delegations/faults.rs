@@ -8,7 +8,7 @@ use crate::scenario::scripted::{ScriptedScenario, Stage, mib, milliseconds, scri
 use crate::scenario::stage::Nodes::AllStorage;
 use crate::scenario::stage::{HOLDER_USER, Losses, return_time};
 use crate::workload::mount::{Access, Call, LockCall, Program};
-use dfs_core::limit::{BURST_REST, READ_LEASE_TERM};
+use dfs_core::limit::{BULK_COPY_FILES, BURST_REST, READ_LEASE_TERM, STOP_AFTER_REPORT};
 use dfs_core::wire::metadata::DelegationMode::{self, WriteBack};
 use dfs_core::wire::metadata::Quota;
 use dfs_mount::Errno;
@@ -68,7 +68,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             ["delegation-lock-file", "write-back-lock-file"],
             1,
             lock_file,
-            "A program whose deferred lock file went to another mount changes nothing.",
+            "A thread that copies in bulk learns that its lock file went to another mount.",
         ),
         in_both_modes(
             ["delegation-lock-directory", "write-back-lock-directory"],
@@ -102,13 +102,16 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         ),
     ];
     let write_back_only = scripted("write-back-stops", 1, 3, stops)
-        .shows("A revoked queue stops if its directory has changed, and reports that.");
+        .shows("A revoked queue stops if somebody has used one of its names, and reports that.");
 
-    pairs.into_iter().flatten().chain([write_back_only]).collect()
+    let default_only = scripted("delegation-lock-file-fails", 1, 3, lock_file_fails)
+        .shows("An exclusive create that has failed does not leave its lock file later.");
+
+    pairs.into_iter().flatten().chain([write_back_only, default_only]).collect()
 }
 
 /// Returns a stage whose steps may wait for one revocation.
-fn until_revoked<'s>(stage: &Stage<'s>, mode: DelegationMode) -> Stage<'s> {
+pub(super) fn until_revoked<'s>(stage: &Stage<'s>, mode: DelegationMode) -> Stage<'s> {
     stage.within(return_time(mode) + PROMPTLY)
 }
 
@@ -152,12 +155,8 @@ async fn batch_retried(stage: &Stage<'_>, mode: DelegationMode) {
     stage.delegate(&mut holder, &["/d1"]).await;
 
     stage.by_user(HOLDER_USER).lose_replies(leader).await;
-    let calls = vec![
-        create(2, "/d1/first"),
-        Call::Unlink("/d1/f".into()),
-        write("/d1/f", NEW),
-        Call::Close(2),
-    ];
+    stage.defer_creation(&mut holder, 2, "/d1/first").await;
+    let calls = vec![Call::Unlink("/d1/f".into()), write("/d1/f", NEW), Call::Close(2)];
     let crash = async {
         sleep(milliseconds(300)).await;
         stage.expect_queued(&bystander, 1..).await;
@@ -277,24 +276,37 @@ async fn right_withdrawn(stage: &Stage<'_>, mode: DelegationMode) {
     stage.within(PROMPTLY).expect_stored("/d1/later", None).await;
 }
 
-/// Both mounts win the same `O_EXCL`. The data that it protects is in another directory.
+/// Both mounts win the same `O_EXCL`. The holder's `close` fails, or with write-back its `fsync`.
 async fn lock_file(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, mut peer] = start(stage, mode).await;
-    stage.delegate(&mut holder, &["/d1"]).await;
+    let copy = |number| {
+        [create(1, &format!("/d2/{number}")), Call::Write(1, 0, NEW.into()), Call::Close(1)]
+    };
+    stage.delegate(&mut holder, &["/d1", "/d2"]).await;
+    stage.execute_durably(&mut holder, (0..BULK_COPY_FILES).flat_map(copy).collect()).await;
     stage.execute(&mut holder, [create(1, "/d1/lock")]).await;
     stage.inject(Unplug, HOLDER).await;
     stage.expect_queued(&holder, 1..).await;
 
     until_revoked(stage, mode).execute(&mut peer, [create(1, "/d1/lock")]).await;
-    let calls = vec![Call::Write(1, 0, "peer".into()), Call::Close(1), write("/d2/data", "peer")];
-    stage.execute_durably(&mut peer, calls).await;
+    stage.execute_durably(&mut peer, vec![Call::Write(1, 0, "peer".into()), Call::Close(1)]).await;
 
     stage.recover(HOLDER).await;
-    for call in [write("/d2/data", "holder"), Call::Unlink("/d1/lock".into()), Call::Close(1)] {
-        stage.expect_not_durable(&mut holder, vec![call]).await;
-    }
+    stage.expect_not_durable(&mut holder, vec![Call::Close(1)]).await;
     stage.expect_stored("/d1/lock", Some("peer")).await;
-    stage.expect_stored("/d2/data", Some("peer")).await;
+}
+
+/// The holder's thread does not copy in bulk, so its create waits until the mount times out.
+async fn lock_file_fails(stage: &Stage<'_>) {
+    let [mut holder, _peer] = start(stage, DelegationMode::NewFiles).await;
+    stage.delegate(&mut holder, &["/d1"]).await;
+    stage.inject(Unplug, HOLDER).await;
+    stage.expect_error(&mut holder, [create(1, "/d1/lock")], Errno::IO).await;
+
+    stage.recover(HOLDER).await;
+    stage.wait(seconds(60)).await;
+    stage.expect_stored("/d1/lock", None).await;
+    stage.execute(&mut holder, [create(1, "/d1/lock")]).await;
 }
 
 /// By default the holder's `mkdir` fails. With write-back, its `fsync` does.
@@ -328,8 +340,13 @@ async fn hears_nothing(stage: &Stage<'_>, mode: DelegationMode) {
 
     let term_end = Instant::now() + READ_LEASE_TERM;
     for descriptor in (2..).take_while(|_| Instant::now() < term_end) {
-        let call = create(descriptor, &format!("/d1/{descriptor}"));
-        stage.execute_for(pause, &mut holder, vec![call]).await;
+        // A truncation commits the new file, so the mount defers it in both modes.
+        let calls = vec![
+            Call::Open(descriptor, format!("/d1/{descriptor}"), Access::CREATE),
+            Call::Write(descriptor, 0, NEW.into()),
+            Call::Truncate(descriptor, 1),
+        ];
+        stage.execute_for(pause, &mut holder, calls).await;
         stage.wait(pause).await;
     }
     stage.expect_blocked(pause, &mut holder, create(0, "/d1/late")).await;
@@ -390,7 +407,7 @@ async fn stops(stage: &Stage<'_>) {
     stage.inject(Unplug, HOLDER).await;
     stage.expect_queued(&holder, 2..).await;
 
-    until_revoked(stage, WriteBack).execute(&mut peer, [write("/d1/other", "peer")]).await;
+    until_revoked(stage, WriteBack).execute(&mut peer, [write("/d1/f", "peer")]).await;
     stage.recover(HOLDER).await;
     stage
         .expect_events(&["did not return its delegation", "could not store changes made by uid 0"])
@@ -400,10 +417,11 @@ async fn stops(stage: &Stage<'_>) {
     let mut other_user = holder.spawn_as(1000);
     stage.execute_durably(&mut other_user, Vec::new()).await;
     stage.expect_not_durable(&mut holder, Vec::new()).await;
+    stage.wait(STOP_AFTER_REPORT).await;
     stage.execute_durably(&mut holder, vec![write("/d2/later", NEW)]).await;
 
     for program in [&mut peer, &mut holder] {
-        stage.expect_names(program, "/d1", &["other"]).await;
+        stage.expect_text(program, read("/d1/f"), "peer").await;
         stage.expect_names(program, "/d2", &["later"]).await;
     }
     stage.stop_mount(holder, Losses::Reported).await;

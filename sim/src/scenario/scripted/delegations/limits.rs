@@ -91,8 +91,7 @@ async fn returned(stage: &Stage<'_>, mode: DelegationMode) {
 async fn open_for_an_hour(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, mut peer] = start(stage, mode).await;
     stage.delegate(&mut holder, &["/d1"]).await;
-    stage.execute(&mut holder, [create(DEFERRED, "/d1/log")]).await;
-    stage.expect_queued(&holder, 1..).await;
+    stage.defer_creation(&mut holder, DEFERRED, "/d1/log").await;
     stage
         .execute(&mut holder, [write("/d1/next", NEW), Call::Write(DEFERRED, 0, "early".into())])
         .await;
@@ -194,6 +193,9 @@ async fn bounds(stage: &Stage<'_>) {
         let calls = (0..file_count)
             .map(|number| Call::WriteFile(format!("{directory}/{number}"), content.clone()));
 
+        // Show the mount that its link is fast, so that only the fixed limits apply.
+        let sample = Bytes::from(vec![1; changes_max * (file_bytes + kib(1)) as usize * 3 / 2]);
+        stage.execute(&mut holder, [Call::WriteFile("/sample".into(), sample)]).await;
         stage.delegate(&mut holder, &[directory]).await;
         stage.mute(HOLDER, AllStorage).await;
         let check = async {

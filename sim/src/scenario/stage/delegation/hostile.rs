@@ -105,7 +105,11 @@ impl<'w> Hoarder<'w> {
     async fn start(user: &'w User, mode: DelegationMode) -> Result<Hoarder<'w>, AnyError> {
         let reply = user.ask(&StartLeases { mount: MOUNT }).await;
         let id = reply.map_err(|rejection| rejection.error)?.ok_or("the holder is not admitted")?;
-        Ok(Hoarder { user, mode, header: HolderHeader { id, acknowledged: 0, abandoned: 0 } })
+        Ok(Hoarder {
+            user,
+            mode,
+            header: HolderHeader { id, acknowledged: 0, expired: 0, abandoned: 0 },
+        })
     }
 
     /// Asks for directories along with an unrelated change, and returns those that it got.

@@ -2,10 +2,10 @@
 
 use super::history::Item;
 use super::user::{EXCLUSIVE, FILE, LocalUser, Setback, is_within};
-use super::{DEFERRAL_IS_INVISIBLE, lock_file};
+use super::{BurstFaults, DEFERRAL_IS_INVISIBLE, lock_file};
 use crate::workload::mount::call::{Access, Call, Reply, split};
 use crate::workload::mount::kernel::LockCall;
-use dfs_core::limit::CREATION_DELAY;
+use dfs_core::limit::{BURST_CHANGES, CREATION_DELAY};
 use dfs_core::model::DelegationMode;
 use dfs_core::types::time::FileTime;
 use dfs_mount::{AttributeRequest, Attributes, Errno, NewTime};
@@ -25,6 +25,15 @@ impl LocalUser<'_, '_> {
         let number = self.random.index(DOCUMENTS);
         let document = format!("{}document{number}", self.history.borrow().prefix);
         let exists = self.history.borrow().current().contains_key(&document);
+        // A lock that expires takes deferred changes along.
+        let may_lock = self.burst.plan.faults != BurstFaults::Neighbour;
+
+        // By default, a mount defers only the creations of a thread that copies in bulk.
+        let is_first_task = self.history.borrow().latest() == 0;
+        let needs_bulk_copy = self.burst.plan.mode == DelegationMode::NewFiles;
+        if needs_bulk_copy && (is_first_task || self.random.chance(150_000)) {
+            return Box::pin(self.copy_in_bulk()).await;
+        }
 
         match self.random.index(100) {
             0..20 => Box::pin(self.unpack()).await,
@@ -47,10 +56,32 @@ impl LocalUser<'_, '_> {
             70..80 => self.take_lock_file().await,
             80..83 => Ok(self.sync_directory().await?),
             83..86 => self.write_and_sync(&document).await,
-            86..91 if exists => Ok(self.change_under_lock(&document).await?),
+            86..91 if exists && may_lock => Ok(self.change_under_lock(&document).await?),
             91..96 if exists => Ok(self.sync_unchanged(&document).await?),
             _ => self.review().await,
         }
+    }
+
+    /// Copies so many files that the mount may defer the last ones. Only those count as changes.
+    async fn copy_in_bulk(&mut self) -> Result<(), Setback> {
+        let directory = self.new_name();
+        self.make_directory(&directory).await?;
+
+        let uncounted_files = u64::from(BURST_CHANGES);
+        for number in 0..uncounted_files + self.random.within(3..=8) {
+            self.counts_changes = number >= uncounted_files;
+            let path = format!("{directory}/{number}");
+            Box::pin(self.open(&path, EXCLUSIVE)).await?;
+
+            // Let a fault or a visitor meet the deferred creation.
+            if self.counts_changes {
+                let pause_ms = self.random.within(0..=self.burst.plan.pause_ms_max / 4);
+                sleep(Duration::from_millis(pause_ms)).await;
+            }
+            Box::pin(self.write(&path, 1 + number)).await?;
+            self.close(&path).await?;
+        }
+        Ok(())
     }
 
     /// Fills a new directory as `tar` does. Sometimes renames it then, as package managers do.
@@ -71,7 +102,7 @@ impl LocalUser<'_, '_> {
             }
         }
 
-        if self.random.chance(100_000) {
+        if self.random.chance(300_000) {
             self.rename(&top, &self.new_name()).await?;
         }
         Ok(())
@@ -150,7 +181,7 @@ impl LocalUser<'_, '_> {
         self.program.call(Call::Close(FILE)).await?;
 
         // With write-back, only a synced lock file survives a failure of the mount.
-        let may_fail = burst.plan.expects_faults || burst.plan.is_killed;
+        let may_fail = burst.plan.expects_faults() || burst.plan.is_killed;
         if may_fail && burst.plan.mode == DelegationMode::WriteBack {
             self.sync_directory().await?;
         }
@@ -245,7 +276,7 @@ impl LocalUser<'_, '_> {
         self.compare(path, Some(attributes.size), self.item(path).size())?;
 
         // The cluster corrects the ctime of a machine whose clock has jumped.
-        if self.burst.plan.expects_faults {
+        if self.burst.plan.expects_faults() {
             attributes.changed = FileTime(0);
         }
         let first_attributes = *self.shown_attributes.entry(path.to_owned()).or_insert(attributes);

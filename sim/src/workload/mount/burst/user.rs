@@ -29,6 +29,8 @@ pub struct LocalUser<'b, 'w> {
     pub random: Random,
     /// What `stat` has shown for the files that have not changed since.
     pub shown_attributes: BTreeMap<String, Attributes>,
+    /// False while the user's changes do not count towards the length of the burst.
+    pub counts_changes: bool,
 }
 
 /// Why a user stops early.
@@ -51,7 +53,8 @@ impl<'b, 'w> LocalUser<'b, 'w> {
         history: &'b RefCell<UserHistory>,
         random: Random,
     ) -> LocalUser<'b, 'w> {
-        LocalUser { burst, program, history, random, shown_attributes: BTreeMap::new() }
+        let shown_attributes = BTreeMap::new();
+        LocalUser { burst, program, history, random, shown_attributes, counts_changes: true }
     }
 
     pub async fn run(mut self) -> Verdict {
@@ -220,6 +223,9 @@ impl<'b, 'w> LocalUser<'b, 'w> {
     pub fn record_visible(&self, began_at: Instant) {
         let mut history = self.history.borrow_mut();
         history.visible = history.latest();
+        if !self.counts_changes {
+            return;
+        }
 
         // Only a request to the cluster takes virtual time. A `close` may have nothing to store.
         let is_deferred =

@@ -1,7 +1,7 @@
 //! The other clients in a burst's directory: the plain client, a gateway and a second mount.
 
 use super::history::{Item, TreeState, UserHistory};
-use super::{Burst, DISTURBED_AFTER, lock_file};
+use super::{Burst, BurstFaults, DISTURBED_AFTER, lock_file};
 use crate::check::freshness::READS_ARE_FRESH;
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::workload::common_files;
@@ -79,13 +79,14 @@ impl Burst<'_> {
 
     /// Reads or changes the directory with the plain client, as if its holder were not there.
     ///
-    /// After a read, a holder whose delegation was revoked can still store its changes.
+    /// Only the lock file can conflict with the holder's changes.
     pub async fn intrude(&self, random: &mut Random) -> Verdict {
-        if random.chance(700_000) {
+        if self.plan.faults == BurstFaults::Any {
             // The lock file often exists already, and a refusal changes nothing.
             self.excuse_visit(self.take_lock_file(self.last_lock_file.get()).await)?;
-            self.excuse_visit(Box::pin(self.add_file(Route::Client, random.number())).await)?;
         }
+
+        self.excuse_visit(Box::pin(self.add_file(Route::Client, random.number())).await)?;
         self.excuse_visit(self.list_tree(&self.root).await.map(drop))
     }
 
@@ -107,7 +108,8 @@ impl Burst<'_> {
             9 | 10 => self.take_lock_file(self.last_lock_file.get() + random.within(0..=1)).await,
             _ => {
                 // A quota that is too small for the queued changes is a fault.
-                let files = if self.plan.expects_faults { random.within(1..=30) } else { 100_000 };
+                let files =
+                    if self.plan.expects_faults() { random.within(1..=30) } else { 100_000 };
                 let quota = Quota { bytes: None, files: Some(files) };
                 self.client().tree().set_quota(self.root.clone(), quota).await?;
                 Ok(())
@@ -117,7 +119,7 @@ impl Burst<'_> {
 
     /// Returns the oldest state that a read may show if it begins now.
     fn oldest_state(&self, history: &UserHistory) -> usize {
-        let is_healthy = !self.plan.expects_faults && !self.plan.is_killed;
+        let is_healthy = !self.plan.expects_faults() && !self.plan.is_killed;
         if is_healthy { history.visible.max(history.durable) } else { history.durable }
     }
 
@@ -159,11 +161,7 @@ impl Burst<'_> {
                 let object = bucket.client.objects().open(&request).await;
                 object.map(|object| object.file.map_or(0, |file| file.size)).map_err(errno)
             }
-            Route::Mount(mount) => {
-                // The kernel keeps the names of directories by a timer.
-                mount.spawn().call(Call::DropCaches).await?;
-                mount.size_at(path).await
-            }
+            Route::Mount(mount) => mount.size_at(path).await,
         })
     }
 

@@ -50,7 +50,10 @@ impl<'w> RawHolder<'w> {
     /// Registers a holder. Returns `None` if the leader refuses, or does not answer.
     pub async fn start(user: &'w User, mount: MountId) -> Option<RawHolder<'w>> {
         let id = user.ask(&StartLeases { mount }).await.ok()??;
-        Some(RawHolder { user, header: HolderHeader { id, acknowledged: 0, abandoned: 0 } })
+        Some(RawHolder {
+            user,
+            header: HolderHeader { id, acknowledged: 0, expired: 0, abandoned: 0 },
+        })
     }
 
     /// Lists a subject's directory. Returns true if that brought a lease.
@@ -62,7 +65,7 @@ impl<'w> RawHolder<'w> {
             walk_root: None,
         };
         let reply = self.user.ask(&ReadLeased { holder: self.header, query }).await;
-        reply.is_ok_and(|read| !read.facts.is_empty())
+        reply.is_ok_and(|read| !read.grants.facts.is_empty())
     }
 
     /// Renews the leases, and returns the number of the last recall. `None` if there is no term.
@@ -105,7 +108,7 @@ impl<'w> RawHolder<'w> {
     /// # Errors
     /// The thief gets a lease or a renewal.
     pub async fn impersonate(&self, thief: &User, subject: &Subject) -> Verdict {
-        let header = HolderHeader { acknowledged: u64::MAX, ..self.header };
+        let header = HolderHeader { acknowledged: u64::MAX, expired: u64::MAX, ..self.header };
         let impostor = RawHolder { user: thief, header };
 
         if impostor.lease(subject).await || impostor.renew().await.is_some() {

@@ -152,11 +152,12 @@ impl HotTree<'_> {
         let versions = subject.versions.borrow();
         let known = versions.known.clone();
 
-        // The kernel updates a listed name when its own change returns. Others can see it earlier.
+        // The kernel updates a cached name when its own change returns. Others can see it earlier.
         let author_listed_at =
             subject.author.get().and_then(|mount| subject.listed_at.borrow().get(&mount).copied());
-        let awaits_own_change = reader.is_author_of(subject)
-            && author_listed_at.is_some_and(|time| time.elapsed() < KERNEL_NAME_TIME);
+        let may_be_cached = subject.kind == ChangeKind::MoveDirectory
+            || author_listed_at.is_some_and(|time| time.elapsed() < KERNEL_NAME_TIME);
+        let awaits_own_change = reader.is_author_of(subject) && may_be_cached;
         let oldest = if awaits_own_change { versions.latest - 1 } else { known.number };
 
         let began_at = self.machines.admin.shared.trace.virtual_time();
@@ -252,7 +253,6 @@ impl HotTree<'_> {
         let is_explained = match error {
             Errno::NOENT | Errno::TIMEDOUT => false,
             Errno::STALE if read.has_crossed_change() => true,
-            Errno::STALE if subject.kind == ChangeKind::MoveDirectory => true,
             _ => self.expects_faults.get(),
         };
         if is_explained {
@@ -275,9 +275,6 @@ impl RunningRead<'_> {
             _ if self.reader == Reader::Client => false,
             // The mount cannot know whether its failed change has taken effect.
             _ if self.subject.is_abandoned.get() && self.reader.is_author_of(self.subject) => true,
-            // The kernel caches the names of directories by a timer, as `docs/reference/mount.md`
-            // says.
-            Observation::Present => self.subject.kind == ChangeKind::MoveDirectory,
             // POSIX lets a listing show both names of a concurrent rename, or neither.
             Observation::Names(names) => names.len() != 1 && self.has_crossed_change(),
             _ => false,

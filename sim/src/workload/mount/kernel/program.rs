@@ -3,7 +3,7 @@
 //! Deliberately absent: `fork` with open files. A lock therefore always belongs to the process that
 //! took it.
 
-use super::{Kernel, Lookup};
+use super::{Kernel, Lookup, Preemption};
 use crate::check::verdict::AnyError;
 use crate::workload::checked_user::{CheckedUser, OPERATION_TIMEOUT};
 use crate::workload::mount::call::{Call, Descriptor, Reply};
@@ -111,15 +111,26 @@ impl<'w> Program<'w> {
         Program { machine, kernel, last_process: Rc::default() }.spawn()
     }
 
-    /// Starts another process on the same mount. It has no open files.
+    /// Starts another process on the same mount. It has one thread, and no open files.
     pub fn spawn(&self) -> Program<'w> {
         self.last_process.update(|last| last + 1);
         let process = self.last_process.get();
 
-        let caches = Arc::clone(&self.kernel.caches);
-        let files = self.kernel.files.called_by(Caller { process, ..Caller::default() });
-        let kernel = Kernel { caches, process, ..Kernel::new(files) };
+        let caller = Caller { process, thread: process, ..Caller::default() };
+        let kernel = Kernel::for_caller(self.files(), Arc::clone(&self.kernel.caches), caller);
         Program { machine: self.machine, kernel, last_process: Rc::clone(&self.last_process) }
+    }
+
+    /// Starts a process outside the mount's PID namespace, whose ids the mount does not learn.
+    pub fn spawn_in_container(&self) -> Program<'w> {
+        let mut program = self.spawn();
+        program.kernel.files = self.kernel.files.called_by(Caller::default());
+        program
+    }
+
+    /// Sets the pause in this process's next calls, in place of one that was never reached.
+    pub fn set_preemption(&self, preemption: Option<Preemption>) {
+        *self.kernel.preemption.lock() = preemption;
     }
 
     /// Starts a process of a local user. A mount that writes back has one queue for each user.
@@ -257,10 +268,8 @@ impl<'w> Program<'w> {
     pub async fn stat(&self, path: &str) -> Result<Attributes, Errno> {
         let execute = self.kernel.retry(async |lookup| {
             let (directory, name) = self.kernel.walk_to_parent(path, lookup).await?;
-            let cache_version = self.kernel.caches().version;
-            let entry = self.kernel.files.look_up(directory, name.as_ref()).await?;
-            self.kernel.caches().enter_found(directory, &name, &entry, cache_version);
-            Ok(entry.attributes)
+            let inode = self.kernel.find(directory, &name, Lookup::Fresh).await?;
+            self.kernel.files.attributes(inode.ok_or(Errno::NOENT)?).await
         });
         run(self.machine, self.kernel.process, format!("Stat({path:?})"), execute).await
     }

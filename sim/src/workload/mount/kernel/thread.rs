@@ -22,13 +22,11 @@ pub struct ThreadFile<'t> {
 impl Kernel {
     /// Starts a thread in the working directory. `id` must not be zero.
     pub fn thread(&self, id: u32) -> Thread {
-        let files = self.files.called_by(Caller { process: id, thread: id, ..Caller::default() });
+        let caller = Caller { process: id, thread: id, ..Caller::default() };
         Thread(Kernel {
-            caches: self.caches.clone(),
-            process: id,
             creator: self.creator,
             working_directory: self.working_directory,
-            ..Kernel::new(files)
+            ..Kernel::for_caller(&self.files, self.caches.clone(), caller)
         })
     }
 }

@@ -56,7 +56,7 @@ impl ReferenceTree {
 
     pub fn path(&self, inode: InodeId) -> LeasePath {
         let ancestors = std::iter::successors(self.parent(inode), |id| self.parent(*id));
-        LeasePath { inode, ancestors: ancestors.collect() }
+        LeasePath::new(inode, ancestors.collect())
     }
 
     /// Returns the tree after an operation, or `None` if it is refused.
@@ -143,7 +143,9 @@ impl ReferenceTree {
 
     pub fn facts_for_query(&self, query: &LeaseQuery) -> Vec<LeaseFacts> {
         match query {
-            LeaseQuery::Inode(inode) => self.facts_for_item(&CachedItem::Inode(*inode)),
+            LeaseQuery::Inode(inode) | LeaseQuery::Alone(inode) => {
+                self.facts_for_item(&CachedItem::Inode(*inode))
+            }
             LeaseQuery::Name { directory, name, listing } => {
                 let mut facts = self.facts_for_item(&CachedItem::Name(*directory, name.into()));
                 facts.extend(

@@ -76,7 +76,7 @@ impl Mount {
 
     /// Replies to the kernel from a listing that was read at the start.
     pub fn lease_to_kernel(&mut self, now: Duration) {
-        let Some(kernel_lease) = self.cache.lease_to_kernel(DIRECTORY, now) else { return };
+        let Some(kernel_lease) = self.cache.lease_to_kernel(DIRECTORY, None, now) else { return };
         let answers = FILES.map(|file| self.cache.covers(DIRECTORY, &file.info(0)).then_some(0));
         self.listing = Some(KernelListing {
             kernel_lease,

@@ -65,7 +65,7 @@ impl<'c> System<'c> {
                 let ticket = mount.cache.begin_read(START).unwrap();
                 let mark = leader.table.begin_read(ticket.header);
                 leader.table.grant(id, mark, [&below_root(DIRECTORY)], START);
-                mount.cache.finish_read(ticket, &first_page(DIRECTORY), facts(Some([0, 0])));
+                mount.cache.finish_read(ticket, &first_page(DIRECTORY), facts(Some([0, 0])).into());
             }
             mount.refresh(START);
             Shared::new(mount)
@@ -262,12 +262,16 @@ impl<'c> System<'c> {
                 mount.cache.handle_renewal(id, sent_at, &renewal)
             }
             Reply::Listed { ticket, leased_versions } => {
-                mount.cache.finish_read(ticket, &first_page(DIRECTORY), facts(leased_versions));
+                mount.cache.finish_read(
+                    ticket,
+                    &first_page(DIRECTORY),
+                    facts(leased_versions).into(),
+                );
             }
             Reply::Written { leased_versions, recalls } => {
                 if let Some(change) = mount.changes.remove(&action) {
                     mount.cache.handle_recalls(change.header.id, &recalls);
-                    mount.cache.finish_change(change, facts(leased_versions));
+                    mount.cache.finish_change(change, facts(leased_versions).into());
                 }
             }
         });

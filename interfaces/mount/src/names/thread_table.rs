@@ -1,0 +1,182 @@
+//! Remembers the last lookups of each thread, because one system call takes several requests.
+//!
+//! **Renames.** Linux looks up the old name and then the new one. If both have the same inode, it
+//! reports success without sending the rename (`vfs_rename` in `fs/namei.c`). That happens if
+//! another machine makes the same rename in between. The mount therefore refuses the second lookup
+//! with `ESTALE`, and Linux restarts the call. It does so only once. See ADR 0115.
+//!
+//! If the kernel has an entry for a name, even an expired one, its first lookup only *revalidates*
+//! that. It ignores an error, drops the entry, and sends a second lookup (`fuse_dentry_revalidate`
+//! in `fs/fuse/dir.c`). The mount must then refuse both.
+//!
+//! **Guesses.** Without a read lease, `ls -l` would ask the cluster twice for each file. So a thread
+//! that has a directory open gets the inode from its listing: a *guess*. Only stat(2) and reads of
+//! extended attributes trust a guess. Removals and renames make the cluster verify the inode, and
+//! all other requests verify the name first.
+
+use crate::entry_name::EntryName;
+use crate::limit::THREADS_MAX;
+use dfs_client::InodeId;
+use dfs_core::lease::read_lease::KernelLeaseId;
+use std::collections::BTreeMap;
+use tokio::time::Instant;
+
+/// The recent callers by thread id. All unknown threads share the id 0.
+#[derive(Default)]
+pub struct ThreadTable(BTreeMap<u32, ThreadState>);
+
+/// A name, and the inode that its lookup found.
+struct Lookup {
+    name: EntryName,
+    inode: Option<InodeId>,
+}
+
+/// What one thread has asked recently.
+#[derive(Default)]
+pub struct ThreadState {
+    last: Option<Lookup>,
+    /// The lookup before `last`, not counting repeated ones of the same name.
+    previous: Option<Lookup>,
+    /// A name whose revalidation has failed, until the kernel sends its second lookup.
+    pub failed_revalidation: Option<EntryName>,
+    /// The last lookup that a listing answered, until a request verifies it.
+    guess: Option<Lookup>,
+    /// When the mount restarted a system call that may still be running.
+    restarted_at: Option<Instant>,
+    /// The kernel lease in the last reply, until the next request shows that it has arrived.
+    pub kernel_lease: Option<KernelLeaseId>,
+    used_at: Option<Instant>,
+}
+
+impl ThreadTable {
+    /// Returns a thread's state. A new thread evicts the least recent one from a full table.
+    pub fn get(&mut self, thread: u32, now: Instant) -> &mut ThreadState {
+        if self.0.len() >= THREADS_MAX
+            && !self.0.contains_key(&thread)
+            && let Some((&oldest, _)) = self.0.iter().min_by_key(|(_, state)| state.used_at)
+        {
+            self.0.remove(&oldest);
+        }
+
+        let state = self.0.entry(thread).or_default();
+        state.used_at = Some(now);
+        state
+    }
+
+    /// Forgets the lookups of an inode whose names this mount has changed. The kernel knows that.
+    pub fn handle_relinked(&mut self, inode: InodeId) {
+        for state in self.0.values_mut() {
+            state.last.take_if(|lookup| lookup.inode == Some(inode));
+            state.previous.take_if(|lookup| lookup.inode == Some(inode));
+        }
+    }
+}
+
+impl ThreadState {
+    /// Records a lookup. Returns the other name under which the thread has just found `inode`.
+    pub fn handle_lookup(&mut self, name: &EntryName, inode: Option<InodeId>) -> Option<EntryName> {
+        self.guess.take_if(|guess| guess.name == *name);
+
+        let last = self.last.replace(Lookup { name: name.clone(), inode });
+        if last.as_ref().is_none_or(|last| last.name != *name) {
+            self.previous = last;
+        }
+
+        // A missing name usually ends the system call.
+        if inode.is_none() {
+            self.restarted_at = None;
+            return None;
+        }
+        self.previous.as_ref().filter(|other| other.inode == inode).map(|other| other.name.clone())
+    }
+
+    /// Records that the kernel restarts the thread's system call, and looks up all its names again.
+    pub fn handle_restart(&mut self, now: Instant) {
+        self.last = None;
+        self.previous = None;
+        self.guess = None;
+        self.restarted_at = Some(now);
+    }
+
+    /// Returns when the mount restarted a system call that may still be running.
+    pub fn restarted_at(&self) -> Option<Instant> {
+        self.restarted_at
+    }
+
+    /// Records an `open`, which ends its system call. Returns true if that could still be restarted.
+    pub fn handle_open(&mut self, inode: InodeId) -> bool {
+        let follows_lookup = self.last.as_ref().is_some_and(|last| last.inode == Some(inode));
+        self.restarted_at.take().is_none() && follows_lookup
+    }
+
+    /// Records that a listing answered a lookup.
+    pub fn handle_guess(&mut self, name: &EntryName, inode: InodeId) {
+        self.handle_lookup(name, Some(inode));
+        self.guess = Some(Lookup { name: name.clone(), inode: Some(inode) });
+    }
+
+    /// Returns true if a listing answered the lookup of `name`, which is still unverified.
+    pub fn has_guess(&self, name: &EntryName) -> bool {
+        self.guess.as_ref().is_some_and(|guess| guess.name == *name)
+    }
+
+    /// Takes the name that must be verified, if the thread found `inode` in a listing.
+    pub fn take_guess(&mut self, inode: InodeId) -> Option<EntryName> {
+        self.guess.take_if(|guess| guess.inode == Some(inode)).map(|guess| guess.name)
+    }
+
+    /// Forgets the guess, because the cluster checks the inode in the thread's next request.
+    pub fn drop_guess(&mut self) {
+        self.guess = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOVED: InodeId = InodeId(3);
+
+    fn name(text: &str) -> EntryName {
+        EntryName::new(InodeId::ROOT, text)
+    }
+
+    #[test]
+    fn a_call_is_restarted_once_if_two_names_in_a_row_have_one_inode() {
+        let mut thread = ThreadState::default();
+        thread.handle_guess(&name("old"), MOVED);
+
+        // The kernel can look up the new name several times.
+        let old_names =
+            [None, Some(MOVED), Some(MOVED)].map(|inode| thread.handle_lookup(&name("new"), inode));
+        assert_eq!(old_names, [None, Some(name("old")), Some(name("old"))]);
+
+        thread.handle_restart(Instant::now());
+        assert!(!thread.has_guess(&name("old")));
+        assert_eq!(thread.handle_lookup(&name("new"), Some(MOVED)), None);
+    }
+
+    #[test]
+    fn other_threads_and_own_renames_restart_nothing() {
+        let mut table = ThreadTable::default();
+        let now = Instant::now();
+
+        table.get(7, now).handle_lookup(&name("old"), Some(MOVED));
+        assert_eq!(table.get(8, now).handle_lookup(&name("new"), Some(MOVED)), None);
+        table.handle_relinked(MOVED);
+        assert_eq!(table.get(7, now).handle_lookup(&name("new"), Some(MOVED)), None);
+    }
+
+    #[test]
+    fn an_open_can_be_restarted_only_once() {
+        let mut thread = ThreadState::default();
+        let open = |thread: &mut ThreadState| {
+            thread.handle_lookup(&name("file"), Some(MOVED));
+            thread.handle_open(MOVED)
+        };
+
+        assert!(open(&mut thread));
+        thread.handle_restart(Instant::now());
+        assert_eq!([open(&mut thread), open(&mut thread)], [false, true]);
+    }
+}

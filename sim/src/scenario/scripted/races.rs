@@ -1,0 +1,96 @@
+//! Scenarios in which the calls of two mounts on one name overlap.
+
+use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
+use crate::cluster::fault::FaultKind::Unplug;
+use crate::scenario::stage::{Nodes, return_time};
+use crate::workload::mount::Call::{List, MakeDirectory, Rename};
+use crate::workload::mount::race::{Habit, MountOptions};
+use dfs_mount::Errno;
+
+const VICTIM: Nodes = Nodes::User(1);
+
+pub(super) fn all() -> Vec<ScriptedScenario> {
+    let groups = [
+        with_all_options(
+            ["old-path-is-gone", "old-path-is-gone-write-back", "old-path-is-gone-no-leases"],
+            old_path_is_gone,
+            "Once a rename or a removal of a directory has returned, no mount finds its old path.",
+        ),
+        with_all_options(
+            ["one-rename-wins", "one-rename-wins-write-back", "one-rename-wins-no-leases"],
+            one_rename_wins,
+            "Of two mounts that make the same rename at the same time, one gets ENOENT.",
+        ),
+        with_all_options(
+            ["one-lock-file-wins", "one-lock-file-wins-write-back", "one-lock-file-wins-no-leases"],
+            one_lock_file_wins,
+            "Only one of two mounts creates a lock file, even if one is cut off during a burst.",
+        ),
+    ];
+    let in_containers = scripted("one-rename-wins-in-containers", 1, 3, renames_in_containers)
+        .shows("Only one of two equal renames succeeds, even if the mounts know no thread ids.");
+
+    groups.into_iter().flatten().chain([in_containers]).collect()
+}
+
+/// Creates a scenario for each of [`MountOptions::ALL`].
+fn with_all_options(
+    names: [&'static str; 3],
+    script: impl AsyncFn(&Stage<'_>, MountOptions) + Copy + 'static,
+    sentence: &'static str,
+) -> [ScriptedScenario; 3] {
+    std::array::from_fn(|index| {
+        let options = MountOptions::ALL[index];
+        scripted(names[index], 1, 3, async move |stage: &Stage<'_>| script(stage, options).await)
+            .shows(sentence)
+    })
+}
+
+async fn old_path_is_gone(stage: &Stage<'_>, options: MountOptions) {
+    let mut races = stage.start_races(options).await;
+    stage.race_old_paths(&races, 60).await;
+
+    // A mount that hears no recall must stop using the name before the rename returns.
+    let list = || List("/d-old".into());
+    stage.execute(&mut races.victim, [MakeDirectory("/d-old".into())]).await;
+    stage.execute(&mut races.rival, [list()]).await;
+    stage.execute(&mut races.victim, [list()]).await;
+    stage.inject(Unplug, VICTIM).await;
+    stage.execute(&mut races.rival, [Rename("/d-old".into(), "/d-new".into())]).await;
+
+    stage.expect_blocked(seconds(1), &mut races.victim, list()).await;
+    stage.recover(VICTIM).await;
+    stage.expect_error(&mut races.victim, [list()], Errno::NOENT).await;
+}
+
+async fn one_rename_wins(stage: &Stage<'_>, options: MountOptions) {
+    let mut races = stage.start_races(options).await;
+    stage.race_renames(&mut races, 80).await;
+}
+
+async fn renames_in_containers(stage: &Stage<'_>) {
+    let mut races = stage.start_races(MountOptions::Default).await;
+    races.victim = races.victim.spawn_in_container();
+    races.rival = races.rival.spawn_in_container();
+    stage.race_renames(&mut races, 80).await;
+}
+
+/// The victim stays cut off until it has lost its delegation, and the rival has the lock.
+async fn one_lock_file_wins(stage: &Stage<'_>, options: MountOptions) {
+    let cut_time = options.delegations().map_or(seconds(0), return_time) + seconds(1);
+
+    for habit in Habit::ALL {
+        // Use new mounts, because one that has lost a delegation may get no other.
+        let races = stage.start_races(options).await;
+        let locker = stage.prepare_locker(&races, habit).await;
+        stage.expect_delegations(options.delegations().iter().count()).await;
+
+        stage.inject(Unplug, VICTIM).await;
+        let reconnect = async {
+            stage.wait(cut_time).await;
+            stage.recover(VICTIM).await;
+        };
+        tokio::join!(biased; stage.race_lock_files(&races, locker, milliseconds(300)), reconnect);
+        races.unmount().await;
+    }
+}

@@ -587,6 +587,7 @@ impl FileSystem {
             ..self.requester()?
         };
 
+        let _move = self.volume.names.begin_move(old_directory, new_directory).await;
         self.change_names(async move {
             let replaces = if_exists == IfExists::Replace;
             let renaming = volume.writing.rename(
@@ -620,6 +621,7 @@ impl FileSystem {
 
         let volume = Arc::clone(&self.volume);
         let requester = self.requester()?;
+        let _move = self.volume.names.begin_move(first_directory, second_directory).await;
         self.change_names(async move { volume.writing.exchange(first, second, requester).await })
             .await
     }

@@ -42,6 +42,8 @@ pub struct Names {
     pub live: Arc<LiveInodes>,
     inodes: Mutex<InodeCache>,
     threads: Mutex<ThreadTable>,
+    /// Held during a rename between two directories.
+    moves: tokio::sync::Mutex<()>,
 }
 
 impl Names {
@@ -69,6 +71,7 @@ impl Names {
             live,
             inodes: Mutex::new(inodes),
             threads: Mutex::default(),
+            moves: ().into(),
         })
     }
 

@@ -46,7 +46,9 @@ pub use draft::DraftName;
 pub use lifecycle::{Draft, DraftBase, DraftOrigin, Lifecycle, Naming, NewFile};
 pub use pending::{AcceptedWrite, Author, Reshaping, WritePosition};
 pub use space::{CreationRun, SpaceEstimate, SpaceLedger, SpaceReservation, is_scarce};
-pub use steps::{Admission, BufferStatus, Placement, ReshapeStep, StoreStep, WriteCall, WriteStep};
+pub use steps::{
+    Admission, BufferStatus, Placement, RefreshStep, ReshapeStep, StoreStep, WriteCall, WriteStep,
+};
 pub use write_back::{OnFailure, WriteBackProgress};
 
 use attributes::CachedAttributes;

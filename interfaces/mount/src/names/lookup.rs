@@ -129,6 +129,11 @@ impl Names {
         Errno::STALE
     }
 
+    /// Returns a guard for a rename, if it is between two directories. Linux runs one at a time.
+    pub async fn begin_move(&self, from: InodeNumber, to: InodeNumber) -> Option<impl Send> {
+        if from == to { None } else { Some(self.moves.lock().await) }
+    }
+
     /// Records that this mount changed an inode's names.
     pub fn handle_relinked(&self, inode: &Inode) {
         self.threads.lock().handle_relinked(inode.id);
@@ -215,8 +220,18 @@ impl Names {
             Err(Errno::STALE) if parent.state.lock().handle_missing(asked_at) && was_gone => {
                 Err(Errno::NOENT)
             }
+            Err(Errno::STALE) => Err(self.restart_call(thread)),
             reply => reply,
         }?;
+
+        // Linux cannot move its entry for a directory to another parent during a rename between
+        // directories, and would fail the lookup (`__d_unalias` in `fs/dcache.c`).
+        if let Some(ListEntry::Directory(info)) = &reply.entry
+            && let Some(directory) = self.live.get(info.inode)
+            && directory.state.lock().links.parent() != info.parent
+        {
+            drop(self.moves.lock().await);
+        }
 
         // The thread may be making a rename that another machine has just made too.
         if let Some((id, old_name)) = self.find_old_name(&name, &reply, thread, cached_since).await
@@ -309,18 +324,16 @@ impl Names {
         let previous_name = self.thread(thread).handle_lookup(name, id);
         let id = id.filter(|id| !id.is_in_snapshots())?;
 
+        let cached_name =
+            || self.live.get(id)?.state.lock().kernel.cached_name(cached_since).cloned();
+        let old_name = previous_name.or_else(cached_name).filter(|old_name| old_name != name)?;
+
         // Only the cluster knows whether a file with hard links has both names.
         if matches!(&reply.entry, Some(ListEntry::File(file)) if file.links > 1) {
-            let previous_name = previous_name?;
-            let entry =
-                Box::pin(self.find(&previous_name)).await.ok().and_then(|reply| reply.entry);
-            return entry.is_none_or(|entry| entry.inode() != id).then_some((id, previous_name));
+            let entry = Box::pin(self.find(&old_name)).await.ok().and_then(|reply| reply.entry);
+            return entry.is_none_or(|entry| entry.inode() != id).then_some((id, old_name));
         }
-
-        let old_name = previous_name.or_else(|| {
-            self.live.get(id)?.state.lock().kernel.cached_name(cached_since).cloned()
-        })?;
-        (old_name != *name).then_some((id, old_name))
+        Some((id, old_name))
     }
 
     /// Checks that the mount's user has these rights on an inode.

@@ -12,7 +12,7 @@ use super::Reading;
 use crate::inode::Inode;
 use crate::kernel::OpenFile;
 use crate::limit::{CACHE_TIME, REGAINED_LEASES_MAX, UPDATED_FILES_MAX};
-use crate::state::Validity;
+use crate::state::{RefreshStep, Validity};
 use dfs_client::{InodeId, Right};
 use dfs_core::wire::metadata::ListEntry;
 use futures_util::future::join_all;
@@ -28,31 +28,19 @@ impl Reading {
     ///
     /// The mount point keeps its cached attributes even if its directory was removed.
     pub async fn update_attributes(&self, inode: &Arc<Inode>) -> Result<(), Errno> {
-        let (is_direct, is_old) = {
-            let state = inode.state.lock();
-            let is_direct = state.handles.has_direct_reader() && state.lifecycle().is_shared();
-            (is_direct, is_direct || state.needs_refresh(Instant::now()))
-        };
-        if is_old && inode.is_local() {
-            // The cluster does not have this file yet, so only check whether its name is still
-            // free.
-            self.names.check_new_name(inode).await;
-        } else if is_old {
-            let mut validity = self.names.refresh(inode).await?;
-
-            // Ask again if a concurrent commit by this mount superseded the reply, but left the
-            // cache expired, for example because a lock was granted meanwhile.
-            if validity == Validity::Undecided && (is_direct || inode.state.lock().is_expired()) {
-                validity = self.names.refresh(inode).await?;
-            }
-
-            // A missing inode is stale, except for the root, and for a directory that vanished with
-            // its last file and may reappear.
-            if validity == Validity::Gone
-                && inode.id != self.names.live.root()
-                && !inode.is_vanished_directory()
-            {
-                return Err(Errno::STALE);
+        let mut replies = Vec::new();
+        loop {
+            let step = inode.state.lock().shown().next_refresh_step(&replies, Instant::now());
+            match step {
+                RefreshStep::Fetch => replies.push(self.names.refresh(inode).await?),
+                RefreshStep::CheckName => {
+                    self.names.check_new_name(inode).await;
+                    break;
+                }
+                RefreshStep::Gone if inode.id != self.names.live.root() => {
+                    return Err(Errno::STALE);
+                }
+                RefreshStep::Gone | RefreshStep::Done => break,
             }
         }
 

@@ -1,14 +1,16 @@
-//! Chooses the next step of a write, of a truncation and of a store.
+//! Chooses the next step of a refresh, a write, a truncation and a store.
 //!
-//! The caller holds the file's write lock. It carries out the step and asks again, because lookups
-//! and the queue can change the state while it waits. A step that stores changes is chosen only if
-//! there are any, and nobody else can add more. So every call comes to an end.
+//! The caller carries out the step and asks again, because lookups and the queue can change the
+//! state while it waits. Except in a refresh, it holds the file's write lock. A step that stores
+//! changes is chosen only if there are any, and nobody else can add more. So every call comes to an
+//! end.
 
-use super::view::CommitPlanner;
-use super::{OnFailure, Reshaping, SpaceLedger, WritePosition};
+use super::view::{CommitPlanner, Shown};
+use super::{OnFailure, Reshaping, SpaceLedger, Validity, WritePosition};
 use dfs_client::FileRevision;
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// Where a file's next bytes can go, as far as its state does not show that.
 #[derive(Clone, Copy, Debug, Default)]
@@ -83,6 +85,37 @@ pub enum StoreStep {
     /// The file has no name, and cannot be opened again.
     Skip,
     Commit,
+}
+
+/// The next step that brings an inode's attributes up to date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RefreshStep {
+    /// Request the inode from the lease cache or the cluster.
+    Fetch,
+    /// The cluster does not have this file yet, so only check whether its name is still free.
+    CheckName,
+    /// The cluster no longer has the inode.
+    Gone,
+    Done,
+}
+
+impl Shown<'_> {
+    /// `replies` are the outcomes of the call's earlier [`RefreshStep::Fetch`]es, at most two.
+    pub fn next_refresh_step(&self, replies: &[Validity], now: Instant) -> RefreshStep {
+        let is_direct = self.handles.has_direct_reader() && self.lifecycle.is_shared();
+
+        match replies {
+            [] if !is_direct && !self.needs_refresh(now) => RefreshStep::Done,
+            [] if self.lifecycle.is_local() => RefreshStep::CheckName,
+            [] => RefreshStep::Fetch,
+            // A concurrent commit by this mount superseded the reply, but left the cache expired,
+            // for example because a lock was granted meanwhile.
+            [Validity::Undecided] if is_direct || self.is_expired() => RefreshStep::Fetch,
+            // A directory that vanished with its last file may reappear.
+            [.., Validity::Gone] if !self.links.is_vanished_directory() => RefreshStep::Gone,
+            _ => RefreshStep::Done,
+        }
+    }
 }
 
 impl CommitPlanner<'_> {
@@ -275,5 +308,19 @@ mod tests {
         state.lifecycle = Lifecycle::Nameless;
         assert_eq!(state.plan().next_store_step(NO_STREAM), StoreStep::Skip);
         assert_eq!(state.plan().next_store_step(STREAM), StoreStep::Commit);
+    }
+
+    #[test]
+    fn a_refresh_asks_again_only_once_and_only_if_the_state_is_still_expired() {
+        let (mut state, now) = stored_file();
+        let steps = |state: &InodeState| {
+            [&[][..], &[Validity::Undecided], &[Validity::Undecided; 2], &[Validity::Gone]]
+                .map(|replies| state.shown().next_refresh_step(replies, now))
+        };
+
+        use RefreshStep::{Done, Fetch, Gone};
+        assert_eq!(steps(&state), [Done, Done, Done, Gone]);
+        state.freshness.expire(now);
+        assert_eq!(steps(&state), [Fetch, Fetch, Done, Gone]);
     }
 }

@@ -150,10 +150,13 @@ impl DeferredChanges {
 
     /// Returns true if the commit of a file's pending changes should be submitted to the queue.
     pub(super) fn may_defer_commit(&self, inode: &Inode, durability: Durability) -> bool {
-        // A commit that is awaited gains only from being folded into a queued one.
-        let can_fold = inode.state.lock().deferral.provisional_bytes().is_some();
-        let is_small = inode.state.lock().plan().has_small_replacement();
-        (durability == Durability::Queued || can_fold) && is_small && self.may_defer_changes(inode)
+        let is_worthwhile = {
+            // A commit that is awaited gains only from being folded into a queued one.
+            let state = inode.state.lock();
+            let can_fold = state.deferral.provisional_bytes().is_some();
+            (durability == Durability::Queued || can_fold) && state.plan().has_small_replacement()
+        };
+        is_worthwhile && self.may_defer_changes(inode)
     }
 
     /// Returns the subqueue of a program's changes.

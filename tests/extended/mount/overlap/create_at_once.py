@@ -33,7 +33,7 @@ def wins(create, own_file, path):
 
 
 for create in [create_exclusively, make_directory, os.link, os.symlink, rename_exclusively]:
-    for number in range(6):
+    for number, rival in enumerate([create] * 5 + [make_directory] * 3):
         name = f"{create.__name__}-{number}"
         first_file = FIRST / f"{name}.first"
         second_file = SECOND / f"{name}.second"
@@ -42,6 +42,6 @@ for create in [create_exclusively, make_directory, os.link, os.symlink, rename_e
 
         results = at_once(
             lambda: wins(create, first_file, FIRST / name),
-            lambda: wins(create, second_file, SECOND / name),
+            lambda: wins(rival, second_file, SECOND / name),
         )
         assert_equal((name, sorted(results)), (name, [False, True]))

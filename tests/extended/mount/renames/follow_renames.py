@@ -1,5 +1,6 @@
 """A thread uses an old name, another mount renames it, and the thread uses the new name."""
 
+import contextlib
 import errno
 import os
 import threading
@@ -46,3 +47,27 @@ assert_fails(errno.EEXIST, os.mkdir, "link")
 os.stat("file")
 in_other_thread(os.rename, "file", "own")
 assert_fails(errno.EEXIST, os.mkdir, "own")
+
+# This mount has an entry for the directory under its old parent, and is in another slow rename.
+for path in ["old/moved", "new", "from/other", "to"]:
+    os.makedirs(SECOND / path)
+os.stat("old/moved")
+os.rename(SECOND / "old/moved", SECOND / "new/moved")
+os.stat(SECOND / "from/other")
+renamer = threading.Thread(target=os.rename, args=("from/other", "to/other"))
+renamer.start()
+renamer.join(0.04)
+os.listdir("new/moved")
+renamer.join()
+
+# A lookup in the replaced directory spends the call's only restart.
+for index in range(5):
+    for path in ["target", "source/below"]:
+        os.makedirs(SECOND / f"{index}/{path}")
+    os.listdir(str(index))
+    paths = (SECOND / f"{index}/source", SECOND / f"{index}/target")
+    renamer = threading.Thread(target=os.rename, args=paths)
+    renamer.start()
+    while renamer.is_alive():
+        with contextlib.suppress(FileNotFoundError):
+            os.stat(f"{index}/target/below")

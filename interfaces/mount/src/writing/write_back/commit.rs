@@ -93,6 +93,11 @@ impl WriteBack {
         }
         let committed = outcome.map_err(|error| match error {
             CommitError::NotReserved => WriteBackError::Final(Errno::IO),
+            // Another machine has given the new file's name to a directory.
+            CommitError::Failed(WriteBackError::Final(Errno::NOTDIR)) => {
+                let conflict = inode.state.lock().commits().handle_unexpected_file();
+                WriteBackError::Final(conflict.err().unwrap_or(Errno::ISDIR))
+            }
             CommitError::Failed(error) => error,
         })?;
 

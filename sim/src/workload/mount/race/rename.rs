@@ -10,7 +10,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The old and the new name of each kind of job. Only the file `taken` exists already.
-const JOBS: [(&str, &str); 5] = [
+///
+/// The winner gives `linked` a second name.
+const JOBS: [(&str, &str); 6] = [
+    ("job", "linked"),
     ("job", "claimed"),
     ("job", "d-claimed/job"),
     ("job", "taken"),
@@ -58,6 +61,11 @@ impl Races<'_> {
         let claim = async |program: &mut Program<'_>, offset_ms| {
             sleep(Duration::from_millis(offset_ms)).await;
             program.call(rename.clone()).await?;
+            if new_name == "linked" {
+                // A second winner must get as far as the check, so ignore its error.
+                let link = Call::Link(format!("{directory}/linked"), format!("{directory}/link"));
+                let _ = program.call(link).await;
+            }
             plan.secure_changes(program).await
         };
         let results = tokio::join!(

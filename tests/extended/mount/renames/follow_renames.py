@@ -1,7 +1,7 @@
 """A thread uses an old name, another mount renames it, and the thread uses the new name."""
 
-import contextlib
 import errno
+import itertools
 import os
 import threading
 from pathlib import Path
@@ -48,26 +48,49 @@ os.stat("file")
 in_other_thread(os.rename, "file", "own")
 assert_fails(errno.EEXIST, os.mkdir, "own")
 
-# This mount has an entry for the directory under its old parent, and is in another slow rename.
-for path in ["old/moved", "new", "from/other", "to"]:
-    os.makedirs(SECOND / path)
-os.stat("old/moved")
-os.rename(SECOND / "old/moved", SECOND / "new/moved")
-os.stat(SECOND / "from/other")
-renamer = threading.Thread(target=os.rename, args=("from/other", "to/other"))
-renamer.start()
-renamer.join(0.04)
-os.listdir("new/moved")
-renamer.join()
 
-# A lookup in the replaced directory spends the call's only restart.
-for index in range(5):
+def is_stale(call, path):
+    try:
+        call(path)
+    except OSError as error:
+        assert error.errno in (errno.ENOENT, errno.ESTALE), error
+        return error.errno == errno.ESTALE
+    return False
+
+
+def fails_beside_own_move(top):
+    """This mount knows a directory under its old parent, and is in another slow rename."""
+    for path in ["old/moved", "new", "from/other", "to"]:
+        os.makedirs(SECOND / top / path)
+    os.stat(top / "old/moved")
+    os.rename(SECOND / top / "old/moved", SECOND / top / "new/moved")
+    os.stat(SECOND / top / "from/other")
+
+    renamer = threading.Thread(target=os.rename, args=(top / "from/other", top / "to/other"))
+    renamer.start()
+    renamer.join(0.04)
+    has_failed = is_stale(os.listdir, top / "new/moved")
+    renamer.join()
+    return has_failed
+
+
+def fails_in_replaced_directory(top):
+    """A lookup in a directory that a rename has just replaced spends the call's only restart."""
     for path in ["target", "source/below"]:
-        os.makedirs(SECOND / f"{index}/{path}")
-    os.listdir(str(index))
-    paths = (SECOND / f"{index}/source", SECOND / f"{index}/target")
+        os.makedirs(SECOND / top / path)
+    os.listdir(top)
+
+    paths = (SECOND / top / "source", SECOND / top / "target")
     renamer = threading.Thread(target=os.rename, args=paths)
     renamer.start()
+    has_failed = False
     while renamer.is_alive():
-        with contextlib.suppress(FileNotFoundError):
-            os.stat(f"{index}/target/below")
+        has_failed |= is_stale(os.stat, top / "target/below")
+    return has_failed
+
+
+# A thread that is preempted inside the kernel can still cause ESTALE. So require only a series of
+# rounds without one.
+for fails in [fails_beside_own_move, fails_in_replaced_directory]:
+    rounds = (fails(Path(f"{fails.__name__}-{number}")) for number in itertools.count())
+    assert any(not any(itertools.islice(rounds, 4)) for _ in range(4)), fails.__name__

@@ -23,6 +23,8 @@ pub const CLAIMED_LOSSES_ARE_SURVIVED: &str = "claimed-losses-are-survived";
 
 /// Maximum time to wait for the leader to finish its checks.
 const CHECKED_WITHIN: Duration = Duration::from_secs(45);
+/// How long `status` may stay healthy after a write that lacks a replica.
+const VERDICT_DELAY_MAX: Duration = Duration::from_secs(3);
 /// The length of a maintenance. It outlasts all reads.
 const MAINTENANCE: Duration = Duration::from_secs(3_600);
 
@@ -186,7 +188,16 @@ async fn checked_status(client: &Client) -> Result<ClusterSummary, ClientError> 
 
 /// Returns the losses that `status` calls survivable.
 async fn ask_status(client: &Client, domains: &FailureDomains) -> Result<Vec<Disks>, AnyError> {
-    let status = checked_status(client).await?;
+    let mut status = checked_status(client).await?;
+
+    // A write's first replicas may share a zone. The margin shows that at once, but the verdict only
+    // when repair has read the group.
+    let needs_one_zone = status.survival.all.tolerance().is_some_and(|margin| margin.zones == 0);
+    if status.is_healthy() && needs_one_zone && domains.zones.len() > 1 {
+        sleep(VERDICT_DELAY_MAX).await;
+        status = checked_status(client).await?;
+    }
+
     let mut losses = largest_losses(domains, SurvivedFailures::of(status.survival.all));
 
     // The verdict "healthy" is a claim too: it covers any one of several failure domains.

@@ -262,6 +262,14 @@ impl DiskFile for DirectoryFile {
     }
 
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
+        // Do not attempt what cannot fit. ext4 would take all free blocks, fail, and keep them.
+        let end = offset.saturating_add(length);
+        let statistics = rustix::fs::fstatvfs(&self.file)?;
+        let available_bytes = statistics.f_bavail.saturating_mul(statistics.f_frsize);
+        if end.saturating_sub(self.length()?) > available_bytes {
+            return Err(Errno::NOSPC.into());
+        }
+
         loop {
             match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), offset, length) {
                 Err(Errno::INTR) => {}
@@ -272,7 +280,6 @@ impl DiskFile for DirectoryFile {
 
         // This file system cannot reserve space, so later writes may still fail because the disk is
         // full.
-        let end = offset.saturating_add(length);
         if self.length()? < end { self.set_length(end) } else { Ok(()) }
     }
 
@@ -401,6 +408,16 @@ mod tests {
         // The page after the last write still has the bytes of the second write.
         assert!(read(page + DIRECT_BYTES_MIN, page) == content[DIRECT_BYTES_MIN..][..page]);
         assert_eq!(file.length().unwrap(), content.len() as u64);
+    }
+
+    #[test]
+    fn an_allocation_that_cannot_fit_takes_no_space() {
+        let (_directory, disk) = disk();
+        let file = disk.open_or_create("file").unwrap();
+
+        let error = file.allocate(0, 2 * disk.space().unwrap().capacity_bytes).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        assert_eq!(file.length().unwrap(), 0);
     }
 
     #[test]

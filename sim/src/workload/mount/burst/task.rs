@@ -275,8 +275,9 @@ impl LocalUser<'_, '_> {
         let mut attributes = Attributes { valid: Duration::ZERO, ..self.program.stat(path).await? };
         self.compare(path, Some(attributes.size), self.item(path).size())?;
 
-        // The cluster corrects the ctime of a machine whose clock has jumped.
+        // The cluster corrects the ctime and birth time of a machine whose clock has jumped.
         if self.burst.plan.expects_faults() {
+            attributes.created = None;
             attributes.changed = FileTime(0);
         }
         let first_attributes = *self.shown_attributes.entry(path.to_owned()).or_insert(attributes);

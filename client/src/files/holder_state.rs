@@ -13,7 +13,7 @@ pub(crate) use change::{ChangeDescription, TreeChange};
 pub(crate) use envelope::{Enclosure, RunningRequest};
 pub use queue::{ChangeObserver, DeferredChange, LostChange};
 
-use dfs_core::lease::read_lease::LeaseCache;
+use dfs_core::lease::read_lease::{LeaseCache, LeaseKind};
 use dfs_core::limit::LISTED_RECALLS_MAX;
 use dfs_core::types::id::{HolderId, InodeId, MountId};
 use dfs_core::wire::metadata::{LeaseQuery, Recall, Recalls};
@@ -134,7 +134,7 @@ impl HolderState {
             hook(&recalls);
         }
         self.cache.lock().handle_recalls(id, &recalls);
-        let kernel_wait = self.with_cache(|cache, now| cache.kernel_wait(now));
+        let kernel_wait = self.with_cache(|cache, now| cache.kernel_wait(LeaseKind::Content, now));
 
         let mut recent_recalls = self.recent_recalls.lock();
         if let Recalls::Listed { recalls, .. } = &recalls {
@@ -231,16 +231,11 @@ impl HolderState {
         }
     }
 
-    /// Waits until the kernel can no longer use some names under dropped leases.
-    ///
-    /// `remaining_time` is [`LeaseCache::kernel_wait`] or [`LeaseCache::name_wait`].
-    pub(super) async fn wait_for_kernel(
-        &self,
-        remaining_time: fn(&LeaseCache, Duration) -> Duration,
-    ) {
+    /// Waits until the kernel can no longer use names under dropped leases of one kind.
+    pub(super) async fn wait_for_kernel(&self, kind: LeaseKind) {
         loop {
             let confirmation = self.confirmed_kernel_leases.notified();
-            let wait = self.with_cache(|cache, now| remaining_time(cache, now));
+            let wait = self.with_cache(|cache, now| cache.kernel_wait(kind, now));
             if wait.is_zero() {
                 return;
             }

@@ -40,6 +40,7 @@ mod tests;
 
 pub use cache::{CacheMiss, KernelLease, KernelLeaseId, LeaseCache, OwnChange, ReadTicket};
 pub use journal::JournalMark;
+pub use kind::LeaseKind;
 pub use pacing::{StartLimiter, renewal_wait};
 pub(crate) use table::Penalties;
 pub use table::{Barrier, LeaseCounts, LeaseOwner, ReadLeaseTable};

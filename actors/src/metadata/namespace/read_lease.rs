@@ -5,7 +5,7 @@
 
 use super::NamespaceServer;
 use super::dispatch::PendingReply;
-use dfs_core::lease::read_lease::{JournalMark, renewal_wait};
+use dfs_core::lease::read_lease::{JournalMark, LeaseKind, renewal_wait};
 use dfs_core::limit::{LEASE_FACTS_BYTES_MAX, MESSAGE_BYTES_MAX, READ_LEASE_TERM};
 use dfs_core::meta::{
     Access, AddLeaseHolder, Caller, CandidateMode, LeaseCandidate, LeasedResult, StateReader,
@@ -257,8 +257,9 @@ impl OwnHolder {
         let paths = candidates.iter().map(|candidate| &candidate.path);
         let named = candidates.iter().filter(|candidate| candidate.name.is_some());
         let leases = self.leases.update(|table, now| {
-            let names = table.grant_names(id, mark, named.map(|candidate| &candidate.path), now);
-            (names, table.grant(id, mark, paths, now))
+            let names =
+                table.grant(LeaseKind::Name, id, mark, named.map(|candidate| &candidate.path), now);
+            (names, table.grant(LeaseKind::Content, id, mark, paths, now))
         });
         let (names, inodes) = leases.unwrap_or_default();
 

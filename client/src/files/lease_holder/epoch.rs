@@ -7,7 +7,7 @@ use super::LeaseHolder;
 use crate::files::connection::leader::LeaderClient;
 use crate::files::error::{ErrorKind, Subject};
 use crate::files::holder_state::HolderPhase;
-use dfs_core::lease::read_lease::LeaseCache;
+use dfs_core::lease::read_lease::{LeaseCache, LeaseKind};
 use dfs_core::limit::backoff::Backoff;
 use dfs_core::limit::{LEADER_BACKOFF, LEASE_RENEWAL_WAIT, READ_LEASE_TERM};
 use dfs_core::types::id::HolderId;
@@ -91,7 +91,7 @@ impl LeaseHolder {
         let mut failures = 0;
 
         while state.used_at.lock().elapsed() < IDLE_TIME_MAX {
-            state.wait_for_kernel(LeaseCache::kernel_wait).await;
+            state.wait_for_kernel(LeaseKind::Content).await;
             let Some(holder) = state.with_cache(LeaseCache::header) else { return };
             let next_idle_renewal = Instant::now() + LEASE_RENEWAL_WAIT / 10;
             let sent_at = state.now();
@@ -119,7 +119,7 @@ impl LeaseHolder {
             {
                 if holder.expired < holder.acknowledged {
                     // A rename waits for these names, so report their expiry at once.
-                    let expiry = state.wait_for_kernel(LeaseCache::name_wait);
+                    let expiry = state.wait_for_kernel(LeaseKind::Name);
                     let _ = timeout_at(next_idle_renewal, expiry).await;
                 } else {
                     sleep_until(next_idle_renewal).await;
@@ -131,8 +131,8 @@ impl LeaseHolder {
     /// Drops all leases, and tells the leader. If that fails, they expire there.
     async fn end_epoch(&self, id: HolderId, leader: &LeaderClient) {
         self.state.handle_recalls(id, &Recalls::Ended);
-        self.state.wait_for_kernel(LeaseCache::kernel_wait).await;
-        self.state.wait_for_kernel(LeaseCache::name_wait).await;
+        self.state.wait_for_kernel(LeaseKind::Content).await;
+        self.state.wait_for_kernel(LeaseKind::Name).await;
 
         let request = EndLeases { holder: id };
         let _ = timeout(READ_LEASE_TERM, leader.ask(&request, Subject::Cluster)).await;

@@ -102,7 +102,7 @@ impl LeaseCache {
 
     /// Ends the epoch.
     ///
-    /// Send `EndLeases` only after [`LeaseCache::kernel_wait`] and [`LeaseCache::name_wait`].
+    /// Send `EndLeases` only after [`LeaseCache::kernel_wait`], for both kinds.
     pub fn end(&mut self) {
         self.drop_all(0);
         self.epoch = None;
@@ -123,20 +123,13 @@ impl LeaseCache {
         })
     }
 
-    /// Returns how much longer the kernel may use names of files under dropped leases.
+    /// Returns how much longer the kernel may use names under dropped leases of one kind.
     ///
-    /// Their recalls are acknowledged only afterwards. [`LeaseCache::confirm_kernel_lease`] shortens it.
+    /// Recalls of content are acknowledged only afterwards, and [`LeaseCache::confirm_kernel_lease`]
+    /// shortens that wait. The names of directories delay only [`HolderHeader::expired`].
     #[must_use]
-    pub fn kernel_wait(&self, now: Duration) -> Duration {
-        self.kernel_leases.recall_wait(LeaseKind::Content, now)
-    }
-
-    /// Like [`LeaseCache::kernel_wait`], for the names of directories.
-    ///
-    /// It delays only [`HolderHeader::expired`].
-    #[must_use]
-    pub fn name_wait(&self, now: Duration) -> Duration {
-        self.kernel_leases.recall_wait(LeaseKind::Name, now)
+    pub fn kernel_wait(&self, kind: LeaseKind, now: Duration) -> Duration {
+        self.kernel_leases.recall_wait(kind, now)
     }
 
     /// Applies the reply to a renewal of holder `id` that was first sent at `sent_at`.

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 /// What a lease covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum LeaseKind {
+pub enum LeaseKind {
     /// The inode's attributes, and a directory's entries.
     Content,
     /// The name that a directory has in its parent.
@@ -14,12 +14,12 @@ pub(super) enum LeaseKind {
 }
 
 impl LeaseKind {
-    pub fn on(self, inode: InodeId) -> Lease {
+    pub(super) fn on(self, inode: InodeId) -> Lease {
         Lease { kind: self, inode }
     }
 
     /// Returns the range of all leases of this kind.
-    pub fn all(self) -> RangeInclusive<Lease> {
+    pub(super) fn all(self) -> RangeInclusive<Lease> {
         self.on(InodeId(0))..=self.on(InodeId(u64::MAX))
     }
 }

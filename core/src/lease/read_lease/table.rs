@@ -357,27 +357,6 @@ impl ReadLeaseTable {
     /// Grants leases on what a holder has read since `mark`, and returns those that were granted.
     pub fn grant<'p>(
         &mut self,
-        id: HolderId,
-        mark: JournalMark,
-        paths: impl IntoIterator<Item = &'p LeasePath>,
-        now: Duration,
-    ) -> BTreeSet<InodeId> {
-        self.grant_kind(LeaseKind::Content, id, mark, paths, now)
-    }
-
-    /// Like [`ReadLeaseTable::grant`], for the names of directories.
-    pub fn grant_names<'p>(
-        &mut self,
-        id: HolderId,
-        mark: JournalMark,
-        paths: impl IntoIterator<Item = &'p LeasePath>,
-        now: Duration,
-    ) -> BTreeSet<InodeId> {
-        self.grant_kind(LeaseKind::Name, id, mark, paths, now)
-    }
-
-    fn grant_kind<'p>(
-        &mut self,
         kind: LeaseKind,
         id: HolderId,
         mark: JournalMark,

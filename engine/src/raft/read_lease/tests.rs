@@ -1,5 +1,5 @@
 use super::*;
-use dfs_core::lease::read_lease::ReadLeaseTable;
+use dfs_core::lease::read_lease::{LeaseKind, ReadLeaseTable};
 use dfs_core::limit::READ_LEASE_TERM_AT_LEADER;
 use dfs_core::meta::{AppliedChange, Invalidation, LeasePath};
 use dfs_core::model::refusal::Refusal;
@@ -20,7 +20,9 @@ fn with_lease(slot: &LeaseSlot) -> Arc<TermLeases> {
 
     let path = LeasePath::new(InodeId(1), Vec::new());
     let mark = leases.update(|table, _| table.begin_read(HOLDER)).unwrap();
-    leases.update(|table, now| table.grant(HOLDER.id, mark, [&path], now)).unwrap();
+    leases
+        .update(|table, now| table.grant(LeaseKind::Content, HOLDER.id, mark, [&path], now))
+        .unwrap();
     leases
 }
 

@@ -150,7 +150,7 @@ fn a_confirmed_kernel_lease_delays_an_acknowledgement_only_until_the_names_expir
     assert_eq!(cache.header(START).unwrap().acknowledged, 1);
 
     recall(&mut cache, 2, DIRECTORY);
-    assert_eq!(cache.kernel_wait(START), KERNEL_LEASE_MAX);
+    assert_eq!(cache.kernel_wait(LeaseKind::Content, START), KERNEL_LEASE_MAX);
     cache.confirm_kernel_lease(kernel_lease.id, START);
     assert_eq!(cache.header(KERNEL_NAME_TIME).unwrap().acknowledged, 1);
     assert_eq!(cache.header(KERNEL_NAME_TIME + KERNEL_TIMER_SLACK).unwrap().acknowledged, 2);

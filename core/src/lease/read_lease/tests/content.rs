@@ -193,7 +193,10 @@ impl Run {
                 };
                 facts.retain(|facts| {
                     let path = view.path(facts.subject.entry.as_ref().unwrap().inode());
-                    !self.table.grant(HOLDER, mark, [&path], self.now).is_empty()
+                    !self
+                        .table
+                        .grant(LeaseKind::Content, HOLDER, mark, [&path], self.now)
+                        .is_empty()
                 });
                 Some(Stage::Reply(purpose, facts))
             }

@@ -40,7 +40,7 @@ impl Pair {
     fn cache_in_kernel(&mut self, path: LeasePath) -> KernelLease {
         let ticket = self.cache.begin_read(self.now).unwrap();
         let mark = self.table.begin_read(ticket.header);
-        assert_eq!(self.table.grant_names(HOLDER, mark, [&path], self.now).len(), 1);
+        assert_eq!(self.table.grant(LeaseKind::Name, HOLDER, mark, [&path], self.now).len(), 1);
         self.cache.finish_read(ticket, &QUERY, grants_of(&path));
         self.cache.lease_name_to_kernel(name_of(&path), None, self.now).unwrap()
     }
@@ -136,7 +136,7 @@ fn a_rename_waits_for_the_kernel_of_another_mount_and_bans_nobody() {
 fn other_recalls_do_not_wait_behind_a_name() {
     let mut pair = Pair::with_names();
     let mark = pair.table.begin_read(pair.cache.header(START).unwrap());
-    pair.table.grant(HOLDER, mark, [&below_root(OTHER_PARENT)], START);
+    pair.table.grant(LeaseKind::Content, HOLDER, mark, [&below_root(OTHER_PARENT)], START);
 
     let rename = pair.invalidate(moved(&[InodeId::ROOT]));
     let other_change = pair.invalidate(Invalidation::Tree(OTHER_PARENT));
@@ -238,7 +238,7 @@ impl Race {
                 Lookup::Read(ticket, table.begin_read(ticket.header))
             }
             Lookup::Read(ticket, mark) => {
-                if table.grant_names(HOLDER, mark, [&path], *now).is_empty() {
+                if table.grant(LeaseKind::Name, HOLDER, mark, [&path], *now).is_empty() {
                     return false;
                 }
                 Lookup::Granted(ticket)

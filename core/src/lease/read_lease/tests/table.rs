@@ -28,13 +28,13 @@ impl Leader {
 
     fn grant(&mut self, id: HolderId, path: LeasePath) -> bool {
         let mark = self.table.begin_read(header(id, 0));
-        !self.table.grant(id, mark, [&path], self.now).is_empty()
+        !self.table.grant(LeaseKind::Content, id, mark, [&path], self.now).is_empty()
     }
 
     fn grant_many(&mut self, id: HolderId, numbers: Range<usize>) -> usize {
         let paths: Vec<_> = numbers.map(|number| below_root(directory(number))).collect();
         let mark = self.table.begin_read(header(id, 0));
-        self.table.grant(id, mark, &paths, self.now).len()
+        self.table.grant(LeaseKind::Content, id, mark, &paths, self.now).len()
     }
 
     fn invalidate(&mut self, invalidation: Invalidation) -> Barrier {
@@ -298,7 +298,7 @@ fn a_read_that_outlasts_the_journal_gets_no_lease() {
     for number in 0..=LEASE_JOURNAL_MAX {
         leader.touch(directory(number));
     }
-    assert!(leader.table.grant(HOLDER, mark, [&path(&[0])], START).is_empty());
+    assert!(leader.table.grant(LeaseKind::Content, HOLDER, mark, [&path(&[0])], START).is_empty());
 }
 
 #[test]
@@ -434,7 +434,7 @@ fn batches_in_one_directory_do_not_flood_the_journal() {
             items.map(|item| Invalidation::Item { lease: DIRECTORY, item }).collect();
         leader.table.handle_change(AppliedChange { invalidations, ..Default::default() }, START);
     }
-    assert_eq!(leader.table.grant(HOLDER, mark, [&path(&[0])], START).len(), 1);
+    assert_eq!(leader.table.grant(LeaseKind::Content, HOLDER, mark, [&path(&[0])], START).len(), 1);
 }
 
 #[test]
@@ -472,7 +472,9 @@ fn a_delegation_leaves_only_its_grantee_a_lease() {
 
     // A read from before the grant brings no new lease either.
     leader.acknowledge_all(OTHER_HOLDER);
-    assert!(leader.table.grant(OTHER_HOLDER, mark, [&path(&[0])], START).is_empty());
+    assert!(
+        leader.table.grant(LeaseKind::Content, OTHER_HOLDER, mark, [&path(&[0])], START).is_empty()
+    );
 }
 
 #[test]
@@ -485,7 +487,7 @@ fn a_file_that_is_leased_alone_outlasts_its_neighbours_but_not_a_write_back_dele
 
     let mark = leader.table.begin_read(header(HOLDER, 0));
     leader.touch(directory(0));
-    assert!(!leader.table.grant(HOLDER, mark, [&file], START).is_empty());
+    assert!(!leader.table.grant(LeaseKind::Content, HOLDER, mark, [&file], START).is_empty());
     assert!(leader.invalidate(delegated(DelegationMode::NewFiles)).is_empty());
 
     leader.invalidate(delegated(DelegationMode::WriteBack));
@@ -495,5 +497,5 @@ fn a_file_that_is_leased_alone_outlasts_its_neighbours_but_not_a_write_back_dele
     leader.acknowledge_all(HOLDER);
     let mark = leader.table.begin_read(header(HOLDER, 0));
     leader.invalidate(delegated(DelegationMode::WriteBack));
-    assert!(leader.table.grant(HOLDER, mark, [&file], START).is_empty());
+    assert!(leader.table.grant(LeaseKind::Content, HOLDER, mark, [&file], START).is_empty());
 }

@@ -157,7 +157,8 @@ impl Leader {
             }
             Message::FinishedRead(reader, mark, versions) => {
                 let id = reader.header().id;
-                let leases = self.table.grant(id, mark, [&below_root(DIRECTORY)], now);
+                let leases =
+                    self.table.grant(LeaseKind::Content, id, mark, [&below_root(DIRECTORY)], now);
                 let leased_versions = leases.contains(&DIRECTORY).then_some(versions);
                 let reply = match reader {
                     Reader::Listing(ticket) => Reply::Listed { ticket, leased_versions },

@@ -64,7 +64,7 @@ impl<'c> System<'c> {
             if is_warm {
                 let ticket = mount.cache.begin_read(START).unwrap();
                 let mark = leader.table.begin_read(ticket.header);
-                leader.table.grant(id, mark, [&below_root(DIRECTORY)], START);
+                leader.table.grant(LeaseKind::Content, id, mark, [&below_root(DIRECTORY)], START);
                 mount.cache.finish_read(ticket, &first_page(DIRECTORY), facts(Some([0, 0])).into());
             }
             mount.refresh(START);
@@ -168,8 +168,8 @@ impl<'c> System<'c> {
             Abandon(_) => !mount.changes.is_empty(),
             Restart(_) => !mount.has_epoch,
             End(_) => {
-                let has_dropped_all =
-                    !mount.has_epoch && mount.cache.kernel_wait(self.now).is_zero();
+                let has_dropped_all = !mount.has_epoch
+                    && mount.cache.kernel_wait(LeaseKind::Content, self.now).is_zero();
                 has_dropped_all && mount.holder.is_some()
             }
             _ => mount.has_epoch,

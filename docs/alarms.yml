@@ -73,14 +73,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           problems: metadata_nodes_degraded
-          summary: "{{ $labels.node }} is not responding or not storing log entries; another failure could break the quorum"
-      - alert: DfsMetadataNodeBehind
-        expr: dfs_raft_member_lag_entries > 10000 unless on () (dfs_host_down or dfs_maintenance == 1)
-        for: 5m
-        labels: {severity: ticket}
-        annotations:
-          problems: metadata_nodes_behind metadata_nodes_degraded
-          summary: "metadata node {{ $labels.member }} is far behind the leader"
+          summary: "{{ $labels.node }} is not responding, is catching up or is not storing log entries; another failure could break the quorum"
       - alert: DfsMetadataDiffers
         expr: max(dfs_raft_members_differing) > 0
         labels: {severity: page}
@@ -94,6 +87,13 @@ groups:
         annotations:
           problems: no_recent_backup
           summary: "no storage node has a recent metadata backup, so space cannot be freed"
+      - alert: DfsBackupNotRecovered
+        expr: max(dfs_problems{kind="backups_not_recovered"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          problems: backups_not_recovered
+          summary: "a backup has changes that the last recovery did not restore; see dfs-cli status"
       - alert: DfsElections
         expr: max(increase(dfs_raft_term[10m])) > 5
         labels: {severity: ticket}
@@ -160,7 +160,7 @@ groups:
         labels: {severity: page}
         annotations:
           problems: metadata_disks_full
-          summary: "{{ $labels.instance }} has less than 1 GB free and will exit if its disk fills up"
+          summary: "{{ $labels.instance }} has less than 1 GB free and will stop if its disk fills up"
       - alert: DfsMetadataSpaceLow
         expr: dfs_disk_free_bytes < on (instance) (dfs_raft_required_free_bytes + dfs_raft_state_bytes)
         for: 10m
@@ -214,6 +214,13 @@ groups:
         annotations:
           problems: quotas_nearly_full
           summary: "{{ $value }} quotas are at least 90% full; see dfs-cli quota"
+      - alert: DfsClocksDisagree
+        expr: max(dfs_problems{kind="clocks_disagree"}) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          problems: clocks_disagree
+          summary: "the clocks of the metadata nodes differ; see dfs-cli status"
       - alert: DfsSnapshotsLate
         expr: max(dfs_problems{kind="snapshots_late"}) > 0
         for: 10m

@@ -8,6 +8,7 @@ pub mod connect;
 pub mod deletion;
 pub mod descent;
 pub mod exit;
+pub mod home;
 pub mod machine_options;
 pub mod many_files;
 pub mod name_argument;

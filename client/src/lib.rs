@@ -95,7 +95,7 @@ pub use files::settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
 pub use files::source::sparse::{LocalCopy, SparseLayout};
 pub use files::source::{FileSource, PipeSource, ReaderSource, Source};
 pub use files::transfer::download::{
-    DownloadRequest, FileReader, FileRevision, ReadCache, SpanKind,
+    DownloadRequest, FileReader, FileRevision, IfUnreadable, LostRange, ReadCache, SpanKind,
 };
 pub use files::transfer::memory::TransferMemory;
 pub use files::transfer::progress::{AlreadyStored, Progress};

@@ -66,6 +66,7 @@ pub fn trash_item(entry: ListEntry, reason: RemovalReason) -> DeletedFile {
         reason,
         removed_ms: 250_000,
         left_ms: 3_600_000,
+        certain_ms: None,
     }
 }
 
@@ -138,6 +139,7 @@ pub fn metadata_node(node: u64, role: RaftRole, silent_ms: Option<u64>) -> Metad
         matched: None,
         silent_ms,
         votes: true,
+        is_behind: false,
         differs: false,
         fault: None,
     }
@@ -181,6 +183,7 @@ pub fn summary() -> ClusterSummary {
         matched: None,
         silent_ms: Some(9_000),
         votes: true,
+        is_behind: false,
         differs: false,
         fault: None,
     };
@@ -236,6 +239,7 @@ pub fn summary() -> ClusterSummary {
         term: 3,
         applied: 4,
         cluster_time: ClusterTime(61_000),
+        wall_time: None,
         backups: 3,
         backup_age_ms: Some(720_000),
         metadata_nodes: 3,

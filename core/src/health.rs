@@ -9,6 +9,7 @@
 
 mod absence;
 mod cause;
+mod clock;
 mod finding;
 mod gateway;
 mod host;
@@ -24,6 +25,7 @@ mod tests;
 
 pub use absence::{DiskPresence, HostAbsences};
 pub use cause::RefusalCause;
+pub use clock::{clock_problem, majority_time};
 pub use finding::{
     EXPIRY_WARNING, LiveDisk, MACHINES_MIN, SPACE_LOW_PERCENT, admission_problems,
     certificate_problems, disk_problems, is_backup_recent, joining_problems, limit_problems,

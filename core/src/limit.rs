@@ -175,6 +175,8 @@ pub const BACKUP_NODES: usize = 3;
 pub const LIMITING_NODES_MAX: usize = 5;
 /// Minimum number of restore points that each of the [`BACKUP_NODES`] keeps.
 pub const BACKUPS_KEPT: usize = 3;
+/// Maximum number of histories whose backups a storage node reports. The newest come first.
+pub const HELD_BACKUPS_MAX: usize = 64;
 
 /// Maximum number of orders to copy or check a chunk in one heartbeat reply.
 pub const ORDERS_PER_HEARTBEAT_MAX: usize = 256;
@@ -593,6 +595,10 @@ pub const LEADER_ATTEMPT_MS: u64 = 2_000;
 pub const LEADER_BACKOFF: Backoff = Backoff::new(25, 250);
 /// Maximum number of metadata nodes whose addresses a client or storage node remembers.
 pub const MEMBERS_KNOWN_MAX: usize = 16;
+/// How often a running client asks for the addresses of the metadata nodes.
+pub const MEMBERS_INTERVAL_MS: u64 = 10_000;
+/// The same interval for a client that has sent no request for this long.
+pub const MEMBERS_IDLE_INTERVAL_MS: u64 = 5 * 60 * 1000;
 
 /// Keep-alive interval of an idle control connection, which carries small messages.
 pub const CONTROL_KEEP_ALIVE_MS: u64 = 800;

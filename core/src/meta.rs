@@ -69,7 +69,7 @@ pub use access::mirror::all_mirrors;
 pub use access::mirror_key::{check_mirror_key, is_open_to_mirrors};
 pub use access::user::check_enabled;
 pub use blob::allocation::{Allocation, PlaceGroup, PlacementNeed};
-pub use blob::freed::{freed_blobs, listed_bytes};
+pub use blob::freed::{freed_blobs, listed_disk_bytes};
 pub use blob::group_index::{scan_groups, unindexed_groups};
 pub use blob::proof::{check_reports, confirmed_copies, confirmed_receipts, unrecorded_chunks};
 pub use blob::report::RecordCopies;
@@ -83,7 +83,7 @@ pub use cluster::expiry::{ExpiryScan, RecordExpiry, is_expiry_new, scan_expiries
 pub use cluster::history::{ConfirmPosition, has_position};
 pub use cluster::host::{
     Enrol, Enrolment, RecordHolder, host_description, host_names, host_of, lacks_enrolment,
-    nodes_of_host, nodes_without_host, numbered_host_name,
+    nodes_of_host, nodes_without_host, numbered_host_name, roster,
 };
 pub use cluster::invitation::{AddInvitation, invitations, valid_invitation};
 pub use cluster::issuer::{
@@ -92,7 +92,7 @@ pub use cluster::issuer::{
 pub use cluster::lease_holder::{AddLeaseHolder, RemoveLeaseHolders, lease_holders};
 pub use cluster::membership::{Initialise, RegisterNode, excused_members};
 pub use cluster::query::{
-    all_nodes, cluster, counters, needs_ticks, node, quorum, time, token_secret,
+    all_nodes, ancestry, cluster, counters, needs_ticks, node, quorum, time, token_secret,
 };
 pub use cluster::request::{RecordRequest, was_executed};
 pub use cluster::returned_lists::{RecordListReport, check_lists_returned, is_replaced_signer};
@@ -117,7 +117,7 @@ pub use read_lease::change::apply_tracked;
 pub use read_lease::conflict::{MountOrigin, delegation_conflicts, entry_conflicts};
 pub use read_lease::invalidation::{AppliedChange, Invalidation, LeasePath, ReadSet};
 pub use read_lease::read_set::TrackedView;
-pub use record::{Caller, DelegationRecord, HistoryProgress, NodeRecord, ReservedIds};
+pub use record::{Caller, DelegationRecord, HistoryProgress, NodeRecord, ReservedIds, TrashKey};
 pub use reference::abandon::AbandonReference;
 pub use replica::census::{AdvanceCensus, CensusView};
 pub use replica::coding::survey_coding;
@@ -138,10 +138,12 @@ pub use table::{
 };
 pub use tree::path::ancestors_of;
 pub use tree::usage::{WriteLimits, root_quota, wasteful_files};
+pub use upkeep::early_freeing::{EarlyFreeing, plan_early_freeing};
 pub use upkeep::lifecycle::{ExpireObjects, LifecyclePass};
 pub use upkeep::reclaim::{ReclaimSpace, can_reclaim, expired_uploads};
 pub use upkeep::recovery::{self, DiscardChunks};
 pub use upkeep::scan::{RecordScan, stored_scan};
+pub use upkeep::survey;
 
 /// The state key of the record that holds the cluster's secrets.
 ///

@@ -12,6 +12,7 @@ pub mod capacity;
 pub mod erasure;
 pub mod location;
 pub mod quorum;
+pub mod space_need;
 pub mod survival;
 
 use crate::placement::location::{DomainKind, Domains, is_temporary_replica};

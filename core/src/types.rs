@@ -1,6 +1,7 @@
 //! The basic value types: ids, file names, sizes, times, byte ranges and checksums, and the names
 //! of background tasks.
 
+pub mod backup;
 pub mod checksum;
 pub mod id;
 pub mod job;

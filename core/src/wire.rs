@@ -44,6 +44,8 @@ pub enum Service {
     /// Requests for information about a node. Every node serves them, to clients and to other
     /// nodes.
     Node = 6,
+    /// Requests for backups of the metadata, from a recovery to storage nodes.
+    Backups = 7,
 }
 
 impl Service {

@@ -6,7 +6,7 @@ use dfs_core::types::checksum::Digest;
 use dfs_core::wire::chunk::*;
 use dfs_core::wire::membership::*;
 use dfs_core::wire::metadata::*;
-use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
+use dfs_core::wire::request::{BACKUPS, CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{self, Request, Service};
 use dfs_fuzz::{Input, Target};
 use serde::Serialize;
@@ -50,7 +50,7 @@ fn message<T: Serialize + DeserializeOwned>(input: &mut Input<'_>) -> bool {
 
 #[test]
 fn every_request_and_every_reply_is_fuzzed() {
-    let tables = [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE];
+    let tables = [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE, BACKUPS];
     let fuzzed_methods: BTreeSet<_> = CALLS.iter().map(|call| call.number).collect();
     for table in tables {
         for row in table.rows {

@@ -8,6 +8,7 @@
 pub mod buffer;
 pub mod directory;
 pub mod kind;
+pub mod known_files;
 pub mod metered;
 
 use kind::DiskKind;
@@ -126,6 +127,13 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Tries to evict a range from the page cache, so that the next read comes from the disk.
     fn drop_cached(&self, _offset: u64, _length: u64) {}
+
+    /// Returns a number that is the same for two open handles if they refer to the same file.
+    ///
+    /// Compare it only between handles that are open at the same time.
+    fn id(&self) -> io::Result<u128> {
+        Ok(0)
+    }
 
     /// Returns the length of the file in bytes.
     fn length(&self) -> io::Result<u64>;

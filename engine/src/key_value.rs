@@ -12,6 +12,7 @@ pub mod fjall;
 pub(crate) mod memory;
 pub mod metered;
 
+use crate::disk::known_files::LostFile;
 use std::ops::{Bound, Deref};
 use std::sync::Arc;
 
@@ -153,6 +154,11 @@ pub trait KeyValueStores: Send + Sync + 'static {
 
     /// Returns the names of all key-value stores, sorted.
     fn names(&self) -> Result<Vec<String>, KeyValueError>;
+
+    /// Looks for an open store whose files another program has deleted or replaced.
+    fn find_lost_file(&self) -> Option<LostFile> {
+        None
+    }
 }
 
 /// Whether a commit survives a power failure.

@@ -23,6 +23,7 @@ pub mod inspect;
 mod introductions;
 mod local_member;
 mod log_store;
+mod member_clocks;
 mod member_faults;
 mod member_view;
 mod members;
@@ -44,6 +45,7 @@ mod snapshot;
 mod space;
 mod state;
 mod state_machine;
+mod transfer;
 mod types;
 mod view;
 mod waiting;
@@ -56,9 +58,9 @@ mod tests;
 pub use handle::RaftHandle;
 pub use initialisation::InitialiseError;
 pub use read_lease::{LEASE_TICK, LeaseStatistics, TermLeases, WaitTotals};
-pub use recovery::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource};
-pub use space::MetadataSpace;
-pub use state::{LogProgress, MemberProgress, RaftState};
+pub use recovery::{RecoverRaft, RecoveredState, RecoveryError, RecoveryRequest, RecoverySource};
+pub use space::{MetadataSpace, is_disk_full};
+pub use state::{LogProgress, RaftState};
 pub use view::StateView;
 pub use waiting::{RequestContext, WaitAdmission};
 pub use wire::{RAFT, reveals_state};
@@ -72,6 +74,7 @@ use dfs_transport::peers::Peers;
 use dfs_transport::world::World;
 use local_member::LocalMember;
 use log_store::{LogOpenError, LogStore};
+use member_clocks::MemberClocks;
 use network::RaftNetwork;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{Config, SnapshotPolicy};
@@ -253,6 +256,7 @@ impl RaftEngine {
             peers,
             machine,
             addresses: Arc::default(),
+            clocks: Arc::new(MemberClocks::new(world.wall_clock.clone())),
             metrics: Arc::default(),
             transfers: Arc::default(),
         };
@@ -261,7 +265,7 @@ impl RaftEngine {
         );
         let local_member =
             LocalMember::start(config, network, log, disk, world.entropy.clone(), address).await?;
-        Ok(RaftHandle::new(local_member, seeds, world.wall_clock.clone()))
+        Ok(RaftHandle::new(local_member, seeds))
     }
 }
 

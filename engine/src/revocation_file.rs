@@ -1,16 +1,20 @@
-//! The file in which a storage node keeps the revocation list.
+//! The files in which a storage node keeps what its leader signed: the revocation list and the
+//! roster.
 //!
-//! The file contains a CRC32C (little-endian) of the rest, a version byte, and the signed pages
+//! Each file contains a CRC32C (little-endian) of the rest, a version byte, and the signed content
 //! encoded with postcard. It is always replaced as a whole. All functions block the thread.
 
 use crate::disk::Disk;
 use dfs_core::format::encoding;
 use dfs_core::types::checksum::crc32c;
 use dfs_core::wire::membership::SignedRevocations;
+use dfs_core::wire::metadata::SignedRoster;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::io::{self, IoSlice};
 
 const PATH: &str = "revocations";
-const UNFINISHED: &str = "revocations.tmp";
+const ROSTER: &str = "roster";
 const VERSION: u8 = 1;
 /// Maximum size of a valid file, about ten times that of the largest possible revocation list.
 const BYTES_MAX: u64 = 64 << 20;
@@ -20,8 +24,20 @@ const BYTES_MAX: u64 = 64 << 20;
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] if the file is damaged, and the errors of the disk.
 pub fn load(disk: &dyn Disk) -> io::Result<Vec<SignedRevocations>> {
-    let file = match disk.open(PATH) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+    read(disk, PATH)
+}
+
+/// Reads the roster. Returns `None` if the file does not exist.
+///
+/// # Errors
+/// The same as those of [`load`].
+pub fn load_roster(disk: &dyn Disk) -> io::Result<Option<SignedRoster>> {
+    read(disk, ROSTER)
+}
+
+fn read<T: DeserializeOwned + Default>(disk: &dyn Disk, path: &str) -> io::Result<T> {
+    let file = match disk.open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(T::default()),
         file => file?,
     };
 
@@ -31,7 +47,7 @@ pub fn load(disk: &dyn Disk) -> io::Result<Vec<SignedRevocations>> {
 }
 
 /// Decodes the file's content. Returns `None` if it is damaged or has an unknown version.
-fn decode(bytes: &[u8]) -> Option<Vec<SignedRevocations>> {
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (checksum, content) = bytes.split_first_chunk()?;
     if u32::from_le_bytes(*checksum) != crc32c(content) {
         return None;
@@ -45,14 +61,27 @@ fn decode(bytes: &[u8]) -> Option<Vec<SignedRevocations>> {
 /// # Errors
 /// The errors of the disk.
 pub fn save(disk: &dyn Disk, pages: &[SignedRevocations]) -> io::Result<()> {
-    let content = encoding::encode_after(&[VERSION], &pages);
+    replace(disk, PATH, &pages)
+}
 
-    let file = disk.open_or_create(UNFINISHED)?;
+/// Replaces the stored roster atomically and durably.
+///
+/// # Errors
+/// The errors of the disk.
+pub fn save_roster(disk: &dyn Disk, roster: &SignedRoster) -> io::Result<()> {
+    replace(disk, ROSTER, &Some(roster))
+}
+
+fn replace(disk: &dyn Disk, path: &str, value: &impl Serialize) -> io::Result<()> {
+    let content = encoding::encode_after(&[VERSION], value);
+    let unfinished = format!("{path}.tmp");
+
+    let file = disk.open_or_create(&unfinished)?;
     file.set_length(0)?;
     file.write_at(0, &[IoSlice::new(&crc32c(&content).to_le_bytes()), IoSlice::new(&content)])?;
     file.sync_data()?;
 
-    disk.rename(UNFINISHED, PATH)?;
+    disk.rename(&unfinished, path)?;
     disk.sync_directory("")
 }
 
@@ -80,7 +109,13 @@ mod tests {
         for offset in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[offset] ^= 1;
-            assert_eq!((decode(&damaged), decode(&bytes[..offset])), (None, None));
+            assert_eq!(
+                (
+                    decode::<Vec<SignedRevocations>>(&damaged),
+                    decode::<Vec<SignedRevocations>>(&bytes[..offset])
+                ),
+                (None, None)
+            );
         }
     }
 }

@@ -221,6 +221,11 @@ impl MachineDirectory {
         self.lock_file(SERVICE_LOCK)
     }
 
+    /// Returns the lock of `meta recover`. While it is held, the service runs no metadata node.
+    pub fn recovery_lock(&self) -> LockFile {
+        self.lock_file("recovery.lock")
+    }
+
     /// Returns the lock that a node holds while it runs.
     ///
     /// Metadata and storage nodes cannot start without this lock. A gateway takes it only after it

@@ -142,8 +142,7 @@ impl MachineFile {
 
     /// Replaces the metadata nodes' IP addresses with those of `members`. Keeps host names.
     pub fn set_members(&mut self, members: &[NodeAddress]) {
-        self.metadata.retain(|address| matches!(address, HostAddress::Name { .. }));
-        self.metadata.extend(members.iter().map(|member| HostAddress::Ip(member.address)));
+        HostAddress::follow(&mut self.metadata, members);
     }
 
     /// Returns a node's complete settings. Relative paths start at the machine's directory.

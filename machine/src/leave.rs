@@ -8,8 +8,9 @@ use crate::retirement::{Removal, Retirement, retire};
 use crate::{original, serve};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
+use dfs_core::health::Majority;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::{NodeName, Role};
+use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::wire::metadata::{JoinRefusal, MetadataNodeInfo};
 use dfs_transport::world::World;
 use std::collections::BTreeMap;
@@ -172,7 +173,8 @@ async fn check_can_leave(client: &Client, file: &MachineFile) -> Result<Option<N
     };
     let own_member = file.nodes_of(Role::Metadata).map(|node| node.name).find(is_member);
     if let Some(member) = own_member {
-        check_majority(member, &cluster_nodes.metadata)?;
+        let excused = client.admin().status().await?.excused_members;
+        check_majority(member, &cluster_nodes.metadata, &excused)?;
     }
     Ok(own_member)
 }
@@ -210,25 +212,25 @@ async fn remove_host(
 
 /// Fails if the other Raft members would have no majority without `node`.
 ///
-/// The leader checks this too, but only after the disks have been drained.
-fn check_majority(node: NodeName, members: &[MetadataNodeInfo]) -> Result<(), Failure> {
-    let other_voters =
-        || members.iter().filter(|member| member.address.node != node.id && member.votes);
-
+/// The nodes in `excused` are in maintenance. The leader checks this too, but only after the disks
+/// have been drained.
+fn check_majority(
+    node: NodeName,
+    members: &[MetadataNodeInfo],
+    excused: &[NodeId],
+) -> Result<(), Failure> {
     if members.len() == 1 {
         Err(Failure::new(FailureKind::Refused, format_args!("{node} is the only metadata node"))
             .hint(
                 "add another with `dfs-cli invite metadata` first; --force abandons the whole \
                  cluster",
             ))
-    } else if other_voters().filter(|member| member.responds()).count()
-        <= other_voters().count() / 2
-    {
+    } else if !Majority::after_removal(members, node.id, excused).holds() {
         Err(Failure::new(
             FailureKind::Refused,
             format_args!("the metadata nodes would have no majority without {node}"),
         )
-        .hint("start the others first; nothing was changed"))
+        .hint("the others must be up to date and out of maintenance; nothing was changed"))
     } else {
         Ok(())
     }

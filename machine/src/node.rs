@@ -9,8 +9,10 @@ mod watchdog;
 pub use service_disk::ServiceDisk;
 
 use crate::interrupt::Interrupt;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::{Failure, FailureKind, USE_CLUSTER_RELEASE};
 use dfs_core::format::build::Build;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::Role;
 use dfs_nodes::fault::FaultSwitch;
 use dfs_nodes::logging::Repeats;
 use dfs_nodes::settings::NodeSettings;
@@ -58,9 +60,11 @@ pub async fn run(
     // `open` opens the node's environment and starts its helper tasks. `tasks` keeps those alive
     // until this function returns.
     let mut tasks = Vec::new();
+    let mut opened = None;
     let open = |settings: &NodeSettings| {
         let mut environment = environment::open(settings, build)?;
         let scope = environment.world.scope.clone();
+        opened = Some(Environment { machine: None, ..environment.clone() });
 
         tasks.push(background::report_repeats(&scope, repeats));
         if let Some(path) = fault_file {
@@ -75,10 +79,31 @@ pub async fn run(
     // Give the watchdog its own task scope. It must already run while the disk is opened, before
     // the node's scope exists.
     let watchdog_scope = World::production("watchdog").scope;
-    let node = operate(settings, disk, initialisation, open, async || interrupt.received().await);
-    watchdog::watch(&watchdog_scope, node)
+    let signal = async || interrupt.received().await;
+    let node = operate(settings.clone(), disk, initialisation, open, signal);
+    let outcome = watchdog::watch(&watchdog_scope, node)
         .await
-        .map_err(|failure| Failure::new(FailureKind::Other, failure))?
+        .map_err(|failure| Failure::new(FailureKind::Other, failure))?;
+
+    let is_failed_member = outcome.is_err() && settings.role.role() == Role::Metadata;
+    if is_failed_member && let Some(environment) = opened {
+        tokio::select! {
+            () = interrupt.received() => {}
+            () = report_full_disk(&settings, environment) => {}
+        }
+    }
+    outcome
+}
+
+/// Delays the exit of a failed metadata node while its disk is full, to report that as the cause.
+async fn report_full_disk(settings: &NodeSettings, environment: Environment) {
+    // Release the node's socket.
+    let scope = &environment.world.scope;
+    scope.kill();
+    scope.wait_until_idle().await;
+
+    let world = World::production(scope.name());
+    dfs_nodes::wait_for_space(settings, Environment { world, ..environment }).await;
 }
 
 /// A guard that kills the node when it is dropped, unless the node was stopped.
@@ -122,7 +147,7 @@ pub async fn operate(
     let outcome = tokio::select! {
         biased;
         () = signal() => Ok(()),
-        reason = node.ended() => Err(Failure::new(FailureKind::Other, reason)),
+        reason = node.ended() => Err(explain_exit(&reason.to_string())),
         failure = scope.enter(initialise(node, initialisation)) => Err(failure),
         never = maintain(node, &scope, disk) => never,
     };
@@ -145,6 +170,17 @@ pub async fn operate(
         () = signal() => tracing::warn!("the shutdown was interrupted"),
     }
     outcome
+}
+
+/// Converts the reason for a node's exit, and adds advice if the cluster runs another release.
+fn explain_exit(reason: &str) -> Failure {
+    // The supervisor passes an actor's error on as text.
+    let refusal = Refusal::UnsupportedVersion;
+    if reason.ends_with(&refusal.to_string()) {
+        let message = format!("cannot join the cluster: {refusal}");
+        return Failure::new(FailureKind::Usage, message).hint(USE_CLUSTER_RELEASE);
+    }
+    Failure::new(FailureKind::Other, reason)
 }
 
 /// Converts a start error, and adds advice if the data directory is unexpectedly empty.

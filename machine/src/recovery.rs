@@ -1,7 +1,7 @@
 //! Recovers the metadata on this machine, for `meta recover`.
 //!
 //! With a backup and the recovery key, this works on any machine. A machine without a metadata node
-//! gets a new one.
+//! gets a new one. The service may keep running: it stops only the metadata node meanwhile.
 
 mod administrator;
 
@@ -13,28 +13,35 @@ use crate::enrolment::HostOptions;
 use crate::file::{MachineFile, MachineNode};
 use crate::node::environment::{self, with_node};
 use crate::recovery_key::RecoveryKey;
-use crate::system::Linux;
+use crate::system::{Linux, Lock};
 use crate::{Program, format, network};
 use administrator::AdministratorSigner;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_core::meta::survey::{Doubt, Survey};
 use dfs_core::types::id::{ClusterId, NodeId, NodeName, Role};
 use dfs_nodes::settings::NodeSettings;
-use dfs_nodes::{BackupDefect, RecoveredState, RecoveryError, RecoverySource, StartError};
+use dfs_nodes::{
+    BackupDefect, RecoveredState, RecoveryError, RecoveryRequest, RecoverySource, StartError,
+};
+use dfs_transport::peers::Destination;
 use dfs_transport::world::World;
-use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::timeout;
 
-/// The gap between the highest metadata node id in the backup and the id of a new node.
+/// The gap between the highest id of a lost metadata node and the id of a new node.
 ///
 /// It avoids the ids of nodes that joined after the backup. The recovered cluster assigns higher
 /// ids.
 const NODE_ID_GAP: u64 = 500;
+/// A cluster that does not answer a request within this time is considered down.
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// How long the service may take to stop its metadata node.
+const STOP_WITHIN: Duration = Duration::from_secs(30);
 
 /// A request to recover the metadata.
 pub struct Recovery {
-    /// Where the metadata comes from.
-    pub source: RecoverySource,
-    /// The other metadata nodes, whose disks are lost for good.
-    pub lost: BTreeSet<NodeId>,
+    /// Where the metadata comes from, and which nodes are lost.
+    pub request: RecoveryRequest,
     /// The recovery key.
     pub root: Option<RecoveryKey>,
     /// Selects the administrator who gets immediate access to the recovered cluster.
@@ -59,29 +66,37 @@ pub struct Recovered {
     pub unfinished: Option<Failure>,
 }
 
-impl Recovery {
-    /// Returns true if this recovery is only a dry run.
-    fn is_dry(&self) -> bool {
-        matches!(self.source, RecoverySource::DryRun)
-    }
+/// Why a recovery changed nothing.
+pub enum NotRecovered {
+    /// The operator must choose among the candidates. A dry run ends this way too.
+    Undecided(Doubt, Box<Survey>),
+    /// Any other reason.
+    Failed(Failure),
+}
 
+impl From<Failure> for NotRecovered {
+    fn from(failure: Failure) -> NotRecovered {
+        NotRecovered::Failed(failure)
+    }
+}
+
+impl Recovery {
     /// Recovers a standalone node, which the service does not run.
     pub async fn run_alone(
         &self,
         world: &World,
         settings: NodeSettings,
         program: Program,
-    ) -> Result<Recovered, Failure> {
+    ) -> Result<Recovered, NotRecovered> {
         format::check_data(&Linux, &settings.data, program.build.levels)?;
 
         // A standalone node has no `machine.toml` that names its cluster, and cannot create a new
         // administrator.
-        let expected_cluster = None;
+        let machine = None;
         let signer = None;
 
-        let admin =
-            if self.is_dry() { None } else { self.admin.choose(world, &settings, signer)? };
-        let state = self.recover(&settings, program, expected_cluster, admin.as_ref()).await?;
+        let admin = self.admin.choose(world, &settings, signer)?;
+        let state = self.recover(&settings, program, machine, admin.as_ref()).await?;
         Ok(Recovered { state, settings, is_new: false, admin, unfinished: None })
     }
 
@@ -93,17 +108,20 @@ impl Recovery {
         &self,
         world: &World,
         directory: &MachineDirectory,
-    ) -> Result<Recovered, Failure> {
+    ) -> Result<Recovered, NotRecovered> {
         // Without `--lost`, this must be an existing machine, so fail early if it has no
         // `machine.toml`. A recovery on a new machine always lists the old metadata nodes as lost.
-        if self.lost.is_empty() {
+        if self.request.lost.is_empty() {
             directory.read()?;
         }
 
         let _lock = directory.lock().await?;
         directory.check_initialised()?;
         let existing_file = directory.find()?;
-        self.check_preconditions(directory)?;
+        let _pause = match &existing_file {
+            Some(file) => self.stop_metadata_node(world, directory, file).await?,
+            None => Vec::new(),
+        };
 
         let cluster = existing_file.as_ref().map(|file| file.cluster);
         let existing_node =
@@ -126,17 +144,17 @@ impl Recovery {
             let signer =
                 self.root.as_ref().map(|root| AdministratorSigner { root, host: &file.name });
             let choose = || self.admin.choose(world, &settings, signer);
-            let admin =
-                if self.is_dry() { None } else { directory.privileges.as_caller(choose)? };
+            let admin = directory.privileges.as_caller(choose)?;
 
-            let state = self.recover(&settings, directory.program, cluster, admin.as_ref()).await?;
+            let machine = cluster.map(|_| &file);
+            let state = self.recover(&settings, directory.program, machine, admin.as_ref()).await?;
             if cluster.is_none() {
                 self.check_new_machine(&state, &file)?;
             }
             Ok(Recovered { state, settings, is_new, admin, unfinished: None })
         };
 
-        let mut report = recover.await.inspect_err(|_: &Failure| {
+        let mut report = recover.await.inspect_err(|_: &NotRecovered| {
             // Undo the creation of a new node. Ignore errors: the original failure matters more,
             // and a repeated command removes any leftovers.
             if is_new {
@@ -148,13 +166,14 @@ impl Recovery {
                 };
             }
         })?;
-        if self.is_dry() {
-            return Ok(report);
-        }
 
         file.cluster = report.state.cluster;
         file.label_of(&node).write_settled(&*directory.system, &report.settings.data)?;
         if is_new {
+            // Make the service restart the storage nodes, so that they learn the new address.
+            for node in &mut file.nodes {
+                node.replacements += 1;
+            }
             directory.write(&file)?;
         }
 
@@ -172,22 +191,41 @@ impl Recovery {
         Ok(report)
     }
 
-    /// Fails if the service is running, or if a backup is given without the recovery key.
-    fn check_preconditions(&self, directory: &MachineDirectory) -> Result<(), Failure> {
-        if !self.is_dry() && directory.service_lock().is_held()? {
-            return Err(Failure::new(FailureKind::Refused, "the service is running")
-                .hint("stop it first: systemctl stop dfs"));
+    /// Keeps the service from running the metadata node, until the returned locks are dropped.
+    ///
+    /// Fails if the cluster works, unless the operator explicitly chose a metadata node's own state.
+    async fn stop_metadata_node(
+        &self,
+        world: &World,
+        directory: &MachineDirectory,
+        file: &MachineFile,
+    ) -> Result<Vec<Lock>, Failure> {
+        let is_deliberate = matches!(
+            self.request.source,
+            RecoverySource::Node { node: NodeName { role: Role::Metadata, .. }, .. }
+        );
+        if !is_deliberate && directory.service_lock().is_held()? {
+            let client = directory.client(world, file)?;
+            let reply = timeout(ANSWER_WITHIN, client.admin().settings()).await;
+            client.close().await;
+            if let Ok(Ok(_)) = reply {
+                return Err(Failure::new(FailureKind::Refused, "the cluster has a leader").hint(
+                    "see `dfs-cli status`; to replace its metadata, stop the service on every \
+                     machine with a metadata node, rename that node's directory, and start the \
+                     service again",
+                ));
+            }
         }
 
-        let has_recovery_key = self.root.is_some();
-        if !has_recovery_key && matches!(self.source, RecoverySource::Backup(_)) {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                "a backup does not contain the cluster's certificate signing key",
-            )
-            .hint("add --recovery-key FILE"));
+        let mut locks = vec![directory.recovery_lock().acquire().await?];
+        for MachineNode { name, .. } in file.nodes_of(Role::Metadata) {
+            let lock = timeout(STOP_WITHIN, directory.node_lock(name).acquire()).await;
+            locks.push(lock.map_err(|_| {
+                Failure::new(FailureKind::Other, format_args!("{name} does not stop"))
+                    .hint("its disk may hang; recover on another machine")
+            })??);
         }
-        Ok(())
+        Ok(locks)
     }
 
     /// Checks that the recovery key matches the metadata, and that a new machine's name is unused.
@@ -218,21 +256,16 @@ impl Recovery {
         directory: &MachineDirectory,
         existing_file: Option<MachineFile>,
     ) -> Result<(MachineFile, MachineNode), Failure> {
-        let RecoverySource::Backup(backup) = &self.source else {
+        let (Some(highest_id), Some(_)) = (self.request.lost.last(), &self.root) else {
             return Err(Failure::new(FailureKind::Usage, "this machine has no metadata node")
                 .hint(
-                    "run this on a machine that has one, or restore a backup here with --from and \
+                    "run this on a machine that has one, or restore a backup here with --lost and \
                      --recovery-key",
                 ));
         };
 
-        let content = backup.check(directory.program.build.levels).map_err(|cause| {
-            Failure::new(FailureKind::Other, format!("cannot use the backup: {cause}"))
-                .hint("use another backup")
-        })?;
-        let highest_id = content.map_err(|defect| explain(defect.into()))?.last_member();
         // Leave a gap in the ids, for nodes that may have joined after the backup was made.
-        let name = NodeName::metadata(NodeId(highest_id + NODE_ID_GAP));
+        let name = NodeName::metadata(NodeId(highest_id.0.saturating_add(NODE_ID_GAP)));
 
         let mut file = match existing_file {
             Some(file) => self.host.check_same(&file).map(|()| file)?,
@@ -271,32 +304,38 @@ impl Recovery {
     }
 
     /// Opens the node's data directory, and recovers the metadata into it.
+    ///
+    /// `machine` describes this machine if it is in a cluster.
     async fn recover(
         &self,
         settings: &NodeSettings,
         program: Program,
-        cluster: Option<ClusterId>,
+        machine: Option<&MachineFile>,
         admin: Option<&Administrator>,
-    ) -> Result<RecoveredState, Failure> {
+    ) -> Result<RecoveredState, NotRecovered> {
+        let mut request = self.request.clone();
+        request.admin = admin.map(|admin| admin.record.clone());
+        if let Some(file) = machine {
+            request.cluster = Some(file.cluster);
+            request.storage.extend(file.nodes_of(Role::Storage).map(|node| Destination {
+                address: file.address_of(node),
+                role: Role::Storage,
+                node: Some(node.name.id),
+            }));
+        }
+
         let environment = environment::open_without_metrics(settings, program.build)?;
         let scope = environment.world.scope.clone();
-        let admin = admin.map(|admin| admin.record.clone());
+        let outcome = dfs_nodes::recover(settings, environment, request).await;
 
-        let outcome = dfs_nodes::recover(
-            settings,
-            environment,
-            self.source.clone(),
-            self.lost.clone(),
-            cluster,
-            admin,
-        )
-        .await;
+        // Wait until the node's port is free again.
         scope.kill();
+        scope.wait_until_idle().await;
 
         match outcome {
-            Ok(recovery) => recovery.map_err(explain),
-            Err(error @ StartError::InUse) => Err(Failure::new(FailureKind::Other, error)),
-            Err(error) => Err(Failure::new(FailureKind::LocalFile, error)),
+            Ok(recovery) => recovery.map_err(|error| explain(error, settings)),
+            Err(error @ StartError::InUse) => Err(Failure::new(FailureKind::Other, error).into()),
+            Err(error) => Err(Failure::new(FailureKind::LocalFile, error).into()),
         }
     }
 
@@ -329,36 +368,40 @@ impl Recovery {
 }
 
 /// Converts a recovery error, and adds advice for the operator.
-fn explain(error: RecoveryError) -> Failure {
-    let failure = Failure::new(FailureKind::Other, &error);
+fn explain(error: RecoveryError, settings: &NodeSettings) -> NotRecovered {
+    let kind = match error {
+        RecoveryError::NeedsKey => FailureKind::Usage,
+        _ => FailureKind::Other,
+    };
+    let failure = Failure::new(kind, &error);
+
     let hint = match error {
+        RecoveryError::Undecided(doubt, survey) => return NotRecovered::Undecided(doubt, survey),
         RecoveryError::Nothing => {
-            "specify a backup with --from; storage nodes keep backups in `backups`"
+            "start the storage nodes, and name one with --storage IP:PORT (usually port 7002); or \
+             specify a backup file with --from"
         }
-        RecoveryError::NotEmpty => {
-            "run the command without --from to use it, or move it elsewhere to restore the backup"
-        }
-        RecoveryError::Incomplete => {
-            "use another metadata node, or move the data directory elsewhere and restore a backup"
-        }
+        RecoveryError::NeedsKey => "add --recovery-key FILE",
+        RecoveryError::NotEmpty | RecoveryError::Outdated | RecoveryError::Incomplete => &format!(
+            "to restore a backup, rename {}, keep it, and run this command again",
+            settings.data.display()
+        ),
         RecoveryError::OtherRuns(_) => {
-            "if most metadata nodes have kept their disks, start them all instead; otherwise stop \
-             this one first"
+            "if most metadata nodes have kept their disks, start them all instead; otherwise run \
+             this command on that node's machine, or rename its data directory if it is outdated"
         }
         RecoveryError::Silent(_) => {
             "if their disks are permanently lost, list them with --lost; otherwise start them"
         }
-        RecoveryError::Backup(BackupDefect::Damaged { intact_until: Some(index), .. }) => {
-            return failure.hint(format!(
-                "use another storage node's backup if it extends beyond entry {index}; otherwise \
-                 --until {index} restores the intact part"
-            ));
-        }
+        RecoveryError::Backup(BackupDefect::Damaged { intact_until: Some(index), .. }) => &format!(
+            "omit --from to search the storage nodes; otherwise --until {index} restores the \
+             intact part"
+        ),
         RecoveryError::Backup(_) | RecoveryError::OtherCluster => "use another backup",
         RecoveryError::BackupFormat(_)
-        | RecoveryError::RestoreInterrupted
+        | RecoveryError::Download(_)
         | RecoveryError::Open(_)
-        | RecoveryError::Storage(_) => return failure,
+        | RecoveryError::Storage(_) => return failure.into(),
     };
-    failure.hint(hint)
+    failure.hint(hint).into()
 }

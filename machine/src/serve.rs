@@ -149,7 +149,13 @@ impl ServiceState {
 
             match self.read_directory() {
                 Ok(Some((file, mirrors))) if file.is_same_host(&self.file.borrow()) => {
-                    self.children.reconcile(&file.nodes, &mirrors);
+                    // A recovery needs the metadata node stopped, and the storage nodes running.
+                    let mut nodes = file.nodes.clone();
+                    if self.directory.recovery_lock().is_held().unwrap_or(false) {
+                        nodes.retain(|node| node.name.role != Role::Metadata);
+                    }
+
+                    self.children.reconcile(&nodes, &mirrors);
                     self.file.send_if_modified(|shared_file| {
                         let have_nodes_changed = shared_file.nodes != file.nodes;
                         *shared_file = file;

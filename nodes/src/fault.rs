@@ -171,6 +171,10 @@ impl DiskFile for Faulty<dyn DiskFile> {
         self.real.drop_cached(offset, length);
     }
 
+    fn id(&self) -> io::Result<u128> {
+        self.real.id()
+    }
+
     fn length(&self) -> io::Result<u64> {
         self.real.length()
     }

@@ -6,8 +6,10 @@
 //! Algorithms are in other crates. The program that calls [`start`] handles signals and reads the
 //! settings file.
 
+mod directory_check;
 pub mod environment;
 pub mod fault;
+mod full_disk;
 mod gateway;
 pub mod logging;
 mod metrics;
@@ -26,10 +28,11 @@ pub use dfs_engine::disk::directory::DirectoryDisk;
 pub use dfs_engine::disk::{Disk, DiskFile};
 pub use dfs_engine::raft::backup::{BackupDefect, BackupSource, RestoreProgress};
 pub use dfs_engine::raft::{
-    InitialiseError, RaftOpenError, RecoveredState, RecoveryError, RecoverySource,
+    InitialiseError, RaftOpenError, RecoveredState, RecoveryError, RecoveryRequest, RecoverySource,
 };
 pub use dfs_gateway::ACCESS_TARGET;
 pub use environment::{Environment, EnvironmentError, Machine};
+pub use full_disk::wait_for_space;
 pub use gateway::{GatewayError, GatewayNode};
 pub use node::{InitialiseCluster, Node, StartError, start};
 pub use process::usage as process_usage;

@@ -670,8 +670,8 @@ fn add_repair_metrics(metrics: &mut MetricSet, repair: &RepairSummary) {
         repair.balance.bytes,
     );
 
-    let help = "Orders that failed or timed out under this leader.";
-    add(Counter, "dfs_repair_orders_failed_total", help, repair.orders_failed);
+    let help = "Attempts to make a copy that failed or timed out under this leader.";
+    add(Counter, "dfs_repair_copies_failed_total", help, repair.orders_failed);
     let help = "Groups that were missing from an index under this leader; more than 0 is a bug.";
     add(Counter, "dfs_repair_unindexed_groups_total", help, repair.unindexed_groups);
 }

@@ -1,5 +1,6 @@
 //! Starts and stops a node: creates all components from the settings and the environment.
 
+use crate::directory_check::until_file_is_lost;
 use crate::environment::Environment;
 use crate::parts::{NodeParts, RoleParts};
 use crate::settings::{NodeSettings, RoleSettings};
@@ -107,6 +108,8 @@ pub struct Node {
     supervisor: Supervisor,
     /// The task that watches the Raft members. `None` on a storage node.
     raft_members: Option<OwnedTask<()>>,
+    #[allow(dead_code, reason = "held: the task ends with the node")]
+    directory_check: OwnedTask<()>,
     #[allow(dead_code, reason = "held: it locks the data directory")]
     lock: Option<DiskLock>,
 }
@@ -227,8 +230,12 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
         RoleParts::Storage(..) => None,
     };
 
+    // This task's end stops the node without saving anything.
+    let directory_check =
+        scope.spawn_permanent(TaskName::DirectoryCheck, until_file_is_lost(parts.clone()));
+
     tracing::info!(listen = %bound_address, advertise = %address, "ready");
-    Ok(Node { parts, supervisor, raft_members, lock })
+    Ok(Node { parts, supervisor, raft_members, directory_check, lock })
 }
 
 /// Returns true if the data directory has no files of a node with this role.
@@ -237,7 +244,8 @@ async fn is_empty(world: &World, role: Role, disk: Arc<dyn Disk>) -> Result<bool
     match world.scope.blocking(move || disk.list(directory)).await? {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
         Err(error) => Err(error.into()),
-        Ok(_) => Ok(false),
+        // A recovery that refused its backup leaves the empty directory behind.
+        Ok(names) => Ok(role == Role::Metadata && names.is_empty()),
     }
 }
 
@@ -374,6 +382,7 @@ impl RoleOpener<'_> {
             may_replace,
             backups: backups.handle.clone(),
             revocations: Arc::new(revocations),
+            roster: dfs_actors::storage::heartbeat::RosterStore::new(backups.disk.clone()),
             scrub: ScrubHandle::default(),
             node,
             endpoint: endpoint.clone(),

@@ -5,26 +5,19 @@ use crate::node::{StartError, check_level, lock};
 use crate::settings::{NodeSettings, RoleSettings};
 use dfs_core::format::LevelRange;
 use dfs_core::limit::READ_LEASE_TERM_AT_LEADER;
-use dfs_core::model::RecoveryAdmin;
-use dfs_core::types::id::{ClusterId, NodeId};
 use dfs_engine::disk::directory::open_to_read;
 use dfs_engine::raft::backup::{self, BackupSource, NoNewestBackup};
-use dfs_engine::raft::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource};
+use dfs_engine::raft::{
+    RecoverRaft, RecoveredState, RecoveryError, RecoveryRequest, RecoverySource,
+};
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use futures_util::future::BoxFuture;
-use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use tokio::time::{Instant, sleep_until};
 
-/// Recovers the metadata from `source`, with this node as the only member of the Raft cluster.
-///
-/// - `source` provides the metadata to start from.
-/// - `lost` lists the other metadata nodes that are known to have lost their disks for good.
-/// - `cluster`, if given, is the cluster that a backup must belong to.
-/// - `admin` is served at once. Other clients wait until the storage nodes have returned their
-///   revocation lists.
+/// Recovers the metadata, with this node as the only member of the Raft cluster.
 ///
 /// Call this only if a majority of the metadata nodes has lost its data for good. Then start this
 /// node as usual, and the others with empty data directories.
@@ -35,10 +28,7 @@ use tokio::time::{Instant, sleep_until};
 pub fn recover(
     settings: &NodeSettings,
     environment: Environment,
-    source: RecoverySource,
-    lost: BTreeSet<NodeId>,
-    cluster: Option<ClusterId>,
-    admin: Option<RecoveryAdmin>,
+    request: RecoveryRequest,
 ) -> BoxFuture<'_, Result<Result<RecoveredState, RecoveryError>, StartError>> {
     let Environment { world, identity, disk, stores, build, .. } = environment;
     let address = settings.advertise.unwrap_or(settings.listen);
@@ -53,8 +43,10 @@ pub fn recover(
         let _lock = lock(&world, disk.clone()).await?;
 
         let work = async {
-            // Any free port will do, because a recovery only sends requests to other nodes.
-            let listen = SocketAddr::new(settings.listen.ip(), 0);
+            // Storage nodes look for their leader at this node's port. A file names them itself.
+            let is_file = matches!(request.source, RecoverySource::Backup(_));
+            let port = if is_file { 0 } else { settings.listen.port() };
+            let listen = SocketAddr::new(settings.listen.ip(), port);
             let endpoint = Endpoint::bind(
                 &world,
                 identity,
@@ -70,10 +62,8 @@ pub fn recover(
                 peers,
                 disk,
                 stores,
-                source,
-                lost,
-                cluster,
-                admin,
+                endpoint: endpoint.clone(),
+                request,
                 levels: build.levels,
             };
 
@@ -81,6 +71,7 @@ pub fn recover(
             // afterwards. The lock keeps this node from starting meanwhile.
             let leases_expire_at = Instant::now() + READ_LEASE_TERM_AT_LEADER;
             let outcome = recovery.run().await;
+            endpoint.close().await;
             if outcome.is_ok() {
                 sleep_until(leases_expire_at).await;
             }

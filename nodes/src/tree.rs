@@ -19,7 +19,7 @@ use dfs_actors::runtime::metrics_endpoint::{
     MetricsActor, MetricsArguments, MetricsSlot, RemoteAccess, RenderMetrics,
 };
 use dfs_actors::runtime::renewal_actor::{RenewalActor, RenewalArguments};
-use dfs_actors::storage::backup_actor::{BackupActor, BackupArguments};
+use dfs_actors::storage::backup_actor::{self, BackupActor, BackupArguments};
 use dfs_actors::storage::chunk_store_actor::{self, ChunkStoreActor, ChunkStoreMessage};
 use dfs_actors::storage::heartbeat::{HeartbeatActor, HeartbeatArguments};
 use dfs_actors::storage::replicator::ReplicatorActor;
@@ -133,13 +133,11 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
             (LeaseWatcher, LeaseArguments { scope, raft: shared.raft, events: shared.events })
         }),
         child("LifecycleActor", &ActorSlot::new(), namespace, |shared, scope| {
-            let wall_clock = shared.endpoint.world().wall_clock.clone();
             let scans = scan_store(&shared);
-            (LifecycleActor, LifecycleArguments { scope, raft: shared.raft, wall_clock, scans })
+            (LifecycleActor, LifecycleArguments { scope, raft: shared.raft, scans })
         }),
         child("SnapshotScheduler", &ActorSlot::new(), namespace, |shared, scope| {
-            let wall_clock = shared.endpoint.world().wall_clock.clone();
-            (SnapshotScheduler, ScheduleArguments { scope, raft: shared.raft, wall_clock })
+            (SnapshotScheduler, ScheduleArguments { scope, raft: shared.raft })
         }),
     ]
 }
@@ -173,7 +171,12 @@ fn storage_actors(
     let meter = parts.meter.clone();
     let routes = {
         let store = store_slot.clone();
-        move || chunk_store_actor::routes(&store)
+        let backups = backups.handle.slot.clone();
+        move || {
+            let mut routes = chunk_store_actor::routes(&store);
+            routes.push(backup_actor::route(&backups));
+            routes
+        }
     };
 
     vec![

@@ -1,4 +1,6 @@
-"""Runs a shell command on a terminal, answers its questions with yes, and exits with its exit code.
+"""Runs a shell command on a terminal, answers its questions, and exits with its exit code.
+
+The answer is yes, or the first candidate of a list.
 
 Usage: confirm.py COMMAND
 """
@@ -12,6 +14,8 @@ def read_and_confirm(terminal):
     output = os.read(terminal, 4096)
     if b"[y/N]" in output:
         os.write(terminal, b"y\n")
+    if b"enter the number" in output:
+        os.write(terminal, b"1\n")
     return output
 
 

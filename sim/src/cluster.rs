@@ -323,7 +323,7 @@ impl Cluster {
             let problem = match node.fault {
                 _ if node.differs => "has diverged from the other metadata nodes",
                 Some(fault) => fault.word(),
-                None if node.responds() => "has no vote",
+                None if node.responds() => "is catching up",
                 None => "does not respond",
             };
             return Some(format!("{} {problem}", NodeName::metadata(node.address.node)));

@@ -335,6 +335,11 @@ impl Machine {
         );
     }
 
+    /// Sets the wall clock this many days ahead of the correct time, or behind it if negative.
+    pub fn set_clock_error(&self, days: i64) {
+        self.jump_clock(days * 24 * 3600 * 1000 - self.wall_clock.skew_ms());
+    }
+
     /// Returns the number of the machine's live tasks.
     pub fn task_count(&self) -> usize {
         self.process().map_or(0, |process| process.scope().task_count())

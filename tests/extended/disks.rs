@@ -1,6 +1,11 @@
 //! Tests that only one process can use a data directory, and that acknowledged data is kept.
 
-use dfs_tests::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes, executable, skip, wait_until};
+use dfs_tests::site::Site;
+use dfs_tests::status::wait_for_output;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Tests guarantee A57 (`docs/reference/guarantees.md`).
 #[test]
@@ -91,4 +96,131 @@ fn a_storage_node_rebuilds_a_lost_index() {
     cluster.launcher(&["restart", "storage-1"]).succeeds();
 
     assert!(cluster.get("file") == content);
+}
+
+/// Runs a shell script in `directory`, and returns true if it succeeds.
+fn shell(directory: &Path, script: &str) -> bool {
+    let output = Command::new("sh").args(["-ec", script]).current_dir(directory).output();
+    output.unwrap().status.success()
+}
+
+/// Tests guarantee A57 (`docs/reference/guarantees.md`).
+#[test]
+fn an_idle_node_exits_if_another_program_changes_its_files() {
+    let cluster = Cluster::start(3, 3);
+    cluster.put_replicated("file", &bytes(2_000_000, 57));
+
+    // `cp` fails if the node removes a temporary file meanwhile.
+    let changes = [
+        ("storage-1", "rm data/segments/*"),
+        ("storage-2", "cp -a data copy || true; mv data old; mv copy data"),
+        ("storage-3", "mv data/stores old"),
+        ("metadata-1", "truncate -s 0 data/raft/log/*"),
+    ];
+    let home = |node: &str| cluster.path().join("nodes").join(node);
+    for (node, script) in changes {
+        assert!(shell(&home(node), script), "{script}");
+    }
+
+    let log = |node: &str| fs::read_to_string(home(node).join("log")).unwrap();
+    for (node, _) in changes {
+        wait_until(&format!("{node} exits"), || log(node).contains("\nerror: "));
+    }
+    assert!(log("storage-1").contains(".seg was deleted"), "{}", log("storage-1"));
+
+    // Each node still has a part of its data, and the cluster restores the rest.
+    for (node, _) in changes {
+        cluster.launcher(&["restart", node]).succeeds();
+    }
+    assert!(cluster.get("file") == bytes(2_000_000, 57));
+}
+
+#[test]
+fn the_service_does_not_restart_an_emptied_node_as_a_new_one_and_status_says_what_to_do() {
+    let site = Site::with_three_machines();
+    site.put_test_file(1);
+    site.until_repaired();
+    wait_until("the files are deleted", || shell(&site.path(""), "rm -rf a2/* m2/metadata-2/*"));
+
+    wait_until("status names both disks", || {
+        let screen = site.admin("status").stdout;
+        screen.contains("a2 has failed")
+            && screen.contains("metadata-2 is down: its disk has failed")
+            && !screen.contains("start metadata-2")
+    });
+    wait_until("both nodes refuse to start", || {
+        let log = site.log(2);
+        ["a2`", "metadata-2`"].iter().all(|advice| log.contains(advice))
+    });
+    assert!(!site.path("a2/segments").exists() && !site.path("m2/metadata-2/raft").exists());
+
+    site.run(2, "disks replace metadata-2").succeeds();
+    wait_until("the metadata node votes again", || {
+        site.admin("status").stdout.contains("3 of 3 responding")
+    });
+    site.check_test_file(1);
+}
+
+/// A small file system in memory that holds the data directory of a metadata node.
+struct SmallDisk(PathBuf);
+
+impl SmallDisk {
+    /// Moves a node's data to a small disk. Returns `None` without the right to mount one.
+    fn of(cluster: &Cluster, node: &str) -> Option<SmallDisk> {
+        cluster.launcher(&["stop", node]).succeeds();
+        let script = "cp -a data old; mount -t tmpfs -o size=100m none data; cp -a old/. data";
+        if !shell(cluster.data(node).parent().unwrap(), script) {
+            skip("cannot mount a tmpfs");
+            return None;
+        }
+
+        let disk = SmallDisk(cluster.data(node));
+        cluster.launcher(&["restart", node]).succeeds();
+        Some(disk)
+    }
+
+    /// Takes all free space, and changes the metadata until `status` gives `advice`.
+    fn fill(&self, cluster: &Cluster, advice: &str) {
+        assert!(!shell(&self.0, "cat /dev/zero >filler"));
+
+        let mut directories = (0..).map(|number| format!("{}-{number}", "d".repeat(200)));
+        wait_until("status blames the full disk", || {
+            for directory in directories.by_ref().take(5) {
+                if cluster.run(&["mkdir", &directory, "--timeout", "1s"]).code != 0 {
+                    break;
+                }
+            }
+            cluster.run(&["status", "--timeout", "1s"]).stdout.contains(advice)
+        });
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        shell(self.0.parent().unwrap(), "umount -l data");
+    }
+}
+
+#[test]
+fn status_reports_that_a_full_disk_has_stopped_a_metadata_node() {
+    for (members, advice) in [(1, "the full disk of the node"), (3, "the full disk of metadata-1")]
+    {
+        let cluster = Cluster::start(members, 1);
+        let Some(disk) = SmallDisk::of(&cluster, "metadata-1") else { return };
+        disk.fill(&cluster, advice);
+
+        if members == 3 {
+            cluster.launcher(&["kill", "metadata-2"]).succeeds();
+            let arguments = ["status", "--timeout", "1s"];
+            wait_until("the cause is also known without a leader", || {
+                let screen = cluster.run(&arguments).stdout;
+                screen.contains(advice) && screen.contains(": disk full\n")
+            });
+        }
+
+        fs::remove_file(disk.0.join("filler")).unwrap();
+        cluster.launcher(&["restart", "metadata-1"]).succeeds();
+        wait_for_output(&cluster, &["status"], "\nleader ");
+        cluster.run(&["mkdir", "afterwards"]).succeeds();
+    }
 }

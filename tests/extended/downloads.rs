@@ -2,7 +2,9 @@
 
 use dfs_tests::cluster::{Cluster, CommandResult, bytes, signal, wait_until};
 use dfs_tests::download::{partial_files, pause_download_at};
+use dfs_tests::fault::flip_bits;
 use rustix::process::Signal;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Child;
 use std::time::Duration;
@@ -34,7 +36,7 @@ fn a_file_can_be_verified_without_writing_it() {
     assert_eq!((&line["outcome"], &line["bytes"]), (&"verified".into(), &300_000.into()), "{line}");
 
     // Damage the middle of the file. The error names the chunk, `1:0`.
-    assert_eq!(dfs_tests::fault::flip_bits(&cluster, "storage-1", &content[150_000..150_032]), 1);
+    assert_eq!(flip_bits(&cluster, "storage-1", &content[150_000..150_032]), 1);
     verify(&[]).fails(7, "1:0");
     let result = verify(&["--json"]).fails(7, "1:0");
     let line: serde_json::Value = serde_json::from_str(&result.stdout).unwrap();
@@ -53,6 +55,116 @@ fn a_file_can_be_verified_without_writing_it() {
     verify(&["--range", "150000-150001"]).fails(7, "1:0");
 
     assert_eq!(std::fs::read_dir(scratch.path()).unwrap().count(), 0, "nothing was written");
+}
+
+/// `--salvage` saves the readable blocks, and nothing later takes the result for a complete copy.
+#[test]
+fn what_is_left_of_a_damaged_file_is_salvaged() {
+    const BLOCK: usize = 64 * KIB;
+    let cluster = Cluster::start(1, 1);
+    let scratch = cluster.scratch();
+    let run = |line: &str| {
+        let mut command = cluster.command(&line.split(' ').collect::<Vec<_>>());
+        command.current_dir(scratch.path());
+        CommandResult::run(command)
+    };
+    let read = |path: &str| std::fs::read(scratch.path().join(path)).unwrap();
+
+    // The file has a hole, two extents and two names.
+    let head = bytes(MIB, 45);
+    let file = std::fs::File::create_new(scratch.path().join("source")).unwrap();
+    file.write_all_at(&head, MIB as u64).unwrap();
+    std::fs::create_dir(scratch.path().join("tree")).unwrap();
+    for name in ["tree/file", "tree/link"] {
+        std::fs::hard_link(scratch.path().join("source"), scratch.path().join(name)).unwrap();
+    }
+    std::fs::write(scratch.path().join("tree/intact"), "tail").unwrap();
+    run("put -r tree").succeeds();
+    run("append tree/intact tree/file").succeeds();
+    run("snapshot create tree before").succeeds();
+    let content = [&read("source")[..], b"tail"].concat();
+
+    assert_eq!(flip_bits(&cluster, "storage-1", &head[12 * BLOCK..][..32]), 1);
+    let offset = MIB + 12 * BLOCK;
+    let mut remains = content.clone();
+    remains[offset..offset + BLOCK].fill(0);
+    let range = format!("bytes {offset}-{} (64 KiB) are lost", offset + BLOCK - 1);
+
+    // The salvage resumes the plain download.
+    run("get tree/file out").fails(7, "get --salvage");
+    run("get --salvage tree/file out").fails(13, "zeros");
+    assert!(read("out") == remains);
+    run("get tree/file out").fails(7, "is damaged");
+    assert_eq!(run("sync dfs:tree synced").code, 7);
+    std::fs::rename(scratch.path().join("out"), scratch.path().join("synced/file")).unwrap();
+    let errors = run("sync --dry-run dfs:tree synced").stderr;
+    assert!(errors.contains("not synced: file"), "{errors}");
+
+    let result = run("get --salvage --json tree/.snapshots/before/file past").fails(13, "zeros");
+    let line: serde_json::Value = serde_json::from_str(&result.stdout).unwrap();
+    let ranges = serde_json::json!([{"offset": offset, "length": BLOCK, "offline": false}]);
+    assert_eq!((&line["outcome"], &line["lost_ranges"]), (&"salvaged".into(), &ranges));
+
+    let line = format!("get --salvage --range {offset}-{} tree/file -", offset + 9);
+    let result = run(&line).fails(13, "zeros");
+    assert_eq!(result.stdout, "\0".repeat(10));
+    assert!(result.stderr.contains(&format!("bytes {offset}-{}", offset + 9)), "{}", result.stderr);
+
+    let result = run("get -r --salvage tree all");
+    assert_eq!((result.code, result.stderr.matches(&range).count()), (13, 2), "{}", result.stderr);
+    assert!(read("all/link") == remains && read("all/intact") == b"tail");
+
+    // An older local version stays, also where the other name could have been linked.
+    std::fs::remove_file(scratch.path().join("all/file")).unwrap();
+    std::fs::write(scratch.path().join("all/link"), "older").unwrap();
+    assert_eq!(run("get -r --salvage tree all").code, 4);
+    run("get --salvage tree/file all/link").fails(4, "never replaces");
+    assert_eq!(read("all/link"), b"older");
+
+    let advice = run("give-up --help").succeeds().stdout;
+    assert!(advice.contains("get --salvage"), "{advice}");
+    let mut advice = String::new();
+    wait_until("the damage is recorded", || {
+        advice = run("give-up tree/file --dry-run").stderr;
+        !advice.contains("nothing to abandon")
+    });
+    assert!(advice.starts_with("`dfs-cli get --salvage NAME`"), "{advice}");
+
+    cluster.launcher(&["kill", "storage-1"]).succeeds();
+    let result = run("get --salvage --timeout 1s tree/intact offline").fails(13, "zeros");
+    assert!(result.stderr.contains("on offline nodes, which may come back"), "{}", result.stderr);
+}
+
+/// The local file may be the last complete copy, so an upload must not call a lost file up to date.
+#[test]
+fn an_upload_does_not_skip_a_file_whose_data_is_lost() {
+    let cluster = Cluster::start(1, 1);
+    let scratch = cluster.scratch();
+    let run = |line: &str| {
+        let mut command = cluster.command(&line.split(' ').collect::<Vec<_>>());
+        command.current_dir(scratch.path());
+        CommandResult::run(command)
+    };
+    let content = bytes(300_000, 46);
+    std::fs::create_dir(scratch.path().join("tree")).unwrap();
+    std::fs::write(scratch.path().join("tree/file"), &content).unwrap();
+    run("put -r tree").succeeds();
+
+    // Each round damages its own block, which is not the first, and repairs the file.
+    for (repair, offset) in
+        [("put -r --overwrite tree", 100_000), ("sync --checksum tree dfs:tree", 200_000)]
+    {
+        assert!(run("put tree/file tree/").succeeds().stderr.contains("is up to date"));
+        assert!(flip_bits(&cluster, "storage-1", &content[offset..][..32]) > 0);
+        run("get --verify-only tree/file").fails(7, "is damaged");
+        wait_until("the damage is recorded", || run("put tree/file tree/").code == 4);
+
+        run(repair).succeeds();
+        run("get --verify-only tree/file").succeeds();
+    }
+
+    cluster.launcher(&["kill", "storage-1"]).succeeds();
+    run("put tree/file tree/").fails(4, "cannot be read");
 }
 
 /// `download -r` reports each file that fails and downloads the others.
@@ -91,7 +203,7 @@ fn a_directory_is_downloaded_and_failures_are_reported() {
     std::fs::create_dir_all(&target).unwrap();
     std::fs::create_dir(&outside).unwrap();
     std::os::unix::fs::symlink(&outside, target.join("out")).unwrap();
-    assert_eq!(dfs_tests::fault::flip_bits(&cluster, "storage-1", &content(1)[50_000..50_032]), 1);
+    assert_eq!(flip_bits(&cluster, "storage-1", &content(1)[50_000..50_032]), 1);
 
     let result = get(&["--quiet", "--timeout", "3s"]);
     assert_eq!(result.code, 1, "{}", result.stderr);

@@ -125,7 +125,7 @@ fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
     drop(paused);
     wait_until("node 2 is alive again", || health(&cluster, 2) == "alive");
     let node = cluster.json(&["nodes", "storage-2"]);
-    assert_eq!(node["incarnation"], 1, "the process is the same");
+    assert_eq!(node["starts"], 1, "the process is the same");
     wait_until("the return is recorded", || {
         changes(&cluster, 2).last().is_some_and(|change| change.state == "alive")
     });

@@ -62,6 +62,7 @@ async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> Registr
         working_bytes: 0,
         copying: Vec::new(),
         backup: None,
+        held_backups: None,
     };
     Registration {
         heartbeat,

@@ -1,5 +1,6 @@
 //! Tests clusters that machines and users join by invitation.
 
+mod addresses;
 mod certificates;
 mod concurrency;
 mod credentials;
@@ -8,3 +9,4 @@ mod disks;
 mod hosts;
 mod joining;
 mod leaving;
+mod recovery;

@@ -43,3 +43,4 @@ mod tour;
 mod upgrade;
 mod uploads;
 mod verify;
+mod words;

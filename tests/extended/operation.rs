@@ -150,7 +150,7 @@ fn a_second_process_of_a_node_replaces_a_silent_one() {
     suspend(first_process);
     let duplicate = start_duplicate(&cluster, data.path(), &[]);
     wait_until("the second process has registered", || {
-        cluster.json(&["nodes"])["storage"][0]["incarnation"] == 2
+        cluster.json(&["nodes"])["storage"][0]["starts"] == 2
     });
 
     kill_process(first_process, Signal::CONT).unwrap();
@@ -166,7 +166,7 @@ fn a_second_process_of_a_node_replaces_a_silent_one() {
     // The second process remains registered.
     let storage = || cluster.json(&["nodes"])["storage"][0].clone();
     wait_until("the second process is the node", || storage()["state"] == "alive");
-    assert_eq!(storage()["incarnation"], 2);
+    assert_eq!(storage()["starts"], 2);
 
     signal(&duplicate, Signal::TERM);
     assert!(finish(duplicate, TIMEOUT).status.success());

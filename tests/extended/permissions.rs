@@ -17,7 +17,7 @@ use dfs_core::wire::metadata::{
     SetMembership, SetNodeMode, SetNote, SetSnapshotSchedule, ShowAdmission, ShowUser,
     SkipRevocationLists, TakeSnapshot, WhoLeads,
 };
-use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
+use dfs_core::wire::request::{BACKUPS, CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};
 use dfs_tests::cluster::{Cluster, wait_until};
 use dfs_tests::health::{fast_cluster, health};
@@ -60,7 +60,7 @@ pub fn all_calls(service: Service) -> Vec<Call> {
         calls!(SERVICE: 1 2 3 4 5 6 7 8 9 10 11 12)
     }
 
-    // The numbers 0 to 5 are positions in `Service::ALL`. Service 0 is the namespace.
+    // The numbers 0 to 6 are positions in `Service::ALL`. Service 0 is the namespace.
     let namespace_calls = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73 74 75 76 77 78 79 80 81 82 83 84 85 86 87 88 89 90 91 92 93 94 95 96 97 98 99 100 101 102 103 104 105 106 107 108 109 110 111 112 113 114 115 116 117 118 119 120 121 122 123 124 125 126 127 128 129 130 131 132 133 134 135 136 137 138 139 140 141 142 143 144 145 146 147 148 149 150 151 152 153 154 155 156 157 158 159 160 161 162 163 164 165 166 167 168 169 170 171 172 173 174 175 176);
     let mut calls = Service::ALL.into_iter().zip([
         namespace_calls,
@@ -69,6 +69,7 @@ pub fn all_calls(service: Service) -> Vec<Call> {
         few::<3>(),
         few::<4>(),
         few::<5>(),
+        few::<6>(),
     ]);
     calls.find(|(candidate, _)| *candidate == service).expect("every service is listed").1
 }
@@ -95,7 +96,7 @@ fn permitted_roles(service: Service, method: u8) -> &'static [Role] {
     match service {
         Service::Namespace => namespace_roles(method),
         Service::Membership | Service::Replicas => &[Role::Storage],
-        Service::Raft => &[Role::Metadata],
+        Service::Raft | Service::Backups => &[Role::Metadata],
         // Storage nodes read the shards of stripes, so they use this service too.
         Service::Chunks if method == ReadChunk::METHOD || CHUNKS.requirement(method).is_none() => {
             &[Role::Client, Role::Admin, Role::Storage]
@@ -181,7 +182,7 @@ async fn each_role_can_only_send_its_own_requests() {
     for service in Service::ALL {
         let (serving_node, wrong_node) = match service {
             Service::Namespace | Service::Membership | Service::Raft => (&metadata, Some(&storage)),
-            Service::Chunks | Service::Replicas => (&storage, Some(&metadata)),
+            Service::Chunks | Service::Replicas | Service::Backups => (&storage, Some(&metadata)),
             // Every node offers this service.
             Service::Node => (&storage, None),
         };
@@ -215,7 +216,7 @@ async fn each_role_can_only_send_its_own_requests() {
         }
     }
 
-    for table in [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE] {
+    for table in [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE, BACKUPS] {
         let methods_tried = all_calls(table.service).len();
         assert!(
             table.rows.iter().all(|row| usize::from(row.method) < methods_tried),
@@ -261,7 +262,7 @@ async fn a_storage_node_can_only_speak_for_itself() {
     let registration = |node: &str| {
         let node = cluster.json(&["nodes", node]);
         Registration {
-            incarnation: node["incarnation"].clone(),
+            incarnation: node["starts"].clone(),
             store: node["store"].clone(),
             address: node["address"].clone(),
         }
@@ -287,6 +288,7 @@ async fn a_storage_node_can_only_speak_for_itself() {
         working_bytes: 0,
         copying: Vec::new(),
         backup: None,
+        held_backups: None,
     };
 
     cluster.launcher(&["kill", "storage-1"]).succeeds();

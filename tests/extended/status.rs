@@ -5,6 +5,18 @@ use dfs_tests::fault::restart_with;
 use dfs_tests::health::fast_cluster;
 use dfs_tests::status::{ask, wait_for_check};
 
+#[test]
+fn a_local_cluster_is_not_advised_to_add_machines_but_shows_its_single_host() {
+    let cluster = Cluster::start(1, 3);
+    wait_for_check(&cluster, 0, "DFS OK - healthy\n");
+
+    let screen = cluster.run(&["status"]).succeeds().stdout;
+    let (headline, figures) = screen.split_once("\n\n").unwrap();
+    assert!(headline.starts_with("healthy") && figures.starts_with("cluster "), "{screen}");
+    assert!(screen.contains("1 host; copies of a chunk have to share a host"), "{screen}");
+    assert!(cluster.json(&["status"])["problems"].to_string().contains("few_hosts"));
+}
+
 /// Tests guarantee A52 (`docs/reference/guarantees.md`).
 ///
 /// As nodes die, `status --check` goes from healthy (exit code 0) to degraded (1) and critical (2).

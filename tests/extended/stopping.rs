@@ -73,7 +73,7 @@ async fn a_stopping_storage_node_finishes_running_transfers() {
     let cluster = Cluster::start(1, 1);
     let node = ChildNode::start(&cluster, "storage-1");
     wait_until("the node has registered again", || {
-        cluster.json(&["nodes"])["storage"][0]["incarnation"] == 2
+        cluster.json(&["nodes"])["storage"][0]["starts"] == 2
     });
 
     // Use two clients, so that the upload of `writer` stays open. Otherwise the node would delete

@@ -1,4 +1,5 @@
 //! Tests upgrades from other builds.
 
 mod coherence;
+mod incompatible_cluster;
 mod previous_build;

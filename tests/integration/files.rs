@@ -210,15 +210,18 @@ fn uploading_to_an_existing_name_fails_and_changes_nothing() {
         .run(&["upload", "-f", file.to_str().unwrap(), "-n", "a06/name", "--checksum"])
         .fails(4, "a06/name");
 
-    // If the existing file is identical, the error says so. This helps users whose first upload
-    // succeeded but whose reply was lost.
+    // An identical file is up to date. The contents decide, not the size and the time.
     let upload = |options: &[&str]| {
         let arguments = ["upload", "-f", file.to_str().unwrap(), "-n", "a06/again"];
         cluster.run(&[&arguments, options].concat())
     };
     upload(&[]).succeeds();
-    upload(&[]).fails(4, "it is already uploaded: inode");
-    upload(&["--checksum"]).fails(4, "has the same bytes");
+    assert_eq!(upload(&[]).succeeds().stderr, "a06/again is up to date\n");
+    upload(&["--replication", "1"]).fails(4, "already exists");
+    let modified = file.metadata().unwrap().modified().unwrap();
+    std::fs::write(&file, b"SECOND").unwrap();
+    std::fs::File::open(&file).unwrap().set_modified(modified).unwrap();
+    upload(&[]).fails(4, "already exists");
     upload(&["--overwrite"]).succeeds();
 
     // A file cannot be used as a directory, and a directory cannot be replaced by a file.

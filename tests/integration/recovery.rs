@@ -9,7 +9,8 @@ use dfs_tests::recovery::{NODES, lose_disks, recover, text};
 /// returns.
 #[test]
 fn a_backup_on_a_storage_node_brings_back_the_names() {
-    let cluster = Cluster::start(3, 3);
+    let cluster = Cluster::empty();
+    cluster.launcher(&["up", "-d", "-m", "3", "-s", "3", "-g", "0", "--hosts", "1"]).succeeds();
     cluster.run(&["settings", "set", "backup_interval_ms=1s", "dead_after_ms=15s"]).succeeds();
     let content = bytes(5_000_000, 72);
     cluster.put("directory/file", &content);
@@ -31,20 +32,17 @@ fn a_backup_on_a_storage_node_brings_back_the_names() {
     };
     wait_until("a backup has the file", || newest_backup_index() >= upload_index);
 
-    // `recover` runs `meta recover` on metadata-1. It needs a backup, and `--lost` for the other
-    // nodes.
+    // `recover` runs `meta recover` on metadata-1. It needs `--lost` for the other nodes.
     let old_disks = lose_disks(&cluster);
     let points = recover(&cluster, &["--dry-run", "--from", text(&backups)]).succeeds();
     assert!(points.stdout.contains(".backup"), "{}", points.stdout);
     recover(&cluster, &["--from", text(&backups), "--until", "1000000"])
         .fails(1, "the backup can restore only the log entries");
-    recover(&cluster, &[]).fails(1, "there is no metadata in the data directory");
-    recover(&cluster, &["--from", text(&backups)])
-        .fails(1, "metadata-2 and metadata-3 do not respond");
+    recover(&cluster, &[]).fails(1, "metadata-2 and metadata-3 do not respond");
 
-    let arguments = ["--lost", "metadata-2,metadata-3", "--from", text(&backups)];
-    let restored = recover(&cluster, &arguments).succeeds();
-    assert!(restored.stderr.contains("some disks keep outdated backups"), "{}", restored.stderr);
+    // The command finds the backups, and takes the newest.
+    let restored = recover(&cluster, &["--lost", "metadata-2,metadata-3"]).succeeds();
+    assert!(restored.stderr.contains("edited in place"), "{}", restored.stderr);
     recover(&cluster, &["--from", text(old_disks.path())]).fails(8, "cannot read");
 
     for node in NODES {

@@ -152,3 +152,35 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
     );
     assert!(is_audited("bob", "refused", "list_users") && !is_audited("bob", "done", ""));
 }
+
+#[test]
+fn a_name_outside_the_home_directory_gets_the_command_that_works() {
+    let cluster = Cluster::start(1, 1);
+    let nina = &add_user(&cluster, "nina");
+    fs::create_dir(cluster.path().join("tree")).unwrap();
+    fs::write(cluster.path().join("tree/pay"), "secret").unwrap();
+
+    for (line, advice) in [
+        ("put tree/pay", "put tree/pay home/nina/"),
+        ("put -r tree", "put -r tree home/nina/"),
+        ("cp tree/pay dfs:", "cp tree/pay dfs:home/nina/"),
+        ("mkdir /photos/2027", "mkdir home/nina/photos/2027"),
+        ("sync tree dfs:synced", "sync tree dfs:home/nina/synced"),
+        ("cp home/nina/pay copy", "cp home/nina/pay home/nina/copy"),
+        ("ls photos/", "ls home/nina/photos/"),
+        ("get copy", "get home/nina/copy"),
+    ] {
+        let refusal = run(nina, line);
+        assert_eq!(refusal.code, DENIED);
+        assert!(refusal.stderr.contains(&format!("run `dfs-cli {advice}`")), "{}", refusal.stderr);
+        run(nina, advice).succeeds();
+    }
+
+    // These commands have no single word to change, so the advice only names the home.
+    for line in ["put -f tree/pay", "put -qf tree/pay", "get pay pay", "put tree/pay s3://b/key"] {
+        let advice = run(nina, line).stderr;
+        assert!(advice.contains("a name that begins with home/nina/"), "{advice}");
+    }
+    assert!(!run(nina, "put tree/pay").stderr.contains("grant"));
+    assert!(!run(nina, "put tree/pay home/other/").stderr.contains("home/nina"));
+}

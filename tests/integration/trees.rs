@@ -139,8 +139,8 @@ fn unchanged_files_are_not_sent_again() {
     // If the replication factor changes, all files are uploaded again.
     assert_eq!(upload_counts(&["--overwrite", "--replication", "2"]), (3, 0, 0));
 
-    // One file has new content but the same size and modification time. Only `--checksum` notices
-    // this change. Another file has only a new modification time, which `--checksum` ignores.
+    // One file has new content but the same size and modification time. Another file has only a
+    // new modification time, and is up to date.
     let large = root.join("2");
     let modified = large.metadata().unwrap().modified().unwrap();
     std::fs::write(&large, bytes(200_000, 9)).unwrap();
@@ -149,7 +149,7 @@ fn unchanged_files_are_not_sent_again() {
     small.set_modified(modified + std::time::Duration::from_secs(60)).unwrap();
 
     // Without `--overwrite`, the changed file fails because its name exists (exit code 4).
-    let result = upload(&["--checksum"]);
+    let result = upload(&[]);
     assert_eq!(
         (result.code, counts(json_lines(&result).last().unwrap())),
         (4, (0, 2, 1)),

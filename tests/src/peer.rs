@@ -79,7 +79,7 @@ impl TestPeer {
 }
 
 /// Loads the certificate and key for `role` and `name`. Issues them first if they do not exist.
-fn identity(cluster: &Cluster, role: Role, name: &str) -> Identity {
+pub fn identity(cluster: &Cluster, role: Role, name: &str) -> Identity {
     let directory = cluster.path().join("certs");
     let stem = format!("{}-{name}", role.word());
     if !directory.join(format!("{stem}.pem")).exists() {

@@ -1,6 +1,7 @@
 //! Configured addresses, which may contain host names.
 
 use crate::world::World;
+use dfs_core::wire::NodeAddress;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -30,6 +31,25 @@ pub enum HostAddress {
         /// The UDP port.
         port: u16,
     },
+}
+
+impl HostAddress {
+    /// Makes `addresses` list the IP addresses of `members`, and no others. Host names stay.
+    ///
+    /// The order stays too, so a list that is already right does not change.
+    pub fn follow(addresses: &mut Vec<HostAddress>, members: &[NodeAddress]) {
+        let current: Vec<_> =
+            members.iter().map(|member| HostAddress::Ip(member.address)).collect();
+        addresses.retain(|address| {
+            matches!(address, HostAddress::Name { .. }) || current.contains(address)
+        });
+
+        for address in current {
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+    }
 }
 
 /// The text is not an IP address or host name with a port.
@@ -144,6 +164,22 @@ async fn resolve_name(world: &World, host: &str, port: u16) -> Vec<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn following_keeps_names_and_order_and_drops_former_members() {
+        let list = |text: &str| -> Vec<HostAddress> {
+            text.split(' ').map(|address| address.parse().unwrap()).collect()
+        };
+        let member = |address: &str| NodeAddress {
+            node: dfs_core::types::id::NodeId(1),
+            address: address.parse().unwrap(),
+        };
+
+        let mut addresses = list("10.0.0.1:1 10.0.0.3:1 dfs.example.com:1");
+        let members = ["10.0.0.2:1", "10.0.0.2:1", "10.0.0.3:1"].map(member);
+        HostAddress::follow(&mut addresses, &members);
+        assert_eq!(addresses, list("10.0.0.3:1 dfs.example.com:1 10.0.0.2:1"));
+    }
 
     #[test]
     fn an_address_is_an_ip_address_or_a_host_name_with_a_port() {

@@ -35,6 +35,7 @@ use batching::BatchingSocket;
 use config::QuicConfigs;
 use counters::RejectionCounters;
 use dfs_core::format::build::Build;
+use dfs_core::limit::MEMBERS_KNOWN_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{ClusterId, ClusterIdentity, Incarnation, KeyId, NodeId, Role};
 use dfs_core::types::task::TaskName;
@@ -87,6 +88,8 @@ pub struct EndpointSettings {
     pub request_bytes_max: usize,
     /// The software version that this endpoint announces to its peers.
     pub build: Build,
+    /// True to refuse all incoming connections with the reason that this node's disk is full.
+    pub is_disk_full: bool,
 }
 
 impl Default for EndpointSettings {
@@ -101,6 +104,7 @@ impl Default for EndpointSettings {
             handshakes_max: 256,
             request_bytes_max: 64 * 1024 * 1024,
             build: Build::default(),
+            is_disk_full: false,
         }
     }
 }
@@ -358,13 +362,13 @@ impl Endpoint {
         self.shared.members.lock().clone()
     }
 
-    /// Records the members of the metadata cluster. Ignores an empty list.
+    /// Records the first [`MEMBERS_KNOWN_MAX`] members of the metadata cluster, unless it has none.
     ///
-    /// Certificate renewal contacts these members, so it still works after the nodes named in the
-    /// configuration are removed.
+    /// Every search for the leader contacts these members, so it still works after the nodes named
+    /// in the configuration are removed.
     pub fn set_members(&self, members: &[NodeAddress]) {
         if !members.is_empty() {
-            members.clone_into(&mut self.shared.members.lock());
+            *self.shared.members.lock() = members.iter().copied().take(MEMBERS_KNOWN_MAX).collect();
         }
     }
 

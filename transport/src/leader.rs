@@ -313,7 +313,11 @@ impl MetadataLeader {
             self.resolve_seeds(has_known_nodes).await;
         }
 
-        self.search.lock().next_node().ok_or(CallError::Unreachable(UnreachableReason::UnknownHost))
+        // Another search on this endpoint may have learned of new members.
+        let members = self.endpoint.members();
+        let mut search = self.search.lock();
+        search.set_members(members);
+        search.next_node().ok_or(CallError::Unreachable(UnreachableReason::UnknownHost))
     }
 
     /// Resolves `seeds`, the configured addresses of metadata nodes, for the leader search.

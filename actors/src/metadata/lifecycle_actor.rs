@@ -14,11 +14,10 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::repair::scan::PacedScan;
 use dfs_core::types::task::TaskName;
 use dfs_engine::raft::RaftHandle;
-use dfs_transport::world::{OwnedTask, Scope, WallClock};
+use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -44,8 +43,6 @@ pub struct LifecycleArguments {
     pub scope: Scope,
     /// The Raft engine, which stores the buckets.
     pub raft: RaftHandle,
-    /// The clock for rules with a date, and for object lock retention.
-    pub wall_clock: Arc<dyn WallClock>,
     /// Stores the scan's position.
     pub scans: ScanStore,
 }
@@ -86,7 +83,7 @@ async fn expire_during_term(
     arguments: &LifecycleArguments,
     started: Instant,
 ) -> Result<(), Refusal> {
-    let LifecycleArguments { raft, wall_clock, scans, .. } = arguments;
+    let LifecycleArguments { raft, scans, .. } = arguments;
     let term = raft.leadership().term;
     let stored = scans.load(ScanKind::Lifecycle).await?;
     if stored.is_none() {
@@ -95,8 +92,13 @@ async fn expire_during_term(
 
     let last_pass = stored.as_ref().and_then(|record| record.finished);
     let pace = LifecyclePass::pace(last_pass.map_or(0, |pass| pass.items), Duration::ZERO);
-    let scan =
-        PacedScan::resume(ScanKind::Lifecycle, pace, stored, started.elapsed(), wall_clock.now());
+    let scan = PacedScan::resume(
+        ScanKind::Lifecycle,
+        pace,
+        stored,
+        started.elapsed(),
+        scans.wall_clock.now(),
+    );
     let mut expiry = Expiry { arguments, started, scan, postponed_pages: VecDeque::new() };
 
     while raft.is_leader() && raft.leadership().term == term {
@@ -145,12 +147,12 @@ impl Expiry<'_> {
 
     /// Reads the next page, and deletes or postpones its expired items.
     async fn expire_page(&mut self) -> Result<(), Refusal> {
-        let LifecycleArguments { raft, wall_clock, .. } = self.arguments;
+        let raft = &self.arguments.raft;
         let mut pass: LifecyclePass = self.scan.cursor().unwrap_or_default();
         let earlier_items = pass.items();
 
         let cluster_time = raft.cluster_time();
-        let wall_time = wall_clock.now();
+        let wall_time = raft.wall_time()?;
         let read_start = Instant::now();
         let (page, pass) = raft
             .read_local(move |view| {

@@ -38,6 +38,7 @@ use dfs_core::types::id::{Incarnation, NodeId, NodeName, OperationId, RequestId}
 use dfs_core::types::task::TaskName;
 use dfs_core::types::time::FileTime;
 use dfs_core::types::traffic::{TrafficSample, TrafficTracker};
+use dfs_core::types::unit;
 use dfs_core::wire::membership::SlowPeer;
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, RequestKey, SetNodeMode};
 use dfs_core::wire::request::MEMBERSHIP;
@@ -376,7 +377,7 @@ impl Actor for NodeWatcher {
         let mut tracker = state.leadership.as_mut().map(|leadership| &mut leadership.tracker);
         if let Some(gap) = tracker.as_mut().and_then(|tracker| tracker.advance(now)) {
             tracing::warn!(
-                ?gap,
+                gap = %unit::span(gap),
                 "this process was paused; the gap does not count as missed heartbeats"
             );
         }

@@ -9,11 +9,10 @@ use dfs_core::meta::{self, RunSchedule};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::task::TaskName;
 use dfs_engine::raft::RaftHandle;
-use dfs_transport::world::{OwnedTask, Scope, WallClock};
+use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::try_join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -33,8 +32,6 @@ pub struct ScheduleArguments {
     pub scope: Scope,
     /// The Raft engine, which stores the schedules.
     pub raft: RaftHandle,
-    /// The clock that determines the current hour, day, week and month.
-    pub wall_clock: Arc<dyn WallClock>,
 }
 
 impl Actor for SnapshotScheduler {
@@ -59,7 +56,7 @@ async fn run_regularly(arguments: ScheduleArguments) -> Infallible {
     loop {
         sleep(PAUSE).await;
         if arguments.raft.is_leader()
-            && let Err(refusal) = run_due(&arguments).await
+            && let Err(refusal) = run_due(&arguments.raft).await
         {
             // A debug line is enough, because `status` reports schedules that fall behind.
             tracing::debug!(%refusal, "failed to run the snapshot schedules");
@@ -68,13 +65,11 @@ async fn run_regularly(arguments: ScheduleArguments) -> Infallible {
 }
 
 /// Writes one log entry for each schedule that is due.
-async fn run_due(
-    ScheduleArguments { raft, wall_clock, .. }: &ScheduleArguments,
-) -> Result<(), Refusal> {
+async fn run_due(raft: &RaftHandle) -> Result<(), Refusal> {
     raft.check_history()?;
 
     let now = raft.cluster_time();
-    let wall_time = wall_clock.now();
+    let wall_time = raft.wall_time()?;
     let commands = raft.read_local(move |view| meta::due_schedules(view, now, wall_time)).await?;
 
     // Postpone the trees with delegations, so that a slow mount delays no other tree.

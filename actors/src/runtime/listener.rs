@@ -122,7 +122,7 @@ impl Gate {
     /// Takes a permit for a request. Returns `None` for services that bypass the gate.
     fn enter(&self, service: Service) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
         match service {
-            Service::Raft | Service::Node => Ok(None),
+            Service::Raft | Service::Node | Service::Backups => Ok(None),
             Service::Namespace | Service::Membership | Service::Chunks | Service::Replicas => {
                 self.0.clone().try_acquire_owned().map(Some).map_err(|_| Refusal::Stopping)
             }

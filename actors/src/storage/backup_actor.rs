@@ -3,16 +3,21 @@
 //! The metadata leader chooses a few storage nodes for this, and says in its replies to heartbeats
 //! how old their backups may get. The actor fetches a base once, and then only newer log entries.
 //! It also checks what it keeps, and replaces a chain that is damaged or has outgrown its base.
+//! It deletes a history's last backup only when the leader calls it obsolete (ADR 0122).
 //!
 //! All work is divided into short jobs, of which one runs at a time. So increments continue while
 //! a large base is fetched or checked.
 
 mod fetch;
 mod holder;
+mod serve;
 
+use crate::runtime::listener::{AdmittedRequest, Route};
 use dfs_core::model::ScanStatus;
-use dfs_core::settings::ClusterSettings;
+use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::History;
+use dfs_core::wire::membership::HeartbeatReply;
+use dfs_core::wire::request::BACKUPS;
 use dfs_engine::chunk_store::ChunkStore;
 use dfs_engine::disk::Disk;
 use dfs_engine::raft::backup::Chain;
@@ -33,6 +38,17 @@ pub enum BackupMessage {
     Policy(BackupPolicy),
     /// A job has ended, and returns the state that it worked on.
     Ended(Box<BackupHolder>),
+    /// Serve this request of a recovery.
+    Serve(AdmittedRequest),
+}
+
+/// The maximum number of a recovery's requests that are served at the same time.
+const REQUESTS_MAX: usize = 8;
+
+/// Creates the listener's route to the [`BackupActor`] in `slot`.
+#[must_use]
+pub fn route(slot: &ActorSlot<BackupMessage>) -> Route {
+    Route::new(BACKUPS, "BackupActor", REQUESTS_MAX, slot, BackupMessage::Serve)
 }
 
 /// What the metadata leader expects of this node's backups.
@@ -42,6 +58,8 @@ pub struct BackupPolicy {
     age_max: Option<Duration>,
     /// The pause between two checks of the whole chain.
     check_pause: Duration,
+    /// A backup to delete.
+    obsolete: Option<BackupId>,
 }
 
 /// A handle to the [`BackupActor`], which stays valid when the actor restarts.
@@ -55,9 +73,11 @@ pub struct BackupHandle {
 }
 
 /// What this node reports about its backups.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct BackupStatus {
     chain: Option<Chain>,
+    is_unchecked: bool,
+    held: Option<Vec<BackupId>>,
     /// When the chain last had all of the leader's log entries.
     current_at: Option<Instant>,
     /// The size of the base that is being fetched.
@@ -67,11 +87,12 @@ struct BackupStatus {
 }
 
 impl BackupHandle {
-    /// Passes on a heartbeat's reply. `age_max_ms` is `None` if this node should fetch no backups.
-    pub fn follow(&self, age_max_ms: Option<u64>, settings: &ClusterSettings) {
+    /// Passes on the parts of a heartbeat's reply that concern backups.
+    pub fn follow(&self, reply: &HeartbeatReply) {
         let policy = BackupPolicy {
-            age_max: age_max_ms.map(Duration::from_millis),
-            check_pause: Duration::from_millis(settings.backup_interval_ms),
+            age_max: reply.backup_age_max_ms.map(Duration::from_millis),
+            check_pause: Duration::from_millis(reply.settings.backup_interval_ms),
+            obsolete: reply.obsolete_backup,
         };
         let _ = self.slot.cast(BackupMessage::Policy(policy));
     }
@@ -80,6 +101,18 @@ impl BackupHandle {
     #[must_use]
     pub fn age(&self) -> Option<Duration> {
         self.status.lock().current_at.map(|time| time.elapsed())
+    }
+
+    /// Returns true if this process has not read all of its backup back from the disk yet.
+    #[must_use]
+    pub fn is_unchecked(&self) -> bool {
+        self.status.lock().is_unchecked
+    }
+
+    /// Returns the newest backup of each history, or `None` if the directory was not listed.
+    #[must_use]
+    pub fn held(&self) -> Option<Vec<BackupId>> {
+        self.status.lock().held.clone()
     }
 
     /// Returns the size of the backup in bytes, or that of an unfinished one if it is larger.
@@ -132,7 +165,7 @@ pub struct BackupActor;
 
 /// The state of a running [`BackupActor`].
 pub struct BackupState {
-    scope: Scope,
+    arguments: BackupArguments,
     /// `None` while a job has it.
     holder: Option<Box<BackupHolder>>,
     /// The policy that arrived since the last job began.
@@ -157,7 +190,7 @@ impl BackupState {
             holder.run(job).await;
             let _ = me.send_message(BackupMessage::Ended(holder));
         };
-        self.task = Some(self.scope.spawn_transient(job.task_name(), work).owned());
+        self.task = Some(self.arguments.scope.spawn_transient(job.task_name(), work).owned());
     }
 }
 
@@ -171,9 +204,8 @@ impl Actor for BackupActor {
         me: ActorRef<BackupMessage>,
         arguments: BackupArguments,
     ) -> Result<BackupState, ActorProcessingErr> {
-        let scope = arguments.scope.clone();
-        let holder = Some(Box::new(BackupHolder::new(arguments)));
-        let mut state = BackupState { scope, holder, new_policy: None, task: None };
+        let holder = Some(Box::new(BackupHolder::new(arguments.clone())));
+        let mut state = BackupState { arguments, holder, new_policy: None, task: None };
 
         // Open the backups at once, so that the first heartbeat can report them.
         state.start_job(me);
@@ -188,6 +220,10 @@ impl Actor for BackupActor {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             BackupMessage::Policy(policy) => state.new_policy = Some(policy),
+            BackupMessage::Serve(admitted) => {
+                let arguments = state.arguments.clone();
+                admitted.serve(&state.arguments.scope, |inbound| arguments.serve(inbound));
+            }
             BackupMessage::Ended(holder) => {
                 state.holder = Some(holder);
                 drop(state.task.take());

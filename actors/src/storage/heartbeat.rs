@@ -21,6 +21,9 @@
 mod deletion;
 mod position;
 mod probe;
+mod roster;
+
+pub use roster::RosterStore;
 
 use crate::storage::backup_actor::BackupHandle;
 use crate::storage::revocation_store::RevocationStore;
@@ -36,6 +39,7 @@ use dfs_core::repair::disk_scan::{CleanStop, UnknownChunks};
 use dfs_core::types::id::BootId;
 use dfs_core::types::task::TaskName;
 use dfs_core::types::time::whole_milliseconds;
+use dfs_core::types::unit;
 use dfs_core::wire::membership::{
     CopyReason, Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report,
 };
@@ -47,6 +51,7 @@ use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
+use dfs_transport::peers::UnreachableReason;
 use dfs_transport::world::OwnedTask;
 use position::KnownPosition;
 use probe::Probes;
@@ -102,6 +107,8 @@ pub struct HeartbeatArguments {
     pub backups: BackupHandle,
     /// The revocation list of this node. The actor keeps it up to date.
     pub revocations: Arc<RevocationStore>,
+    /// This node's copy of the roster. The actor keeps it up to date.
+    pub roster: RosterStore,
     /// Scrubs the node's chunks. The actor forwards the cluster settings to it.
     pub scrub: ScrubHandle,
     /// This node's endpoint. The actor sets its cluster id and incarnation after registering.
@@ -226,6 +233,12 @@ impl HeartbeatArguments {
                     continue;
                 }
                 Err(error) if error.is_final() => return error,
+                // A node that has joined keeps trying, because an upgrade may be in progress.
+                Err(
+                    error @ HeartbeatError::Call(CallError::Unreachable(UnreachableReason::Hello(
+                        Refusal::UnsupportedVersion,
+                    ))),
+                ) if self.node.store.cluster().is_none() => return error,
                 Err(error) => {
                     tracing::info!(%error, "cannot register yet; trying again");
                     sleep(self.retry_delay()).await;
@@ -238,6 +251,7 @@ impl HeartbeatArguments {
                 biased;
                 result = self.send_heartbeats(&leader, &registration, &position, &mut leave_requests) => result,
                 never = self.revocations.follow(&leader, registration.incarnation) => match never {},
+                never = self.roster.follow(&self.node.scope, &leader) => match never {},
             };
 
             if let Err(error) = result {
@@ -288,7 +302,7 @@ impl HeartbeatArguments {
                     self.meter.answered.record(sent_at.elapsed());
                     if std::mem::take(&mut is_cut_off) {
                         tracing::info!(
-                            after = ?last_reply_at.elapsed(),
+                            after = %unit::span(last_reply_at.elapsed()),
                             "the metadata leader is answering heartbeats again"
                         );
                     }
@@ -306,6 +320,7 @@ impl HeartbeatArguments {
                     position.advance(reply.position);
                     self.store_level(reply.level).await;
                     self.revocations.take_reply(&reply);
+                    self.roster.version.send_replace(reply.roster_version);
                     probes.follow(&self.node, &reply.probed);
                     self.take_reply(reply, leader, &mut newest_order, &mut deletion);
 
@@ -421,7 +436,7 @@ impl HeartbeatArguments {
             }
 
             let Registered { cluster, incarnation, .. } = registration;
-            tracing::info!(cluster = %cluster.id, %incarnation, "registered with the cluster");
+            tracing::info!(cluster = %cluster.id, starts = %incarnation, "registered with the cluster");
         }
 
         Ok(registration)
@@ -488,6 +503,7 @@ impl HeartbeatArguments {
             unknown_bytes,
             backup_bytes: self.backups.bytes(),
             lacks_space_for_backup: self.backups.lacks_space(),
+            is_backup_unchecked: self.backups.is_unchecked(),
             is_unchecked: !self.scrub.is_checked(),
             ..self.load()
         };
@@ -507,6 +523,7 @@ impl HeartbeatArguments {
             is_deleting: deletion.is_running(),
             working_bytes: store.working_bytes(),
             backup,
+            held_backups: self.backups.held(),
         }
     }
 
@@ -520,6 +537,7 @@ impl HeartbeatArguments {
         newest_order: &mut OrderMark,
         deletion: &mut Deletion,
     ) {
+        self.backups.follow(&reply);
         deletion.begin(reply.freed);
         self.scrub.change_settings(&reply.settings);
         self.remote_metrics.store(reply.settings.has_remote_metrics(), Ordering::Relaxed);
@@ -532,7 +550,6 @@ impl HeartbeatArguments {
         self.node.reports.acknowledge(reply.reports_taken);
 
         self.node.store.hold_space_for_backup(reply.backup_bytes);
-        self.backups.follow(reply.backup_age_max_ms, &reply.settings);
 
         // An order's mark is the leader's term and log index when it planned the order.
         for order in reply.orders {
@@ -540,7 +557,7 @@ impl HeartbeatArguments {
                 tracing::warn!(
                     mark = ?order.mark,
                     newest = ?newest_order,
-                    "ignored an order from a former leader"
+                    "ignored a repair request from a former leader"
                 );
                 continue;
             }

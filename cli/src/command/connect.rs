@@ -203,14 +203,19 @@ impl ClusterArgs {
 /// yet.
 pub fn open(world: &World, path: &Path, settings: ClientSettings) -> Result<Client, Failure> {
     // A stopped local cluster of an earlier release would only seem not to respond.
-    let directory = if path.is_dir() { path } else { local_file::directory_of(path) };
-    if directory.join(format::LOCAL_CLUSTER_FILE).exists() {
+    if let Some(directory) = local_cluster_of(path) {
         format::check_directory(&Linux, directory)?;
     }
 
     let client = Client::from_file(world, path, settings)?;
     client.on_space_wait(note_space_wait);
     Ok(client)
+}
+
+/// Returns the directory of the local cluster (`cluster up`) that `path` selects, if it is one.
+pub fn local_cluster_of(path: &Path) -> Option<&Path> {
+    let directory = if path.is_dir() { path } else { local_file::directory_of(path) };
+    directory.join(format::LOCAL_CLUSTER_FILE).exists().then_some(directory)
 }
 
 /// Says, once per command, why a write waits.

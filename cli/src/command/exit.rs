@@ -3,7 +3,7 @@
 use dfs_client::failure::FailureKind;
 
 /// All exit codes in ascending order, each with its kind of failure and its help text.
-const CODES: [(u8, FailureKind, &str); 15] = [
+const CODES: [(u8, FailureKind, &str); 16] = [
     (0, FailureKind::OutputClosed, "success"),
     (1, FailureKind::Other, "any other error"),
     (2, FailureKind::Usage, "invalid command line or setting; nothing was done"),
@@ -21,6 +21,7 @@ const CODES: [(u8, FailureKind, &str); 15] = [
     ),
     (11, FailureKind::Denied, "access denied"),
     (12, FailureKind::QuotaExceeded, "a quota was exceeded"),
+    (13, FailureKind::Salvaged, "`download --salvage` saved zeros in place of unreadable bytes"),
     (24, FailureKind::Vanished, "files vanished from the source during a sync or copy"),
     (130, FailureKind::Interrupted, "interrupted by Ctrl-C or SIGTERM"),
 ];
@@ -57,7 +58,7 @@ mod tests {
         assert!(CODES.iter().all(|(exit_code, _, _)| help().contains(&format!(" {exit_code}  "))));
         assert_eq!(
             CODES.map(|(_, kind, _)| code(kind)),
-            [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 24, 130]
+            [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 24, 130]
         );
     }
 }

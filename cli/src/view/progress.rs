@@ -171,7 +171,7 @@ impl ProgressDisplay {
     }
 
     /// Prints a message above the bar, unless the display is quiet.
-    fn remark(&self, text: std::fmt::Arguments<'_>) {
+    pub fn remark(&self, text: std::fmt::Arguments<'_>) {
         match &self.style {
             DisplayStyle::Bar(bar) => bar.suspend(|| note(text)),
             DisplayStyle::Lines => note(text),

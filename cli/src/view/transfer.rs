@@ -4,9 +4,9 @@ use crate::view::omission::note_omissions;
 use crate::view::output::{Format, JsonLines, note};
 use crate::view::progress::SharedProgress;
 use crate::view::table::count;
-use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::report::{Omissions, TransferReport, TransferTotalsReport};
-use dfs_client::{FileInfo, NameBytes};
+use dfs_client::failure::{Failure, FailureKind, TRY_SALVAGE};
+use dfs_client::report::{LostRangeReport, Omissions, TransferReport, TransferTotalsReport};
+use dfs_client::{FileInfo, LostRange, NameBytes};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::FileName;
 use dfs_core::types::unit::ByteCount;
@@ -14,6 +14,7 @@ use dfs_transfer::{Event, FileProgress, Observer, Outcome, PathResult, SaveObser
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
+use std::fmt::Display;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -29,10 +30,22 @@ pub struct FileResult<'a> {
 }
 
 impl FileResult<'_> {
+    /// Returns the ranges for which a salvage saved zeros.
+    fn lost(&self) -> &[LostRange] {
+        self.result.as_ref().map_or(&[], |transferred| &transferred.lost)
+    }
+
     /// Returns the result for `--json`. `past_verb` is the word for success, such as `uploaded`.
     pub fn report(&self, past_verb: &'static str) -> TransferReport {
+        let lost_ranges = self.lost().iter().map(|range| LostRangeReport {
+            offset: range.span.offset,
+            length: range.span.length,
+            offline: range.is_offline,
+        });
+
         TransferReport {
             outcome: match self.result.as_ref().map(|transfer| transfer.outcome) {
+                Ok(_) if !self.lost().is_empty() => "salvaged",
                 Ok(Outcome::Unchanged) => "unchanged",
                 Ok(Outcome::Linked) => "linked",
                 Ok(Outcome::SkippedLink | Outcome::SkippedDevice) => "skipped",
@@ -44,6 +57,7 @@ impl FileResult<'_> {
             id: self.id,
             bytes: self.bytes,
             resumed_bytes: self.result.as_ref().map_or(0, |transferred| transferred.resumed_bytes),
+            lost_ranges: lost_ranges.collect(),
             error: self.result.as_ref().err().map(|failure| failure.message.clone()),
         }
     }
@@ -63,6 +77,7 @@ pub struct TransferTotals {
     unchanged: u64,
     skipped_links: u64,
     skipped_devices: u64,
+    salvaged: u64,
     failed: u64,
     bytes: u64,
     resumed_bytes: u64,
@@ -84,6 +99,7 @@ impl TransferTotals {
             unchanged: 0,
             skipped_links: 0,
             skipped_devices: 0,
+            salvaged: 0,
             failed: 0,
             bytes: 0,
             resumed_bytes: 0,
@@ -110,6 +126,7 @@ impl TransferTotals {
     /// Counts one file's result, and prints it with `--json`.
     pub fn add(&mut self, file: &FileResult<'_>) {
         match file.result {
+            Ok(_) if !file.lost().is_empty() => self.salvaged += 1,
             Ok(Transferred { outcome: Outcome::Unchanged, .. }) => self.unchanged += 1,
             Ok(Transferred { outcome: Outcome::SkippedLink, .. }) => self.skipped_links += 1,
             Ok(Transferred { outcome: Outcome::SkippedDevice, .. }) => self.skipped_devices += 1,
@@ -136,7 +153,8 @@ impl TransferTotals {
     }
 
     fn files(&self) -> u64 {
-        self.done + self.unchanged + self.skipped_links + self.skipped_devices + self.failed
+        let skipped = self.skipped_links + self.skipped_devices;
+        self.done + self.unchanged + skipped + self.salvaged + self.failed
     }
 
     /// Prints the totals, and fails if any file failed.
@@ -195,6 +213,7 @@ impl TransferTotals {
             done: self.done,
             unchanged: self.unchanged,
             skipped: self.skipped_links + self.skipped_devices,
+            salvaged: self.salvaged,
             failed: self.failed,
             bytes: self.bytes,
             resumed_bytes: self.resumed_bytes,
@@ -214,15 +233,24 @@ impl TransferTotals {
 
     /// Fails if any file failed. If all failures have the same exit code, uses that code.
     fn check_failures(&self) -> Result<(), Failure> {
+        let file_count = self.files();
         let kind = match (self.kinds.first(), self.kinds.len()) {
-            (None, _) => return Ok(()),
+            (None, _) if self.salvaged == 0 => return Ok(()),
+            (None, _) => {
+                let message = format!(
+                    "{} of {file_count} files were saved with zeros in place of the ranges above",
+                    self.salvaged
+                );
+                return Err(Failure::new(FailureKind::Salvaged, message));
+            }
             (Some(kind), 1) => *kind,
             _ => FailureKind::Other,
         };
 
-        let file_count = self.files();
         let message = format!("{} of {file_count} files were not {}", self.failed, self.past_verb);
-        Err(Failure::new(kind, message).hint("the reasons are listed above"))
+        let has_damage = self.kinds.contains(&FailureKind::Integrity);
+        let hint = if has_damage { TRY_SALVAGE } else { "the reasons are listed above" };
+        Err(Failure::new(kind, message).hint(hint))
     }
 }
 
@@ -279,7 +307,12 @@ impl Observer for TreeView<'_> {
                     self.progress
                         .warn(format_args!("not {}: {source}: {failure}", totals.past_verb));
                 }
-                totals.add(&FileResult { name: name.as_ref(), path, id, bytes, result });
+
+                let file = FileResult { name: name.as_ref(), path, id, bytes, result };
+                for line in lost_lines(&full_name, file.lost()) {
+                    self.progress.warn(format_args!("{line}"));
+                }
+                totals.add(&file);
             }
             // Ignore this size: the progress bar gets its total from a separate scan of the whole
             // source.
@@ -292,6 +325,15 @@ impl Observer for TreeView<'_> {
     fn begin_file(&self) -> Box<dyn FileProgress + '_> {
         Box::new(self.progress.file())
     }
+}
+
+/// Describes each range of the file `name` for which a salvage saved zeros.
+pub fn lost_lines(name: &impl Display, lost: &[LostRange]) -> impl Iterator<Item = String> {
+    lost.iter().map(move |LostRange { span, is_offline }| {
+        let state = if *is_offline { "on offline nodes, which may come back" } else { "lost" };
+        let size = ByteCount(span.length);
+        format!("{name}: bytes {}-{} ({size}) are {state}", span.offset, span.end() - 1)
+    })
 }
 
 /// Tells the user that a download resumes at the offset `bytes`.
@@ -323,8 +365,8 @@ mod tests {
             });
         };
 
-        add(Ok(Transferred { outcome: Outcome::Copied, resumed_bytes: 2 }));
-        add(Ok(Transferred { outcome: Outcome::Unchanged, resumed_bytes: 0 }));
+        add(Ok(Transferred { resumed_bytes: 2, ..Outcome::Copied.into() }));
+        add(Ok(Outcome::Unchanged.into()));
         for kind in kinds {
             add(Err(Failure::new(*kind, "broken")));
         }
@@ -390,7 +432,7 @@ mod tests {
             )
         };
 
-        let uploaded = printed(&Ok(Transferred { outcome: Outcome::Copied, resumed_bytes: 1 }));
+        let uploaded = printed(&Ok(Transferred { resumed_bytes: 1, ..Outcome::Copied.into() }));
         assert!(uploaded["outcome"] == "uploaded" && uploaded["error"].is_null(), "{uploaded}");
 
         let failed = printed(&Err(Failure::new(FailureKind::NotFound, "none")));

@@ -36,9 +36,9 @@ use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
     AddMetadataNode, BackupPage, BackupPosition, ChangeSettings, ChunkExplanation, ChunkTotals,
     ClusterStatus, ClusterSummary, CodingSurvey, CountCopies, DegradedFiles, DescribeNode,
-    DiscardUnknown, Event, ExplainChunks, FileAtRisk, FindReceipts, Health, Leadership,
-    ListDegradedFiles, ListEvents, ListGateways, ListNodes, MetadataNodeInfo, NodeDescription,
-    NodeHealthHistory, NodeHistory, NodeMode, NodePage, ReadBackup, ReceiptFilter,
+    DiscardRisks, DiscardUnknown, Event, ExplainChunks, FileAtRisk, FindReceipts, Health,
+    Leadership, ListDegradedFiles, ListEvents, ListGateways, ListNodes, MetadataNodeInfo,
+    NodeDescription, NodeHealthHistory, NodeHistory, NodeMode, NodePage, ReadBackup, ReceiptFilter,
     RemoveMetadataNode, SetNodeMode, ShowSettings, StorageNodeInfo, SurveyCoding,
 };
 use dfs_transport::exchange::CallError;
@@ -55,6 +55,9 @@ const MTU_SEARCH: Duration = Duration::from_secs(2);
 /// The pause between two checks of [`Admin::path_mtu`].
 const MTU_POLL: Duration = Duration::from_millis(20);
 
+/// A heartbeat is overdue once it is this many milliseconds late.
+const HEARTBEAT_LATE_MS: u64 = 500;
+
 /// All nodes of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterNodes {
@@ -70,6 +73,28 @@ pub struct ClusterNodes {
 pub type MemberDescriptions = BTreeMap<NodeId, NodeDescription>;
 
 impl ClusterNodes {
+    /// Returns the nodes that still count as healthy, although their heartbeats are overdue.
+    ///
+    /// `interval_ms` is the heartbeat interval of storage nodes. Any busy machine can cause such a
+    /// delay, so it is not a [problem](dfs_core::wire::problem::Problem) yet.
+    #[must_use]
+    pub fn overdue(&self, interval_ms: u64) -> Vec<NodeName> {
+        let metadata = self
+            .metadata
+            .iter()
+            .filter(|node| node.responds() && node.silent_ms > Some(HEARTBEAT_LATE_MS))
+            .map(|node| NodeName::metadata(node.address.node));
+
+        let silent_ms_max = Some(interval_ms + HEARTBEAT_LATE_MS);
+        let storage = self
+            .storage
+            .iter()
+            .filter(|node| node.health == Health::Alive && node.silent_ms > silent_ms_max)
+            .map(|node| NodeName::storage(node.address.node));
+
+        metadata.chain(storage).collect()
+    }
+
     /// Returns the certificate expiry time of each node that has reported one.
     pub fn certificates<'n>(
         &'n self,
@@ -272,14 +297,29 @@ impl Admin<'_> {
         self.0.leader.ask(&ReadBackup { position }, Subject::Cluster).await
     }
 
-    /// Discards the chunks of files that were lost in metadata recoveries.
+    /// Returns the risks of [`Admin::discard_unknown_chunks`]. Changes nothing.
     ///
-    /// No backup can bring these files back afterwards. Take `history` from [`Admin::status`].
+    /// Take `history` from [`Admin::status`].
     ///
     /// # Errors
-    /// Another recovery happened after `history` was read.
-    pub async fn discard_unknown_chunks(self, history: History) -> Result<(), ClientError> {
-        self.0.leader.ask(&DiscardUnknown { history }, Subject::Cluster).await
+    /// The leader is unavailable, or the caller is no administrator.
+    pub async fn discard_risks(self, history: History) -> Result<DiscardRisks, ClientError> {
+        self.0.leader.ask(&DiscardUnknown { history, accepted: None }, Subject::Cluster).await
+    }
+
+    /// Discards the chunks of files that were lost in recoveries, and earlier histories' backups.
+    ///
+    /// No backup can bring these files back afterwards. Offline nodes are skipped.
+    ///
+    /// # Errors
+    /// There are other risks than the `accepted` ones, or another recovery followed `history`.
+    pub async fn discard_unknown_chunks(
+        self,
+        history: History,
+        accepted: DiscardRisks,
+    ) -> Result<(), ClientError> {
+        let request = DiscardUnknown { history, accepted: Some(accepted) };
+        self.0.leader.ask(&request, Subject::Cluster).await.map(drop)
     }
 
     /// Changes the mode of a storage node.

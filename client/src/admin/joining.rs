@@ -143,11 +143,11 @@ impl Joining<'_> {
     /// # Errors
     /// The cluster signs no certificates, or refuses this key.
     pub async fn renew(&self) -> Result<(), RenewalError> {
-        // `upkeep` holds the certificate renewer. A client without one cannot renew.
-        let Some(upkeep) = &self.0.upkeep else {
+        let Some(renewer) = self.0.upkeep.as_ref().and_then(|upkeep| upkeep.renewer.as_ref())
+        else {
             return Err(RenewalError::Call(CallError::Refused(JoinRefusal::NoIssuer.into())));
         };
-        upkeep.renewer.renew().await
+        renewer.renew().await
     }
 
     /// Returns true if an administrator has this name. Needs an administrator.

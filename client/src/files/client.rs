@@ -79,8 +79,8 @@ impl Client {
 
     /// Creates a client from a cluster's directory or [cluster file](ClusterFile).
     ///
-    /// The client sends nothing before its first request. It picks up a renewed certificate from
-    /// the file within ten seconds.
+    /// This does not contact the cluster. The client picks up a renewed certificate from the file
+    /// within ten seconds, and saves the addresses of new metadata nodes there.
     ///
     /// # Errors
     /// The cluster file is missing or invalid, or the local socket cannot be opened.
@@ -97,7 +97,7 @@ impl Client {
     /// Creates a client without a cluster file.
     ///
     /// `world` provides the clock, randomness and sockets. `seeds` are addresses of metadata nodes,
-    /// such as [`SocketAddr`]s. The client sends nothing before its first request.
+    /// such as [`SocketAddr`]s. This does not contact the cluster.
     ///
     /// # Errors
     /// `seeds` is empty, or the local socket cannot be opened.
@@ -471,6 +471,16 @@ impl Client {
         copy: impl LocalCopy,
     ) -> Result<u64, ClientError> {
         download::verified_prefix(&self.context, file, copy).await
+    }
+
+    /// Returns false if a chunk of `file` is known to be lost, or is only on offline nodes.
+    ///
+    /// This reads one block of each chunk, so it can miss damage that no node has noticed yet.
+    ///
+    /// # Errors
+    /// This revision of the file no longer exists.
+    pub async fn is_readable(&self, file: &FileInfo) -> Result<bool, ClientError> {
+        download::is_readable(&self.context, file).await
     }
 
     /// Appends `content` to a file, which is created if necessary.

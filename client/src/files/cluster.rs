@@ -14,8 +14,7 @@
 //! issues, has only such values. It also has `cluster`, the id of the cluster, so that it is not
 //! used with another cluster of the same authority.
 //!
-//! In a cluster that signs certificates, the client writes renewed ones and the addresses of new
-//! metadata nodes into the file.
+//! The client writes renewed certificates and the addresses of new metadata nodes into the file.
 //!
 //! One address of a running metadata node is enough: the client finds the leader and the other
 //! nodes by itself.
@@ -30,6 +29,7 @@ use dfs_transport::identity::{
     Identity, IdentityError, IdentityPart, IdentityStore, StoreError, check_private, replace_file,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
@@ -173,21 +173,29 @@ impl ClusterFile {
         Ok(file)
     }
 
-    /// Changes a cluster file atomically, and preserves its leading comments.
+    /// Changes a cluster file atomically, and preserves all text outside the changed values.
     ///
     /// # Errors
     /// The file cannot be read or written.
     pub fn update(path: &Path, change: impl FnOnce(&mut ClusterFile)) -> Result<(), StoreError> {
-        let (old, text) = ClusterFile::parse(path)?;
+        let (old, mut text) = ClusterFile::parse(path)?;
         let mut new = old.clone();
         change(&mut new);
 
-        if new != old {
-            let comments: String =
-                text.split_inclusive('\n').take_while(|line| line.starts_with('#')).collect();
-            replace_file(&old.path, &(comments + &toml::to_string(&new)?))?;
+        if new == old {
+            return Ok(());
         }
-        Ok(())
+
+        for (key, value) in toml::Table::try_from(&new)? {
+            // Parse again for each value, because an edit moves the later ones.
+            let fields: BTreeMap<String, toml::Spanned<toml::Value>> = toml::from_str(&text)?;
+            match fields.get(&key) {
+                Some(field) if *field.get_ref() == value => {}
+                Some(field) => text.replace_range(field.span(), &value.to_string()),
+                None => text = format!("{text}\n{key} = {value}\n"),
+            }
+        }
+        Ok(replace_file(&old.path, &text)?)
     }
 
     /// Reads a cluster file without resolving its relative paths. Also returns the raw text.
@@ -255,8 +263,7 @@ impl ClusterFileStore {
         ClusterFile::update(&self.path, |file| {
             // Leave the file alone if it now belongs to another cluster.
             if file.cluster == self.cluster {
-                file.addresses.retain(|address| matches!(address, HostAddress::Name { .. }));
-                file.addresses.extend(members.iter().map(|member| HostAddress::Ip(member.address)));
+                HostAddress::follow(&mut file.addresses, members);
             }
         })
     }
@@ -338,6 +345,33 @@ mod tests {
         let other = ClusterFile::find(&path).unwrap();
         store.save_members(&members).unwrap();
         assert_eq!(ClusterFile::find(&path).unwrap(), other);
+    }
+
+    #[test]
+    fn an_update_keeps_the_comments_the_link_and_the_permissions() {
+        use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+
+        let directory = tempfile::tempdir().unwrap();
+        let [path, link] = ["file", "link"].map(|name| directory.path().join(name));
+        let text = GOOD.replace("]\n", "] # by hand\n# Büro\n") + "# the end";
+        std::fs::write(&path, &text).unwrap();
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o640)).unwrap();
+        symlink(&path, &link).unwrap();
+        // Only root can choose any group.
+        let _ = chown(&path, None, Some(1234));
+        let access = || path.metadata().map(|file| (file.mode(), file.gid())).unwrap();
+        let old_access = access();
+
+        let address = "10.0.0.9:7400".parse().unwrap();
+        let members = [NodeAddress { node: dfs_core::types::id::NodeId(1), address }];
+        ClusterFile::find(&link).unwrap().store().save_members(&members).unwrap();
+        let expected =
+            text.replace(r#""127.0.0.1:7400", "#, "").replace(']', r#", "10.0.0.9:7400"]"#);
+        assert_eq!((std::fs::read_to_string(&path).unwrap(), access()), (expected, old_access));
+
+        let certificate = Pem::Text("-----BEGIN\nnew\n".to_owned());
+        ClusterFile::update(&link, |file| file.certificate = certificate.clone()).unwrap();
+        assert_eq!(ClusterFile::find(&path).unwrap().certificate, certificate);
     }
 
     #[test]

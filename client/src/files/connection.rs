@@ -81,15 +81,13 @@ impl ClientContext {
         settings: ClientSettings,
         file: Option<ClusterFileStore>,
     ) -> ClientContext {
+        let leader =
+            LeaderClient::new(world.scope.clone(), endpoint.clone(), seeds, settings.clone());
+
         ClientContext {
             assessment_progress: Arc::default(),
-            upkeep: Upkeep::start(&endpoint, &seeds, file).map(Arc::new),
-            leader: LeaderClient::new(
-                world.scope.clone(),
-                endpoint.clone(),
-                seeds,
-                settings.clone(),
-            ),
+            upkeep: Upkeep::start(&endpoint, &leader, file).map(Arc::new),
+            leader,
             peers: endpoint.peers(),
             peer_health: Arc::new(PeerHealth::new()),
             hedging: Arc::default(),

@@ -290,6 +290,35 @@ impl ClientError {
         matches!(self.bucket_refusal(), Some(BucketRefusal::Sealed))
     }
 
+    /// Returns true if a read failed because each node that has the chunk reports damage.
+    #[must_use]
+    pub fn is_data_lost(&self) -> bool {
+        let ClientError::ChunkUnreadable { attempts, .. } = self else { return false };
+
+        // A chunk that only its stripe can supply has no attempts.
+        !attempts.is_empty()
+            && attempts.iter().all(|(_, failure)| {
+                matches!(
+                    failure,
+                    TransferFailure::WrongBytes
+                        | TransferFailure::Call(CallError::Refused(
+                            Refusal::ChunkMissing
+                                | Refusal::ChunkDamaged
+                                | Refusal::ChunkUnreadable
+                        ))
+                )
+            })
+    }
+
+    /// Returns true if the last metadata node that was tried has stopped because its disk is full.
+    pub(crate) fn is_metadata_disk_full(&self) -> bool {
+        matches!(
+            self,
+            ClientError::Unreachable { cause, .. } | ClientError::Unavailable { cause, .. }
+                if *cause == CallError::Unreachable(UnreachableReason::DiskFull)
+        )
+    }
+
     /// Returns the [`ErrorKind`] of this error, which says what a caller can do.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {

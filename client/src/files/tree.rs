@@ -274,17 +274,15 @@ impl Tree {
         prefix: impl Into<NameBytes>,
         name_match: NameMatch,
     ) -> Result<Purged, ClientError> {
-        let request = Purge { prefix: prefix.into(), whole_name: name_match == NameMatch::Whole };
+        let whole_name = name_match == NameMatch::Whole;
+        let prefix = prefix.into();
         let mut total = Purged { more: true, ..Purged::default() };
 
         while total.more {
-            let Purged { files, bytes, more } =
-                self.ask_once(request.clone(), Subject::Cluster).await?;
-            total = Purged {
-                files: total.files + files,
-                bytes: total.bytes.saturating_add(bytes),
-                more,
-            };
+            let request = Purge { prefix: prefix.clone(), whole_name, after: total.next };
+            let batch: Purged = self.ask_once(request, Subject::Cluster).await?;
+            let bytes = total.bytes.saturating_add(batch.bytes);
+            total = Purged { files: total.files + batch.files, bytes, ..batch };
         }
 
         Ok(total)

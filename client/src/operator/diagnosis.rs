@@ -11,6 +11,7 @@ mod reported;
 
 use crate::files::error::ClientError;
 use dfs_core::health;
+use dfs_core::limit::CLIENT_CLOCK_AHEAD_MAX_MS;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{ClusterSummary, Leadership, NodeDescription};
@@ -19,9 +20,11 @@ use dfs_core::wire::problem::Impact;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::cmp::Reverse;
+use std::time::Duration;
 use strum::Display;
 
 pub use dfs_core::health::EXPIRY_WARNING;
+pub use reported::unrecovered_backups;
 
 /// The state of a cluster in one word. Later variants are worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Display)]
@@ -95,24 +98,40 @@ impl Diagnosis {
 
     /// Diagnoses a cluster that has no leader.
     ///
-    /// `responding` describes the metadata nodes that responded.
+    /// `responding` describes the metadata nodes that responded. `full_node` has stopped because
+    /// its disk is full.
     #[must_use]
-    pub fn without_leader(leadership: &Leadership, responding: &[&NodeDescription]) -> Diagnosis {
-        Diagnosis::new(vec![leaderless::explain(leadership, responding)])
+    pub fn without_leader(
+        leadership: &Leadership,
+        responding: &[&NodeDescription],
+        full_node: Option<NodeName>,
+    ) -> Diagnosis {
+        let mut problem = leaderless::explain(leadership, responding);
+        if let Some(node) = full_node {
+            problem.advice = reported::free_member_disk(node);
+            problem.command = None;
+        }
+        Diagnosis::new(vec![problem])
     }
 
     /// Diagnoses a cluster in which no metadata node responds, given the request's `error`.
     #[must_use]
     pub fn unreachable(error: &ClientError) -> Diagnosis {
+        let advice = if error.is_metadata_disk_full() {
+            reported::free_member_disk("the node")
+        } else {
+            reported::START_MEMBERS.to_owned()
+        };
+
         Diagnosis::new(vec![Problem {
             cause: problem::Problem::Unreachable,
             message: error.to_string().lines().next().unwrap_or_default().to_owned(),
-            advice: reported::START_MEMBERS.to_owned(),
+            advice,
             command: None,
         }])
     }
 
-    /// Diagnoses a cluster from its leader's summary, and checks certificate expiry against `now`.
+    /// Diagnoses a cluster from its leader's summary, and checks it against this machine's `now`.
     ///
     /// The caller passes the expiry times of the `authority` and the `nodes`, because the leader
     /// does not know the other metadata nodes' certificates.
@@ -130,7 +149,14 @@ impl Diagnosis {
             .problems
             .iter()
             .filter(|problem| expiry_problems.iter().all(|expiry| expiry.kind() != problem.kind()));
-        let problems = other_problems.chain(&expiry_problems);
+        // With a single metadata node, only the client has a second clock to compare.
+        let clock_problem = summary
+            .wall_time
+            .map(|time| time.distance(now))
+            .filter(|difference| *difference > Duration::from_millis(CLIENT_CLOCK_AHEAD_MAX_MS))
+            .map(problem::Problem::ClientClockDiffers);
+
+        let problems = other_problems.chain(&expiry_problems).chain(&clock_problem);
         Diagnosis::new(problems.map(|problem| reported::explain(problem, summary)).collect())
     }
 

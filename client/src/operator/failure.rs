@@ -12,7 +12,8 @@ mod node;
 mod snapshot;
 
 pub use advice::{
-    CHECK_CLUSTER, NEW_INVITATION, SET_CLOCK, of_directory, of_upload, where_to_look,
+    CHECK_CLUSTER, NEW_INVITATION, SET_CLOCK, TRY_SALVAGE, USE_CLUSTER_RELEASE, of_directory,
+    of_upload, where_to_look,
 };
 pub use boundary::of_crossing;
 pub use mirror::of_mirror;
@@ -53,6 +54,8 @@ pub enum FailureKind {
     Denied,
     /// A quota is full.
     QuotaExceeded,
+    /// Files were saved with zeros in place of the bytes that cannot be read.
+    Salvaged,
     /// Paths vanished from the source while a tree was synchronised.
     Vanished,
     /// The user has interrupted the work.

@@ -238,7 +238,7 @@ pub async fn chunk(
         waits: explanation.waits.iter().map(ToString::to_string).collect(),
         next: vec![next_step.to_owned()],
         nodes: node_table(explanation, &storage_nodes, &unresponsive),
-        receipts,
+        changes: receipts,
     })
 }
 
@@ -357,7 +357,7 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
         )],
         next: vec![next_for_node(&info, name, totals, responds)],
         events: events[events.len().saturating_sub(HISTORY_MAX)..].to_vec(),
-        receipts: receipts(client, ReceiptFilter::Node(name.id), ChunkForm::Unspecified).await?,
+        changes: receipts(client, ReceiptFilter::Node(name.id), ChunkForm::Unspecified).await?,
     })
 }
 

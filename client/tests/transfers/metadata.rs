@@ -176,7 +176,11 @@ impl State {
             }
         }
 
-        self.leader.read(|access| access.list_deleted(self.leader.now(), request))
+        let now = dfs_core::types::time::Timestamp {
+            cluster: self.leader.now(),
+            wall: Default::default(),
+        };
+        self.leader.read(|access| access.list_deleted(now, request))
     }
 }
 

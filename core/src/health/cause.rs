@@ -117,6 +117,7 @@ impl Refusal {
             | Refusal::Revoked
             | Refusal::OwnAccess
             | Refusal::OwnKeyOnHost
+            | Refusal::DiscardRisksNotAccepted
             | Refusal::UserDisabled { .. }
             | Refusal::TooYoungToPurge { .. }
             | Refusal::KeyRevoked { .. }

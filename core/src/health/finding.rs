@@ -9,7 +9,7 @@ use crate::types::id::{NodeId, NodeName};
 use crate::types::time::WallTime;
 use crate::types::unit::ByteCount;
 use crate::wire::metadata::{
-    AdmissionWaits, ClusterSummary, IssuerInfo, MetadataNodeInfo, NodeMode, UnhealthyNode,
+    AdmissionWaits, ClusterSummary, Health, IssuerInfo, MetadataNodeInfo, NodeMode, UnhealthyNode,
 };
 use crate::wire::problem::{Problem, ProblemKind};
 use std::cmp::Reverse;
@@ -27,8 +27,6 @@ pub const SPACE_LOW_PERCENT: u64 = 15;
 ///
 /// A cluster that is younger than this needs no backup yet.
 const BACKUP_LATE_MS: u64 = 2 * 60 * 1000;
-/// A metadata node that lacks more log entries than this is behind.
-const LAG_ENTRIES_MAX: u64 = 10_000;
 
 /// Returns true if a backup of this age is recent: at most one later backup was missed.
 #[must_use]
@@ -83,26 +81,15 @@ pub fn disk_problems(disks: &[LiveDisk]) -> Vec<Problem> {
 
 /// Returns the problems of the metadata nodes as a group.
 ///
-/// `full_members` have nearly full disks. `applied_index` is the last log entry that the leader
-/// applied. `storage` lists each storage node's address and host.
+/// `full_members` have nearly full disks. `storage` lists each storage node's address and host.
 #[must_use]
 pub fn member_problems(
     members: &[MetadataNodeInfo],
     full_members: &[NodeId],
-    applied_index: u64,
     storage: &[(IpAddr, &str)],
 ) -> Vec<Problem> {
-    let is_behind = |member: &&MetadataNodeInfo| {
-        let lag = member.matched.map(|matched| applied_index.saturating_sub(matched));
-        !member.leads && !member.is_degraded() && lag > Some(LAG_ENTRIES_MAX)
-    };
-
     let problems = [
         problem_with_nodes(full_members.iter().copied(), Problem::MetadataDisksFull),
-        problem_with_nodes(
-            members.iter().filter(is_behind).map(|member| member.address.node),
-            Problem::MetadataNodesBehind,
-        ),
         // With too few members, any failure loses the majority. With enough, check whether one host
         // runs too many of them.
         match members.len() as u64 {
@@ -137,7 +124,7 @@ fn indispensable_host(members: &[MetadataNodeInfo], storage: &[(IpAddr, &str)]) 
     let all_hosts: BTreeSet<String> =
         member_hosts.iter().map(|(_, host)| host.clone()).chain(storage_hosts).collect();
     let has_enough_hosts = all_hosts.len() as u64 >= MACHINES_MIN;
-    if !has_enough_hosts || members.iter().any(MetadataNodeInfo::is_degraded) {
+    if !has_enough_hosts || !members.iter().all(MetadataNodeInfo::can_commit) {
         return None;
     }
 
@@ -287,7 +274,7 @@ impl ClusterSummary {
 
         self.metadata_troubled
             .iter()
-            .filter(move |node| node.is_degraded() && !is_explained(node.address.node))
+            .filter(move |node| !node.can_commit() && !is_explained(node.address.node))
     }
 
     /// Returns the problems of chunk replication and repair.
@@ -364,8 +351,11 @@ impl ClusterSummary {
 
         let free_bytes = u128::from(self.usable.free_bytes);
         let total_bytes = u128::from(self.usable.total_bytes);
+        // A new leader does not know the space of the nodes that have not reported yet.
+        let is_known = self.storage_troubled.iter().all(|node| node.health != Health::Unknown);
         // Without a write quorum nothing fits, but deleting files would not help.
         let is_low = free_bytes * 100 < total_bytes * u128::from(SPACE_LOW_PERCENT)
+            && is_known
             && !self.has(ProblemKind::StorageDisksFull)
             && !self.has(ProblemKind::UploadsRefused);
 

@@ -68,8 +68,8 @@ pub fn members_on_hosts(
 
 /// Checks whether the metadata nodes in `leaving` can go offline.
 ///
-/// If not, returns one of them and the risk. The nodes in `excused` are already in maintenance, and
-/// those in `full` have nearly full disks.
+/// If not, returns one of them and the risk. The nodes in `excused` may be offline too, and those
+/// in `full` have nearly full disks.
 #[must_use]
 pub fn find_member_risk(
     leaving: &BTreeSet<NodeId>,
@@ -78,10 +78,10 @@ pub fn find_member_risk(
     storage: &[StorageNodeInfo],
     full: &[NodeId],
 ) -> Option<(NodeId, MaintenanceRisk)> {
-    // There is no new risk if all the leaving nodes are already degraded.
+    // There is no new risk if all the leaving nodes are offline already.
     let working_member = members
         .iter()
-        .find(|member| leaving.contains(&member.address.node) && !member.is_degraded())?;
+        .find(|member| leaving.contains(&member.address.node) && member.responds())?;
 
     let in_maintenance = members_on_hosts(members, storage, None, |node| {
         matches!(node.mode, NodeMode::Maintenance { .. })
@@ -181,7 +181,7 @@ impl fmt::Display for MaintenanceRisk {
                 write!(
                     f,
                     "the cluster would stop: a majority needs {needed}, but {left} would be \
-                     working and not in maintenance"
+                     up to date and not in maintenance"
                 )
             }
             MaintenanceRisk::MetadataSpace(Majority { left, needed }) => {

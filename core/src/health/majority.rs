@@ -1,8 +1,9 @@
 //! Decides whether the metadata nodes keep a majority if some of them go offline.
 //!
-//! Both `status` and `maintenance` use this.
+//! `status`, `maintenance`, `leave`, `meta remove` and the leader all use this.
 
 use super::MACHINES_MIN;
+use crate::model::refusal::Refusal;
 use crate::placement::location::{DomainKind, Domains, Location};
 use crate::types::id::NodeId;
 use crate::wire::NodeAddress;
@@ -10,22 +11,39 @@ use crate::wire::metadata::MetadataNodeInfo;
 use crate::wire::problem::Problem;
 use std::net::IpAddr;
 
-/// How many metadata nodes can vote, and how many a majority needs.
+/// How many metadata nodes can commit, and how many a majority needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Majority {
-    /// Number of remaining nodes that store log entries and have a vote.
+    /// Number of remaining nodes that can commit.
     pub left: usize,
     /// Number of nodes in a majority.
     pub needed: usize,
 }
 
 impl Majority {
-    /// Counts the `members` that are neither degraded nor offline.
+    /// Counts the `members` that can commit, and are not offline.
     pub fn without(members: &[MetadataNodeInfo], is_offline: impl Fn(NodeId) -> bool) -> Majority {
-        let voters = members
-            .iter()
-            .filter(|member| !member.is_degraded() && !is_offline(member.address.node));
+        let voters =
+            members.iter().filter(|member| member.can_commit() && !is_offline(member.address.node));
         Majority { left: voters.count(), needed: members.len() / 2 + 1 }
+    }
+
+    /// Counts the `members` that remain if `node` is removed. Those in `excused` may go offline.
+    #[must_use]
+    pub fn after_removal(
+        members: &[MetadataNodeInfo],
+        node: NodeId,
+        excused: &[NodeId],
+    ) -> Majority {
+        let mut others = members.to_vec();
+        others.retain(|member| member.address.node != node);
+        Majority::without(&others, |other| excused.contains(&other))
+    }
+
+    /// Returns the refusal of a change that needs this majority.
+    #[must_use]
+    pub fn refusal(self) -> Refusal {
+        Refusal::MajorityNeeded { left: self.left as u64, needed: self.needed as u64 }
     }
 
     /// Returns true if enough nodes are left.
@@ -69,7 +87,7 @@ pub fn indispensable_domain(
     members: &[MetadataNodeInfo],
     storage: &[(IpAddr, &Location)],
 ) -> Option<Problem> {
-    if (members.len() as u64) < MACHINES_MIN || members.iter().any(MetadataNodeInfo::is_degraded) {
+    if (members.len() as u64) < MACHINES_MIN || !members.iter().all(MetadataNodeInfo::can_commit) {
         return None;
     }
 

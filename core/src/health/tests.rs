@@ -11,7 +11,7 @@ use crate::types::id::{Incarnation, NodeId, StoreId};
 use crate::types::time::ClusterTime;
 use crate::wire::NodeAddress;
 use crate::wire::metadata::{
-    FreeingWait, Health, MemberFault, MetadataNodeInfo, NodeMode, StorageNodeInfo,
+    FreeingWait, Health, MemberFault, MetadataNodeInfo, NodeMode, StorageNodeInfo, UnhealthyNode,
 };
 use crate::wire::problem::{Finder, Impact, MirrorFault};
 use dfs_formats::Catalog;
@@ -64,6 +64,20 @@ fn healthy_summary() -> ClusterSummary {
         cluster_time: ClusterTime(86_400_000),
         ..summary
     }
+}
+
+#[test]
+fn space_is_not_low_while_a_new_leader_waits_for_storage_nodes() {
+    let node: UnhealthyNode = Catalog::default().sample().value;
+    let is_low = |health| {
+        let mut summary = healthy_summary();
+        summary.usable.total_bytes = 1000;
+        summary.storage_troubled.push(UnhealthyNode { health, ..node.clone() });
+        summary.diagnosed().has(ProblemKind::SpaceLow)
+    };
+
+    assert!(!is_low(Health::Unknown));
+    assert!(is_low(Health::Dead));
 }
 
 /// Each problem kind has a unique name, and either a `Problem` or a monitoring alarm reports it.
@@ -228,6 +242,7 @@ fn members(machines: &[u8]) -> Vec<MetadataNodeInfo> {
         matched: Some(0),
         silent_ms: Some(0),
         votes: true,
+        is_behind: false,
         differs: false,
         fault: None,
     };
@@ -263,7 +278,7 @@ fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
     let problems = |machines: &[u8], storage: &[(u8, &str)]| {
         let storage: Vec<(IpAddr, &str)> =
             storage.iter().map(|(machine, host)| (at(1, *machine).address.ip(), *host)).collect();
-        member_problems(&members(machines), &[], 0, &storage)
+        member_problems(&members(machines), &[], &storage)
     };
     let three = [(1, "oak"), (2, "elm"), (3, "ash")];
     let on_oak = [Problem::MajorityOnOneHost("oak".to_owned())];
@@ -293,6 +308,26 @@ fn a_majority_in_one_of_three_zones_is_a_problem() {
     assert_eq!(indispensable_domain(&members(&[1, 2, 3]), &storage), Some(in_east));
     assert_eq!(indispensable_domain(&members(&[1, 3, 4]), &storage), None);
     assert_eq!(indispensable_domain(&members(&[1, 2, 3]), &storage[..3]), None, "only two zones");
+}
+
+#[test]
+fn a_member_that_is_behind_counts_for_no_majority() {
+    let mut members = members(&[1, 2, 3]);
+    let risk = |members: &[MetadataNodeInfo], leaving, excused: &[NodeId]| {
+        find_member_risk(&BTreeSet::from([NodeId(leaving)]), excused, members, &[], &[])
+    };
+    assert!(Majority::after_removal(&members, NodeId(2), &[]).holds());
+    assert!(!Majority::after_removal(&members, NodeId(2), &[NodeId(3)]).holds());
+
+    members[2].is_behind = true;
+    assert!(members[2].is_catching_up());
+    assert!(risk(&members, 2, &[]).is_some());
+    assert!(!Majority::after_removal(&members, NodeId(2), &[]).holds());
+
+    // The member itself may go, unless the cluster is about to depend on it.
+    assert_eq!(risk(&members, 3, &[]), None);
+    assert!(Majority::after_removal(&members, NodeId(3), &[]).holds());
+    assert!(risk(&members, 3, &[NodeId(2)]).is_some());
 }
 
 /// Taking a host down is a risk unless a working majority of metadata nodes with free space

@@ -3,6 +3,9 @@
 //! A recovery from a backup that predates a deletion brings back records of chunks that are gone.
 //! So deletions wait for backups. One backup is not enough, because its host can fail together with
 //! the metadata: like a write, a backup must be on W hosts.
+//!
+//! The tracker also knows the backups that are no longer updated. It reports those that go beyond a
+//! recovery, and decides when the others are obsolete. See ADR 0122.
 
 use crate::health::is_backup_recent;
 use crate::limit::BACKUP_NODES;
@@ -11,9 +14,10 @@ use crate::placement::erasure::LIKE_COPIES;
 use crate::placement::location::{DomainKind, Domains};
 use crate::placement::quorum::WriteQuorum;
 use crate::settings::{ClusterSettings, write_quorum};
-use crate::types::id::NodeId;
+use crate::types::backup::{Ancestry, BackupId};
+use crate::types::id::{History, NodeId};
 use crate::types::time::whole_milliseconds;
-use crate::wire::metadata::Health;
+use crate::wire::metadata::{DiscardRisks, Health, HeldBackups};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,6 +77,8 @@ pub struct BackupTracker {
     /// When the interval of backups was last shortened. Nodes cannot be late from before then.
     interval_shortened_at: Duration,
     nodes: BTreeMap<NodeId, TrackedNode>,
+    /// The newest backup of each history on each node, if its last heartbeat listed them.
+    held: BTreeMap<NodeId, Vec<BackupId>>,
     /// The nodes that should keep backups, each with the time when it was chosen.
     chosen: BTreeMap<NodeId, Duration>,
     /// Since when `nodes` includes the registered nodes that have sent no heartbeat.
@@ -145,6 +151,7 @@ impl BackupTracker {
         self.settings.clone_from(settings);
 
         self.nodes.retain(|id, _| candidates.contains_key(id));
+        self.held.retain(|id, _| candidates.contains_key(id));
         for (id, candidate) in candidates {
             let node = self.nodes.entry(*id).or_insert_with(|| TrackedNode::new(*candidate));
             node.candidate = *candidate;
@@ -191,6 +198,14 @@ impl BackupTracker {
         }
     }
 
+    /// Records the backups on a node's disk. `None` means that the node could not list them.
+    pub fn handle_held_backups(&mut self, id: NodeId, backups: Option<Vec<BackupId>>) {
+        match backups {
+            Some(backups) => self.held.insert(id, backups),
+            None => self.held.remove(&id),
+        };
+    }
+
     /// Keeps backups off a node until [`BackupTracker::handle_heartbeat`] is next called for it.
     pub fn exclude(&mut self, id: NodeId, now: Duration) {
         if let Some(node) = self.nodes.get_mut(&id)
@@ -212,10 +227,72 @@ impl BackupTracker {
     /// A new leader first waits for the other nodes' heartbeats, which may change the choice.
     #[must_use]
     pub fn should_fetch(&self, id: NodeId, now: Duration) -> bool {
-        let have_all_reported =
-            || self.nodes.values().all(|node| node.load.is_some() || !node.is_live());
-        let is_settled = |since: Duration| now >= since + REPORTS_WITHIN || have_all_reported();
-        self.is_chosen(id) && self.complete_since.is_some_and(is_settled)
+        self.is_chosen(id) && self.is_settled(now)
+    }
+
+    /// Returns the backups of other histories that have changes which the metadata lacks.
+    #[must_use]
+    pub fn unrecovered(&self, history: History, ancestry: &Ancestry) -> HeldBackups {
+        let mut unrecovered = HeldBackups::new();
+        for (id, backups) in &self.held {
+            for backup in backups.iter().filter(|held| ancestry.is_exceeded_by(history, **held)) {
+                unrecovered.entry(*backup).or_default().push(*id);
+            }
+        }
+        unrecovered
+    }
+
+    /// Returns true if a node has listed its backups, and none goes beyond a recovery.
+    #[must_use]
+    pub fn has_only_recovered(&self, id: NodeId, history: History, ancestry: &Ancestry) -> bool {
+        let is_recovered = |backup: &BackupId| !ancestry.is_exceeded_by(history, *backup);
+        self.held.get(&id).is_some_and(|backups| backups.iter().all(is_recovered))
+    }
+
+    /// Returns the risks of discarding what recoveries left on these nodes.
+    ///
+    /// Returns `None` while a new leader waits for heartbeats.
+    pub fn discard_risks(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+        history: History,
+        ancestry: &Ancestry,
+        now: Duration,
+    ) -> Option<DiscardRisks> {
+        let is_offline = |id: &NodeId| {
+            !self.held.contains_key(id)
+                || self.nodes.get(id).is_none_or(|node| node.candidate.health != Health::Alive)
+        };
+        self.is_settled(now).then(|| DiscardRisks {
+            backups: self.unrecovered(history, ancestry),
+            offline: nodes.filter(is_offline).collect(),
+        })
+    }
+
+    /// Returns a backup that a node should delete, if it has one.
+    ///
+    /// Pass `discarded` only if an operator has discarded what recoveries left on this node.
+    #[must_use]
+    pub fn obsolete_backup(
+        &self,
+        id: NodeId,
+        history: History,
+        discarded: Option<&Ancestry>,
+        now: Duration,
+    ) -> Option<BackupId> {
+        // The current history needs backups first, unless the old ones take their space.
+        let is_backed_up =
+            self.coverage.for_freeing.is_some() || !self.nodes.get(&id)?.fits_backup();
+
+        self.held.get(&id)?.iter().copied().find(|backup| {
+            if backup.history == history.number() {
+                let is_former_holder = !self.chosen.contains_key(&id) && self.is_settled(now);
+                is_former_holder && self.coverage.for_coding > Some(backup.entry)
+            } else {
+                is_backed_up
+                    && discarded.is_some_and(|known| !known.is_exceeded_by(history, *backup))
+            }
+        })
     }
 
     /// Returns how much of the Raft log is in enough backups.
@@ -230,6 +307,14 @@ impl BackupTracker {
         let expected_nodes = self.chosen_domains(TrackedNode::fits_backup);
         let working_nodes = self.chosen_domains(|node| node.failure.is_none());
         !self.quorum_within(&expected_nodes).is_met(&working_nodes)
+    }
+
+    /// Returns true once all live nodes have sent a heartbeat to this leader, or had time to.
+    fn is_settled(&self, now: Duration) -> bool {
+        let have_all_reported =
+            || self.nodes.values().all(|node| node.load.is_some() || !node.is_live());
+        self.complete_since
+            .is_some_and(|since| now >= since + REPORTS_WITHIN || have_all_reported())
     }
 
     /// Updates the failures, the choice of nodes and the coverage.
@@ -336,6 +421,8 @@ impl BackupTracker {
             .filter(|node| node.last_index.is_some())
             // A restarted node reports no age until it has compared its backup with the log.
             .filter(|node| node.load.is_some_and(|load| load.backup_age_ms.is_some()))
+            // The file may have been damaged while its node was offline.
+            .filter(|node| node.load.is_some_and(|load| !load.is_backup_unchecked))
             .collect();
         holders.sort_by_key(|node| Reverse(node.last_index));
 

@@ -17,6 +17,7 @@ mod decoding;
 mod delegation;
 mod directory;
 mod domains;
+mod early_freeing;
 mod edit;
 mod event;
 mod extent;
@@ -134,6 +135,8 @@ pub struct Memory {
     pub deleted: BTreeSet<Vec<u8>>,
     /// The number of keys that lookups and scans visited, including tombstones.
     pub touched: Cell<usize>,
+    /// The number of tombstones among them.
+    pub skipped: Cell<usize>,
 }
 
 impl StateReader for Memory {
@@ -165,6 +168,7 @@ impl StateReader for Memory {
         };
         let tombstones = self.deleted.range::<[u8], _>((start, scan_end)).count();
         self.touched.set(self.touched.get() + pairs.len() + tombstones);
+        self.skipped.set(self.skipped.get() + tombstones);
 
         Ok(pairs)
     }
@@ -277,7 +281,7 @@ impl Machine {
     /// Builds the log entry for a command, with the current time and user.
     pub fn entry(&self, command: impl Into<Proposal>) -> Entry {
         let mut entry = Entry::new(ClusterTime(self.now), self.leadership, self.caller(), command);
-        entry.wall_time = WallTime(START.0 + self.now);
+        entry.wall_time = timestamp(self.now).wall;
         entry
     }
 
@@ -345,6 +349,12 @@ impl Machine {
         {}
     }
 
+    /// Returns the command that frees the whole trash early, as far as it is old enough.
+    pub fn freeing_early(&self) -> ReclaimSpace {
+        let early_items = TRASH.range(..).keys(&self.state, usize::MAX).unwrap();
+        ReclaimSpace { is_short: true, early_items, ..ReclaimSpace::default() }
+    }
+
     /// Registers a storage node. `boot` identifies its process start, and `store` its data on disk.
     pub fn register(&mut self, node: u64, boot: u128, store: u128) -> Result<Incarnation, Refusal> {
         let address = SocketAddr::from(([10, 0, 0, 1], 7000));
@@ -409,7 +419,13 @@ pub fn by_name(text: &str) -> FileTarget {
 
 /// Returns the time that a client's clock shows at the cluster time `now`.
 pub fn file_time(now: u64) -> FileTime {
-    WallTime(START.0 + now).into()
+    timestamp(now).wall.into()
+}
+
+/// Returns the cluster time `now` by both clocks, in a cluster that never had an outage.
+pub fn timestamp(now: u64) -> crate::types::time::Timestamp {
+    let cluster = ClusterTime(now);
+    crate::types::time::Timestamp { cluster, wall: WallTime(START.0 + cluster.running_ms()) }
 }
 
 /// Builds an idempotency key from a request id and the cluster time of the first attempt.

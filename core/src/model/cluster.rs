@@ -34,7 +34,7 @@ impl NodeMode {
     #[must_use]
     pub fn at(self, now: ClusterTime) -> NodeMode {
         match self {
-            NodeMode::Maintenance { until } if until <= now => NodeMode::Active,
+            NodeMode::Maintenance { until } if now.has_reached(until) => NodeMode::Active,
             mode => mode,
         }
     }

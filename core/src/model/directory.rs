@@ -118,10 +118,12 @@ pub struct Purge {
     pub prefix: NameBytes,
     /// If true, the former path must equal `prefix`.
     pub whole_name: bool,
+    /// The cursor from the previous reply, if any.
+    pub after: Option<Vec<u8>>,
 }
 
 /// The result of [`Purge`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Purged {
     /// Number of purged files and versions.
     pub files: u64,
@@ -129,6 +131,8 @@ pub struct Purged {
     pub bytes: u64,
     /// True if items remain, so the client must repeat the request with a new request key.
     pub more: bool,
+    /// The cursor for that request, which saves it from stepping over the purged items.
+    pub next: Option<Vec<u8>>,
 }
 
 /// What happens to a directory that still has entries when it is removed.

@@ -9,6 +9,7 @@ use crate::format::FormatLevel;
 use crate::model::Health;
 use crate::types::id::Incarnation;
 use crate::types::time::{ClusterTime, WallTime};
+use crate::types::unit::span_ms;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use strum::IntoStaticStr;
@@ -79,6 +80,13 @@ impl Decision {
                 *changes = changes.saturating_add(*next_changes);
                 *saved_files = saved_files.saturating_add(*next_files);
             }
+            (
+                Decision::TrashFreedEarly { files, bytes },
+                Decision::TrashFreedEarly { files: next_files, bytes: next_bytes },
+            ) => {
+                *files += next_files;
+                *bytes = bytes.saturating_add(*next_bytes);
+            }
             _ => return false,
         }
 
@@ -131,12 +139,12 @@ pub enum HealthCause {
 impl fmt::Display for HealthCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            HealthCause::Heartbeat { incarnation } => {
-                write!(f, "heartbeat from incarnation {incarnation}")
+            HealthCause::Heartbeat { .. } => f.write_str("it sent a heartbeat"),
+            HealthCause::Silence { silent_ms } => {
+                write!(f, "no heartbeat for {}", span_ms(*silent_ms))
             }
-            HealthCause::Silence { silent_ms } => write!(f, "no heartbeat for {silent_ms} ms"),
             HealthCause::NeverHeard { listened_ms } => {
-                write!(f, "no heartbeat since the leader was elected {listened_ms} ms ago")
+                write!(f, "no heartbeat since the leader was elected {} ago", span_ms(*listened_ms))
             }
             HealthCause::Leaving => f.write_str("shut down cleanly"),
         }

@@ -26,11 +26,11 @@ pub struct HostedNode {
     pub address: SocketAddr,
     /// The address of the metrics endpoint; absent if it is reachable only locally.
     pub metrics: Option<SocketAddr>,
-    /// The disk of a storage node; absent in a local cluster.
+    /// The disk of a storage or metadata node; absent in a local cluster.
     pub disk: Option<DiskDescription>,
 }
 
-/// The disk of a storage node.
+/// The disk of a storage or metadata node.
 ///
 /// Each string has at most [`DISK_TEXT_BYTES_MAX`] bytes, and no control characters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,6 +127,13 @@ impl DescribedNodes {
             }
         }
         DescribedNodes(nodes_by_name)
+    }
+
+    /// Returns true if the service has found that a metadata node's disk does not work.
+    #[must_use]
+    pub fn has_failed_disk(&self, member: NodeId) -> bool {
+        let described = self.0.get(&NodeName::metadata(member));
+        described.and_then(|described| described.node.disk.as_ref()?.fault.as_ref()).is_some()
     }
 
     /// Returns the disk of a storage node.

@@ -144,7 +144,7 @@ pub struct Etag {
     pub digest: [u8; 16],
     /// The number of parts of a multipart object.
     ///
-    /// Absent if `digest` is the MD5 of the contents, and zero if it is a hash of the revision id.
+    /// Absent if `digest` is the MD5 of the contents, and zero if no client can compute it.
     pub parts: Option<u16>,
 }
 
@@ -166,6 +166,12 @@ impl Etag {
         let mut digest = [0; 16];
         digest.copy_from_slice(&Digest::of(&encoding::encode(&revision)).0[..16]);
         Etag { digest, parts: Some(0) }
+    }
+
+    /// Returns this ETag with the suffix `-0`, which says that it is no hash of the contents.
+    #[must_use]
+    pub fn opaque(self) -> Etag {
+        Etag { parts: Some(0), ..self }
     }
 }
 

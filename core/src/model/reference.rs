@@ -36,10 +36,12 @@ pub enum ReferenceKind {
     /// A part of a multipart upload.
     Part,
     /// A deleted file that a session still holds open.
+    #[strum(serialize = "deleted_open")]
     Held,
     /// A deleted, replaced or overwritten file in the trash.
     Trash,
     /// Overwritten bytes, which stay for a short time so that readers can finish.
+    #[strum(serialize = "overwritten")]
     Displaced,
     /// An open upload.
     Upload,
@@ -70,9 +72,11 @@ impl ReferenceKind {
             ReferenceKind::File => ("file", "files"),
             ReferenceKind::OlderVersion => ("older version", "older versions"),
             ReferenceKind::Part => ("part", "parts"),
-            ReferenceKind::Held => ("held file", "held files"),
+            ReferenceKind::Held => ("deleted open file", "deleted open files"),
             ReferenceKind::Trash => ("file in the trash", "files in the trash"),
-            ReferenceKind::Displaced => ("file with displaced bytes", "files with displaced bytes"),
+            ReferenceKind::Displaced => {
+                ("file with overwritten data", "files with overwritten data")
+            }
             ReferenceKind::Upload => ("open upload", "open uploads"),
             ReferenceKind::Snapshot => ("file in a snapshot", "files in snapshots"),
         }
@@ -165,7 +169,7 @@ impl ReferenceRole {
             ReferenceRole::Part(upload, number) => format!(" (part {number} of upload {upload})"),
             ReferenceRole::Held(session) => format!(" (deleted, and open in session {session})"),
             ReferenceRole::Trash => " (deleted or replaced)".to_owned(),
-            ReferenceRole::Displaced => " (displaced bytes)".to_owned(),
+            ReferenceRole::Displaced => " (overwritten data)".to_owned(),
             ReferenceRole::Upload => " (open upload)".to_owned(),
         }
     }

@@ -125,7 +125,7 @@ pub enum Refusal {
     /// The request comes from an old process of a storage node.
     ///
     /// A newer process of the same node has registered since.
-    #[error("a newer incarnation of this node has registered")]
+    #[error("a newer process has registered as this node")]
     StaleIncarnation,
     /// An earlier attempt may have been executed, but its result is no longer kept.
     ///
@@ -219,13 +219,16 @@ pub enum Refusal {
     /// The metadata node to be added does not respond at the given address.
     #[error("the metadata node is not responding at this address")]
     NodeSilent,
-    /// Removing this metadata node would leave the others without a majority.
-    #[error("only {responding} of the other metadata nodes responded, but {needed} are needed")]
+    /// Too few metadata nodes can commit, or too few would remain after a removal.
+    #[error(
+        "too few metadata nodes are left for a majority: it needs {needed} that are up to date \
+         and in service, not {left}"
+    )]
     MajorityNeeded {
-        /// Number of other metadata nodes that have a vote and respond.
-        responding: u32,
+        /// Number of metadata nodes that count.
+        left: u64,
         /// Number of these nodes that are needed for a majority.
-        needed: u32,
+        needed: u64,
     },
     /// The sender's metadata predates a recovery, so the sender must no longer be used.
     #[error("the cluster's metadata was recovered, so the earlier metadata is no longer valid")]
@@ -555,6 +558,9 @@ pub enum Refusal {
     /// The change was deferred under a delegation that no longer covers it.
     #[error("the mount did not store this change in time, and others may have used its name since")]
     DelegationLost,
+    /// The operator has not accepted all risks of discarding the chunks that recoveries left.
+    #[error("a storage node is offline or has a newer backup; run the command again to see which")]
+    DiscardRisksNotAccepted,
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.

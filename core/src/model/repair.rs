@@ -115,7 +115,7 @@ pub struct BalanceSummary {
 pub enum BalanceState {
     /// It is not known yet whether replicas should move.
     #[default]
-    Searching,
+    Checking,
     /// Copies are moving.
     Moving,
     /// No move would improve anything.

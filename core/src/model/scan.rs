@@ -15,6 +15,7 @@ pub enum ScanKind {
     /// The leader applies the buckets' lifecycle rules.
     Lifecycle,
     /// The leader counts which failures the chunks survive.
+    #[strum(serialize = "margin")]
     Census,
     /// The leader looks for replicas to move to emptier disks.
     Balance,

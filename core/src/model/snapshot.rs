@@ -8,7 +8,7 @@ use crate::limit::{
 };
 use crate::types::id::{CommitNumber, InodeId, SnapshotId};
 use crate::types::name::FileName;
-use crate::types::time::{ClusterTime, WallTime};
+use crate::types::time::{ClusterTime, Timestamp, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -39,8 +39,10 @@ pub struct SnapshotInfo {
     pub root: InodeId,
     /// The snapshot's name, unique within its root.
     pub name: String,
-    /// When the snapshot was taken, by the leader's clock.
+    /// When the snapshot was taken, by the wall clock.
     pub time: WallTime,
+    /// When the snapshot was taken, in cluster time.
+    pub taken_at: ClusterTime,
     /// Who took the snapshot.
     pub author: SnapshotAuthor,
     /// True if the snapshot cannot be deleted until an administrator releases it.
@@ -258,6 +260,12 @@ pub enum SnapshotRefusal {
 }
 
 impl SnapshotInfo {
+    /// Returns when the snapshot was taken, by both clocks.
+    #[must_use]
+    pub fn timestamp(&self) -> Timestamp {
+        Timestamp { cluster: self.taken_at, wall: self.time }
+    }
+
     /// Returns true if this is a mirror's former checkpoint, which stays only while it is read.
     #[must_use]
     pub fn is_replaced_checkpoint(&self) -> bool {
@@ -329,6 +337,11 @@ impl SnapshotTier {
         }
     }
 
+    /// Returns true if the time at `index` is in another period than the time before it.
+    fn is_first_of_period(self, times: &[WallTime], index: usize) -> bool {
+        index == 0 || self.period(times[index - 1]) != self.period(times[index])
+    }
+
     /// Returns the maximum length of one period of this tier.
     #[must_use]
     pub fn length(self) -> Duration {
@@ -367,7 +380,8 @@ impl SnapshotSchedule {
 
     /// Returns the snapshots that are deleted because this schedule replaces `old` at `now`.
     ///
-    /// `snapshots` lists all snapshots of the directory, oldest first.
+    /// `snapshots` lists all snapshots of the directory, oldest first. Some of the result may stay
+    /// a little longer, until they reach their [`lifetime`](Self::lifetime).
     #[must_use]
     pub fn deleted_by_replacing(
         self,
@@ -392,21 +406,28 @@ impl SnapshotSchedule {
         expired_snapshots.filter(|info| !info.is_held).cloned().collect()
     }
 
-    /// Returns the indexes of the scheduled snapshots that no tier keeps.
+    /// Returns the minimum age at which the snapshot at `index` of `times` is deleted.
     ///
-    /// `times` lists the snapshots, oldest first. Only periods that have a snapshot count, so
-    /// neither an outage nor a clock jump expires snapshots early.
+    /// A tier that keeps N periods keeps the first snapshot of a period for N periods. Counting is
+    /// not enough, because a wrong clock makes up new periods.
+    #[must_use]
+    pub fn lifetime(self, times: &[WallTime], index: usize) -> Duration {
+        let tiers = self.tiers().filter(|(tier, _)| tier.is_first_of_period(times, index));
+        tiers.map(|(tier, count)| tier.length() * u32::from(count)).max().unwrap_or_default()
+    }
+
+    /// Returns the indexes of the scheduled snapshots that are beyond the count of each tier.
+    ///
+    /// `times` lists the snapshots, oldest first. Only periods that have a snapshot count, so an
+    /// outage does not expire snapshots early.
     #[must_use]
     pub fn expired(self, times: &[WallTime]) -> Vec<usize> {
         // Each tier (hourly, daily and so on) keeps the first snapshot of its latest `count`
         // periods.
         let mut kept_indexes = BTreeSet::new();
         for (tier, count) in self.tiers() {
-            let is_first_of_period = |index: &usize| {
-                *index == 0 || tier.period(times[index - 1]) != tier.period(times[*index])
-            };
-            kept_indexes
-                .extend((0..times.len()).rev().filter(is_first_of_period).take(count.into()));
+            let indexes = (0..times.len()).filter(|index| tier.is_first_of_period(times, *index));
+            kept_indexes.extend(indexes.rev().take(count.into()));
         }
 
         // An empty schedule deletes nothing.

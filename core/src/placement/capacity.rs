@@ -331,6 +331,8 @@ pub struct StorageLoad {
     /// True if the node should keep backups of the metadata, and the last one did not fit on its
     /// disk.
     pub lacks_space_for_backup: bool,
+    /// True if the node has a backup of the metadata, but has not read all of it since it started.
+    pub is_backup_unchecked: bool,
     /// Number of replicas that the node still has to make on other nodes, or to report.
     pub pending_copies: u64,
     /// Milliseconds since the node last stored a metadata backup; absent if this process has stored

@@ -164,7 +164,7 @@ impl GroupIndex {
 /// whether a parity chunk predates a recovery or a backup.
 #[must_use]
 pub fn parity_epoch(time: ClusterTime) -> Epoch {
-    Epoch(u32::try_from(time.0 / 1000).unwrap_or(u32::MAX))
+    Epoch(u32::try_from(time.skipped_s() + time.running_ms() / 1000).unwrap_or(u32::MAX))
 }
 
 /// Returns the disk space that a blob would take if it were erasure coded, in bytes.

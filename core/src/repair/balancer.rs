@@ -695,7 +695,7 @@ impl Balancer {
         } else if !self.wave.is_empty() {
             BalanceState::Moving
         } else if self.search.is_running() || self.observed_at < self.deleting_until {
-            BalanceState::Searching
+            BalanceState::Checking
         } else {
             BalanceState::Balanced
         };

@@ -257,12 +257,12 @@ impl Converter {
     fn update_ages(&mut self, time: ClusterTime) {
         let latest = AgeSample { time: self.latest.time, next_blob: self.latest.next_blob };
         let samples = self.basis.old_sample.iter().chain(&self.samples).chain([&latest]).copied();
-        let age_min_ms = self.settings.erasure_after_ms;
+        let age_min = Duration::from_millis(self.settings.erasure_after_ms);
 
         // Among samples with the same blobs, keep the first, so that an idle basis stays the same.
         let old_sample = samples
             .clone()
-            .filter(|sample| time.0.saturating_sub(sample.time.0) >= age_min_ms)
+            .filter(|sample| time.since(sample.time) >= age_min)
             .min_by_key(|sample| Reverse(sample.next_blob));
         let first_young_blob = old_sample.map(|sample| sample.next_blob);
         let young_sample = samples
@@ -288,7 +288,8 @@ impl Converter {
     pub fn note(&mut self, state: CodingProgress) {
         let interval_ms = (self.settings.erasure_after_ms / MARKS_PER_AGE)
             .clamp(MARK_INTERVAL_MS_MIN, MARK_INTERVAL_MS_MAX);
-        if self.samples.back().is_none_or(|last| state.time.0 >= last.time.0 + interval_ms) {
+        let interval = Duration::from_millis(interval_ms);
+        if self.samples.back().is_none_or(|last| state.time.since(last.time) >= interval) {
             self.samples.push_back(AgeSample { time: state.time, next_blob: state.next_blob });
             self.samples.drain(..self.samples.len().saturating_sub(MARKS_MAX));
         }
@@ -656,4 +657,25 @@ fn order_encoding(
     let encoder = NodeProcess { node, incarnation: view.nodes.get(&node)?.incarnation };
     leases.grant_encoding(group.id(), encoder, shape.bytes(), view.now);
     Some((node, OrderTask::Encode { chunk, stripes }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recovery_does_not_make_young_blobs_old_enough_for_coding() {
+        let mut converter = Converter::default();
+        converter.settings.erasure_after_ms = 60_000;
+        let stored_at = ClusterTime(1_000);
+        let next_blob = BlobNumber(5);
+        converter.note(CodingProgress { time: stored_at, next_blob, ..CodingProgress::default() });
+
+        let recovered_at = stored_at.skip_to(1_800_000_000);
+        converter.update_ages(recovered_at);
+        assert!(converter.basis.old_sample.is_none());
+
+        converter.update_ages(recovered_at.plus(Duration::from_secs(60)));
+        assert_eq!(converter.basis.old_sample.map(|sample| sample.next_blob), Some(next_blob));
+    }
 }

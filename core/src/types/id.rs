@@ -281,7 +281,7 @@ decimal_id!(
 );
 decimal_id!(
     /// Counts the process starts of a storage node. Zero if the node has not registered yet.
-    Incarnation(u64), "incarnation"
+    Incarnation(u64), "number of starts"
 );
 
 impl CommitNumber {

@@ -47,6 +47,7 @@ impl Cost {
                 LogRepeats,
                 ChaosFaults,
                 Watchdog,
+                DirectoryCheck,
                 RaftState,
                 RaftElections,
                 RaftHealth,

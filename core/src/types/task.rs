@@ -70,6 +70,8 @@ task_names! {
     ChaosFaults = "chaos-faults",
     /// The thread that terminates a node whose runtime hangs.
     Watchdog = "watchdog",
+    /// Checks that no other program has deleted or replaced the node's files.
+    DirectoryCheck = "directory-check",
 
     // In metadata nodes.
 
@@ -102,7 +104,7 @@ task_names! {
     /// Compares all groups of chunks with the indexes that repair relies on.
     Audit = "audit",
     /// Keeps track of the failures that all chunks survive.
-    Census = "census",
+    Census = "margin",
     /// Records the progress of erasure coding.
     CodingProgress = "coding-progress",
     /// Notices when this node gains or loses the leadership.

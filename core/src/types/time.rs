@@ -9,26 +9,65 @@ pub fn whole_milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The time of the cluster's replicated clock, in milliseconds.
+/// The time of the cluster's replicated clock. See ADR 0126.
 ///
-/// The leader advances the clock; without a leader, it stops. Cluster time is used for all expiry
-/// times that must survive a change of leader.
+/// The low bits are the *running time* in milliseconds. The leader advances it; without a leader,
+/// it stops. The high bits change only at a recovery, so that the new history's times are later
+/// than those of the lost history.
+///
+/// So `<` tells the order of two times, and [`ClusterTime::since`] tells an age or a remaining
+/// time. A deadline that is compared with `<` ends at a recovery.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct ClusterTime(pub u64);
 
 impl ClusterTime {
-    /// Returns this time plus `duration`, saturating on overflow.
+    /// The number of bits of the running time, which is enough for 69 years.
+    const RUNNING_BITS: u32 = 41;
+    const RUNNING_MS_MAX: u64 = (1 << ClusterTime::RUNNING_BITS) - 1;
+    /// The unit of the high bits, in seconds. They reach the Unix time of the year 2242.
+    const SKIP_UNIT_S: u64 = 1024;
+
+    /// Returns how long the cluster has had a leader, in milliseconds.
     #[must_use]
-    pub fn plus(self, duration: Duration) -> ClusterTime {
-        ClusterTime(self.0.saturating_add(whole_milliseconds(duration)))
+    pub fn running_ms(self) -> u64 {
+        self.0 & ClusterTime::RUNNING_MS_MAX
     }
 
-    /// Returns the time that has passed since `earlier`, or zero if `earlier` is in the future.
+    /// Returns how far recoveries have moved this time ahead, in seconds.
+    #[must_use]
+    pub fn skipped_s(self) -> u64 {
+        (self.0 >> ClusterTime::RUNNING_BITS) * ClusterTime::SKIP_UNIT_S
+    }
+
+    /// Returns the same running time, with about `skipped_s` as its [`ClusterTime::skipped_s`].
+    #[must_use]
+    pub fn skip_to(self, skipped_s: u64) -> ClusterTime {
+        let units = skipped_s / ClusterTime::SKIP_UNIT_S;
+        let high_bits = units.saturating_mul(1 << ClusterTime::RUNNING_BITS);
+        ClusterTime(high_bits & !ClusterTime::RUNNING_MS_MAX | self.running_ms())
+    }
+
+    /// Returns this time plus `duration`. The running time saturates on overflow.
+    #[must_use]
+    pub fn plus(self, duration: Duration) -> ClusterTime {
+        let left_ms = ClusterTime::RUNNING_MS_MAX - self.running_ms();
+        ClusterTime(self.0 + whole_milliseconds(duration).min(left_ms))
+    }
+
+    /// Returns the running time since `earlier`, or zero if `earlier` is in the future.
+    ///
+    /// Every age comes from here. Recoveries and wall clocks have no effect on it.
     #[must_use]
     pub fn since(self, earlier: ClusterTime) -> Duration {
-        Duration::from_millis(self.0.saturating_sub(earlier.0))
+        Duration::from_millis(self.running_ms().saturating_sub(earlier.running_ms()))
+    }
+
+    /// Returns true if the running time has reached `deadline`.
+    #[must_use]
+    pub fn has_reached(self, deadline: ClusterTime) -> bool {
+        deadline.since(self).is_zero()
     }
 }
 
@@ -46,14 +85,22 @@ impl WallTime {
     pub fn since(self, earlier: WallTime) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
+
+    /// Returns the time between this and `other`, whichever is earlier.
+    #[must_use]
+    pub fn distance(self, other: WallTime) -> Duration {
+        Duration::from_millis(self.0.abs_diff(other.0))
+    }
 }
 
-/// A point in time by both clocks of a cluster, for ages that must not be underestimated.
+/// A point in time by both clocks of a cluster, for ages that must include outages.
+///
+/// A wrong wall clock can overstate such an age, so it must not decide a deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timestamp {
     /// The cluster time, which stops during an outage.
     pub cluster: ClusterTime,
-    /// The time by the leader's clock, which can be set back.
+    /// The wall-clock time, which can be set back.
     pub wall: WallTime,
 }
 
@@ -118,6 +165,21 @@ impl From<FileTime> for WallTime {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_recovery_changes_the_order_of_times_but_no_age() {
+        let minute = Duration::from_secs(60);
+        let backup = ClusterTime(5_000);
+        let lost = backup.plus(1000 * minute);
+
+        for skipped_s in [1024, 1_800_000_000, u64::MAX] {
+            let recovered = backup.skip_to(skipped_s);
+            assert!(recovered > lost);
+            assert_eq!(recovered.plus(minute).since(backup), minute);
+            assert!(recovered.has_reached(backup) && !recovered.has_reached(backup.plus(minute)));
+            assert_eq!(recovered.plus(Duration::MAX).skipped_s(), recovered.skipped_s());
+        }
+    }
 
     #[test]
     fn file_times_keep_nanoseconds_and_times_before_1970() {

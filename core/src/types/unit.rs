@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 /// A number of bytes.
 ///
@@ -122,6 +123,30 @@ impl FromStr for Milliseconds {
     fn from_str(text: &str) -> Result<Self, InvalidTime> {
         parse_time(text).map(Milliseconds).ok_or_else(|| InvalidTime(text.to_owned()))
     }
+}
+
+/// Formats a duration in a suitable unit: `850 ms`, `12.3 s`, `4 min 10 s`, `2 h 5 min`, `3 d 4 h`.
+#[must_use]
+pub fn span(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let two_units = |major: u64, major_unit: &str, minor: u64, minor_unit: &str| match minor {
+        0 => format!("{major} {major_unit}"),
+        _ => format!("{major} {major_unit} {minor} {minor_unit}"),
+    };
+
+    match seconds {
+        0 => format!("{} ms", duration.as_millis()),
+        1..=59 => format!("{}.{} s", seconds, duration.subsec_millis() / 100),
+        60..=3599 => two_units(seconds / 60, "min", seconds % 60, "s"),
+        3600..=86_399 => two_units(seconds / 3600, "h", seconds % 3600 / 60, "min"),
+        _ => two_units(seconds / 86_400, "d", seconds % 86_400 / 3600, "h"),
+    }
+}
+
+/// Formats a duration that is given in milliseconds, such as `12.3 s`.
+#[must_use]
+pub fn span_ms(milliseconds: u64) -> String {
+    span(Duration::from_millis(milliseconds))
 }
 
 /// The size of each chunk of a file except the last one: a multiple of 64 KiB, from 64 KiB to

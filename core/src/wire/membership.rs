@@ -13,6 +13,7 @@ use crate::placement::capacity::StorageLoad;
 use crate::placement::erasure::Stripe;
 use crate::placement::location::Location;
 use crate::settings::ClusterSettings;
+use crate::types::backup::BackupId;
 use crate::types::checksum::Digest;
 use crate::types::id::{
     BlobId, BlobNumber, BootId, ChunkId, ClusterId, ClusterIdentity, Epoch, GroupIndex,
@@ -95,6 +96,10 @@ pub struct Heartbeat {
     ///
     /// Only backups since the last metadata recovery count. Absent if this process has stored none.
     pub backup: Option<u64>,
+    /// The newest backup of each history on the node's disk. Absent if it could not be listed yet.
+    ///
+    /// There are at most [`crate::limit::HELD_BACKUPS_MAX`].
+    pub held_backups: Option<Vec<BackupId>>,
     /// Free bytes of the disk's reserve that conversions to erasure coding may use.
     pub working_bytes: u64,
 }
@@ -171,6 +176,8 @@ pub struct HeartbeatReply {
     ///
     /// Absent if the node should not keep backups.
     pub backup_age_max_ms: Option<u64>,
+    /// A backup that the node should delete, with the older ones of the same history.
+    pub obsolete_backup: Option<BackupId>,
     /// The size of a metadata backup in bytes, or zero if unknown. Every storage node reserves this
     /// much space.
     pub backup_bytes: u64,
@@ -181,6 +188,8 @@ pub struct HeartbeatReply {
     /// The length of the revocation list. The node requests the entries that it lacks with
     /// [`FetchRevocations`].
     pub revocations: u64,
+    /// Changes whenever the node should fetch the [roster](super::metadata::Roster) again.
+    pub roster_version: u32,
     /// The cluster's format level. The node saves the level in its data directory before using it.
     pub level: FormatLevel,
     /// True if some chunks have no usable replica.

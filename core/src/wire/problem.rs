@@ -17,7 +17,7 @@ use crate::placement::survival::Exposure;
 use crate::types::id::{InodeId, NodeId, NodeName};
 use crate::types::time::WallTime;
 use crate::types::unit::ByteCount;
-use crate::wire::metadata::{EventPlace, ExpiringKeys, MemberFault};
+use crate::wire::metadata::{EventPlace, ExpiringKeys, HeldBackups, MemberFault};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use strum::VariantArray;
@@ -35,6 +35,8 @@ pub enum Problem {
     HistoryRefused(u64),
     /// Storage nodes still hold this many bytes of files that were lost in a recovery.
     UnknownChunks(ByteCount),
+    /// These backups of earlier histories have changes that a recovery did not restore.
+    BackupsNotRecovered(HeldBackups),
     /// The leader has not finished its search for missing replicas.
     CopiesUnchecked,
     /// This many chunks have no usable replica.
@@ -51,7 +53,7 @@ pub enum Problem {
     MetadataNodesDegraded(u64),
     /// The state of this many metadata nodes differs from that of the others.
     MetadataNodesDiverged(u64),
-    /// This metadata node runs, but has a fault.
+    /// This metadata node has a fault.
     MetadataNodeFaulty(NodeId, MemberFault),
     /// This many active storage nodes are silent, unreachable, or read-only but not full.
     StorageNodesDegraded(u64),
@@ -97,8 +99,6 @@ pub enum Problem {
     MetadataDisksFull(Vec<NodeId>),
     /// The disks of these storage nodes have no free space for chunks.
     StorageDisksFull(Vec<NodeId>),
-    /// These metadata nodes respond, but lack many log entries.
-    MetadataNodesBehind(Vec<NodeId>),
     /// The replicas of a draining node cannot move, for this reason.
     DrainStuck(WaitReason),
     /// This many groups of chunks were missing in an index of the metadata, which is a bug.
@@ -169,6 +169,14 @@ pub enum Problem {
     KeysExpire(Box<ExpiringKeys>),
     /// Keys of other users are near their expiry, or keys of the above expired long ago.
     IdleKeys(Box<ExpiringKeys>),
+    /// This metadata node's clock is this far from the time that most of them have reached.
+    ClocksDisagree(NodeId, Duration),
+    /// The client's clock is this far from that time.
+    ClientClockDiffers(Duration),
+    /// Storage nodes have so little free space that deleted files may be freed early.
+    TrashAtRisk,
+    /// Deleted files that would not have expired yet may have been freed early.
+    TrashFreedEarly,
 }
 
 impl Problem {
@@ -178,12 +186,15 @@ impl Problem {
         match self {
             Problem::MetadataNodeFaulty(_, fault) => match fault {
                 MemberFault::DiskHangs => ProblemKind::MetadataDiskHangs,
+                MemberFault::DiskFailed => ProblemKind::DiskFailed,
+                MemberFault::WrongClock => ProblemKind::ClocksDisagree,
                 MemberFault::Stalled => ProblemKind::MetadataNodeStalled,
                 MemberFault::HasLostEntries => ProblemKind::MetadataEntriesLost,
                 MemberFault::RunsTwice(_) => ProblemKind::MetadataNodeRunsTwice,
             },
             Problem::MetadataOutdated(_) => ProblemKind::MetadataOutdated,
             Problem::HistoryRefused(_) => ProblemKind::HistoryRefused,
+            Problem::BackupsNotRecovered(_) => ProblemKind::BackupsNotRecovered,
             Problem::UnknownChunks(_) => ProblemKind::UnknownChunks,
             Problem::CopiesUnchecked => ProblemKind::CopiesUnchecked,
             Problem::ChunksUnavailable(_) => ProblemKind::ChunksUnavailable,
@@ -210,6 +221,8 @@ impl Problem {
             Problem::GatewaysDown(_) => ProblemKind::GatewaysDown,
             Problem::GatewayOverloaded(..) => ProblemKind::GatewayOverloaded,
             Problem::WastefulFiles(..) => ProblemKind::WastefulFiles,
+            Problem::ClocksDisagree(..) => ProblemKind::ClocksDisagree,
+            Problem::ClientClockDiffers(_) => ProblemKind::ClientClockDiffers,
             Problem::SnapshotsLate(_) => ProblemKind::SnapshotsLate,
             Problem::CodingHeldBack(_) => ProblemKind::CodingHeldBack,
             Problem::ParityDisputed(_) => ProblemKind::ParityDisputed,
@@ -232,7 +245,6 @@ impl Problem {
             Problem::MetadataDisksFull(_) => ProblemKind::MetadataDisksFull,
             Problem::MetadataDisksLow(_) => ProblemKind::MetadataDisksLow,
             Problem::StorageDisksFull(_) => ProblemKind::StorageDisksFull,
-            Problem::MetadataNodesBehind(_) => ProblemKind::MetadataNodesBehind,
             Problem::DrainStuck(_) => ProblemKind::DrainStuck,
             Problem::RepairIndexIncomplete(_) => ProblemKind::RepairIndexIncomplete,
             Problem::RevocationsFull => ProblemKind::RevocationsFull,
@@ -242,6 +254,8 @@ impl Problem {
             Problem::SingleCopies => ProblemKind::SingleCopies,
             Problem::NoSpaceForRepair(..) => ProblemKind::NoSpaceForRepair,
             Problem::SpaceLow => ProblemKind::SpaceLow,
+            Problem::TrashAtRisk => ProblemKind::TrashAtRisk,
+            Problem::TrashFreedEarly => ProblemKind::TrashFreedEarly,
             Problem::QuotasNearlyFull(_) => ProblemKind::QuotasNearlyFull,
             Problem::StorageNodesDraining(_) => ProblemKind::StorageNodesDraining,
             Problem::StorageNodesSlow(_) => ProblemKind::StorageNodesSlow,

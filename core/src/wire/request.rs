@@ -139,13 +139,13 @@ crate::requests! {
         94  show_settings         ShowSettings              => ClusterSettings [Client, Metadata, Gateway, Host] User;
         95  change_settings       Once<ChangeSettings>      => ClusterSettings [Admin, Metadata] Admin;
         96  list_events           ListEvents                => Vec<(u64, Event)> [Client, Metadata] Observer;
-        97  find_receipts         FindReceipts              => FoundReceipts [Client, Metadata] Observer;
+        97  find_changes          FindReceipts              => FoundReceipts [Client, Metadata] Observer;
         98  explain_chunks        ExplainChunks             => ExplainedChunks [Client, Metadata] Observer;
         99  list_degraded         ListDegradedFiles         => DegradedFiles [Client, Metadata] Observer;
         100 count_copies          CountCopies               => CountedCopies [Client, Metadata, Host] Observer;
         101 assess_copies         AssessCopies              => AssessedCopies [Client, Metadata, Host] Observer;
         102 survey_coding         SurveyCoding              => CodingSurvey [Client, Metadata] Observer;
-        103 discard_unknown       DiscardUnknown            => () [Admin, Metadata] Admin;
+        103 discard_unknown       DiscardUnknown            => DiscardRisks [Admin, Metadata] Admin;
         104 read_backup           ReadBackup                => BackupPage [Admin, Metadata, Storage] Role;
         105 take_snapshot         TakeSnapshot              => bool [Admin, Metadata] Admin;
         106 raise_level           Once<RaiseLevel>          => bool [Admin, Metadata] Admin;
@@ -241,6 +241,7 @@ crate::requests! {
         6  return_revocations ReturnRevocations => ()                [Storage] Role;
         7  check_writes       CheckWrites       => CheckedWrites     [Storage] Role;
         8  report_revocations ReportRevocations => ()                [Storage] Role;
+        9  fetch_roster       FetchRoster       => SignedRoster      [Storage] Role;
     }
 
     /// Requests to read, write, list and check chunks. Storage nodes serve them.
@@ -254,6 +255,12 @@ crate::requests! {
     /// Requests to store replicas of chunks. Storage nodes serve them for other storage nodes.
     pub REPLICAS: Replicas {
         1  write_replica   WriteReplica   => ReplicaWritten    [Storage] Token;
+    }
+
+    /// Requests for the backups of the metadata. Storage nodes serve them for a recovery.
+    pub BACKUPS: Backups {
+        1  list_backups    ListBackups    => BackupList        [Metadata] Role;
+        2  download_backup DownloadBackup => BackupBytes       [Metadata] Role;
     }
 
     /// Requests for information about a node. Every node serves them.

@@ -101,7 +101,29 @@ fn check_rows(tables: &StateTables) -> Result<u64, String> {
         ));
     }
 
+    check_version_lists(tables)?;
     Ok((objects.kept.len() + objects.unfinished_rows() + objects.version_parts.len()) as u64)
+}
+
+/// Checks that the rows of each key are linked in the order of their numbers.
+fn check_version_lists(tables: &StateTables) -> Result<(), String> {
+    let mut newest_versions = BTreeMap::new();
+    let mut rows = tables.objects.kept.iter().peekable();
+
+    while let Some(((bucket, key, commit), row)) = rows.next() {
+        let older = newest_versions.insert((*bucket, key.clone()), *commit);
+        let next_key = rows.peek().map(|(next_key, _)| *next_key);
+        let newer = next_key.filter(|next| (&next.0, &next.1) == (bucket, key)).map(|next| next.2);
+        if (row.newer, row.older) != (newer, older) {
+            return Err(format!("{row:?} should be between {newer:?} and {older:?}"));
+        }
+    }
+
+    if newest_versions != tables.objects.newest_versions {
+        let index = &tables.objects.newest_versions;
+        return Err(format!("the newest versions are {newest_versions:?}, and not {index:?}"));
+    }
+    Ok(())
 }
 
 /// Checks the index from kept files to their rows. Returns the number of indexed files.

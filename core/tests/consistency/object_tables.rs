@@ -19,6 +19,8 @@ pub struct ObjectTables {
     ///
     /// A null version is one that was written while versioning was off.
     pub null_versions: BTreeMap<(InodeId, NameBytes), CommitNumber>,
+    /// The commit that created each key's newest row in `kept`.
+    pub newest_versions: BTreeMap<(InodeId, NameBytes), CommitNumber>,
     /// The open multipart uploads, by bucket and key.
     pub multiparts: BTreeMap<(InodeId, NameBytes, MultipartId), MultipartRecord>,
     /// The file of each uploaded part, by upload and part number.
@@ -59,6 +61,9 @@ impl ObjectTables {
             }
             StateRecord::NullVersion(key, commit) => {
                 set_row(&mut self.null_versions, key, commit, exists)
+            }
+            StateRecord::NewestVersion(key, commit) => {
+                set_row(&mut self.newest_versions, key, commit, exists)
             }
             StateRecord::Multipart(key, upload) => {
                 set_row(&mut self.multiparts, key, upload, exists)

@@ -12,7 +12,7 @@ use dfs_core::meta::inspect::{
     VersionLayout, VersionRecord, record,
 };
 use dfs_core::meta::{DelegationRecord, NodeRecord, StateError};
-use dfs_core::model::ReceiptRecord;
+use dfs_core::model::{ReceiptRecord, SnapshotAuthor};
 use dfs_core::placement::quorum::Redundancy;
 use dfs_core::repair::RecordedNeed;
 use dfs_core::types::id::{
@@ -21,7 +21,7 @@ use dfs_core::types::id::{
 };
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::range::FileSpan;
-use dfs_core::types::time::ClusterTime;
+use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_core::wire::metadata::{Principal, Quota, Rights};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,6 +97,8 @@ pub struct StateTables {
     pub roots: BTreeMap<InodeId, RootRecord>,
     /// The root of each snapshot.
     pub snapshots: BTreeMap<CommitNumber, InodeId>,
+    /// When each scheduled snapshot was taken, by the wall clocks.
+    pub scheduled_snapshots: BTreeMap<CommitNumber, WallTime>,
     /// The numbers of the snapshots, by root and name.
     pub snapshot_names: BTreeMap<(InodeId, String), CommitNumber>,
     /// The deleted snapshots whose rows await removal, as root and number.
@@ -282,7 +284,7 @@ impl StateTables {
         match record(key, value)? {
             Some(StateRecord::Cluster((), cluster)) => {
                 self.write_domains_max = exists.then_some(cluster.settings.write_domains_max);
-                self.was_recovered = exists && !cluster.skipped_time.is_empty();
+                self.was_recovered = exists && cluster.recovered_at.is_some();
                 self.backup_interval_ms = exists.then_some(cluster.settings.backup_interval_ms);
                 self.skipped = if exists { cluster.skipped } else { Vec::new() };
             }
@@ -378,6 +380,9 @@ impl StateTables {
             }
             Some(StateRecord::Root(key, row)) => set_row(&mut self.roots, key, row, exists),
             Some(StateRecord::Snapshot(number, info)) => {
+                if info.author == SnapshotAuthor::Schedule {
+                    set_row(&mut self.scheduled_snapshots, number, info.time, exists);
+                }
                 set_row(&mut self.snapshots, number, info.root, exists)
             }
             Some(StateRecord::SnapshotName(key, row)) => {

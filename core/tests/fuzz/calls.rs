@@ -27,6 +27,7 @@ calls! {
     FindUnchanged, ExcuseMembers, ReportHost, ReportOverload, ResumeSession,
     ReportWrites, ListWriters, Once<TouchFiles>,
     DescribeSetup, ShowRecordedSetup, Once<RecordSetup>, Once<RecordPrepared>,
+    FetchRoster, ListBackups, DownloadBackup,
     Once<ClearHome>,
     PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots, OpenInSnapshot, ListInSnapshot,
     StartLeases, RenewLeases, EndLeases, ReadLeased, ServeHolder, ChangeBatch, ListDelegations, Once<ReportStoppedQueue>,

@@ -22,7 +22,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-const LOCK_PATH: &str = "LOCK";
+pub(super) const LOCK_PATH: &str = "LOCK";
 /// A file system with fewer free inodes counts as full, because it could refuse the next file.
 const FREE_INODES_MIN: u64 = 32;
 /// Maximum number of buffers that one write system call accepts (IOV_MAX of Linux).
@@ -297,6 +297,11 @@ impl DiskFile for DirectoryFile {
     fn drop_cached(&self, offset: u64, length: u64) {
         // Eviction from the page cache is best effort, so ignore errors.
         let _ = rustix::fs::fadvise(&self.file, offset, NonZeroU64::new(length), Advice::DontNeed);
+    }
+
+    fn id(&self) -> io::Result<u128> {
+        let metadata = self.file.metadata()?;
+        Ok((u128::from(metadata.dev()) << 64) | u128::from(metadata.ino()))
     }
 
     fn length(&self) -> io::Result<u64> {

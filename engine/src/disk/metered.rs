@@ -1,6 +1,8 @@
-//! A data directory that counts and times its operations.
+//! A data directory that counts and times its operations, and remembers its files.
 
+use super::directory::LOCK_PATH;
 use super::kind::DiskKind;
+use super::known_files::{KnownFile, KnownFiles, LostFile};
 use super::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
 use crate::histogram::Histogram;
 use std::io;
@@ -27,6 +29,7 @@ pub struct DiskMeter {
 /// A data directory that counts and times its operations.
 pub struct MeteredDisk {
     disk: Arc<dyn Disk>,
+    files: KnownFiles,
     /// The counts and durations of all operations since [`MeteredDisk::new`].
     pub meter: Arc<DiskMeter>,
 }
@@ -35,24 +38,30 @@ impl MeteredDisk {
     /// Creates a data directory that passes all operations to `disk` and measures them.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>) -> MeteredDisk {
-        MeteredDisk { disk, meter: Arc::default() }
+        MeteredDisk { disk, files: KnownFiles::default(), meter: Arc::default() }
+    }
+
+    /// Looks for a file that another program has deleted, replaced or truncated. Blocks the thread.
+    ///
+    /// `round` counts the calls. On a large disk, the closed files take turns.
+    #[must_use]
+    pub fn find_lost_file(&self, round: usize) -> Option<LostFile> {
+        self.files.find_lost(&*self.disk, round)
     }
 }
 
 impl Disk for MeteredDisk {
     fn open_with(&self, path: &str, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(MeteredFile {
-            file: self.disk.open_with(path, if_missing)?,
-            meter: self.meter.clone(),
-        }))
+        let (file, known) = self.files.open(&*self.disk, path, if_missing)?;
+        Ok(Arc::new(MeteredFile { file, known, meter: self.meter.clone() }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.disk.rename(from, to)
+        self.files.change(&*self.disk, from, Some(to))
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {
-        self.disk.remove(path)
+        self.files.change(&*self.disk, path, None)
     }
 
     fn create_directory(&self, path: &str) -> io::Result<()> {
@@ -80,13 +89,24 @@ impl Disk for MeteredDisk {
     }
 
     fn lock(&self) -> io::Result<DiskLock> {
-        self.disk.lock()
+        // Keep the lock's file open, so that even an idle node notices a replaced directory.
+        let lock = self.disk.lock()?;
+        Ok(DiskLock::new((lock, self.open(LOCK_PATH).ok())))
     }
 }
 
 struct MeteredFile {
     file: Arc<dyn DiskFile>,
+    known: KnownFile,
     meter: Arc<DiskMeter>,
+}
+
+impl MeteredFile {
+    /// Records that the file has at least `length` bytes.
+    fn expect_length(&self, length: u64) {
+        let mut expected = self.known.lock();
+        expected.length = expected.length.max(length);
+    }
 }
 
 // The lint ensures that methods with a default are forwarded to the wrapped file too.
@@ -116,6 +136,11 @@ impl DiskFile for MeteredFile {
         self.meter.writes.time(|| self.file.write_at(offset, pieces))?;
         let bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
         self.meter.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+
+        // An empty write does not extend the file.
+        if bytes > 0 {
+            self.expect_length(offset + bytes as u64);
+        }
         Ok(())
     }
 
@@ -124,7 +149,7 @@ impl DiskFile for MeteredFile {
     }
 
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
-        self.file.allocate(offset, length)
+        self.file.allocate(offset, length).inspect(|()| self.expect_length(offset + length))
     }
 
     fn deallocate(&self, offset: u64, length: u64) -> io::Result<bool> {
@@ -135,11 +160,17 @@ impl DiskFile for MeteredFile {
         self.file.drop_cached(offset, length);
     }
 
+    fn id(&self) -> io::Result<u128> {
+        self.file.id()
+    }
+
     fn length(&self) -> io::Result<u64> {
         self.file.length()
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
+        let mut expected = self.known.lock();
+        expected.length = expected.length.min(length);
         self.file.set_length(length)
     }
 }

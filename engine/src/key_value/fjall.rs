@@ -18,12 +18,16 @@ use super::{
     Batch, Change, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, PAGE_PAIRS,
     Pages, Pair, Pairs, is_empty_range,
 };
+use crate::disk::DiskFile;
+use crate::disk::directory::open_to_read;
+use crate::disk::known_files::LostFile;
 use ::fjall::compaction::Leveled;
 use ::fjall::config::PartitioningPolicy;
 use ::fjall::{
     AnyTree, Database, Guard, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot,
 };
 use dfs_core::types::unit::ByteCount;
+use dfs_transport::lock::Mutex;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::fs;
@@ -32,7 +36,7 @@ use std::ops::Bound;
 use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// Default size of the block cache of each store.
 const CACHE_DEFAULT: ByteCount = ByteCount(64 * 1024 * 1024);
@@ -61,13 +65,16 @@ const JOURNAL_SUFFIX: &str = ".jnl";
 /// The file that fjall writes last when it creates a store. A store with this file must also have a
 /// journal.
 const CREATED: &str = "version";
+/// The directory of a store's sorted tables.
+const TABLES: &str = "keyspaces";
 
 /// The key-value stores of one data directory. The store `name` is in the subdirectory `name.kv`.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct FjallStores {
     root: PathBuf,
     cache: ByteCount,
     open_tables: usize,
+    open_directories: Arc<Mutex<Vec<Weak<StoreDirectory>>>>,
 }
 
 impl FjallStores {
@@ -79,6 +86,7 @@ impl FjallStores {
             root: path.to_owned(),
             cache: CACHE_DEFAULT,
             open_tables: OPEN_TABLES_DEFAULT,
+            open_directories: Arc::default(),
         }
     }
 
@@ -139,6 +147,10 @@ impl FjallStores {
         }
 
         self.sync_root()?;
+
+        let mut directories = self.open_directories.lock();
+        directories.retain(|directory| directory.strong_count() > 0);
+        directories.push(Arc::downgrade(&store.directory));
         Ok(store)
     }
 }
@@ -212,11 +224,54 @@ impl KeyValueStores for FjallStores {
         names.sort();
         Ok(names)
     }
+
+    fn find_lost_file(&self) -> Option<LostFile> {
+        let directories = self.open_directories.lock().clone();
+        directories.iter().filter_map(Weak::upgrade).find_map(|directory| {
+            let name = format!("a file in {}", directory.path.display());
+            let loss = match directory.find_loss(name.clone()) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => LostFile::Missing(name),
+                outcome => outcome.ok()??,
+            };
+
+            // The node itself may have closed and removed the store meanwhile.
+            let is_open = Arc::strong_count(&directory) > 1;
+            is_open.then_some(loss)
+        })
+    }
 }
 
 struct FjallStore {
     database: Database,
     keyspace: Keyspace,
+    directory: Arc<StoreDirectory>,
+}
+
+/// The directory of an open store.
+struct StoreDirectory {
+    path: PathBuf,
+    /// The file [`CREATED`], which fjall never replaces.
+    marker: Arc<dyn DiskFile>,
+}
+
+impl StoreDirectory {
+    /// Checks that the path still leads to this store, and that the store has a journal.
+    ///
+    /// Single tables are not checked, because fjall deletes them at any time. The loss of one shows
+    /// as damage when it is read, and the store is then rebuilt.
+    fn find_loss(&self, name: String) -> io::Result<Option<LostFile>> {
+        if open_to_read(&self.path.join(CREATED))?.id()? != self.marker.id()? {
+            return Ok(Some(LostFile::Replaced(name)));
+        }
+
+        fs::metadata(self.path.join(TABLES))?;
+        for entry in fs::read_dir(&self.path)? {
+            if entry?.file_name().to_string_lossy().ends_with(JOURNAL_SUFFIX) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(LostFile::Missing(name)))
+    }
 }
 
 /// A journal that has filled up, so that fjall no longer writes it. It is used to detect lost
@@ -336,7 +391,9 @@ impl FjallStore {
         };
 
         let keyspace = database.keyspace(KEYSPACE, options)?;
-        Ok(FjallStore { database, keyspace })
+        let marker = open_to_read(&path.join(CREATED))?;
+        let directory = Arc::new(StoreDirectory { path: path.to_owned(), marker });
+        Ok(FjallStore { database, keyspace, directory })
     }
 
     fn view(&self) -> FjallSnapshot {
@@ -677,5 +734,27 @@ mod tests {
         // Listing the stores deletes the leftover directory.
         assert_eq!(stores.names().unwrap(), ["kept"]);
         assert!(!directory.path().join("gone.kv-removed").exists());
+    }
+
+    #[test]
+    fn an_open_store_whose_files_are_deleted_or_replaced_is_lost() {
+        for script in
+            ["rm -r a.kv", "rm a.kv/*.jnl", "rm -r a.kv/keyspaces", "mv a.kv old; cp -a old a.kv"]
+        {
+            let directory = tempfile::tempdir().unwrap();
+            let stores = FjallStores::new(directory.path());
+            let _store = stores.open("a").unwrap();
+
+            // A store that the node removes itself is not lost.
+            drop(stores.open("b").unwrap());
+            stores.remove("b").unwrap();
+            assert_eq!(stores.find_lost_file(), None);
+
+            let mut shell = std::process::Command::new("sh");
+            assert!(
+                shell.args(["-ec", script]).current_dir(&directory).status().unwrap().success()
+            );
+            assert!(stores.find_lost_file().is_some(), "{script}");
+        }
     }
 }

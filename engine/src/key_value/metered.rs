@@ -3,6 +3,7 @@
 use super::{
     Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pages, Pair, Pairs,
 };
+use crate::disk::known_files::LostFile;
 use crate::histogram::Histogram;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -56,6 +57,10 @@ impl KeyValueStores for MeteredStores {
 
     fn names(&self) -> Result<Vec<String>, KeyValueError> {
         self.stores.names()
+    }
+
+    fn find_lost_file(&self) -> Option<LostFile> {
+        self.stores.find_lost_file()
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) use serve::{BackupReaders, read_page};
 pub use source::{BackupContent, BackupDefect, BackupSource, RestorePoint, RestoreProgress};
 #[cfg(test)]
 pub(super) use store::StoreRecord;
-pub use store::{BackupStore, Chain, PartialBase, last_entry_in_name};
+pub use store::{BackupStore, Chain, DIRECTORY, PartialBase, held_backups, last_entry_in_name};
 
 use super::codec::{self, CodecError};
 use super::snapshot::{Frame, SnapshotFile, encode_frame};

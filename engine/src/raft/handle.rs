@@ -21,10 +21,11 @@ use super::query::{self, restore, restore_optional};
 use super::read_lease::TermLeases;
 use super::reader::{ConfirmedReader, Consistency};
 use super::serve::RaftServer;
-use super::state::{LogProgress, MemberProgress, RaftState};
+use super::state::{LogProgress, RaftState};
 use super::waiting::{AwaitedHolders, RequestContext, WaitPolicy};
 use super::writer::LogWriter;
 use super::{MetadataSpace, RaftFailure, StateView, backup};
+use dfs_core::health::Majority;
 use dfs_core::meta::{
     Caller, HistoryProgress, LogCommand, MetadataError, MountOrigin, StateReader, StorageNodes,
 };
@@ -34,12 +35,13 @@ use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{ClusterId, NodeId, NodeName};
 use dfs_core::types::position::{LeaderTime, LeadershipId, LogPosition};
-use dfs_core::types::time::ClusterTime;
+use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::metadata::{BackupPage, BackupPosition, Leadership, MemberFault};
+use dfs_core::wire::metadata::{
+    BackupPage, BackupPosition, Leadership, MemberFault, MetadataNodeInfo,
+};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::InboundRequest;
-use dfs_transport::world::WallClock;
 use futures_util::future::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,13 +74,9 @@ pub struct RaftHandle {
 }
 
 impl RaftHandle {
-    pub(super) fn new(
-        local: LocalMember,
-        seeds: Vec<HostAddress>,
-        wall_clock: Arc<dyn WallClock>,
-    ) -> RaftHandle {
+    pub(super) fn new(local: LocalMember, seeds: Vec<HostAddress>) -> RaftHandle {
         let local = Arc::new(local);
-        let writer = Arc::new(LogWriter::new(local.clone(), wall_clock));
+        let writer = Arc::new(LogWriter::new(local.clone()));
         let reader = Arc::new(ConfirmedReader::new(local.clone()));
         let introductions = Arc::new(Introductions::new(local.clone(), writer.clone(), seeds));
         let members =
@@ -479,6 +477,12 @@ impl RaftHandle {
         self.introductions.has_space()
     }
 
+    /// Counts the voters that can commit now. Only the leader knows any.
+    #[must_use]
+    pub fn majority(&self) -> Majority {
+        Majority::without(&self.local.voter_infos(), |_| false)
+    }
+
     /// Returns the metadata nodes whose disks are nearly full according to their last reports.
     #[must_use]
     pub fn full_members(&self) -> Vec<NodeId> {
@@ -542,18 +546,22 @@ impl RaftHandle {
     ///
     /// # Errors
     /// [`Refusal::NotLeader`] if this node is not the leader or has just stepped down. Retry at the
-    /// new leader. [`Refusal::MajorityNeeded`] if too few of the other nodes respond.
+    /// new leader. [`Refusal::MajorityNeeded`] if too few other nodes can commit; those in
+    /// `excused` are in maintenance, and do not count.
     pub async fn remove_member(
         &self,
         node: NodeId,
+        excused: &[NodeId],
         prepare: impl Future<Output = Result<(), Refusal>>,
     ) -> Result<(), Refusal> {
-        self.members.remove_member(node, prepare).await
+        self.members.remove_member(node, excused, prepare).await
     }
 
     /// Returns each metadata node's replication progress. Empty unless this node is the leader.
+    ///
+    /// Leaves `leads`, `term`, `differs` and `host` for the caller to fill in.
     #[must_use]
-    pub fn member_progress(&self) -> BTreeMap<NodeId, MemberProgress> {
+    pub fn member_progress(&self) -> BTreeMap<NodeId, MetadataNodeInfo> {
         self.members.member_progress()
     }
 
@@ -672,6 +680,24 @@ impl RaftHandle {
         } else {
             state.cluster_time
         }
+    }
+
+    /// Returns the wall-clock time that a majority of the metadata nodes has reached.
+    ///
+    /// Log entries carry this time, so no single clock decides that a date has come.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`] if no majority has recently answered this node, as on a follower.
+    pub fn wall_time(&self) -> Result<WallTime, Refusal> {
+        self.writer.wall_time()
+    }
+
+    /// Returns the wall-clock times of this node, and of the members that recently answered it.
+    #[must_use]
+    pub fn member_clocks(&self) -> Vec<(NodeId, WallTime)> {
+        let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
+        let time_of = |member| self.local.network.clocks.time_of(member, self.local.member());
+        membership.nodes().filter_map(|(id, _)| Some((id.node, time_of(*id)?))).collect()
     }
 
     /// Returns the current cluster time, with the id of the leadership whose clock measured it.

@@ -8,18 +8,20 @@ use super::RaftFailure;
 use super::agreement::KnownDigests;
 use super::local_member::LocalMember;
 use super::member_faults::MemberReports;
-use super::member_view::{CHECK_INTERVAL, MemberView};
+use super::member_view::CHECK_INTERVAL;
 use super::participation::{Participation, yields_to};
 use super::space::{FullDisks, MetadataSpace};
 use super::types::{Member, MemberId};
 use super::wire::{AskLowSpace, Introduce, Introduction};
 use super::writer::LogWriter;
+use dfs_core::health::Majority;
 use dfs_core::meta;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeId, Role};
 use dfs_transport::address::HostAddress;
+use dfs_transport::exchange::CallError;
 use dfs_transport::lock::Mutex;
-use dfs_transport::peers::{ConnectionClass, Destination, Peers};
+use dfs_transport::peers::{ConnectionClass, Destination, Peers, UnreachableReason};
 use futures_util::future::{FutureExt, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -194,15 +196,12 @@ impl Introductions {
         *self.own_space.lock()
     }
 
-    /// Returns true if no voter is nearly full, or if a majority responds and has free space.
+    /// Returns true if no voter is nearly full, or if a majority can commit and has free space.
     pub(super) fn has_space(&self) -> bool {
-        let mut voters = self.local.members();
-        voters.retain(|member| member.votes);
-
-        let is_full = |member: &MemberView| self.full_disks.contains(member.id.node);
-        let usable_voters =
-            voters.iter().filter(|member| member.responds && !is_full(member)).count();
-        !voters.iter().any(is_full) || usable_voters * 2 > voters.len()
+        let voters = self.local.voter_infos();
+        let is_full = |node| self.full_disks.contains(node);
+        !voters.iter().any(|voter| is_full(voter.address.node))
+            || Majority::without(&voters, is_full).holds()
     }
 
     /// Checks whether this node's disk is nearly full, and logs when that changes.
@@ -428,13 +427,12 @@ impl Introductions {
         let to = Destination { address, role: Role::Metadata, node };
         let request = Introduce(self.introduction());
         let deadline = Instant::now() + INTRODUCTION_WAIT;
-        let other = self
-            .local
-            .network
-            .peers
-            .call(&to, ConnectionClass::Control, &request, deadline)
-            .await
-            .ok()?;
+        let peers = &self.local.network.peers;
+        let outcome = peers.call(&to, ConnectionClass::Control, &request, deadline).await;
+        if let Err(CallError::Unreachable(UnreachableReason::DiskFull)) = outcome {
+            self.full_disks.learn(node?, true);
+        }
+        let other = outcome.ok()?;
 
         // Check whether the two nodes have applied different entries, and act on the response.
         let Introduce(mut own) = request;

@@ -9,6 +9,7 @@ use super::clock::ClusterClock;
 use super::codec::{LogIdForm, VoteForm};
 use super::elections::Elections;
 use super::log_store::LogStore;
+use super::member_faults::MemberLags;
 use super::member_view::{MemberView, ReplicationView, SILENCE_MAX, votes};
 use super::network::RaftNetwork;
 use super::own_member::OwnMember;
@@ -17,6 +18,7 @@ use super::query::{Query, QueryOutput, Reading, StateRead, restore, scan};
 use super::snapshot::SnapshotFile;
 use super::state::{RaftState, watch_raft};
 use super::state_machine::StateMachine;
+use super::transfer::SnapshotDownload;
 use super::types::{Member, MemberId, TypeConfig};
 use super::{KEPT_PART, LEASE_MS, RaftOpenError, StateView};
 use crate::disk::Disk;
@@ -25,7 +27,7 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeId, NodeName};
 use dfs_core::types::task::TaskName;
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::metadata::MemberFault;
+use dfs_core::wire::metadata::{MemberFault, MetadataNodeInfo};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, OwnedTask};
 use futures_util::FutureExt;
@@ -54,6 +56,9 @@ pub(super) struct LocalMember {
     pub(super) elections: Arc<Elections>,
     pub(super) clock: Arc<ClusterClock>,
     pub(super) backups: BackupReaders,
+    pub(super) lags: MemberLags,
+    /// The snapshot that this node receives from its leaders. The running transfer holds the lock.
+    pub(super) download: tokio::sync::Mutex<SnapshotDownload>,
     config: Arc<Config>,
     disk: Arc<dyn Disk>,
     entropy: Entropy,
@@ -91,6 +96,8 @@ impl LocalMember {
             elections: Arc::new(Elections::new(entropy.clone())),
             clock: Arc::new(ClusterClock::new(entropy.number())),
             backups: BackupReaders::default(),
+            lags: MemberLags::default(),
+            download: tokio::sync::Mutex::default(),
             config,
             disk,
             entropy,
@@ -251,13 +258,15 @@ impl LocalMember {
         // always counts as responding.
         let silence = |id: &MemberId| heartbeats.get(id).copied().flatten().map(|at| at.elapsed());
         let responds = |id: &MemberId| silence(id).is_some_and(|silence| silence < SILENCE_MAX);
+        let matched = |id: &MemberId| replication.get(id).copied().flatten().map(|last| last.index);
         let view = |(id, member): (&MemberId, &Member)| MemberView {
             id: *id,
             address: member.address,
             votes: votes(&metrics.committed_membership_config, *id),
             responds: *id == self.member() || responds(id),
             has_log: *id == self.member() || !self.network.addresses.has_lost_log(*id, silence(id)),
-            matched: replication.get(id).copied().flatten().map(|matched| matched.index),
+            matched: matched(id),
+            is_behind: self.lags.is_behind(*id, matched(id)),
             silence: if *id == self.member() { Some(Duration::ZERO) } else { silence(id) },
         };
 
@@ -265,6 +274,22 @@ impl LocalMember {
             members: metrics.membership_config.nodes().map(view).collect(),
             last_index: metrics.last_log_index.unwrap_or(0),
         }
+    }
+
+    /// Describes the voters to the leader, including those whose node has lost its log.
+    pub(super) fn voter_infos(&self) -> Vec<MetadataNodeInfo> {
+        self.members().iter().filter(|member| member.votes).map(MemberView::info).collect()
+    }
+
+    /// Returns the other member that can commit, passes `is_fit`, and has the longest log.
+    pub(super) fn successor(&self, is_fit: impl Fn(&MemberView) -> bool) -> Option<MemberId> {
+        let mut members = self.members();
+        members.retain(|member| member.id.node != self.member().node && member.info().can_commit());
+        members
+            .into_iter()
+            .filter(is_fit)
+            .max_by_key(|member| member.matched)
+            .map(|member| member.id)
     }
 
     /// Returns the voters of the committed membership.

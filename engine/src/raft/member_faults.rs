@@ -11,7 +11,7 @@ use dfs_core::types::id::NodeId;
 use dfs_core::types::position::LogPosition;
 use dfs_core::wire::metadata::MemberFault;
 use dfs_transport::lock::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -20,6 +20,8 @@ use tokio::time::Instant;
 const REPORT_VALID: Duration = Duration::from_secs(10);
 /// A lagging member counts as stalled after this many checks without progress.
 const STALLED_CHECKS: u32 = 10;
+/// A member falls behind if it lacks an entry that was committed this many checks ago.
+const BEHIND_CHECKS: usize = 5;
 
 /// The latest introduction of each process.
 #[derive(Debug, Default)]
@@ -96,6 +98,42 @@ impl MemberReports {
     }
 }
 
+/// Tracks which members are too far behind to commit new entries.
+///
+/// Under load, every follower lacks the newest entries, so lag is measured in time. A member that
+/// was silent or behind must meet a stricter limit, so that the verdict does not flap.
+#[derive(Debug, Default)]
+pub(super) struct MemberLags(Mutex<RequiredEntries>);
+
+#[derive(Debug, Default)]
+struct RequiredEntries {
+    /// The last entry that this node had applied at each of the latest checks, oldest first.
+    applied: VecDeque<Option<u64>>,
+    /// The members that were silent or behind at the last check.
+    catching_up: Vec<MemberId>,
+}
+
+impl MemberLags {
+    /// Records one check. `applied` is the last entry that this node has applied.
+    pub(super) fn check(&self, members: &[MemberView], applied: Option<u64>) {
+        let late_members = members.iter().filter(|member| !member.responds || member.is_behind);
+
+        let mut required = self.0.lock();
+        required.catching_up = late_members.map(|member| member.id).collect();
+        required.applied.push_back(applied);
+        if required.applied.len() > BEHIND_CHECKS {
+            required.applied.pop_front();
+        }
+    }
+
+    /// Returns true if a member whose last stored entry is `matched` is behind.
+    pub(super) fn is_behind(&self, member: MemberId, matched: Option<u64>) -> bool {
+        let RequiredEntries { applied, catching_up } = &*self.0.lock();
+        let required = if catching_up.contains(&member) { applied.back() } else { applied.front() };
+        matched.is_none() || required.is_some_and(|required| matched < *required)
+    }
+}
+
 /// Tracks the members that respond but lag behind, to detect when they stop making progress.
 #[derive(Debug, Default)]
 pub(super) struct MemberStalls(Mutex<BTreeMap<MemberId, Stall>>);
@@ -143,17 +181,46 @@ impl MemberStalls {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_member_that_responds_but_stores_nothing_is_stalled() {
-        let member = |matched| MemberView {
+    fn member(matched: u64) -> MemberView {
+        MemberView {
             id: MemberId::from(2),
             address: ([10, 0, 0, 1], 7_000).into(),
             votes: true,
             responds: true,
             has_log: true,
             matched: Some(matched),
+            is_behind: false,
             silence: None,
+        }
+    }
+
+    /// The leader commits a million entries between two checks.
+    #[test]
+    fn a_member_is_behind_by_time_and_counts_again_only_when_it_is_close() {
+        const RATE: u64 = 1_000_000;
+        let lags = MemberLags::default();
+        let mut applied = 10 * RATE;
+        // Runs a check on a member that lags by this many checks.
+        let mut is_behind = |lag: u64| {
+            applied += RATE;
+            let view = member(applied - lag * RATE);
+            let is_behind = lags.is_behind(view.id, view.matched);
+            lags.check(&[MemberView { is_behind, ..view }], Some(applied));
+            is_behind
         };
+
+        for lag in [0, 1, 1, 2, 3, 4, 5, 3, 4, 5] {
+            assert!(!is_behind(lag), "{lag}");
+        }
+        for lag in [6, 5, 6, 4, 2] {
+            assert!(is_behind(lag), "{lag}");
+        }
+        assert!(!is_behind(1) && !is_behind(2));
+        assert!(lags.is_behind(MemberId::from(2), None), "it has stored nothing for this leader");
+    }
+
+    #[test]
+    fn a_member_that_responds_but_stores_nothing_is_stalled() {
         // The leader's log ends at 100. `matched` gives the member's last stored index at each
         // check.
         let is_stalled = |matched: fn(u64) -> u64| {

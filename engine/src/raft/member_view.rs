@@ -1,6 +1,9 @@
 //! The leader's view of each member.
 
 use super::types::{MemberId, StoredMembership};
+use dfs_core::types::time::whole_milliseconds;
+use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::MetadataNodeInfo;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -33,8 +36,28 @@ pub(super) struct MemberView {
     pub(super) has_log: bool,
     /// The last log entry that the member has stored.
     pub(super) matched: Option<u64>,
+    /// True if the member lacks entries that were committed seconds ago.
+    pub(super) is_behind: bool,
     /// The time since the member last responded.
     pub(super) silence: Option<Duration>,
+}
+
+impl MemberView {
+    /// Describes the member's replication, which is enough to tell whether it can commit.
+    pub(super) fn info(&self) -> MetadataNodeInfo {
+        MetadataNodeInfo {
+            address: NodeAddress { node: self.id.node, address: self.address },
+            leads: false,
+            term: 0,
+            matched: self.matched,
+            silent_ms: self.silence.map(whole_milliseconds),
+            votes: self.votes && self.has_log,
+            is_behind: self.is_behind,
+            differs: false,
+            fault: None,
+            host: None,
+        }
+    }
 }
 
 /// Returns true if a member is a voter.

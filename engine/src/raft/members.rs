@@ -18,16 +18,15 @@ use super::member_faults::MemberStalls;
 use super::member_view::{CHECK_INTERVAL, MemberView, SILENCE_MAX};
 use super::participation::Participation;
 use super::rebuild::StateRebuilder;
-use super::state::MemberProgress;
 use super::types::{Member, MemberId};
 use super::wire::Introduction;
 use super::writer::LogWriter;
+use dfs_core::health::Majority;
 use dfs_core::limit::METADATA_ATTEMPT_MS;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeId, NodeName};
-use dfs_core::types::time::whole_milliseconds;
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::metadata::MemberFault;
+use dfs_core::wire::metadata::{MemberFault, MetadataNodeInfo};
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +38,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Free disk space is measured once per this many rounds of member checks.
 const SPACE_ROUNDS: u64 = 10;
-/// Time between two checks whether enough voters respond to remove a node.
+/// Time between two checks whether enough voters can commit to remove a node.
 const MAJORITY_POLL: Duration = Duration::from_millis(50);
 
 /// An action that the leader takes to keep the list of members up to date.
@@ -128,7 +127,7 @@ impl MemberUpdater {
             never = self.local.backups.close_idle() => never,
             never = self.watch_own_member() => never,
             never = Box::pin(machine.watch_snapshot()) => never,
-            never = Box::pin(machine.scrub_regularly(self.writer.wall_clock.now())) => never,
+            never = Box::pin(machine.scrub_regularly(self.local.network.clocks.own.now())) => never,
             never = Box::pin(self.local.purge_regularly()) => never,
             never = Box::pin(rebuilder.run()) => never,
         }
@@ -147,69 +146,55 @@ impl MemberUpdater {
         self.add_without_vote(&introduction).await
     }
 
-    /// Removes a metadata node from the cluster, if a majority of the remaining voters responds.
+    /// Removes a metadata node from the cluster, if a majority of the remaining voters can commit.
     ///
-    /// `prepare` runs after all checks, just before the membership changes.
+    /// The nodes in `excused` are in maintenance, and do not count. `prepare` runs after all checks,
+    /// just before the membership changes.
     pub(super) async fn remove_member(
         &self,
         node: NodeId,
+        excused: &[NodeId],
         prepare: impl Future<Output = Result<(), Refusal>>,
     ) -> Result<(), Refusal> {
         self.writer.check_leadership()?;
 
-        // Wait until a majority of the remaining voters responds. A newly elected leader may not
+        // Wait until a majority of the remaining voters can commit. A newly elected leader may not
         // have heard from them yet.
         let deadline = Instant::now() + Duration::from_millis(METADATA_ATTEMPT_MS / 2);
-        let (node_members, other_voters) = loop {
-            let members = self.local.members();
-            let (node_members, mut other_voters): (Vec<_>, Vec<_>) =
-                members.into_iter().partition(|member| member.id.node == node);
-            other_voters.retain(|member| member.votes);
-
-            let responding =
-                other_voters.iter().filter(|member| member.responds && member.has_log).count();
-            let needed = other_voters.len() / 2 + 1;
-            if responding >= needed {
-                break (node_members, other_voters);
+        loop {
+            let majority = Majority::after_removal(&self.local.voter_infos(), node, excused);
+            if majority.holds() {
+                break;
             }
-
             if Instant::now() >= deadline {
-                let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
-                return Err(Refusal::MajorityNeeded {
-                    responding: count(responding),
-                    needed: count(needed),
-                });
+                return Err(majority.refusal());
             }
             sleep(MAJORITY_POLL).await;
-        };
+        }
 
         // The leader cannot remove itself. Hand over to the most up-to-date voter, and let the
         // client retry there.
         if node == self.local.member().node {
-            let successor = other_voters
-                .iter()
-                .filter(|member| member.responds)
-                .max_by_key(|member| member.matched);
-            if let Some(successor) = successor {
+            if let Some(successor) = self.local.successor(|_| true) {
                 self.local
                     .raft()
                     .trigger()
-                    .transfer_leader(successor.id)
+                    .transfer_leader(successor)
                     .await
                     .map_err(|_| Refusal::Stopping)?;
             }
             return Err(Refusal::NotLeader { leader: None });
         }
 
-        prepare.await?;
-
         // A node that is replacing a lost log is listed once for each log. Remove all of these
         // members.
-        let (voters, learners): (Vec<_>, Vec<_>) =
-            node_members.into_iter().partition(|member| member.votes);
+        let node_members = self.local.members().into_iter().filter(|member| member.id.node == node);
+        let (voters, learners): (Vec<_>, Vec<_>) = node_members.partition(|member| member.votes);
         let ids = |members: Vec<MemberView>| -> BTreeSet<MemberId> {
             members.iter().map(|member| member.id).collect()
         };
+
+        prepare.await?;
         if !learners.is_empty() {
             self.change_members(ChangeMembers::RemoveNodes(ids(learners))).await?;
         }
@@ -337,6 +322,7 @@ impl MemberUpdater {
 
             let replication = self.local.replication();
             self.stalls.check(&replication.members, replication.last_index);
+            self.local.lags.check(&replication.members, self.local.network.machine.applied());
         }
     }
 
@@ -353,14 +339,12 @@ impl MemberUpdater {
             let members = self.local.members();
             let own_matched =
                 members.iter().find(|member| member.id == own.id).and_then(|member| member.matched);
-            let candidates = members
-                .iter()
-                .filter(|member| member.votes && member.responds && member.matched > own_matched);
-            let Some(successor) = candidates.max_by_key(|member| member.matched) else { return };
+            let successor = self.local.successor(|member| member.matched > own_matched);
+            let Some(successor) = successor else { return };
 
             // Ignore a failed transfer. This node stops sending heartbeats, so an election follows
             // anyway.
-            let _ = own.raft.trigger().transfer_leader(successor.id).await;
+            let _ = own.raft.trigger().transfer_leader(successor).await;
         }
 
         if self.local.change_participation(&[Participation::Active], Participation::DiskHangs) {
@@ -373,17 +357,15 @@ impl MemberUpdater {
     }
 
     /// Returns each metadata node's replication progress. Empty unless this node is the leader.
-    pub(super) fn member_progress(&self) -> BTreeMap<NodeId, MemberProgress> {
+    pub(super) fn member_progress(&self) -> BTreeMap<NodeId, MetadataNodeInfo> {
         let mut members = if self.local.is_leader() { self.local.members() } else { Vec::new() };
         // A node that lost its log is listed twice until it catches up: as the old voter and as a
         // new learner. Sort learners last, so that the learner's entry wins in the map.
         members.sort_by_key(|member| !member.votes);
 
-        let progress = |member: &MemberView| MemberProgress {
-            matched: member.matched,
-            silent_ms: member.silence.map(whole_milliseconds),
-            votes: member.votes && member.has_log,
+        let progress = |member: &MemberView| MetadataNodeInfo {
             fault: self.fault_of(member, &members),
+            ..member.info()
         };
 
         members.iter().map(|member| (member.id.node, progress(member))).collect()
@@ -406,6 +388,9 @@ impl MemberUpdater {
     fn fault_of(&self, member: &MemberView, members: &[MemberView]) -> Option<MemberFault> {
         // A member that has withdrawn from Raft is silent, but may have reported the reason.
         if !member.responds {
+            if self.local.network.clocks.rejects_certificate(member.id) {
+                return Some(MemberFault::WrongClock);
+            }
             return self.introductions.reports.fault(member.id);
         }
 
@@ -415,9 +400,8 @@ impl MemberUpdater {
             return Some(fault);
         }
 
-        // A new member stores no entries for as long as it receives and installs a snapshot.
-        let is_joining = !member.votes && self.local.network.sends_snapshot_to(member.id);
-        if self.stalls.contains(member) && !is_joining {
+        // A member stores no entries for as long as it receives and installs a snapshot.
+        if self.stalls.contains(member) && !self.local.network.sends_snapshot_to(member.id) {
             return Some(MemberFault::Stalled);
         }
 
@@ -535,6 +519,7 @@ mod tests {
             responds: true,
             has_log: true,
             matched: Some(LAST),
+            is_behind: false,
             silence: None,
         }
     }

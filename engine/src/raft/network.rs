@@ -8,17 +8,19 @@
 mod stream;
 
 use super::addresses::MemberAddresses;
-use super::pace::{Pace, Pacer};
+use super::member_clocks::MemberClocks;
 use super::retention::LogUser;
 use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
+use super::transfer::{UNLIMITED_WAIT, send_snapshot};
 use super::types::{LogId, Member, MemberId, TypeConfig, Vote};
 use super::wire::{
-    Append, AskPreVote, AskVote, InstallSnapshot, StreamAppends, TransferLeadership,
+    Append, AskPreVote, AskVote, InstallSnapshot, SnapshotId, StreamAppends, Timed,
+    TransferLeadership,
 };
 use dfs_core::types::id::Role;
 use dfs_core::wire::Request;
-use dfs_transport::exchange::{CallError, Exchange};
+use dfs_transport::exchange::CallError;
 use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{ConnectionClass, Destination, Peers};
 use dfs_transport::world::Scope;
@@ -36,7 +38,6 @@ use openraft::type_config::alias::{SnapshotOf, WatchReceiverOf};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::Future;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -45,18 +46,8 @@ use tokio::time::{Instant, sleep};
 const VOTE_WAIT: Duration = Duration::from_secs(10);
 /// Maximum time to begin a snapshot transfer.
 const ANNOUNCE_WAIT: Duration = Duration::from_secs(10);
-/// A snapshot transfer fails after this long without progress. It then has to start over.
-pub(super) const SNAPSHOT_STEP: Duration = Duration::from_secs(60);
-/// The wait for a member to install a snapshot, which is practically unlimited.
-///
-/// If the member fails, the lost connection ends the wait. If it is slow, a retry would not help.
-const INSTALL_WAIT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
-/// Leaves more than half of a gigabit link to log entries and clients.
-const SNAPSHOT_PACE: Pace = Pace::Rate(48 * 1024 * 1024);
 /// How often a running snapshot transfer is recorded.
 const TRANSFER_TICK: Duration = Duration::from_secs(5);
-/// Bytes of a snapshot that are read and sent in one step.
-pub(super) const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
 /// What a client for another member sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +62,7 @@ pub(super) struct RaftNetwork {
     pub(super) scope: Scope,
     pub(super) peers: Peers,
     pub(super) addresses: Arc<MemberAddresses>,
+    pub(super) clocks: Arc<MemberClocks>,
     pub(super) machine: StateMachine,
     /// The metrics of the running openraft instance. `None` until it has started.
     pub(super) metrics: Arc<Mutex<Option<MetricsReceiver>>>,
@@ -108,35 +100,6 @@ impl RaftNetwork {
             sleep(TRANSFER_TICK).await;
             self.transfers.lock().insert(member, Instant::now());
         }
-    }
-
-    /// Sends a snapshot file's bytes, and closes the sending half of the exchange.
-    pub(super) async fn send_file(
-        &self,
-        snapshot: &SnapshotFile,
-        exchange: &mut Exchange,
-    ) -> Result<(), StreamingError<TypeConfig>> {
-        let streaming_error = |error| StreamingError::from(rpc_error(&error));
-
-        let mut pacer = Pacer::new(SNAPSHOT_PACE);
-        let mut offset = 0;
-        while offset < snapshot.length {
-            let source = snapshot.clone();
-            let read_job =
-                self.scope.blocking(move || source.read_frames(offset, SNAPSHOT_CHUNK_BYTES));
-            let chunk = read_job.await.map_err(io::Error::from).flatten().map_err(|error| {
-                // The snapshot may be damaged, so have the state machine verify it.
-                self.machine.request_snapshot_check(&error);
-                StreamingError::Network(NetworkError::new(&error))
-            })?;
-            offset += chunk.len() as u64;
-            pacer.pause_after(chunk.len() as u64).await;
-
-            exchange.set_deadline(Instant::now() + SNAPSHOT_STEP);
-            exchange.send_payload(chunk.into()).await.map_err(streaming_error)?;
-        }
-
-        exchange.finish().await.map_err(streaming_error)
     }
 
     /// Returns the request that opens a stream of entries from the leader of `term` to a member.
@@ -182,6 +145,16 @@ pub(super) struct MemberClient {
 }
 
 impl MemberClient {
+    /// Like [`MemberClient::call`], and records the member's clock.
+    async fn call_timed<T>(
+        &mut self,
+        request: &impl Request<Reply = Timed<T>>,
+        wait: Duration,
+    ) -> Result<T, RPCError<TypeConfig>> {
+        let answer = self.call(request, wait).await?;
+        Ok(self.network.clocks.record(self.member, answer))
+    }
+
     /// Sends a request to the member's latest address, and waits up to `wait` for the reply.
     async fn call<R: Request>(
         &mut self,
@@ -195,6 +168,7 @@ impl MemberClient {
             .peers
             .call(&self.to, ConnectionClass::Control, request, deadline)
             .await
+            .inspect_err(|error| self.network.clocks.record_failure(self.member, error))
             .map_err(|error| rpc_error(&error))
     }
 
@@ -209,27 +183,30 @@ impl MemberClient {
     async fn send_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: SnapshotFile,
+        last: Option<u64>,
+        file: SnapshotFile,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let announcement =
-            InstallSnapshot { to: self.member, vote: vote.into(), length: snapshot.length };
+        let snapshot = SnapshotId { last, length: file.length };
+        let announcement = InstallSnapshot { to: self.member, vote: vote.into(), snapshot };
         let streaming_error = |error| StreamingError::from(rpc_error(&error));
 
         let deadline = Instant::now() + ANNOUNCE_WAIT;
         self.refresh_address();
-        let mut exchange = self
+        let exchange = self
             .network
             .peers
             .open(&self.to, ConnectionClass::Bulk, &announcement, deadline)
             .await
             .map_err(streaming_error)?;
-        self.network.send_file(&snapshot, &mut exchange).await?;
-        // Close the file, so that its space is freed if a newer snapshot replaces it.
-        drop(snapshot);
+        let (mut send, mut receive) = exchange.into_split();
+        send_snapshot(&self.network.machine, file, &mut send, &mut receive)
+            .await
+            .map_err(streaming_error)?;
 
-        exchange.set_deadline(Instant::now() + INSTALL_WAIT);
+        // If the member is slow to install the snapshot, a retry would not help.
+        receive.set_deadline(Instant::now() + UNLIMITED_WAIT);
         let answer: super::wire::SnapshotAnswer =
-            exchange.receive_message().await.map_err(streaming_error)?;
+            receive.receive_message().await.map_err(streaming_error)?;
         Ok(SnapshotResponse::new(answer.vote.into()))
     }
 }
@@ -261,7 +238,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         debug_assert!(request.entries.is_empty(), "entries go through the stream");
         let answer =
-            self.call(&Append::heartbeat(&request, self.member), option.soft_ttl()).await?;
+            self.call_timed(&Append::heartbeat(&request, self.member), option.soft_ttl()).await?;
         Ok(StreamAppendResult::<TypeConfig>::from(answer).into())
     }
 
@@ -296,7 +273,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         request: VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.call(&AskVote::new(&request, self.member), VOTE_WAIT).await?.into())
+        Ok(self.call_timed(&AskVote::new(&request, self.member), VOTE_WAIT).await?.into())
     }
 
     /// Asks the other node whether it would vote for this one.
@@ -308,7 +285,10 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         request: VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.call(&AskPreVote(AskVote::new(&request, self.member)), VOTE_WAIT).await?.into())
+        Ok(self
+            .call_timed(&AskPreVote(AskVote::new(&request, self.member)), VOTE_WAIT)
+            .await?
+            .into())
     }
 
     /// Sends a snapshot to the member, unless openraft cancels the transfer first.
@@ -319,13 +299,14 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         cancel: impl Future<Output = ReplicationClosed> + openraft::OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let next_index = snapshot.meta.last_log_id.map_or(0, |last| last.index + 1);
+        let last = snapshot.meta.last_log_id.map(|last| last.index);
+        let next_index = last.map_or(0, |last| last + 1);
         let tracking = self.network.clone().track_transfer(self.member, next_index);
 
         tokio::select! {
             biased;
             never = tracking => match never {},
-            sent = self.send_snapshot(vote, snapshot.snapshot) => sent,
+            sent = self.send_snapshot(vote, last, snapshot.snapshot) => sent,
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
     }

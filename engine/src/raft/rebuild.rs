@@ -10,7 +10,7 @@ use super::introductions::Introductions;
 use super::local_member::LocalMember;
 use super::member_view::CHECK_INTERVAL;
 use super::participation::Participation;
-use super::serve::IncomingFile;
+use super::transfer::SnapshotDownload;
 use super::wire::FetchSnapshot;
 use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire::NodeAddress;
@@ -18,6 +18,7 @@ use dfs_core::wire::metadata::DescribeNode;
 use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::future::join_all;
 use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -102,11 +103,12 @@ impl StateRebuilder {
         let index_min = machine.applied().unwrap_or(0);
         let mut pause = CHECK_INTERVAL;
         let mut last_reason = None;
+        let mut download = SnapshotDownload::default();
         while machine.has_diverged() {
             // A leader must hand over first, because the new state is fetched from the leader.
             if self.hand_over().await {
                 pause = CHECK_INTERVAL;
-            } else if let Err(reason) = self.try_rebuild(index_min).await {
+            } else if let Err(reason) = self.try_rebuild(index_min, &mut download).await {
                 // Log the reason only when it changes.
                 if last_reason.replace(reason) != Some(reason) {
                     tracing::error!(
@@ -130,28 +132,28 @@ impl StateRebuilder {
     ///
     /// Returns true if this node was the leader, whether or not the transfer succeeds.
     async fn hand_over(&self) -> bool {
-        let members = self.local.members();
-        let successor = members
-            .iter()
-            .filter(|member| member.votes && member.responds && member.id.node != self.node())
-            .filter(|member| !self.outliers_include(member.id.node))
-            .max_by_key(|member| member.matched);
+        // The list of members is empty unless this node is the leader.
+        let was_leader = !self.local.members().is_empty();
 
+        let successor = self.local.successor(|member| !self.outliers_include(member.id.node));
         if let Some(successor) = successor {
             // Ignore a failed transfer. This node stops sending heartbeats, so an election follows
             // anyway.
-            let _ = self.local.raft().trigger().transfer_leader(successor.id).await;
+            let _ = self.local.raft().trigger().transfer_leader(successor).await;
         }
 
-        // The list of members is empty unless this node is the leader.
-        !members.is_empty()
+        was_leader
     }
 
     /// Fetches a snapshot from the leader, and replaces the state with it.
     ///
     /// The snapshot must include the entry at `index_min`, so that the entry that caused the
     /// divergence is not applied again.
-    async fn try_rebuild(&self, index_min: u64) -> Result<(), RebuildWait> {
+    async fn try_rebuild(
+        &self,
+        index_min: u64,
+        download: &mut SnapshotDownload,
+    ) -> Result<(), RebuildWait> {
         let network = &self.local.network;
         let machine = &self.local.network.machine;
 
@@ -170,20 +172,13 @@ impl StateRebuilder {
         };
         let open_call =
             network.peers.open(&to, ConnectionClass::Bulk, &request, Instant::now() + STEP_WAIT);
-        let mut exchange = open_call.await.map_err(|_| RebuildWait::Snapshot)?;
-        let length = exchange.receive_message().await.map_err(|_| RebuildWait::Snapshot)?;
+        let exchange = open_call.await.map_err(|_| RebuildWait::Snapshot)?;
+        let (mut send, mut receive) = exchange.into_split();
+        let id = receive.receive_message().await.map_err(|_| RebuildWait::Snapshot)?;
 
-        let incoming = IncomingFile::new(machine);
-        let file =
-            incoming.receive(length, &mut exchange).await.map_err(|_| RebuildWait::Snapshot)?;
-
-        let file_to_verify = file.clone();
-        let meta = network
-            .scope
-            .blocking(move || file_to_verify.verify())
-            .await
-            .map_err(|_| RebuildWait::Disk)?;
-        let last = meta.map_err(|_| RebuildWait::Disk)?.last_log_id.map(|last| last.index);
+        let transfer = download.receive(machine, id, &mut send, &mut receive, pending());
+        let (file, meta) = transfer.await.map_err(|_| RebuildWait::Snapshot)?;
+        let last = meta.last_log_id.map(|last| last.index);
 
         // Wait until this node has applied the snapshot's last entry. Installing the snapshot then
         // moves the state backwards, so the log has every entry that must be applied again.
@@ -201,7 +196,7 @@ impl StateRebuilder {
             tracing::error!(%error, "cannot continue with the leader's state");
             self.local.states.send_modify(|state| state.running = Err(RaftFailure::Storage));
             // The failure is published, so wait here until the process exits.
-            return std::future::pending().await;
+            return pending().await;
         }
 
         // The state is still diverged if this node's own snapshot was newer, so that nothing was

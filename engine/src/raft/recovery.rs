@@ -7,6 +7,9 @@
 //! A recovery changes several files. A marker file exists meanwhile, and a node with this file does
 //! not start.
 
+mod selection;
+mod survey;
+
 use super::backup::{BackupContent, BackupDefect, BackupSource, RestoreProgress};
 use super::codec::LogIdForm;
 use super::inspect::LogPlace;
@@ -19,23 +22,24 @@ use crate::disk::Disk;
 use crate::key_value::KeyValueStores;
 use dfs_core::format::LevelRange;
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
-use dfs_core::meta::{self, NodeRecord};
+use dfs_core::meta;
+use dfs_core::meta::survey::{Candidate, Doubt, Survey};
 use dfs_core::model::RecoveryAdmin;
 use dfs_core::model::token::TokenSecret;
-use dfs_core::types::id::{ClusterId, History, NodeId, NodeName, Role};
+use dfs_core::types::backup::BackupId;
+use dfs_core::types::id::{ClusterId, History, NodeId, NodeName};
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::metadata::{DescribeNode, NodeMode};
+use dfs_core::wire::metadata::{ListedBackup, Roster};
 use dfs_transport::address::HostAddress;
-use dfs_transport::peers::{ConnectionClass, Destination, Peers};
+use dfs_transport::endpoint::Endpoint;
+use dfs_transport::exchange::CallError;
+use dfs_transport::peers::{Destination, Peers};
 use dfs_transport::world::{Scope, World};
-use futures_util::future::join_all;
 use openraft::storage::RaftLogStorage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// A file that exists while a recovery is in progress, and after one was interrupted.
 const MARKER: &str = "raft/recovering";
@@ -46,10 +50,6 @@ const MARKER: &str = "raft/recovering";
 const SKIPPED_TERMS: u64 = 1 << 20;
 /// The number of log indexes that a recovery skips, for the same reason as [`SKIPPED_TERMS`].
 const SKIPPED_ENTRIES: u64 = 1 << 30;
-/// How many storage nodes are asked for their history at once.
-const ASKED_AT_ONCE: usize = 512;
-/// Maximum time for a storage node to report its history.
-const ASK_WITHIN: Duration = Duration::from_secs(3);
 /// The marker's content if the recovery continues with the node's own metadata.
 const OWN: u8 = b'O';
 /// The marker's content if the recovery restores a backup.
@@ -65,43 +65,118 @@ pub struct RecoverRaft<'w> {
     pub address: SocketAddr,
     /// Further addresses at which other metadata nodes may be found.
     pub seeds: Vec<HostAddress>,
-    /// Connections to other nodes, used to check that no other member still runs with its metadata.
+    /// The endpoint at which storage nodes may look for their leader.
+    pub endpoint: Endpoint,
+    /// The connections of `endpoint` to other nodes.
     pub peers: Peers,
     /// The data directory of this node.
     pub disk: Arc<dyn Disk>,
     /// The key-value stores of this node.
     pub stores: Arc<dyn KeyValueStores>,
+    /// What the operator asked for.
+    pub request: RecoveryRequest,
+    /// The format levels of this build.
+    pub levels: LevelRange,
+}
+
+/// What an operator asks of a recovery.
+#[derive(Clone)]
+pub struct RecoveryRequest {
     /// The metadata to continue with.
     pub source: RecoverySource,
+    /// True if `source` may be older than the newest metadata that the recovery finds.
+    pub allows_older: bool,
+    /// False if no backup may be restored, because the cluster could not sign certificates then.
+    pub may_restore: bool,
+    /// Storage nodes to ask, in addition to those that the recovery finds.
+    pub storage: Vec<Destination>,
     /// The other metadata nodes that are known to have lost their disks for good.
     pub lost: BTreeSet<NodeId>,
     /// The cluster that this machine belongs to, if known. A backup of another one is refused.
     pub cluster: Option<ClusterId>,
     /// An administrator who is admitted to the recovered cluster at once.
     pub admin: Option<RecoveryAdmin>,
-    /// The format levels of this build.
-    pub levels: LevelRange,
+    /// Receives the progress of restoring a storage node's backup. It is called often.
+    pub progress: Arc<dyn Fn(RestoreProgress) + Send + Sync>,
+}
+
+impl RecoveryRequest {
+    /// Returns a request to recover from `source`, which must be the newest metadata.
+    #[must_use]
+    pub fn new(source: RecoverySource) -> RecoveryRequest {
+        RecoveryRequest {
+            source,
+            allows_older: false,
+            may_restore: true,
+            storage: Vec::new(),
+            lost: BTreeSet::new(),
+            cluster: None,
+            admin: None,
+            progress: Arc::new(|_| ()),
+        }
+    }
 }
 
 /// The metadata with which a recovered cluster continues.
+///
+/// To restore a backup, the data directory must contain no metadata.
 #[derive(Clone)]
 pub enum RecoverySource {
+    /// The newest metadata, if there is no doubt about it.
+    Newest,
     /// The metadata in the node's own data directory.
     Own,
-    /// A backup file. The data directory must contain no metadata.
+    /// A storage node's backup, or this node's own metadata.
+    Node {
+        /// The node that has the metadata.
+        node: NodeName,
+        /// One of the node's backups. The default is its newest.
+        backup: Option<BackupId>,
+        /// The last log entry to restore from the backup. By default, all are restored.
+        until: Option<u64>,
+    },
+    /// A backup file.
     Backup(BackupSource),
-    /// Change nothing, and only report what [`RecoverySource::Own`] would recover.
+    /// Change nothing, and report the candidates as [`RecoveryError::Undecided`].
     DryRun,
 }
 
-/// A summary of the recovered metadata, or of the metadata that a dry run found.
+/// The history that a recovery starts.
+pub(super) struct NewHistory {
+    pub history: History,
+    /// The last log entry of the previous history that counts as recovered.
+    pub last_entry: u64,
+}
+
+/// The open state of the data directory. Dropping it closes the state.
+struct LoadedState {
+    machine: StateMachine,
+    log_damaged: bool,
+    ignored_backup_bytes: u64,
+}
+
+impl LoadedState {
+    async fn roster(&self) -> io::Result<Roster> {
+        let members = addresses(&self.machine.position().await?.membership);
+        let entry = self.machine.applied().unwrap_or(0);
+        meta::roster(&self.machine.view(), entry, members).map_err(io::Error::other)
+    }
+}
+
+impl Drop for LoadedState {
+    fn drop(&mut self) {
+        drop(self.machine.close());
+    }
+}
+
+/// A summary of the recovered metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredState {
     /// The id of the cluster.
     pub cluster: ClusterId,
     /// The term and the index of the last log entry that was recovered. Later changes are lost.
     pub last: LogPlace,
-    /// Number of files. A dry run does not count changes that are only in the log.
+    /// Number of files.
     pub files: u64,
     /// Number of uploads that were in progress. They have to start again.
     pub uploads: u64,
@@ -111,11 +186,13 @@ pub struct RecoveredState {
     pub log_damaged: bool,
     /// The number of unusable bytes at the end of the backup.
     pub ignored_backup_bytes: u64,
-    /// Number of storage nodes that did not report their history.
+    /// The candidates and the silent storage nodes.
     ///
-    /// Such a node refuses the recovered metadata if it saw an earlier recovery on a machine whose
-    /// clock was ahead.
-    pub silent_storage: usize,
+    /// A silent node refuses the recovered metadata if it saw an earlier recovery on a machine
+    /// whose clock was ahead.
+    pub survey: Survey,
+    /// The backups, of any history, that have changes which the recovered metadata lacks.
+    pub unrestored: Vec<Candidate>,
     /// The cluster's latest issuer certificate in DER, or `None` if it does not sign certificates.
     pub issuer: Option<Vec<u8>>,
     /// The names of the hosts that have joined.
@@ -125,18 +202,27 @@ pub struct RecoveredState {
 /// Why the metadata cannot be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    /// The data directory contains no metadata, and no backup was given.
-    #[error("there is no metadata in the data directory")]
+    /// The data directory contains no metadata, and no backup was given or found.
+    #[error("there is no metadata in the data directory, and no backup was found")]
     Nothing,
+    /// The operator must choose among the candidates.
+    #[error("{0}")]
+    Undecided(Doubt, Box<Survey>),
+    /// The newest metadata is a backup, but the data directory contains metadata.
+    #[error("the storage nodes have a newer backup than the metadata in the data directory")]
+    Outdated,
+    /// A backup is needed, but [`RecoveryRequest::may_restore`] is false.
+    #[error("a backup does not contain the cluster's certificate signing key")]
+    NeedsKey,
+    /// A storage node did not send its backup.
+    #[error("the download failed: {0}")]
+    Download(#[from] CallError),
     /// A backup was given, but the data directory contains metadata.
     #[error("the data directory already contains metadata")]
     NotEmpty,
     /// The data directory contains a part of the metadata that cannot be used without the rest.
     #[error("the metadata in the data directory is incomplete")]
     Incomplete,
-    /// The restore of a backup was interrupted, and no backup was given this time.
-    #[error("restoring a backup was interrupted; run the command again with a backup")]
-    RestoreInterrupted,
     /// Another metadata node runs and has its metadata.
     #[error("{} is running and has its metadata", NodeName::metadata(*.0))]
     OtherRuns(NodeId),
@@ -146,7 +232,7 @@ pub enum RecoveryError {
     /// The backup is incomplete or damaged, or lacks the requested log entry.
     #[error(transparent)]
     Backup(#[from] BackupDefect),
-    /// The backup belongs to a different cluster than [`RecoverRaft::cluster`].
+    /// The backup belongs to a different cluster than [`RecoveryRequest::cluster`].
     #[error("this is a backup of another cluster")]
     OtherCluster,
     /// Another build wrote the backup, in a format that this build does not know.
@@ -186,143 +272,187 @@ impl RecoverRaft<'_> {
     /// [`RecoveryError`]. After a disk failure, repeat the recovery. Other errors leave the data
     /// directory unchanged.
     pub async fn run(self) -> Result<RecoveredState, RecoveryError> {
-        let source = self.source.clone();
-        let is_restore = matches!(source, RecoverySource::Backup(_));
-        self.undo_interrupted_restore(is_restore).await?;
-        if !is_restore && !self.has_files().await? {
-            return Err(RecoveryError::Nothing);
-        }
+        let outcome = self.select().await;
 
-        let machine = StateMachine::open(
-            &self.world.scope,
-            self.disk.clone(),
-            self.stores.clone(),
-            self.levels,
-        )
-        .await?;
-        let members = machine.position().await?.membership;
-        let SalvagedLog { log, problem } = self.salvage_log().await?;
-        let log_damaged = problem.is_some();
-        let applied_before = machine.applied();
-        let last_logged = log.as_ref().and_then(|log| log.head.last);
+        // Ignore the result: there is usually no such file, and a leftover does no harm.
+        let disk = self.disk.clone();
+        let _ = self.blocking(move || Ok(disk.remove(selection::DOWNLOAD)?)).await;
 
-        // Check the source, create the marker file, and then load the metadata into the state.
-        let mut ignored_backup_bytes = 0;
-        match &source {
-            RecoverySource::DryRun => {}
-            RecoverySource::Own => {
-                self.check_log(&machine, log.as_ref())?;
-                self.check_others(&members).await?;
-                self.write_marker(OWN).await?;
-                self.replay(&machine, log).await?;
-            }
-            RecoverySource::Backup(backup) => {
-                if machine.applied().is_some() || last_logged.is_some() {
-                    return Err(RecoveryError::NotEmpty);
-                }
-                let reader = backup.clone();
-                let levels = self.levels;
-                let content =
-                    self.blocking(move || reader.check(levels).map_err(invalid_backup)).await??;
-                self.check_others(&content.members).await?;
-                self.write_marker(RESTORE).await?;
-                restore(&self.world.scope, &machine, backup, &content).await?;
-                ignored_backup_bytes = content.ignored_bytes;
-            }
-        }
+        let (state, survey) = outcome?;
+        self.finish(state, survey).await
+    }
 
-        // Read the values for the summary.
-        let view = machine.view();
+    /// Starts a new history with the loaded state, and summarises the result.
+    async fn finish(
+        &self,
+        state: LoadedState,
+        survey: Survey,
+    ) -> Result<RecoveredState, RecoveryError> {
+        let machine = &state.machine;
         let position = machine.position().await?;
+        let view = machine.view();
         let (Some(last), Some((cluster, _))) =
             (position.last, meta::cluster(&view).map_err(io::Error::other)?)
         else {
-            // The state contains no cluster. Remove the marker so that the node can start again,
-            // unless the replay applied entries, which may be uncommitted.
-            if matches!(source, RecoverySource::Own) && machine.applied() == applied_before {
-                self.remove_marker().await?;
-            }
             return Err(RecoveryError::Nothing);
         };
         let counters = meta::counters(&view).map_err(io::Error::other)?;
-        let storage_nodes = meta::all_nodes(&view).map_err(io::Error::other)?;
         let issuer = meta::issuer_certificate(&view).map_err(io::Error::other)?;
         let hosts = meta::host_names(&view).map_err(io::Error::other)?;
+        let mut ancestry = meta::ancestry(&view).map_err(io::Error::other)?;
         drop(view);
-
-        // Undo the restore if the backup turns out to belong to another cluster.
-        if is_restore && self.cluster.is_some_and(|own| own != cluster.id) {
-            drop(machine.close());
-            let disk = self.disk.clone();
-            let stores = self.stores.clone();
-            self.blocking(move || Ok(remove_metadata(&*disk, &*stores)?)).await?;
-            self.remove_marker().await?;
-            return Err(RecoveryError::OtherCluster);
-        }
-
-        let others = position.membership.nodes().filter(|(id, _)| id.node != self.node);
-        let others: BTreeMap<NodeId, Member> =
-            others.map(|(id, member)| (id.node, *member)).collect();
-        let addresses = others
-            .iter()
-            .map(|(node, member)| NodeAddress { node: *node, address: member.address });
-        let mut summary = RecoveredState {
-            cluster: cluster.id,
-            // Consider the log's end too, because a dry run does not apply the log.
-            last: last_logged.max(Some(LogIdForm::from(last))).unwrap_or(last.into()).into(),
-            files: counters.files,
-            uploads: counters.open_uploads,
-            others: addresses.collect(),
-            log_damaged,
-            ignored_backup_bytes,
-            silent_storage: 0,
-            issuer,
-            hosts,
-        };
 
         // Each recovery starts a new history (generation) of the metadata. It must be later than
         // any that the storage nodes have seen.
-        if !matches!(source, RecoverySource::DryRun) {
-            let storage_nodes: Vec<NodeRecord> =
-                storage_nodes.into_iter().filter(|node| node.mode != NodeMode::Removed).collect();
-            let histories = self.histories_of(&storage_nodes, cluster.id).await;
-            summary.silent_storage = storage_nodes.len() - histories.len();
+        let history = cluster.history.next(
+            survey.histories.iter().copied(),
+            self.world.wall_clock.now(),
+            self.world.entropy.number(),
+        );
+        let last_entry = survey.last_recovered_entry(BackupId::new(cluster.history, last.index));
+        let mut others = addresses(&position.membership);
+        others.retain(|other| other.node != self.node);
+        self.begin_history(machine, NewHistory { history, last_entry }, last, &others).await?;
 
-            let history = cluster.history.next(
-                histories,
-                self.world.wall_clock.now(),
-                self.world.entropy.number(),
-            );
-            self.begin_history(&machine, history, last, others).await?;
-        }
+        ancestry.add(BackupId::new(cluster.history, last_entry));
+        let mut unrestored = survey.candidates.clone();
+        unrestored
+            .retain(|other| !other.is_own() && ancestry.is_exceeded_by(history, other.backup.id));
 
-        drop(machine.close());
-        Ok(summary)
+        Ok(RecoveredState {
+            cluster: cluster.id,
+            last: LogIdForm::from(last).into(),
+            files: counters.files,
+            uploads: counters.open_uploads,
+            others,
+            log_damaged: state.log_damaged,
+            ignored_backup_bytes: state.ignored_backup_bytes,
+            survey,
+            unrestored,
+            issuer,
+            hosts,
+        })
     }
 
-    /// Removes the partial metadata that an interrupted restore of a backup left behind.
-    ///
-    /// If there is such metadata, fails unless this recovery also restores a backup (`is_restore`).
-    async fn undo_interrupted_restore(&self, is_restore: bool) -> Result<(), RecoveryError> {
+    async fn open_state(&self) -> Result<LoadedState, RecoveryError> {
+        let disk = self.disk.clone();
+        let stores = self.stores.clone();
+        let machine = StateMachine::open(&self.world.scope, disk, stores, self.levels).await?;
+        Ok(LoadedState { machine, log_damaged: false, ignored_backup_bytes: 0 })
+    }
+
+    /// Describes the metadata in the data directory without changing it. `None` if there is none.
+    async fn inspect_own(&self) -> Result<Option<(Candidate, Roster)>, RecoveryError> {
+        if !self.may_have_metadata().await? {
+            return Ok(None);
+        }
+
+        let state = self.open_state().await?;
+        let SalvagedLog { log, problem } = self.salvage_log().await?;
+        let last_applied = state.machine.position().await?.last.map(LogIdForm::from);
+        let Some(last) = log.and_then(|log| log.head.last).max(last_applied) else {
+            return Ok(None);
+        };
+
+        let LogPlace { term, index } = last.into();
+        let roster = state.roster().await?;
+        let counters = meta::counters(&state.machine.view()).map_err(io::Error::other)?;
+        let is_old_copy = counters.history.outdated_by.is_some();
+        let note = match problem {
+            _ if is_old_copy => "an old copy that lacks committed changes".to_owned(),
+            Some(_) => format!("term {term}; its Raft log is damaged"),
+            None => format!("term {term}, about {} files", counters.files),
+        };
+
+        // The log of an old copy has grown since, so its length means nothing.
+        let entry = if is_old_copy { 0 } else { index };
+        let id = BackupId { entry, ..roster.as_of };
+        let candidate = Candidate {
+            node: NodeName::metadata(self.node),
+            address: self.address,
+            host: None,
+            backup: ListedBackup { id, last_change: entry, bytes: 0 },
+            is_usable: !is_old_copy,
+            note,
+        };
+        Ok(Some((candidate, roster)))
+    }
+
+    /// Brings the node's own state up to date with its log.
+    async fn load_own(&self) -> Result<LoadedState, RecoveryError> {
+        let mut state = self.open_state().await?;
+        let SalvagedLog { log, problem } = self.salvage_log().await?;
+        state.log_damaged = problem.is_some();
+
+        self.check_log(&state.machine, log.as_ref())?;
+        self.check_others(&state.roster().await?.members).await?;
+        self.write_marker(OWN).await?;
+        let applied_before = state.machine.applied();
+        self.replay(&state.machine, log).await?;
+
+        // Without a cluster, the recovery will fail. Let the node start again, unless the replay
+        // applied entries, which may be uncommitted.
+        let cluster = meta::cluster(&state.machine.view()).map_err(io::Error::other)?;
+        if cluster.is_none() && state.machine.applied() == applied_before {
+            self.remove_marker().await?;
+        }
+        Ok(state)
+    }
+
+    /// Verifies a backup, and restores it into the empty data directory. A failure undoes that.
+    async fn load_backup(&self, backup: &BackupSource) -> Result<LoadedState, RecoveryError> {
+        let reader = backup.clone();
+        let levels = self.levels;
+        let content = self.blocking(move || reader.check(levels).map_err(invalid_backup)).await??;
+        self.check_others(&addresses(&content.members)).await?;
+
+        self.undo_interrupted_restore().await?;
+        let mut state = self.open_state().await?;
+        self.write_marker(RESTORE).await?;
+        state.ignored_backup_bytes = content.ignored_bytes;
+
+        let load = async {
+            restore(&self.world.scope, &state.machine, backup, &content).await?;
+            let cluster = meta::cluster(&state.machine.view()).map_err(io::Error::other)?;
+            let (cluster, _) = cluster.ok_or(RecoveryError::Nothing)?;
+
+            let is_foreign = self.request.cluster.is_some_and(|own| own != cluster.id);
+            if is_foreign { Err(RecoveryError::OtherCluster) } else { Ok(()) }
+        };
+        if let Err(error) = load.await {
+            self.discard(state).await?;
+            return Err(error);
+        }
+        Ok(state)
+    }
+
+    /// Removes a restored backup from the data directory.
+    async fn discard(&self, state: LoadedState) -> Result<(), RecoveryError> {
+        drop(state);
+        self.undo_interrupted_restore().await?;
+        self.remove_marker().await
+    }
+
+    /// Removes the metadata that an unfinished restore of a backup left behind.
+    async fn undo_interrupted_restore(&self) -> Result<(), RecoveryError> {
         let disk = self.disk.clone();
         let stores = self.stores.clone();
 
         self.blocking(move || match read_marker(&*disk)? {
-            Some(RESTORE) if is_restore => {
-                remove_metadata(&*disk, &*stores).map_err(RecoveryError::from)
-            }
-            Some(RESTORE) => Err(RecoveryError::RestoreInterrupted),
+            Some(RESTORE) => Ok(remove_metadata(&*disk, &*stores)?),
             _ => Ok(()),
         })
         .await
     }
 
-    /// Returns true if the data directory has Raft files. A disk that is not mounted has none.
-    async fn has_files(&self) -> Result<bool, RecoveryError> {
+    /// Returns true if the data directory has Raft files that are not from an unfinished restore.
+    ///
+    /// A disk that is not mounted has none.
+    async fn may_have_metadata(&self) -> Result<bool, RecoveryError> {
         let disk = self.disk.clone();
         self.blocking(move || match disk.list(super::DIRECTORY) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            names => Ok(!names?.is_empty()),
+            names => Ok(!names?.is_empty() && read_marker(&*disk)? != Some(RESTORE)),
         })
         .await
     }
@@ -376,10 +506,10 @@ impl RecoverRaft<'_> {
     /// Checks that every other member has lost its metadata, or is declared lost.
     ///
     /// A member that still has its metadata would exit when it meets the recovered node.
-    async fn check_others(&self, members: &StoredMembership) -> Result<(), RecoveryError> {
-        let other_members = members.nodes().filter(|(id, _)| id.node != self.node);
+    async fn check_others(&self, members: &[NodeAddress]) -> Result<(), RecoveryError> {
+        let other_members = members.iter().filter(|member| member.node != self.node);
         let (nodes, addresses): (BTreeSet<NodeId>, BTreeSet<SocketAddr>) =
-            other_members.map(|(id, member)| (id.node, member.address)).unzip();
+            other_members.map(|member| (member.node, member.address)).unzip();
         let seeds = self.peers.resolve(&self.seeds).await;
         let addresses = addresses.into_iter().chain(seeds).filter(|other| *other != self.address);
 
@@ -395,57 +525,29 @@ impl RecoverRaft<'_> {
         // The operator must have declared every node that did not respond as `lost`.
         let silent_nodes = nodes
             .into_iter()
-            .filter(|node| !running_nodes.contains_key(node) && !self.lost.contains(node));
+            .filter(|node| !running_nodes.contains_key(node) && !self.request.lost.contains(node));
         let silent_nodes: Vec<NodeId> = silent_nodes.collect();
         if silent_nodes.is_empty() { Ok(()) } else { Err(RecoveryError::Silent(silent_nodes)) }
     }
 
-    /// Asks storage nodes which history of the metadata they belong to. Each recovery starts a new
-    /// one.
-    ///
-    /// Omits nodes that do not respond or belong to another cluster.
-    async fn histories_of(&self, nodes: &[NodeRecord], cluster: ClusterId) -> Vec<History> {
-        let mut histories = Vec::new();
-        for nodes in nodes.chunks(ASKED_AT_ONCE) {
-            let deadline = Instant::now() + ASK_WITHIN;
-            let ask = async |node: &NodeRecord| {
-                let to = Destination {
-                    address: node.address,
-                    role: Role::Storage,
-                    node: Some(node.node),
-                };
-                let description = self
-                    .peers
-                    .call(&to, ConnectionClass::Control, &DescribeNode {}, deadline)
-                    .await;
-                description
-                    .ok()?
-                    .cluster
-                    .filter(|identity| identity.id == cluster)
-                    .map(|identity| identity.history)
-            };
-            histories.extend(join_all(nodes.iter().map(ask)).await.into_iter().flatten());
-        }
-
-        histories
-    }
-
-    /// Completes the recovery by starting `history`, a new generation of the metadata.
+    /// Completes the recovery by starting a `new` generation of the metadata.
     ///
     /// This node becomes the only voter, with a new Raft log that continues after the entry `last`.
     /// The `others` become learners.
     async fn begin_history(
         &self,
         machine: &StateMachine,
-        history: History,
+        new: NewHistory,
         last: LogId,
-        others: BTreeMap<NodeId, Member>,
+        others: &[NodeAddress],
     ) -> Result<(), RecoveryError> {
         let log_number = self.world.entropy.number();
         let own_id = MemberId { node: self.node, log: log_number };
         // List the other nodes with the placeholder log 0. The leader later asks them for their
         // real logs.
-        let members = others.into_iter().map(|(node, member)| (MemberId { node, log: 0 }, member));
+        let members = others
+            .iter()
+            .map(|&NodeAddress { node, address }| (MemberId { node, log: 0 }, Member { address }));
         let members =
             members.chain([(own_id, Member { address: self.address })]).collect::<BTreeMap<_, _>>();
         let members =
@@ -453,15 +555,15 @@ impl RecoverRaft<'_> {
 
         // Skip far ahead in terms and indexes, so that the old members' entries cannot be mistaken
         // for new ones.
-        let term = (last.leader_id.term + SKIPPED_TERMS).max(history.number());
+        let term = (last.leader_id.term + SKIPPED_TERMS).max(new.history.number());
         let entry = log_id(term, last.index + SKIPPED_ENTRIES);
         let secret = TokenSecret(self.world.entropy.bytes());
         machine
             .begin_history(
-                history,
+                new,
                 secret,
                 self.world.wall_clock.now(),
-                self.admin.clone(),
+                self.request.admin.clone(),
                 entry,
                 members,
             )
@@ -584,6 +686,13 @@ fn remove_metadata(disk: &dyn Disk, stores: &dyn KeyValueStores) -> io::Result<(
     }
 
     Ok(())
+}
+
+/// Returns the address of each metadata node. One that is listed with two logs counts once.
+fn addresses(members: &StoredMembership) -> Vec<NodeAddress> {
+    let members: BTreeMap<_, _> =
+        members.nodes().map(|(id, member)| (id.node, member.address)).collect();
+    members.into_iter().map(|(node, address)| NodeAddress { node, address }).collect()
 }
 
 /// Formats node names with a matching verb, such as `metadata-2 does`.

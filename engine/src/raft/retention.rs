@@ -125,6 +125,9 @@ impl LocalMember {
         loop {
             sleep(PURGE_INTERVAL).await;
             machine.free_retired().await;
+            if let Ok(mut download) = self.download.try_lock() {
+                download.discard_if_applied(machine);
+            }
 
             if let Some(index) = machine.raised_at() {
                 machine.request_snapshot(index);

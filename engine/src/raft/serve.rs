@@ -9,28 +9,27 @@
 use super::codec::{LogIdForm, VoteForm};
 use super::introductions::Introductions;
 use super::local_member::LocalMember;
-use super::network::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_STEP};
 use super::own_member::OwnMember;
-use super::snapshot::{SnapshotFile, write_back};
-use super::state_machine::{StateMachine, TemporaryFile};
+use super::snapshot::SnapshotFile;
+use super::transfer::send_snapshot;
 use super::types::{MemberId, Payload, TypeConfig};
 use super::wire::{
     Append, AppendAnswer, AskLowSpace, AskPreVote, AskVote, FetchSnapshot, InstallSnapshot,
-    Introduce, ShowTerm, SnapshotAnswer, StreamAppends, TransferLeadership, VoteAnswer,
+    Introduce, ShowTerm, SnapshotAnswer, SnapshotId, StreamAppends, Timed, TransferLeadership,
+    VoteAnswer,
 };
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire::Request;
 use dfs_transport::endpoint::InboundRequest;
-use dfs_transport::exchange::{CallError, Exchange, ReceiveHalf};
+use dfs_transport::exchange::{CallError, Exchange, ReceiveHalf, SendHalf};
 use futures_util::stream::{self, Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use serde::Serialize;
-use std::io::{self, IoSlice};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// Maximum time without a message on a stream of log entries.
@@ -152,11 +151,15 @@ impl RaftServer {
         match self.admit(inbound.decode(), |request: &InstallSnapshot| request.to).await {
             // The leader named in the request must be the authenticated `peer`.
             Ok((own, request)) if request.vote.node.node == peer => {
-                let mut exchange = inbound.into_exchange();
-                match Box::pin(self.receive_snapshot(own, request, &mut exchange)).await {
-                    Ok(answer) => reply(exchange, &answer).await,
-                    Err(refusal) => refuse(exchange, refusal).await,
-                }
+                let (mut send, mut receive) = inbound.into_exchange().into_split();
+                let result =
+                    Box::pin(self.receive_snapshot(own, request, &mut send, &mut receive)).await;
+
+                send.set_deadline(Instant::now() + STEP_WAIT);
+                log_send_error(match result {
+                    Ok(answer) => send.send_message(&answer).await.and_then(|()| send.finish()),
+                    Err(refusal) => send.refuse(refusal).await,
+                });
             }
             Ok(_) => refuse(inbound.exchange, Refusal::NotPermitted).await,
             Err(refusal) => refuse(inbound.exchange, refusal).await,
@@ -165,15 +168,17 @@ impl RaftServer {
 
     /// Sends this leader's snapshot to a member that rebuilds its state.
     async fn serve_fetch_snapshot(&self, inbound: InboundRequest, peer: NodeId) {
-        let snapshot = match inbound.decode().and_then(|fetch| self.snapshot_for(&fetch, peer)) {
+        let snapshot = inbound.decode().and_then(|fetch| self.snapshot_for(&fetch, peer));
+        let (last, file) = match snapshot {
             Ok(snapshot) => snapshot,
             Err(refusal) => return refuse(inbound.exchange, refusal).await,
         };
 
         // Ignore a failed transfer, because the other node asks again.
-        let mut exchange = inbound.into_exchange();
-        if exchange.send_message(&snapshot.length).await.is_ok() {
-            let _ = Box::pin(self.local.network.send_file(&snapshot, &mut exchange)).await;
+        let (mut send, mut receive) = inbound.into_exchange().into_split();
+        if send.send_message(&SnapshotId { last: Some(last), length: file.length }).await.is_ok() {
+            let machine = &self.local.network.machine;
+            let _ = Box::pin(send_snapshot(machine, file, &mut send, &mut receive)).await;
         }
     }
 
@@ -190,10 +195,14 @@ impl RaftServer {
         }
     }
 
-    /// Returns this leader's snapshot if it includes the requested log entry.
+    /// Returns this leader's snapshot and its last log entry, if it includes the requested entry.
     ///
     /// Otherwise starts writing a new snapshot and refuses, so that the requester retries later.
-    fn snapshot_for(&self, fetch: &FetchSnapshot, peer: NodeId) -> Result<SnapshotFile, Refusal> {
+    fn snapshot_for(
+        &self,
+        fetch: &FetchSnapshot,
+        peer: NodeId,
+    ) -> Result<(u64, SnapshotFile), Refusal> {
         let state = self.local.state();
         self.local.check_leads(&state)?;
         if state.members.iter().all(|member| member.node != peer) {
@@ -205,7 +214,7 @@ impl RaftServer {
             return Err(Refusal::Unavailable);
         }
 
-        machine.current_snapshot().map(|(_, file)| file).ok_or(Refusal::Unavailable)
+        machine.current_snapshot().ok_or(Refusal::Unavailable)
     }
 
     /// Checks that a request is for this member, and returns the openraft instance and the request.
@@ -247,20 +256,25 @@ impl RaftServer {
     }
 
     /// Serves a candidate's vote request. Granting the vote restarts this member's election timer.
-    async fn vote(&self, own: OwnMember, ask: AskVote) -> Result<VoteAnswer, Refusal> {
+    async fn vote(&self, own: OwnMember, ask: AskVote) -> Result<Timed<VoteAnswer>, Refusal> {
         self.check_candidate(&ask)?;
         let response = own.raft.vote(ask.into()).await.map_err(|_| Refusal::Stopping)?;
         if response.vote_granted {
             self.local.elections.postpone();
         }
 
-        Ok(response.into())
+        Ok(self.local.network.clocks.stamp(response))
     }
 
     /// Tells a candidate whether this member would vote for it, without changing any state.
-    async fn pre_vote(&self, own: OwnMember, ask: AskPreVote) -> Result<VoteAnswer, Refusal> {
+    async fn pre_vote(
+        &self,
+        own: OwnMember,
+        ask: AskPreVote,
+    ) -> Result<Timed<VoteAnswer>, Refusal> {
         self.check_candidate(&ask.0)?;
-        own.raft.pre_vote(ask.0.into()).await.map(VoteAnswer::from).map_err(|_| Refusal::Stopping)
+        let response = own.raft.pre_vote(ask.0.into()).await.map_err(|_| Refusal::Stopping)?;
+        Ok(self.local.network.clocks.stamp(response))
     }
 
     /// Refuses a candidate that lacks entries which other nodes have reported.
@@ -271,7 +285,7 @@ impl RaftServer {
     }
 
     /// Serves a single append request, which the leader uses for heartbeats.
-    async fn append(&self, own: OwnMember, append: Append) -> Result<AppendAnswer, Refusal> {
+    async fn append(&self, own: OwnMember, append: Append) -> Result<Timed<AppendAnswer>, Refusal> {
         // In a heartbeat, `previous` is the last entry that this member has acknowledged.
         self.local.check_acknowledged(&own, append.vote.term, append.previous)?;
         let request: AppendEntriesRequest<TypeConfig> =
@@ -287,7 +301,11 @@ impl RaftServer {
             self.local.elections.heard_leader();
         }
 
-        Ok(response.into_stream_result(previous, last.or(previous)).into())
+        Ok(self
+            .local
+            .network
+            .clocks
+            .stamp(response.into_stream_result(previous, last.or(previous))))
     }
 
     /// Serves a leadership transfer. A node whose state has diverged refuses to take over.
@@ -328,7 +346,8 @@ impl RaftServer {
                 self.local.elections.heard_leader();
             }
             send.set_deadline(Instant::now() + STEP_WAIT);
-            if send.send_message(&AppendAnswer::from(answer)).await.is_err() {
+            let answer: Timed<AppendAnswer> = self.local.network.clocks.stamp(answer);
+            if send.send_message(&answer).await.is_err() {
                 return;
             }
         }
@@ -342,47 +361,33 @@ impl RaftServer {
         &self,
         own: OwnMember,
         request: InstallSnapshot,
-        exchange: &mut Exchange,
+        send: &mut SendHalf,
+        receive: &mut ReceiveHalf,
     ) -> Result<SnapshotAnswer, Refusal> {
         // Cancel any earlier transfer, and wait until it has ended.
         let number = self.incoming.supersede(request.vote)?;
         let mut newest = self.incoming.newest.subscribe();
-        let turn = timeout(STEP_WAIT, self.incoming.turn.acquire()).await;
-        let _turn = turn.ok().and_then(Result::ok).ok_or(Refusal::Overloaded)?;
+        let download = timeout(STEP_WAIT, self.local.download.lock()).await;
+        let mut download = download.map_err(|_| Refusal::Overloaded)?;
 
-        // Dropping this value removes the received file, unless the installation has kept it.
-        let incoming = IncomingFile::new(&self.local.network.machine);
-        // Receive the file, but give up as soon as a newer transfer is announced.
-        let file = tokio::select! {
-            biased;
-            _ = newest.wait_for(|newest| newest.number != number) => return Err(Refusal::Overloaded),
-            file = incoming.receive(request.length, exchange) => file?,
+        // Receive the file, but stop as soon as a newer transfer is announced.
+        let machine = &self.local.network.machine;
+        let superseded = async move {
+            let _ = newest.wait_for(|newest| newest.number != number).await;
         };
+        let (file, meta) =
+            download.receive(machine, request.snapshot, send, receive, superseded).await?;
 
-        // Verify the file. If the snapshot is newer than this node's state, also check that it
-        // includes everything applied here, because it will replace that state.
-        let file_to_verify = file.clone();
-        let applied = self.local.network.machine.applied_position();
-        let verification = self.local.network.scope.blocking(move || -> io::Result<_> {
-            let meta = file_to_verify.verify()?;
-            let last_index = meta.last_log_id.map(|last| last.index);
-            let includes_own_state = match applied {
-                Some(applied) if Some(applied.index) < last_index => {
-                    file_to_verify.has_position(applied.position)?
-                }
-                _ => true,
-            };
-            Ok((meta, includes_own_state))
-        });
-        let (meta, includes_own_state) =
-            verification.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
-                tracing::warn!(
-                    %error,
-                    "the leader's snapshot was found to be damaged after it was written to this \
-                     node's disk"
-                );
-                Refusal::ChecksumMismatch
-            })?;
+        // If the snapshot is newer than this node's state, check that it includes everything
+        // applied here, because it will replace that state.
+        let includes_own_state = match machine.applied_position() {
+            Some(applied) if Some(applied.index) < meta.last_log_id.map(|last| last.index) => {
+                let file = file.clone();
+                let check = machine.scope().blocking(move || file.has_position(applied.position));
+                check.await.map_err(|_| Refusal::Stopping)?.map_err(|_| Refusal::StoreFailed)?
+            }
+            _ => true,
+        };
 
         // If the leader lacks changes applied here, withdraw from Raft. `check_leader` then refuses
         // the snapshot.
@@ -446,14 +451,12 @@ fn raise_format_level(
     }
 }
 
-/// Admits one incoming snapshot at a time, and cancels it when a newer one is announced.
+/// Cancels the transfer of an incoming snapshot when a newer one is announced.
 ///
 /// The earlier sender has probably failed, and waiting for its transfer to time out would delay
 /// this node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct IncomingSnapshots {
-    /// Has a single permit, which the running transfer holds.
-    turn: Semaphore,
     newest: watch::Sender<AnnouncedSnapshot>,
 }
 
@@ -464,15 +467,6 @@ struct AnnouncedSnapshot {
     vote: Option<VoteForm>,
     /// The number of snapshots that were announced so far.
     number: u64,
-}
-
-impl Default for IncomingSnapshots {
-    fn default() -> Self {
-        IncomingSnapshots {
-            turn: Semaphore::new(1),
-            newest: watch::Sender::new(AnnouncedSnapshot::default()),
-        }
-    }
 }
 
 impl IncomingSnapshots {
@@ -491,83 +485,6 @@ impl IncomingSnapshots {
         });
 
         number
-    }
-}
-
-/// The temporary file of an incoming snapshot.
-///
-/// Dropping this value removes the file, unless it was installed.
-pub(super) struct IncomingFile {
-    machine: StateMachine,
-    temporary: TemporaryFile,
-}
-
-impl IncomingFile {
-    pub(super) fn new(machine: &StateMachine) -> IncomingFile {
-        IncomingFile { machine: machine.clone(), temporary: TemporaryFile::new(machine) }
-    }
-
-    /// Receives `length` bytes into the file, and opens it as a snapshot without verifying it.
-    pub(super) async fn receive(
-        &self,
-        length: u64,
-        exchange: &mut Exchange,
-    ) -> Result<SnapshotFile, Refusal> {
-        exchange.expect_payload(length);
-
-        let machine = self.machine.clone();
-        let path = self.temporary.path().to_owned();
-        let file = self.on_disk(move || machine.disk().open_or_create(&path)).await?;
-
-        let mut offset = 0;
-        while offset < length {
-            // Collect a whole chunk from the network, and write it with one call.
-            let mut pieces = Vec::new();
-            let mut bytes = 0;
-            while bytes < SNAPSHOT_CHUNK_BYTES {
-                exchange.set_deadline(Instant::now() + SNAPSHOT_STEP);
-                match exchange.receive_payload(SNAPSHOT_CHUNK_BYTES - bytes).await {
-                    Ok(Some(piece)) => {
-                        bytes += piece.len();
-                        pieces.push(piece);
-                    }
-                    Ok(None) => break,
-                    Err(_) => return Err(Refusal::DeadlineExceeded),
-                }
-            }
-
-            let file = file.clone();
-            let range = offset..offset + bytes as u64;
-            offset = range.end;
-            let write_job = self.on_disk(move || {
-                let slices: Vec<IoSlice<'_>> =
-                    pieces.iter().map(|piece| IoSlice::new(piece)).collect();
-                file.write_at(range.start, &slices)?;
-                write_back(&*file, range)
-            });
-            write_job.await?;
-        }
-
-        // Make the file durable, because it may become this node's own snapshot.
-        let open_job = self.on_disk(move || {
-            file.sync_data()?;
-            SnapshotFile::of(file)
-        });
-        let snapshot = open_job.await?;
-        self.temporary.offer(&snapshot);
-        Ok(snapshot)
-    }
-
-    /// Runs blocking work on the file, and logs its failure.
-    async fn on_disk<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> io::Result<T> + Send + 'static,
-    ) -> Result<T, Refusal> {
-        let result = self.machine.scope().blocking(work).await.map_err(|_| Refusal::Stopping)?;
-        result.map_err(|error| {
-            tracing::error!(%error, "cannot write a snapshot from the leader");
-            Refusal::StoreFailed
-        })
     }
 }
 

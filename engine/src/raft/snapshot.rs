@@ -8,10 +8,11 @@
 
 use super::codec::{self, CodecError, LogIdForm, StoredMembershipForm};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
+use super::wire::KnownPage;
 use crate::disk::{Disk, DiskFile};
 use crate::key_value::{KeyValueError, Pages, Pair, Pairs};
 use dfs_core::meta::{self, SECRET_KEY, StateError, StateReader};
-use dfs_core::types::checksum::{crc32c, crc32c_append};
+use dfs_core::types::checksum::{Digest, crc32c, crc32c_append};
 use dfs_core::types::position::LogPosition;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -26,9 +27,11 @@ const FRAME_HEADER_BYTES: usize = 9;
 /// Maximum payload of a frame, in bytes.
 ///
 /// Frames with key-value pairs are much smaller, unless a single pair is large.
-const FRAME_BYTES_MAX: u32 = 16 * 1024 * 1024;
+pub(super) const FRAME_BYTES_MAX: u32 = 16 * 1024 * 1024;
 /// Size in bytes at which a page of key-value pairs is complete. Each page is written as one frame.
-const PAGE_BYTES: usize = 256 * 1024;
+const PAGE_BYTES_MAX: usize = 256 * 1024;
+/// The usual size of a page, in bytes.
+const PAGE_BYTES_MEAN: usize = 64 * 1024;
 /// A snapshot file is synced after this many bytes. One large fsync would delay those of the log.
 const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 /// Bytes of a snapshot that one step of a paced job writes or checks.
@@ -182,9 +185,14 @@ impl SnapshotWriter {
 
         for pairs in state {
             for (key, value) in pairs.map_err(io::Error::other)?.into_iter().filter(is_state) {
-                self.pending_bytes += key.len() + value.len();
+                // The keys decide where pages end, so that a change leaves the following pages as
+                // they are, and a transfer can reuse them (content-defined chunking).
+                let bytes = key.len() + value.len();
+                let ends_page = crc32c(&key) as usize % PAGE_BYTES_MEAN < bytes;
+
+                self.pending_bytes += bytes;
                 self.pending.push((key, value));
-                if self.pending_bytes >= PAGE_BYTES {
+                if ends_page || self.pending_bytes >= PAGE_BYTES_MAX {
                     self.write_pending()?;
                 }
             }
@@ -374,6 +382,20 @@ impl SnapshotFile {
         }
 
         Ok(bytes)
+    }
+
+    /// Returns the verified, encoded frame at `offset`, and its description if it is a page.
+    pub(super) fn read_described_frame(
+        &self,
+        offset: u64,
+    ) -> io::Result<(Vec<u8>, Option<KnownPage>)> {
+        let Frame { kind, payload, end } = self.frame_at(offset)?;
+        self.evict_behind(offset..end);
+
+        let pairs = if kind == PAGE { codec::decode(&payload)? } else { Pairs::new() };
+        let describe =
+            |(first_key, _)| KnownPage { first_key, digest: Digest::of(&payload), offset };
+        Ok((encode_frame(kind, &payload)?, pairs.into_iter().next().map(describe)))
     }
 
     /// Reads the frame at `offset`, and verifies its checksum.

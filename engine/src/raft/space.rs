@@ -1,6 +1,6 @@
 //! Watches the free space on the disks of the metadata nodes.
 //!
-//! A metadata node exits when its disk is full. The leader therefore refuses new uploads early,
+//! A metadata node stops when its disk is full. The leader therefore refuses new uploads early,
 //! while a majority of the nodes still has free space for other changes, such as deletes.
 //!
 //! The limits follow the state's size. They count the space that the log and an unfinished snapshot
@@ -8,6 +8,7 @@
 
 use super::DIRECTORY;
 use super::state_machine::StateMachine;
+use crate::disk::Disk;
 use dfs_core::types::id::NodeId;
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeSet;
@@ -15,6 +16,8 @@ use std::io;
 
 /// Free space below which a disk counts as nearly full, in addition to the space for snapshots.
 const RESERVE_BYTES: u64 = 64 * 1024 * 1024;
+/// Free space that a node needs to start: for a segment of the log, and for a table of the state.
+const START_BYTES: u64 = 16 * 1024 * 1024;
 /// A disk with free space for this many snapshots is never nearly full.
 const SNAPSHOT_COPIES: u64 = 3;
 
@@ -85,19 +88,32 @@ impl MetadataSpace {
     }
 }
 
+/// Returns the size of the snapshots that are being written or received.
+fn temporary_bytes(disk: &dyn Disk) -> io::Result<u64> {
+    // A file can be renamed or removed meanwhile.
+    let names = disk.list(DIRECTORY)?;
+    Ok(names
+        .iter()
+        .filter(|name| name.ends_with(".tmp"))
+        .filter_map(|name| disk.open(&format!("{DIRECTORY}/{name}")).ok()?.length().ok())
+        .sum())
+}
+
+/// Returns true if a stopped metadata node lacks the disk space to start again. Blocks the thread.
+///
+/// # Errors
+/// The data directory cannot be read.
+pub fn is_disk_full(disk: &dyn Disk) -> io::Result<bool> {
+    // A start deletes the temporary files.
+    Ok(disk.space()?.available_bytes + temporary_bytes(disk)? < START_BYTES)
+}
+
 impl StateMachine {
     /// Measures the use of the disk. Blocks the thread.
     pub(super) fn measure_space(&self) -> io::Result<MetadataSpace> {
         let disk = self.disk();
         let available_bytes = disk.space()?.available_bytes;
-
-        // A file can be renamed or removed meanwhile.
-        let names = disk.list(DIRECTORY)?;
-        let temporary_bytes = names
-            .iter()
-            .filter(|name| name.ends_with(".tmp"))
-            .filter_map(|name| disk.open(&format!("{DIRECTORY}/{name}")).ok()?.length().ok())
-            .sum();
+        let temporary_bytes = temporary_bytes(disk)?;
 
         let log_bytes = self.log().map_or(0, |log| log.bytes_from(0));
         Ok(MetadataSpace {

@@ -10,7 +10,6 @@ use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::ClusterIdentity;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::metadata::MemberFault;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
@@ -42,22 +41,6 @@ pub struct RaftState {
     pub level: FormatLevel,
     /// `Ok` while Raft is running, otherwise the reason why Raft stopped.
     pub running: Result<(), RaftFailure>,
-}
-
-/// How far the Raft log is replicated to a metadata node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MemberProgress {
-    /// The index of the last log entry that is known to be durable on the metadata node.
-    pub matched: Option<u64>,
-    /// Milliseconds since the leader sent the last heartbeat that the node acknowledged.
-    ///
-    /// `None` if the node has not acknowledged any heartbeat of this leader.
-    pub silent_ms: Option<u64>,
-    /// True if the metadata node has a vote. A node that lost its log gets its vote back when it
-    /// has caught up.
-    pub votes: bool,
-    /// The metadata node's fault, if any. Not responding does not count as a fault.
-    pub fault: Option<MemberFault>,
 }
 
 /// The indexes up to which this node's log is written, committed, snapshotted and purged.

@@ -10,8 +10,10 @@ use super::participation::{LogExtent, Participation};
 use super::types::{LogId, MemberId, TypeConfig, Vote};
 use dfs_core::format::FormatLevel;
 use dfs_core::meta::Entry;
+use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{ClusterIdentity, NodeId};
 use dfs_core::types::position::LogPosition;
+use dfs_core::types::time::WallTime;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
     VoteRequest, VoteResponse,
@@ -34,6 +36,13 @@ pub(super) struct AskVote {
 /// Asks whether the receiver would vote for the sender. The receiver's state does not change.
 #[derive(Serialize, Deserialize)]
 pub(super) struct AskPreVote(pub AskVote);
+
+/// An answer, with the wall-clock time of its sender.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Timed<T> {
+    pub answer: T,
+    pub time: WallTime,
+}
 
 /// The response to [`AskVote`] and [`AskPreVote`].
 #[derive(Serialize, Deserialize)]
@@ -78,12 +87,39 @@ pub(super) struct StreamAppends {
     pub acknowledged: Option<LogIdForm>,
 }
 
-/// Announces a snapshot file of `length` bytes. The content of the file follows as payload.
+/// Announces a snapshot file, whose [transfer](super::transfer) follows.
 #[derive(Serialize, Deserialize)]
 pub(super) struct InstallSnapshot {
     pub to: MemberId,
     pub vote: VoteForm,
+    pub snapshot: SnapshotId,
+}
+
+/// Identifies the content of a snapshot file.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SnapshotId {
+    /// The index of the last log entry that the snapshot includes.
+    pub last: Option<u64>,
+    /// The file's size in bytes.
     pub length: u64,
+}
+
+/// A page of key-value pairs in a snapshot file.
+#[derive(Serialize, Deserialize)]
+pub(super) struct KnownPage {
+    pub first_key: Vec<u8>,
+    pub digest: Digest,
+    /// The offset of the page's frame in the file.
+    pub offset: u64,
+}
+
+/// The next frame of a snapshot.
+#[derive(Serialize, Deserialize)]
+pub(super) enum SnapshotPart {
+    /// The frame follows as a payload of this many bytes.
+    Sent(u64),
+    /// The frame equals the receiver's [`KnownPage`] with this offset.
+    Known(u64),
 }
 
 /// The response to [`InstallSnapshot`], with the receiver's latest vote.
@@ -110,8 +146,8 @@ pub(super) struct ShowTerm {
 
 /// Asks the leader for a snapshot that includes the log entry at `index`.
 ///
-/// The reply is the snapshot's length, followed by its bytes. The leader refuses until it has
-/// written such a snapshot.
+/// The reply names the snapshot, whose [transfer](super::transfer) follows. The leader refuses until
+/// it has written such a snapshot.
 #[derive(Serialize, Deserialize)]
 pub(super) struct FetchSnapshot {
     pub index: u64,
@@ -202,16 +238,16 @@ impl Introduction {
 dfs_core::requests! {
     /// The requests of the Raft protocol, which metadata nodes send to each other.
     pub RAFT: Raft {
-        1  ask_vote             AskVote             => VoteAnswer      [Metadata] Role;
-        2  ask_pre_vote         AskPreVote          => VoteAnswer      [Metadata] Role;
-        3  append               Append              => AppendAnswer    [Metadata] Role;
-        4  stream_appends       StreamAppends       => AppendAnswer    [Metadata] Role;
-        5  install_snapshot     InstallSnapshot     => SnapshotAnswer  [Metadata] Role;
-        6  transfer_leadership  TransferLeadership  => ()              [Metadata] Role;
-        7  introduce            Introduce           => Introduction    [Metadata] Role;
-        8  show_term            ShowTerm            => u64             [Metadata] Role;
-        9  fetch_snapshot       FetchSnapshot       => u64             [Metadata] Role;
-        10 ask_low_space        AskLowSpace         => bool            [Metadata] Role;
+        1  ask_vote             AskVote             => Timed<VoteAnswer>   [Metadata] Role;
+        2  ask_pre_vote         AskPreVote          => Timed<VoteAnswer>   [Metadata] Role;
+        3  append               Append              => Timed<AppendAnswer> [Metadata] Role;
+        4  stream_appends       StreamAppends       => Timed<AppendAnswer> [Metadata] Role;
+        5  install_snapshot     InstallSnapshot     => SnapshotAnswer      [Metadata] Role;
+        6  transfer_leadership  TransferLeadership  => ()                  [Metadata] Role;
+        7  introduce            Introduce           => Introduction        [Metadata] Role;
+        8  show_term            ShowTerm            => u64                 [Metadata] Role;
+        9  fetch_snapshot       FetchSnapshot       => SnapshotId          [Metadata] Role;
+        10 ask_low_space        AskLowSpace         => bool                [Metadata] Role;
     }
 }
 

@@ -10,7 +10,7 @@ use dfs_core::model::Signer;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{MountId, NodeName};
 use dfs_core::types::position::LogPosition;
-use dfs_transport::world::WallClock;
+use dfs_core::types::time::WallTime;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics};
 use std::sync::Arc;
@@ -34,15 +34,14 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 /// Appends commands to the log while this metadata node is the leader.
 pub(super) struct LogWriter {
     local: Arc<LocalMember>,
-    pub(super) wall_clock: Arc<dyn WallClock>,
     writes: PendingWrites,
     proposals: Batcher<QueuedWrite>,
 }
 
 impl LogWriter {
-    pub(super) fn new(local: Arc<LocalMember>, wall_clock: Arc<dyn WallClock>) -> LogWriter {
+    pub(super) fn new(local: Arc<LocalMember>) -> LogWriter {
         let proposals = Batcher::new(&local.network.scope, PROPOSAL_WAITS);
-        LogWriter { local, wall_clock, writes: PendingWrites::default(), proposals }
+        LogWriter { local, writes: PendingWrites::default(), proposals }
     }
 
     /// Writes a command to the replicated log, and returns its outcome once it is applied here.
@@ -59,6 +58,13 @@ impl LogWriter {
         C::outcome(result?).ok_or(Refusal::Internal)
     }
 
+    /// Returns the wall-clock time that a majority of the voters has reached.
+    pub(super) fn wall_time(&self) -> Result<WallTime, Refusal> {
+        let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
+        let time = self.local.network.clocks.majority_time(&membership, self.local.member());
+        time.ok_or(Refusal::Unavailable)
+    }
+
     /// Stamps a command with the cluster time, this leader's id and the wall clock time.
     pub(super) fn new_entry(
         &self,
@@ -71,7 +77,7 @@ impl LogWriter {
 
         let time = self.local.clock.read(state.term, state.cluster_time);
         let mut entry = Entry::new(time, self.local.clock.leadership(state.term), caller, command);
-        entry.set_wall_time(self.wall_clock.now());
+        entry.set_wall_time(self.wall_time()?);
         entry.mount = mount;
 
         // Refuse an entry above the cluster's format level, which members with an older build

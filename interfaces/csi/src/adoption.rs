@@ -1,7 +1,6 @@
-//! Adopts the volumes that a mirror copied from another cluster, which lack their quotas.
+//! Adopts the volumes that lack their quotas: copies of a mirror, and restores from snapshots.
 //!
-//! The directory above the volumes records the cluster that last adopted them, so they are visited
-//! only after a switch.
+//! The driver learns of neither, so the controller searches its directories again and again.
 
 use crate::grpc::Status;
 use crate::label;
@@ -15,12 +14,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Contains the id of the cluster in which a controller last adopted all volumes below a directory.
-const CLUSTER_ATTRIBUTE: &str = "csi.cluster";
-/// How often the controller checks whether the sites have switched.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause after an adoption was refused.
-const REFUSAL_PAUSE: Duration = Duration::from_secs(600);
+/// The minimum pause between two searches.
+const SEARCH_PAUSE_MIN: Duration = Duration::from_secs(10);
+/// The pause after a search grows by this for each entry that it visited, to limit its load.
+const PAUSE_PER_ENTRY: Duration = Duration::from_millis(30);
+/// The maximum pause between two searches, and the pause after a refusal.
+const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// The entries on one page of the search. Its volumes are adopted concurrently.
 const PAGE_ENTRIES: u32 = 32;
 /// The search ends after this many entries that are not volumes, as in a large static volume.
@@ -28,15 +27,18 @@ const OTHER_ENTRIES_MAX: usize = 100_000;
 /// How often a size is compared again, in case another process has changed it meanwhile.
 const SIZE_ATTEMPTS_MAX: usize = 4;
 
-/// Gives each volume below `directory` its quota.
+/// Gives each volume below `directory` its quota. Returns the number of visited entries.
 ///
 /// Does nothing while a mirror keeps the directory read-only.
 ///
 /// # Errors
 /// The cluster is unavailable, or the client lacks a right on the directory.
-pub async fn adopt_volumes(client: &Client, directory: &FileName) -> Result<(), ClientError> {
-    let Some(entry) = find_writable(client, directory).await? else { return Ok(()) };
-    site::record(client, entry.inode(), client.admin().cluster_id().await?).await?;
+pub async fn adopt_volumes(client: &Client, directory: &FileName) -> Result<u32, ClientError> {
+    let Some(entry) = find_writable(client, directory).await? else { return Ok(0) };
+    let cluster = client.admin().cluster_id().await?;
+    if !entry.extended().0.contains_key(&site::attribute_name(cluster)) {
+        site::record(client, entry.inode(), cluster).await?;
+    }
     search(client, directory).await
 }
 
@@ -50,7 +52,7 @@ async fn find_writable(
 }
 
 /// Adopts the volumes below a directory, breadth first. Does not look inside of them.
-async fn search(client: &Client, directory: &FileName) -> Result<(), ClientError> {
+async fn search(client: &Client, directory: &FileName) -> Result<u32, ClientError> {
     let first_page = |directory: &FileName| ListLevel {
         start: InodeId::ROOT,
         prefix: directory.prefix(),
@@ -59,6 +61,7 @@ async fn search(client: &Client, directory: &FileName) -> Result<(), ClientError
     };
     let mut requests = VecDeque::from([first_page(directory)]);
     let mut other_entries = 0;
+    let mut visited_entries = 0;
 
     while other_entries < OTHER_ENTRIES_MAX
         && let Some(request) = requests.pop_front()
@@ -70,6 +73,7 @@ async fn search(client: &Client, directory: &FileName) -> Result<(), ClientError
 
         let mut adoptions = Vec::new();
         for entry in page.entries {
+            visited_entries += 1;
             match entry {
                 ListEntry::Directory(info) if label::is_volume(&info.extended) => {
                     adoptions.push(adopt_or_skip(client, info));
@@ -94,7 +98,7 @@ async fn search(client: &Client, directory: &FileName) -> Result<(), ClientError
              other data out of it and run `dfs-cli csi setup` again"
         );
     }
-    Ok(())
+    Ok(visited_entries)
 }
 
 /// Returns false for a leaf, and for the directories of unfinished and of deleted volumes.
@@ -146,40 +150,46 @@ pub(crate) async fn adopt(
         }
         if enforced_quota != quota {
             client.tree().set_quota(target.clone(), quota).await?;
+            tracing::info!(volume = %volume.name, "set the quota of a volume to its size");
         }
     }
     Ok(quota)
 }
 
-/// Adopts the controller's volumes whenever they were last used in another cluster.
+/// Adopts the controller's volumes at intervals.
 pub(crate) async fn watch(secret: Arc<Secret>) -> Infallible {
     loop {
         // The check of the Secret reports a wrong one.
-        if let Ok(client) = secret.client()
-            && let Err(error) = adopt_after_switch(&client).await
-            && ![ErrorKind::Unavailable, ErrorKind::Denied].contains(&error.kind())
-        {
-            tracing::warn!("cannot check the sizes of the volumes: {}", Status::from(error));
-            tokio::time::sleep(REFUSAL_PAUSE).await;
-        }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        let outcome = match secret.client() {
+            Ok(client) => adopt_managed(&client).await,
+            Err(_) => Ok(0),
+        };
+
+        let pause = match outcome {
+            Ok(entries) => PAUSE_PER_ENTRY * entries,
+            Err(error) if [ErrorKind::Unavailable, ErrorKind::Denied].contains(&error.kind()) => {
+                SEARCH_PAUSE_MIN
+            }
+            Err(error) => {
+                tracing::warn!("cannot check the sizes of the volumes: {}", Status::from(error));
+                SEARCH_PAUSE_MAX
+            }
+        };
+        tokio::time::sleep(pause.clamp(SEARCH_PAUSE_MIN, SEARCH_PAUSE_MAX)).await;
     }
 }
 
-/// Searches the directories that the client manages, unless they have this cluster's mark.
-async fn adopt_after_switch(client: &Client) -> Result<(), ClientError> {
+/// Searches the directories that the client manages. Returns the number of visited entries.
+async fn adopt_managed(client: &Client) -> Result<u32, ClientError> {
     let user = client.users().who_am_i().await?.user;
-    let mark = client.admin().cluster_id().await?.to_string().into_bytes();
+    let mut entries = 0;
 
     for grant in client.grants().usable_by(&user).await? {
         if grant.rights.has(Right::Manage)
             && let Ok(directory) = FileName::new(grant.name.without_slash())
-            && let Some(entry) = find_writable(client, &directory).await?
-            && entry.extended().0.get(CLUSTER_ATTRIBUTE) != Some(&mark)
         {
-            adopt_volumes(client, &directory).await?;
-            label::set_attribute(client, entry.inode(), CLUSTER_ATTRIBUTE, mark.clone()).await?;
+            entries += adopt_volumes(client, &directory).await?;
         }
     }
-    Ok(())
+    Ok(entries)
 }

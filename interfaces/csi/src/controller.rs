@@ -23,6 +23,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ErrorKind, FileName, SnapshotError};
 use dfs_core::model::IfNotEmpty;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     ListEntry, SNAPSHOTS_DIRECTORY, SnapshotAction, SnapshotInfo, SnapshotRefusal,
 };
@@ -190,7 +191,7 @@ impl Controller {
         let quota = adopt(&client, &info, Some(requested_bytes)).await?;
         let bytes = quota.bytes.unwrap_or(requested_bytes);
 
-        tracing::info!(%volume, bytes, "expanded a volume");
+        tracing::info!(%volume, size = %ByteCount(bytes), "expanded a volume");
         Ok(ExpandedVolume { capacity_bytes: signed(bytes) })
     }
 

@@ -91,6 +91,7 @@ impl From<Failure> for Status {
             FailureKind::Other
             | FailureKind::OutputClosed
             | FailureKind::Integrity
+            | FailureKind::Salvaged
             | FailureKind::LocalFile
             | FailureKind::SourceChanged
             | FailureKind::Incomplete

@@ -1,8 +1,8 @@
 //! The driver's client file, which comes from a Kubernetes Secret.
 //!
 //! A Secret is read-only, and others may be able to read it. So clients use a private copy, into
-//! which they write renewed certificates. There is one copy for each cluster and user. A new key
-//! replaces the old one there, and running mounts reload it.
+//! which they write renewed certificates and new addresses. There is one copy for each cluster and
+//! user. A new key replaces the old one there, and running mounts reload it.
 
 use crate::grpc::{Code, Status};
 use crate::volume_id::digest;
@@ -150,11 +150,27 @@ impl Secret {
             if Instant::now() >= next_warning {
                 next_warning = Instant::now() + WARNING_INTERVAL;
                 match outcome {
-                    Ok(()) => self.warn_of_expiry(),
+                    Ok(()) => {
+                        self.warn_of_expiry();
+                        self.warn_of_old_addresses();
+                    }
                     Err(status) => tracing::warn!("{status}"),
                 }
             }
             sleep(RELOAD_INTERVAL).await;
+        }
+    }
+
+    /// Warns if the Secret lists a former metadata node. A new pod has only the Secret's addresses.
+    fn warn_of_old_addresses(&self) {
+        if let Ok(secret) = ClusterFile::find(&self.path)
+            && let Some(Ok(copy)) = self.copy_path().map(|path| ClusterFile::find(&path))
+            && !secret.addresses.iter().all(|address| copy.addresses.contains(address))
+        {
+            tracing::warn!(
+                "the Secret lists a former metadata node; apply the output of `dfs-cli csi setup` \
+                 again"
+            );
         }
     }
 

@@ -11,7 +11,7 @@ use dfs_client::{Client, ClientError, ErrorKind, FileName, InodeId};
 use dfs_core::types::id::ClusterId;
 
 /// Returns the name of a site's attribute. Each has its own, so that writers cannot conflict.
-fn attribute_name(site: ClusterId) -> String {
+pub(crate) fn attribute_name(site: ClusterId) -> String {
     format!("csi.site.{site}")
 }
 

@@ -56,6 +56,11 @@ pub(crate) fn of_client(error: ClientError) -> S3Error {
                 "the client closed its side of the connection; keep it open for the response"
             )
         }
+        // S3 has no code for lost data. A 503 would promise that waiting helps.
+        _ if error.is_data_lost() => {
+            tracing::error!(cause = %error, "a request failed");
+            s3_error!(InternalError, "the object's data is damaged; upload it again")
+        }
         ClientError::Unreachable { .. }
         | ClientError::Unavailable { .. }
         | ClientError::TooFewNodes { .. }
@@ -268,6 +273,24 @@ mod tests {
         // With 40 of 100 bytes used, the 60 new bytes fit once the reservation ends. With 41, they
         // never fit.
         assert_eq!([40, 41].map(excess), [Some(503), Some(403)]);
+    }
+
+    #[test]
+    fn lost_data_is_not_reported_as_an_outage() {
+        use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId};
+
+        let status_after = |refusal| {
+            let blob = BlobId { number: BlobNumber(7), random: 1 };
+            let chunk = ChunkId { blob, index: ChunkIndex(0) };
+            let cause = dfs_transport::exchange::CallError::Refused(refusal);
+            let attempts = vec![(NodeId(1), dfs_client::TransferFailure::Call(cause))];
+            let error = of_client(ClientError::ChunkUnreadable { chunk, attempts });
+            error.status_code().map(|status| status.as_u16())
+        };
+        assert_eq!(
+            [Refusal::ChunkDamaged, Refusal::Stopping].map(status_after),
+            [Some(500), Some(503)]
+        );
     }
 
     #[test]

@@ -63,7 +63,7 @@ fn fault(cluster_nodes: &ClusterNodes, node: NodeName) -> Option<Finding> {
             Some(info) if !info.responds() => problem("silent"),
             Some(info) if info.differs => problem("diverged"),
             Some(info) if let Some(fault) = info.fault => problem(fault.word()),
-            Some(info) if !info.votes => warning(member_role(info)),
+            Some(info) if !info.can_commit() => warning(member_role(info)),
             Some(_) => None,
         };
     }

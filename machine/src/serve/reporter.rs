@@ -50,12 +50,11 @@ impl Reporter {
     /// Creates a reporter, and prepares the fixed part of each node's description.
     pub fn new(directory: &MachineDirectory, file: MachineFile) -> Reporter {
         let describe = |node: &MachineNode| {
-            // Describe a disk only for a storage node, and only if its path is absolute and valid
-            // in a report.
-            let path = node
-                .data
-                .as_deref()
-                .filter(|data| node.name.role == Role::Storage && data.is_absolute());
+            // Describe a disk only if its path is absolute and valid in a report. A metadata node's
+            // path is usually relative to the machine's directory.
+            let is_member = node.name.role == Role::Metadata && node.home.is_none();
+            let data = if is_member { directory.data_of(node) } else { node.data.clone() };
+            let path = data.as_deref().filter(|data| data.is_absolute());
             let path =
                 path.and_then(|path| path.to_str()).filter(|path| DiskDescription::is_text(path));
             HostedNode {
@@ -154,8 +153,9 @@ impl Reporter {
         // Skip nodes with a `home` directory, which belong to a local test cluster.
         let due_nodes: Vec<_> = self
             .file
-            .nodes_of(Role::Storage)
-            .filter(|node| node.home.is_none())
+            .nodes
+            .iter()
+            .filter(|node| node.data.is_some() && node.home.is_none())
             .filter(is_due)
             .collect();
         let test = |node: &&MachineNode| {

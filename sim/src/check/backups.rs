@@ -19,6 +19,12 @@ use std::io;
 pub const BACKUPS_ARE_WHOLE: &str = "backups-are-whole";
 /// Name of the guarantee that a backup restores exactly the state that the cluster had.
 pub const BACKUPS_EQUAL_STATE: &str = "backups-equal-state";
+/// Name of the guarantee that a backup beyond a recovery is named, and its files are kept.
+pub const NEWER_BACKUPS_ARE_NAMED: &str = "newer-backups-are-named";
+/// Name of the guarantee that a node drops its backup only for newer ones on W hosts.
+pub const BACKUPS_ARE_KEPT: &str = "backups-are-kept";
+/// Name of the guarantee that damaged backups permit no deletion.
+pub const FREEING_NEEDS_INTACT_BACKUPS: &str = "freeing-needs-intact-backups";
 
 /// The format levels of all builds that a run can use.
 const LEVELS: LevelRange = LevelRange { oldest: FormatLevel::OLDEST, newest: FormatLevel::TRIAL };

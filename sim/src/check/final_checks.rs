@@ -1,10 +1,13 @@
 //! The checks at the end of a run: replication is complete, every file can be read, and the history
 //! is linearizable.
 
-use crate::check::backups::{BACKUPS_ARE_WHOLE, BACKUPS_EQUAL_STATE};
+use crate::check::backups::{
+    BACKUPS_ARE_KEPT, BACKUPS_ARE_WHOLE, BACKUPS_EQUAL_STATE, FREEING_NEEDS_INTACT_BACKUPS,
+    NEWER_BACKUPS_ARE_NAMED,
+};
 use crate::check::claims::{
     ADVICE_IS_SAFE, CLAIMED_LOSSES_ARE_SURVIVED, FREE_SPACE_IS_REAL, QUICK_CHECKS_MISS_NOTHING,
-    REPAIR_LEAVES_SPACE,
+    REPAIR_LEAVES_SPACE, WRITES_OUTLAST_MAINTENANCE,
 };
 use crate::check::freshness::READS_ARE_FRESH;
 use crate::check::history::Outcome;
@@ -14,11 +17,12 @@ use crate::check::references::TOOLS_COVER_REFERENCES;
 use crate::check::scans::SCANS_FINISH;
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::operator::{
-    BACKUPS_KEEP_UP, CODED_FILES_ARE_RECOVERED, DRAINS_END, FILES_GET_CODED, METADATA_IS_RECOVERED,
-    MOVES_END, OLD_METADATA_IS_STOPPED,
+    ADVISED_RECOVERY_IS_NEWEST, BACKUPS_KEEP_UP, CODED_FILES_ARE_RECOVERED, DRAINS_END,
+    FILES_GET_CODED, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED,
 };
 use crate::cluster::test_cluster::{
-    ACTORS_STAY, NODES_STAY, ONE_PROCESS_PER_LOG, RECOVERS, STATUS_IS_HONEST, STOPS, TestCluster,
+    ACTORS_STAY, LOST_FILES_ARE_NOTICED, NODES_STAY, ONE_PROCESS_PER_LOG, RECOVERS,
+    STATUS_IS_HONEST, STOPS, TestCluster,
 };
 use crate::scenario::NO_TASK_IS_LEFT;
 use crate::scenario::machines::{
@@ -37,6 +41,7 @@ use crate::workload::checked_user::{
     OPERATIONS_END, OpenBy, SETTINGS_ARE_ATOMIC, TOKENS_ARE_CHECKED, VERSIONS_ARE_NOT_MIXED,
 };
 use crate::workload::common_files::INTERFACES_AGREE;
+use crate::workload::expiring_objects::NOTHING_EXPIRES_EARLY;
 use crate::workload::held_upload::UPLOADS_OUTLIVE_NODES;
 use crate::workload::mount::burst::{
     DEFERRAL_IS_INVISIBLE, MOUNTS_STORE_A_PREFIX, NEIGHBOURS_VOID_NOTHING, ONE_CREATOR_WINS,
@@ -167,6 +172,7 @@ pub const GUARANTEES: &[(&str, &str)] = &[
         LOCKED_VERSIONS_STAY,
         "No request destroys, changes or weakens a version with a retention or a legal hold.",
     ),
+    (NOTHING_EXPIRES_EARLY, "No wrong clock makes a lifecycle rule delete an object early."),
     (REVOKED_KEYS_STAY_OUT, "No request with a revoked access key succeeds."),
     (PARTS_ARE_FREED, "A completed or aborted multipart upload leaves no rows behind."),
     (
@@ -208,9 +214,19 @@ pub const GUARANTEES: &[(&str, &str)] = &[
         METADATA_IS_RECOVERED,
         "A recovery from older metadata brings back exactly the files that it had.",
     ),
+    (
+        ADVISED_RECOVERY_IS_NEWEST,
+        "An operator who follows the advice of `meta recover` gets the newest genuine metadata.",
+    ),
     (BACKUPS_ARE_WHOLE, "A node's newest backup reaches the log entry in its name."),
     (BACKUPS_EQUAL_STATE, "A backup restores the rows that the metadata had at that log entry."),
     (BACKUPS_KEEP_UP, "Backups get each change, and a damaged one is replaced."),
+    (BACKUPS_ARE_KEPT, "A former holder drops its backup only for newer ones on W hosts."),
+    (FREEING_NEEDS_INTACT_BACKUPS, "Chunks are deleted only when intact backups permit it."),
+    (
+        NEWER_BACKUPS_ARE_NAMED,
+        "`status` names a backup that goes beyond a recovery, and its files are not discarded.",
+    ),
     (SCANS_FINISH, "After each round, the audit and the checks of disks and backups finish."),
     (DRAINS_END, "Every chunk on a draining storage node gets all its replicas on other nodes."),
     (
@@ -232,6 +248,10 @@ pub const GUARANTEES: &[(&str, &str)] = &[
         CLAIMED_LOSSES_ARE_SURVIVED,
         "Files survive every loss that `status`, `erasure status` or `maintenance` allows.",
     ),
+    (
+        WRITES_OUTLAST_MAINTENANCE,
+        "Writes succeed without the metadata nodes that `maintenance` releases.",
+    ),
     (QUICK_CHECKS_MISS_NOTHING, "The census adds up, and hides no chunk at risk."),
     (FREE_SPACE_IS_REAL, "The bytes that `df` shows as free can be written."),
     (REPAIR_LEAVES_SPACE, "Temporary replicas leave space for writes."),
@@ -242,6 +262,7 @@ pub const GUARANTEES: &[(&str, &str)] = &[
         "Files survive a recovery from before they were coded, with two dead disks or a dead host.",
     ),
     (NODES_STAY, "A node exits by itself only if its disk or its store has failed."),
+    (LOST_FILES_ARE_NOTICED, "A node exits within seconds if its files are deleted."),
     (ACTORS_STAY, "An actor fails only because of a fault."),
     (NO_TASK_IS_LEFT, "No tasks remain after all nodes and users have exited."),
     (ONE_PROCESS_PER_LOG, "If two metadata processes have the same log, one of them abandons it."),

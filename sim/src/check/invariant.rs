@@ -29,6 +29,7 @@ mod quarantined_chunks_are_kept;
 mod repair_keeps_copies;
 mod requests_take_effect_once;
 mod retentions_hold;
+mod snapshots_reach_their_age;
 mod state_agreement;
 mod stripes_keep_their_margin;
 mod usage_adds_up;
@@ -109,6 +110,7 @@ fn rules() -> Vec<Rule> {
         rule::<name_tree_is_consistent::NameTreeIsConsistent>(),
         rule::<kept_files_have_rows::KeptFilesHaveRows>(),
         rule::<retentions_hold::RetentionsHold>(),
+        rule::<snapshots_reach_their_age::SnapshotsReachTheirAge>(),
         rule::<indexes_match_records::IndexesMatchRecords>(),
         rule::<usage_adds_up::UsageAddsUp>(),
         rule::<locks_exclude_each_other::LocksExcludeEachOther>(),
@@ -181,10 +183,10 @@ impl Invariants {
         };
 
         // Nodes keep the files and the parity that a recovery has lost, until they are discarded.
-        let is_unknown = |key: &RecordKey| {
+        let is_unknown = |node: NodeId, key: &RecordKey| {
             let is_parity = key.chunk.index.0 >= FIRST_PARITY_CHUNK;
-            state.tables.is_quarantined(key.chunk.blob.number)
-                || (is_parity && !state.tables.skipped.is_empty())
+            state.tables.is_quarantined(node, key.chunk.blob.number)
+                || (is_parity && state.tables.awaits_discard(node))
         };
 
         let mut garbage = Vec::new();
@@ -200,7 +202,7 @@ impl Invariants {
             for record in node.records.values() {
                 let is_garbage = !awaits_compaction(record.condition)
                     && !is_used(id, &record.key)
-                    && !is_unknown(&record.key)
+                    && !is_unknown(*id, &record.key)
                     && !destroyed.contains(*id, &record.key);
                 if is_garbage {
                     garbage

@@ -36,12 +36,14 @@ pub enum FaultKind {
     Rot,
     LostSegment,
     ClockJump,
+    WrongDate,
     NewAddress,
     OlderDisk,
     OlderLog,
     Cloned,
     RottenSnapshot,
     EmptyDisk,
+    DeletedFiles,
     DamagedStores,
     BadSector,
     TaskPanic,
@@ -117,6 +119,11 @@ const TABLE: [(FaultKind, &str, &str); FaultKind::TaskPanic as usize + 1] = [
         "A node's wall clock jumps forward or back by up to six hours.",
     ),
     (
+        FaultKind::WrongDate,
+        "wrong-date",
+        "A metadata node's wall clock is months or years ahead or behind, until the fault ends.",
+    ),
+    (
         FaultKind::NewAddress,
         "new-address",
         "A metadata node is stopped, and returns at another address.",
@@ -134,6 +141,11 @@ const TABLE: [(FaultKind, &str, &str); FaultKind::TaskPanic as usize + 1] = [
         "A bit flips in the snapshot file of a metadata node.",
     ),
     (FaultKind::EmptyDisk, "empty-disk", "A node returns with an empty disk."),
+    (
+        FaultKind::DeletedFiles,
+        "deleted-files",
+        "A running node's directory is emptied. The node must exit, and returns with a new disk.",
+    ),
     (
         FaultKind::DamagedStores,
         "damaged-stores",
@@ -182,6 +194,7 @@ impl FaultKind {
                 | FaultKind::OlderDisk
                 | FaultKind::OlderLog
                 | FaultKind::EmptyDisk
+                | FaultKind::DeletedFiles
                 | FaultKind::DamagedStores
                 | FaultKind::BadSector
         )
@@ -212,6 +225,7 @@ impl FaultKind {
                 | FaultKind::LostSegment
                 | FaultKind::OlderDisk
                 | FaultKind::EmptyDisk
+                | FaultKind::DeletedFiles
                 | FaultKind::BadSector
         )
     }

@@ -10,7 +10,7 @@ use dfs_core::model::RecoveryAdmin;
 use dfs_core::types::id::{NodeId, NodeName};
 use dfs_core::types::task::TaskName;
 use dfs_nodes::settings::NodeSettings;
-use dfs_nodes::{Environment, Node, RecoverySource};
+use dfs_nodes::{Environment, Node, RecoveredState, RecoveryRequest, RecoverySource};
 use dfs_transport::identity::Identity;
 use dfs_transport::peers::Destination;
 use dfs_transport::world::Scope;
@@ -82,21 +82,33 @@ impl Member {
 
     /// Recovers the metadata cluster on this node, which must not be running.
     ///
-    /// `lost_nodes` are the metadata nodes that have lost their disks.
+    /// `lost_nodes` are the metadata nodes that have lost their disks. `source` may be outdated.
     pub async fn recover_metadata(
         &mut self,
         source: RecoverySource,
         lost_nodes: BTreeSet<NodeId>,
         admin: Option<RecoveryAdmin>,
     ) -> Result<(), AnyError> {
+        let request = RecoveryRequest {
+            lost: lost_nodes,
+            admin,
+            allows_older: true,
+            ..RecoveryRequest::new(source)
+        };
+        self.run_recovery(request).await.map(drop)
+    }
+
+    /// Runs `meta recover` on this node, which must not be running.
+    pub async fn run_recovery(
+        &mut self,
+        request: RecoveryRequest,
+    ) -> Result<RecoveredState, AnyError> {
         let environment = self.boot();
-        let result =
-            dfs_nodes::recover(&self.settings, environment, source, lost_nodes, None, admin).await;
+        let result = dfs_nodes::recover(&self.settings, environment, request).await;
 
         // Switch the machine off again, even if the recovery failed.
         self.machine.crash(Crash::Process, || {});
-        result??;
-        Ok(())
+        Ok(result??)
     }
 
     /// Returns the node's metrics, or an empty string if it is not running.

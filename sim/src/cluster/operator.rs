@@ -1,12 +1,14 @@
 //! Operator tasks on a simulated cluster, such as recovering the metadata and retiring storage
 //! nodes.
 
+mod advised_recovery;
 mod backup_chain;
 mod chain_recovery;
 mod coded_recovery;
 mod redundancy;
 mod settings_override;
 
+pub use advised_recovery::{ADVISED_RECOVERY_IS_NEWEST, Hazard, recover_as_advised};
 pub use backup_chain::BACKUPS_KEEP_UP;
 pub use chain_recovery::{ChainMishap, recover_from_chain};
 pub use coded_recovery::{CODED_FILES_ARE_RECOVERED, recover_after_coding};
@@ -27,7 +29,7 @@ use crate::workload::held_upload::HeldUpload;
 use dfs_client::{Client, ClientError, FileName};
 use dfs_core::model::BalanceState;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::wire::metadata::NodeMode;
+use dfs_core::wire::metadata::{DiscardRisks, NodeMode};
 use dfs_core::wire::problem::Problem;
 use dfs_nodes::{BackupSource, RecoverySource};
 use dfs_transport::authority::Authority;
@@ -244,10 +246,27 @@ async fn finish_recovery(
     Ok(())
 }
 
-/// Discards the chunks of the files that were lost in metadata recoveries.
+/// Runs `meta discard-unknown --force --skip-offline`, again if the risks change meanwhile.
 pub async fn discard_unknown_chunks(judge: CheckedUser<'_>) -> Verdict {
-    let client = judge.user.client();
-    Ok(client.admin().discard_unknown_chunks(client.admin().status().await?.history).await?)
+    let admin = judge.user.client().admin();
+    let history = admin.status().await?.history;
+    loop {
+        let risks = admin.discard_risks(history).await?;
+        match admin.discard_unknown_chunks(history, risks).await {
+            Err(ClientError::Refused(Refusal::DiscardRisksNotAccepted)) => {}
+            result => return Ok(result?),
+        }
+    }
+}
+
+/// Runs `meta discard-unknown` without flags, and leaves the checks to the leader, which may refuse.
+pub async fn discard_unless_refused(judge: CheckedUser<'_>) -> Verdict {
+    let admin = judge.user.client().admin();
+    let history = admin.status().await?.history;
+    match admin.discard_unknown_chunks(history, DiscardRisks::default()).await {
+        Err(ClientError::Refused(Refusal::DiscardRisksNotAccepted)) => Ok(()),
+        result => Ok(result?),
+    }
 }
 
 /// Returns a backup as a file that a recovery on `node` can read.

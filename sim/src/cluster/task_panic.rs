@@ -39,7 +39,11 @@ const NODE_TASKS: &[TaskGroup] = {
     }
 
     &[
-        group(ALL, Exits, &[QuicEndpoint, IdleConnection, StallDetector, ActorLink]),
+        group(
+            ALL,
+            Exits,
+            &[QuicEndpoint, IdleConnection, StallDetector, ActorLink, DirectoryCheck],
+        ),
         group(ALL, RestartsTask, &[CertificateExpiry]),
         group(ALL, RestartsActor("ListenerActor"), &[Listener]),
         group(ALL, RestartsActor("RenewalActor"), &[CertificateRenewal]),

@@ -4,6 +4,7 @@
 //! disk failed. Any other failure ends the run.
 
 mod damage;
+mod deleted_files;
 mod failure_domains;
 mod free_space;
 mod honest_status;
@@ -13,6 +14,7 @@ mod parts;
 mod recovery;
 mod speed;
 
+pub use deleted_files::LOST_FILES_ARE_NOTICED;
 pub use failure_domains::{Disks, FailureDomains};
 pub use free_space::FULL_DISK_BYTES;
 pub use honest_status::{KnownDefects, STATUS_IS_HONEST};
@@ -75,6 +77,8 @@ const BAD_STORE_FILE_PPM: u32 = 250_000;
 
 /// The largest jump of a wall clock, in milliseconds: six hours.
 const CLOCK_JUMP_MS_MAX: u64 = 6 * 3600 * 1000;
+/// The errors of a clock with a wrong date, in days. Certificates are still valid after 60 days.
+const WRONG_DATE_DAYS: [i64; 6] = [60, 60, 20 * 365, -60, -2 * 365, -20 * 365];
 
 /// Free space on a metadata node's disk during [`FaultKind::FullDisk`], in bytes.
 const NEARLY_FULL_BYTES: u64 = 48 * 1024 * 1024;
@@ -272,6 +276,10 @@ impl TestCluster {
                 let jump = i64::try_from(self.random.within(0..=2 * CLOCK_JUMP_MS_MAX))?;
                 self.machine(node)?.jump_clock(jump - i64::try_from(CLOCK_JUMP_MS_MAX)?);
             }
+            FaultKind::WrongDate => {
+                let days = WRONG_DATE_DAYS[self.random.index(WRONG_DATE_DAYS.len())];
+                self.machine(node)?.set_clock_error(days);
+            }
             FaultKind::NewAddress => {
                 self.stop(node).await?;
                 self.cluster.member_mut(node)?.move_to_next_port();
@@ -279,6 +287,7 @@ impl TestCluster {
             FaultKind::OlderLog => self.restore_older_log(node)?,
             FaultKind::TaskPanic => self.inject_random_panic(node)?,
             FaultKind::Cloned => self.clone_running(node).await?,
+            FaultKind::DeletedFiles => self.delete_files(node).await?,
             FaultKind::RottenSnapshot => self.rot_snapshot(node)?,
             FaultKind::OlderDisk | FaultKind::EmptyDisk => self.replace_disk(kind, node)?,
         }
@@ -315,6 +324,7 @@ impl TestCluster {
                 }
             }
             FaultKind::Cloned => self.remove_clone(node),
+            FaultKind::WrongDate => machine.set_clock_error(0),
             FaultKind::Isolate
             | FaultKind::CutOff
             | FaultKind::Unplug

@@ -10,7 +10,9 @@ mod backups;
 mod budgets;
 mod cached_locks;
 mod cached_reads;
+mod catch_up;
 mod certificates;
+mod clocks;
 mod costs;
 mod crowds;
 mod delegations;
@@ -39,6 +41,7 @@ mod placement;
 mod problems;
 mod races;
 mod random_writes;
+mod recoveries;
 mod references;
 mod repair;
 mod retirements;
@@ -143,7 +146,9 @@ impl ScriptedScenario {
             history::all(),
             member_copies::all(),
             member_disks::all(),
+            catch_up::all(),
             backups::all(),
+            recoveries::all(),
             locks::all(),
             cached_locks::all(),
             leases::all(),
@@ -184,6 +189,7 @@ impl ScriptedScenario {
             references::all(),
             upgrades::all(),
             certificates::all(),
+            clocks::all(),
         ]
         .into_iter()
         .flatten()

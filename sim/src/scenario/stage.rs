@@ -4,8 +4,11 @@
 //! fails ends the scenario: it records the failure and never returns.
 
 mod backup;
+mod backup_retention;
 mod budget;
+mod catch_up;
 mod certificates;
+mod clock;
 mod conversion;
 mod copies;
 mod cost;
@@ -30,9 +33,11 @@ mod read_rate;
 mod references;
 mod repair;
 mod retirement;
+mod salvage;
 mod sparse;
 mod task_panic;
 mod tenants;
+mod trash;
 mod upgrade;
 
 pub use cost::CostSheet;

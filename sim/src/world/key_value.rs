@@ -214,8 +214,11 @@ impl KeyValueView for OpenStore {
         end: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Pairs, KeyValueError> {
-        let rows = self.table.lock().alive()?.scan(None, start, end, limit);
-        meter::count_rows_read(rows.len());
+        let mut table = self.table.lock();
+        let rows = table.alive()?.scan(None, start, end, limit);
+        if meter::is_measuring() {
+            meter::count_rows_read(table.scanned_rows(start, end, limit, &rows));
+        }
         Ok(rows)
     }
 
@@ -307,8 +310,11 @@ impl KeyValueView for Snapshot {
         end: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Pairs, KeyValueError> {
-        let rows = self.table()?.scan(Some(self.version), start, end, limit);
-        self.count_rows_read(rows.len());
+        let table = self.table()?;
+        let rows = table.scan(Some(self.version), start, end, limit);
+        if meter::is_measuring() {
+            self.count_rows_read(table.scanned_rows(start, end, limit, &rows));
+        }
         Ok(rows)
     }
 

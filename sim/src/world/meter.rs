@@ -27,7 +27,12 @@ pub async fn measure(period: impl Future<Output = ()>) -> WorkByTask {
     MEASUREMENT.take().expect("measurements do not overlap")
 }
 
-/// Counts rows that the current task has read from a key-value store.
+/// Returns true while [`measure`] runs.
+pub fn is_measuring() -> bool {
+    MEASUREMENT.with_borrow(Option::is_some)
+}
+
+/// Counts rows that the current task has read from a key-value store, including tombstones.
 pub fn count_rows_read(rows: usize) {
     count(|work| work.rows_read += rows as u64);
 }

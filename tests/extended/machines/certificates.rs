@@ -390,7 +390,7 @@ fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
 
     let recover = "meta recover --from saved --lost metadata-2,metadata-3";
     site.run(1, &format!("{recover} --recovery-key recovery.key"))
-        .fails(6, "the service is running");
+        .fails(6, "the cluster has a leader");
     for machine in 1..=3 {
         site.stop(machine);
         fs::remove_dir_all(site.path(&format!("m{machine}/metadata-{machine}"))).unwrap();

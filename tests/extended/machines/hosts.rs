@@ -3,7 +3,7 @@
 use dfs_tests::cluster::{Cluster, pid, signal, suspend, wait_until};
 use dfs_tests::metrics::{http_request, metrics};
 use dfs_tests::site::Site;
-use rustix::process::{Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};
@@ -22,10 +22,9 @@ fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
     assert!(site.admin(&format!("nodes {disk}/")).succeeds().stdout.contains("storage-2 at"));
     site.admin("drain m2:/elsewhere").fails(3, "there is no disk m2:/elsewhere");
 
-    // Simulate a disk failure: empty the data directory, and kill storage-2 on machine 2.
+    // Simulate a disk failure: empty the data directory, which makes storage-2 exit.
     fs::rename(site.path("a2"), site.path("gone")).unwrap();
     fs::create_dir(site.path("a2")).unwrap();
-    kill_process(dfs_tests::site::process(&site, 2, 2), Signal::KILL).unwrap();
 
     let problem = site.problem("disk_failed");
     assert!(
@@ -264,7 +263,7 @@ fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
         site.run(machine, "meta recover --lost metadata-1").fails(2, "restore a backup here");
     }
 
-    let line = "meta recover --from saved --recovery-key recovery.key --lost metadata-1 \
+    let line = "meta recover --from saved --allow-older --recovery-key recovery.key --lost metadata-1 \
                 --client-file new.toml";
     if is_new_machine {
         // Create another cluster, to get a wrong recovery key.
@@ -485,4 +484,39 @@ fn one_setting_opens_and_closes_the_metrics_of_all_nodes() {
 
     site.admin("settings set remote_metrics=0").succeeds();
     wait_until("the ports are closed", || !addresses.iter().any(is_open));
+}
+
+/// Follows "Write quorum" in `docs/reference/repair.md`.
+#[test]
+fn one_of_two_hosts_accepts_writes_with_the_setting_that_suits_its_disks() {
+    let site = Site::with_disks("a");
+    site.join(2, &site.invite("storage"), "--data b").succeeds();
+    site.start(2);
+    site.until_nodes_healthy(1, 2);
+    site.admin("settings set replication=2 write_domains_max=1").succeeds();
+    site.stop(2);
+    wait_until("uploads stop", || site.problems().iter().any(|kind| kind == "uploads_refused"));
+
+    // With one disk, `write_domains_max` does not help, and nothing advises it.
+    fs::write(site.path("small"), "content").unwrap();
+    let refusal = site.admin("put small refused --timeout 1s");
+    assert!(refusal.stderr.contains("needs 2 storage nodes"), "{}", refusal.stderr);
+    assert!(!refusal.stderr.contains("write_domains_max"), "{}", refusal.stderr);
+    site.admin("drain storage-2 --no-wait").fails(6, "lower the replication setting");
+
+    site.admin("settings set replication=1 write_domains_max=8").succeeds();
+    site.put("single", b"content");
+
+    // With two disks, it is advised, and helps.
+    site.run(1, "disks add c --same-disk").succeeds();
+    site.until_state("storage-3", "alive");
+    site.admin("settings set replication=2").succeeds();
+    wait_until("the setting is advised", || {
+        site.admin("put small refused --timeout 1s").stderr.contains("write_domains_max")
+    });
+    site.admin("drain storage-2 --no-wait").fails(6, "write_domains_max");
+
+    site.admin("settings set write_domains_max=1").succeeds();
+    site.put("double", b"content");
+    site.admin("drain storage-2 --no-wait").succeeds();
 }

@@ -208,6 +208,32 @@ fn a_stale_id_and_a_static_volume_delete_nothing() {
     assert_eq!(fs::read(kubelet.path("kubelet/static/file")).unwrap(), b"old");
 }
 
+/// A restore brings back no quotas, so the controller sets them again.
+#[test]
+fn a_volume_that_is_restored_from_a_snapshot_has_its_quota() {
+    let Some(kubelet) = start(Cluster::shared, "csi-restored") else { return };
+    let cluster = &kubelet.cluster;
+    let has_quota = |name: &str| {
+        cluster.run(&["quota", &format!("csi-restored/{name}")]).stdout.contains("of 8 MiB")
+    };
+
+    let volume = kubelet.create("v", None);
+    let snapshot = CreateSnapshot { source_volume_id: volume.clone(), name: "sized".to_owned() };
+    let id = kubelet.call(&snapshot).snapshot.snapshot_id;
+    let source = ContentSource { snapshot: Some(SourceId { id }), volume: None };
+    let copy = kubelet.create("copy", Some(source));
+    assert!(has_quota("copy"));
+
+    kubelet.call(&delete_request(&copy));
+    cluster.run(&["undelete", "-r", "csi-restored/copy"]).succeeds();
+    assert!(has_quota("copy"));
+
+    cluster.run(&["snapshot", "create", "csi-restored", "all"]).succeeds();
+    kubelet.call(&delete_request(&copy));
+    cluster.run(&["snapshot", "restore", "csi-restored", "all", "copy", "--yes"]).succeeds();
+    wait_until("the volume has its quota", || has_quota("copy"));
+}
+
 /// A volume gets the requested quota and replication, and the group id of its first pod.
 ///
 /// Invalid requests get the matching gRPC errors.

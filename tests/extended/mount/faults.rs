@@ -132,7 +132,7 @@ fn a_copy_fails_if_a_recovery_has_lost_the_bytes_of_its_open_source() {
         r#"node=$DFS_CLUSTER/nodes/metadata-1
         seq 50000 >f; $DFS meta backup $LOCAL/backup; seq 60000 >f; exec 3<f
         $DFS cluster kill metadata-1 --dir $DFS_CLUSTER; rm -r $node/data
-        $DFS meta recover --config $node/node.toml --from $LOCAL/backup
+        $DFS meta recover --config $node/node.toml --from $LOCAL/backup --allow-older
         $DFS cluster restart metadata-1 --dir $DFS_CLUSTER
         is 50000 tail -n 1 f; exec 4>copy
         fails Input/output python3 "$TESTS/extended/mount/faults/copy_range.py""#,

@@ -219,7 +219,7 @@ fn a_mount_never_serves_bytes_that_a_recovery_has_lost() {
         add first; $DFS meta backup $LOCAL/backup; add lost; is $'first\nlost' cat log
         echo lost >created; lost=$(stat -c %i created)
         $DFS cluster kill metadata-1 --dir $DFS_CLUSTER; rm -r $node/data
-        $DFS meta recover --config $node/node.toml --from $LOCAL/backup; $DFS cluster restart metadata-1 --dir $DFS_CLUSTER
+        $DFS meta recover --config $node/node.toml --from $LOCAL/backup --allow-older; $DFS cluster restart metadata-1 --dir $DFS_CLUSTER
         add kept; is $'first\nkept' cat log; fails 'No such file' cat created
         cp log copy; is $'first\nkept' $DFS download -q -n $PREFIX/copy -o -; (($(stat -c %i copy) != lost))"#,
     );

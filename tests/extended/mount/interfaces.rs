@@ -198,7 +198,7 @@ fn an_open_reader_gets_an_error_if_a_recovery_has_lost_its_bytes() {
         r#"node=$DFS_CLUSTER/nodes/metadata-1
         echo older-bytes > f; echo same > g; $DFS meta backup $LOCAL/backup; echo newer-bytes > f; exec 3< f 4< g
         $DFS cluster kill metadata-1 --dir $DFS_CLUSTER; rm -r $node/data
-        $DFS meta recover --config $node/node.toml --from $LOCAL/backup; $DFS cluster restart metadata-1 --dir $DFS_CLUSTER
+        $DFS meta recover --config $node/node.toml --from $LOCAL/backup --allow-older; $DFS cluster restart metadata-1 --dir $DFS_CLUSTER
         is older-bytes cat f; fails 'Input/output' cat <&3; is same cat <&4"#,
     );
 }

@@ -18,7 +18,7 @@ use dfs_core::types::time::{ClusterTime, FileTime};
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::chunk::{CheckCopies, HeldChunks, ReadChunk, WriteChunk};
 use dfs_core::wire::metadata::*;
-use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
+use dfs_core::wire::request::{BACKUPS, CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, RequestRow, Requirement, Service};
 use dfs_tests::cluster::{Cluster, TIMEOUT};
 use dfs_tests::peer::{TestPeer, deadline, destination};
@@ -467,7 +467,7 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
                 copies: Some(1),
             }),
         ),
-        case(By::Name, fixture.once(Purge { prefix, whole_name: false })),
+        case(By::Name, fixture.once(Purge { prefix, whole_name: false, after: None })),
         case(By::Id, StatFile { target: FileTarget::Revision(file.revision()) }),
         case(By::Id, StatFile { target: FileTarget::Inode(fixture.deleted) }),
         case(By::Id, ListExtents { revision: file.revision(), span: (0..9).into() }),
@@ -855,7 +855,7 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
         }
 
         let cases = cases(&fixture, user, session, snapshot_root);
-        let tables = [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE];
+        let tables = [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE, BACKUPS];
         let rows =
             || tables.iter().flat_map(|table| table.rows.iter().map(|row| (table.service, row)));
         let mut judge = |row: &RequestRow, by, answer: Answer| {
@@ -888,7 +888,8 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
                 "add a case for {}",
                 row.name
             );
-            let node = if service == Service::Replicas { &storage_nodes[1] } else { &metadata };
+            let is_storage = matches!(service, Service::Replicas | Service::Backups);
+            let node = if is_storage { &storage_nodes[1] } else { &metadata };
             let error = all_calls(service)[usize::from(row.method) - 1](peer, node).await;
             judge(row, By::Nothing, error.map_or(Ok(String::new()), Err));
         }

@@ -247,9 +247,11 @@ fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
     cluster.launcher(&["kill", "metadata-1"]).succeeds();
     std::fs::remove_dir_all(cluster.data("metadata-1")).unwrap();
     let config = cluster.settings_file("metadata-1");
-    let recovery =
-        run(&cluster, &format!("meta recover --config {} --from {backup}", config.display()))
-            .succeeds();
+    let recovery = run(
+        &cluster,
+        &format!("meta recover --config {} --allow-older --from {backup}", config.display()),
+    )
+    .succeeds();
     assert!(recovery.stderr.contains("s3 secret import"), "{}", recovery.stderr);
     for node in ["metadata-1", "gateway-1"] {
         cluster.launcher(&["restart", node]).succeeds();

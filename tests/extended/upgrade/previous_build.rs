@@ -626,7 +626,7 @@ fn the_backups_of_both_levels_are_recovered() {
         fs::remove_dir_all(cluster.data("metadata-1")).unwrap();
 
         let mut recover = build(new_build());
-        recover.args(["meta", "recover", "--from", text(&backup), "--config"]);
+        recover.args(["meta", "recover", "--allow-older", "--from", text(&backup), "--config"]);
         recover.arg(cluster.settings_file("metadata-1"));
         recover.env("DFS_CLUSTER", cluster.path());
         CommandResult::run(recover).succeeds();

@@ -169,6 +169,68 @@ fn parts_are_copied_within_a_bucket_and_into_another() {
     assert_eq!(part.value("ChecksumCRC32"), "NPW1Dw==");
 }
 
+/// Copies `sources` as the parts of `object`, and returns the ETags of the parts and of the object.
+///
+/// Each source is a path and a range. An empty range copies the whole source.
+fn copy_in_parts(s3: &S3, object: &str, sources: &[(&str, &str)]) -> (Vec<String>, String) {
+    let upload = &start(s3, object, &[]);
+    let copy = |(&(source, range), number): (&(&str, &str), u16)| {
+        let request =
+            s3.put(&format!("{upload}&partNumber={number}")).header("x-amz-copy-source", source);
+        let request = if range.is_empty() {
+            request
+        } else {
+            request.header("x-amz-copy-source-range", range)
+        };
+        request.send().succeeds().value("ETag")
+    };
+    let part_etags: Vec<String> = sources.iter().zip(1..).map(copy).collect();
+    assert_eq!(s3.get(upload).send().succeeds().values("ETag"), part_etags);
+
+    // A retry and a later request get the same ETag.
+    let parts: Vec<(u16, &str)> = (1..).zip(part_etags.iter().map(String::as_str)).collect();
+    let object_etag = complete(s3, upload, &parts, &[]).succeeds().value("ETag");
+    assert_eq!(complete(s3, upload, &parts, &[]).succeeds().value("ETag"), object_etag);
+    assert_eq!(etag(s3.head(object).send()), object_etag);
+    (part_etags, object_etag)
+}
+
+#[test]
+fn a_copy_in_parts_has_the_etag_of_s3_or_one_that_ends_with_zero() {
+    let s3 = S3::shared();
+    let bucket = &s3.bucket("copied-etags");
+    let path = |key: &str| format!("/{bucket}/{key}");
+    let is_no_hash = |etag: &String| etag.ends_with("-0\"");
+
+    let joined = &path("joined");
+    let upload = &start(&s3, joined, &[]);
+    let first = etag(put_part(&s3, upload, 1, first_part()));
+    let last = etag(put_part(&s3, upload, 2, LAST_PART));
+    complete(&s3, upload, &[(1, &first), (2, &last)], &[]).succeeds();
+    let small = &path("small");
+    s3.put(small).body(LAST_PART).send().succeeds();
+
+    // The MD5 of a source's own part is known, and so is that of a whole object.
+    let first_range = &format!("bytes=0-{}", PART_BYTES_MIN - 1);
+    let copy = copy_in_parts(&s3, &path("known"), &[(joined, first_range), (small, "")]);
+    assert_eq!(copy, (vec![first, last.clone()], ETAG.to_owned()));
+
+    // The MD5 of any other range is unknown, and so is that of a whole multipart object.
+    for range in [&format!("bytes=1-{PART_BYTES_MIN}"), ""] {
+        let (parts, object) = copy_in_parts(&s3, &path("unknown"), &[(joined, range), (small, "")]);
+        assert!(is_no_hash(&parts[0]) && is_no_hash(&object), "{parts:?} {object}");
+        assert_eq!(parts[1], last);
+    }
+
+    // After an edit, the digests of the source's parts no longer apply.
+    let scratch = s3.cluster.scratch();
+    let tail = scratch.path().join("tail");
+    std::fs::write(&tail, "more").unwrap();
+    s3.cluster.run(&["append", "-f", tail.to_str().unwrap(), "-n", &joined[1..]]).succeeds();
+    let (parts, object) = copy_in_parts(&s3, &path("edited"), &[(joined, first_range)]);
+    assert!(is_no_hash(&parts[0]) && is_no_hash(&object), "{parts:?} {object}");
+}
+
 #[test]
 fn a_copied_range_needs_only_its_own_size_of_a_quota() {
     let s3 = S3::shared();

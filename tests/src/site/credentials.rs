@@ -55,7 +55,8 @@ impl Site {
         fs::remove_dir_all(self.path("m1/metadata-1")).unwrap();
         self.run(
             1,
-            "meta recover --from saved --recovery-key recovery.key --client-file rescuer.toml",
+            "meta recover --from saved --allow-older --recovery-key recovery.key \
+             --client-file rescuer.toml",
         )
         .succeeds();
     }

@@ -32,6 +32,7 @@ pub async fn equals_local(
     world: &World,
     stored: StoredFile<'_>,
     path: &Path,
+    links: Links,
 ) -> Result<bool, Failure> {
     let StoredFile { client, info } = stored;
     let owned_path = path.to_owned();
@@ -44,7 +45,7 @@ pub async fn equals_local(
         return Ok(client.verified_prefix(info, content).await? == info.size);
     }
 
-    let Ok(file) = blocking(world, move || to_read(Links::Refused).open(owned_path)).await? else {
+    let Ok(file) = blocking(world, move || to_read(links).open(owned_path)).await? else {
         return Ok(false);
     };
     // Compare checksums first. A mismatch is conclusive only for a file that was never edited in
@@ -56,7 +57,7 @@ pub async fn equals_local(
 
     // Compare the bytes themselves: an edited file may use parts of chunks, and those parts have no
     // checksums.
-    let Ok(local) = FileSource::open_with(&world.scope, path, to_read(Links::Refused)).await else {
+    let Ok(local) = FileSource::open_with(&world.scope, path, to_read(links)).await else {
         return Ok(false);
     };
     have_same_bytes(local, StoredSource::new(stored)).await

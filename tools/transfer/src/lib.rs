@@ -41,6 +41,7 @@ pub use side::Side;
 pub use stored::copy_within_cluster;
 pub use upload::{UploadOptions, UploadedFile, Uploader};
 
+use dfs_client::IfUnreadable;
 use dfs_client::local_file::Links;
 use dfs_transport::world::World;
 
@@ -113,6 +114,8 @@ pub struct Options {
     pub uploading: UploadOptions,
     /// How files are stored on this machine.
     pub saving: SaveOptions,
+    /// What a download does about bytes that no replica delivers.
+    pub if_unreadable: IfUnreadable,
 }
 
 impl Options {
@@ -127,6 +130,7 @@ impl Options {
             parallel: None,
             uploading: UploadOptions::default(),
             saving: SaveOptions::default(),
+            if_unreadable: IfUnreadable::Wait,
         }
     }
 

@@ -2,7 +2,7 @@
 
 use dfs_client::failure::Failure;
 use dfs_client::report::Omissions;
-use dfs_client::{FileInfo, FileName, InodeId, NameBytes, Progress};
+use dfs_client::{FileInfo, FileName, InodeId, LostRange, NameBytes, Progress};
 
 /// Observes the downloads of a [`Saver`](crate::Saver). The default methods do nothing.
 pub trait SaveObserver {
@@ -101,17 +101,19 @@ pub enum Outcome {
 }
 
 /// The result of successfully transferring one path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transferred {
     /// How the target changed.
     pub outcome: Outcome,
     /// Number of bytes that an interrupted earlier run had already transferred.
     pub resumed_bytes: u64,
+    /// The ranges for which a salvage saved zeros.
+    pub lost: Vec<LostRange>,
 }
 
 impl From<Outcome> for Transferred {
     fn from(outcome: Outcome) -> Transferred {
-        Transferred { outcome, resumed_bytes: 0 }
+        Transferred { outcome, resumed_bytes: 0, lost: Vec::new() }
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{Links, blocking, directory_of, to_read};
 use dfs_client::report::Omissions;
-use dfs_client::{Client, DownloadRequest, FileReader, LocalCopy, Preserve, Progress};
+use dfs_client::{Client, DownloadRequest, FileReader, LocalCopy, LostRange, Preserve, Progress};
 use dfs_core::types::range::ByteRange;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileMode, FileType};
@@ -148,14 +148,12 @@ impl<'a> Saver<'a> {
         request: DownloadRequest,
         progress: &dyn Progress,
     ) -> Result<Transferred, Failure> {
-        let outcome = Outcome::Copied;
         // A byte range is never resumed.
         if self.options.no_resume || request.range.is_some() {
-            let part =
-                self.with_attributes(file, &request, PartFile::create(out, &self.world.entropy)?);
+            let part = self.with_attributes(file, PartFile::create(out, &self.world.entropy)?);
             let offset = 0;
-            download_file(self.world, self.client, file, part, offset, request, progress).await?;
-            return Ok(Transferred { outcome, resumed_bytes: 0 });
+            return download_file(self.world, self.client, file, part, offset, request, progress)
+                .await;
         }
 
         if self.reuse_local_copy(file, out).await? {
@@ -175,7 +173,7 @@ impl<'a> Saver<'a> {
             Ok::<_, Failure>((part, partial_copy))
         };
         let (part, partial_copy) = blocking(self.world, open).await??;
-        let part = self.with_attributes(file, &request, part);
+        let part = self.with_attributes(file, part);
 
         // Resume after the bytes that match the cluster's checksums.
         let resumed_bytes = match partial_copy {
@@ -186,9 +184,7 @@ impl<'a> Saver<'a> {
             self.observer.resuming(file, resumed_bytes);
         }
 
-        download_file(self.world, self.client, file, part, resumed_bytes, request, progress)
-            .await?;
-        Ok(Transferred { outcome, resumed_bytes })
+        download_file(self.world, self.client, file, part, resumed_bytes, request, progress).await
     }
 
     /// Returns true if `out` already has the bytes of `file`, and then corrects its attributes.
@@ -309,17 +305,8 @@ impl<'a> Saver<'a> {
     }
 
     /// Sets the attributes that a partial download gets when it is complete.
-    fn with_attributes(
-        &self,
-        file: &FileInfo,
-        request: &DownloadRequest,
-        mut part: PartFile,
-    ) -> PartFile {
-        // A byte range is not a full copy, so it does not get the file's modification time.
-        let mut source = EntryAttributes::from(file);
-        source.modified = source.modified.filter(|_| request.range.is_none());
-
-        part.set_source(source, self.preservation.clone());
+    fn with_attributes(&self, file: &FileInfo, mut part: PartFile) -> PartFile {
+        part.set_source(file.into(), self.preservation.clone());
         part
     }
 
@@ -396,13 +383,15 @@ impl LocalCopy for MeasuredReader {
 }
 
 /// Appends all bytes from `reader` to a regular file, and preserves holes.
+///
+/// `out` is the path that the file will get. Returns the ranges that a salvage filled with zeros.
 async fn write_sparse(
     world: &World,
     mut reader: FileReader,
     mut file: File,
     progress: &dyn Progress,
-    to_failure: impl Fn(&io::Error) -> Failure,
-) -> Result<(), Failure> {
+    out: &Path,
+) -> Result<Vec<LostRange>, Failure> {
     progress.started(Some(reader.remaining()));
     while reader.remaining() > 0 {
         // Each iteration writes either a hole or a piece of data.
@@ -410,6 +399,14 @@ async fn write_sparse(
         let bytes =
             if hole_bytes == 0 { reader.next().await?.unwrap_or_default() } else { Bytes::new() };
         let length = hole_bytes + bytes.len() as u64;
+
+        // The existing file may be the only complete copy.
+        if !reader.lost_ranges().is_empty() && out.symlink_metadata().is_ok() {
+            let message =
+                format!("{} exists, and a salvaged file never replaces one", out.display());
+            return Err(Failure::new(FailureKind::AlreadyExists, message)
+                .hint("choose another local path, or move that file away"));
+        }
 
         let write = move || {
             if hole_bytes > 0 {
@@ -419,10 +416,11 @@ async fn write_sparse(
             }
             file.write_all(&bytes).map(|()| file)
         };
-        file = blocking(world, write).await?.map_err(|cause| to_failure(&cause))?;
+        let result = blocking(world, write).await?;
+        file = result.map_err(|cause| Failure::local_file("write", out, &cause))?;
         progress.advanced(length);
     }
-    Ok(())
+    Ok(reader.lost_ranges().to_vec())
 }
 
 /// Opens a regular file of exactly `size` bytes, and also returns its modification time.
@@ -447,24 +445,31 @@ pub async fn download_file(
     world: &World,
     client: &Client,
     file: &FileInfo,
-    part: PartFile,
+    mut part: PartFile,
     offset: u64,
     mut request: DownloadRequest,
     progress: &dyn Progress,
-) -> Result<(), Failure> {
+) -> Result<Transferred, Failure> {
     let out = part.target().to_owned();
     let to_failure = |cause: &io::Error| Failure::local_file("write", &out, cause);
     let writer = part.writer_from(offset).map_err(|cause| to_failure(&cause))?;
 
+    let is_range = request.range.is_some();
     if offset > 0 {
         request.range = Some(ByteRange::From { first: offset, last: None });
     }
     let is_already_complete = offset > 0 && offset >= file.size;
-    if !is_already_complete {
-        write_sparse(world, client.download(file, &request)?, writer, progress, to_failure).await?;
-    }
+    let lost = if is_already_complete {
+        Vec::new()
+    } else {
+        write_sparse(world, client.download(file, &request)?, writer, progress, &out).await?
+    };
 
-    blocking(world, move || part.finish()).await?.map_err(|cause| to_failure(&cause))
+    if is_range || !lost.is_empty() {
+        part.omit_time();
+    }
+    blocking(world, move || part.finish()).await?.map_err(|cause| to_failure(&cause))?;
+    Ok(Transferred { outcome: Outcome::Copied, resumed_bytes: offset, lost })
 }
 
 /// Writes all bytes from `reader` to `writer`. `to_failure` converts write errors.
@@ -474,7 +479,7 @@ pub async fn write_all(
     mut writer: impl Write + Send + 'static,
     progress: &dyn Progress,
     to_failure: impl Fn(&io::Error) -> Failure,
-) -> Result<(), Failure> {
+) -> Result<Transferred, Failure> {
     progress.started(Some(reader.remaining()));
     while let Some(bytes) = reader.next().await? {
         let length = bytes.len() as u64;
@@ -483,5 +488,6 @@ pub async fn write_all(
         progress.advanced(length);
     }
 
-    blocking(world, move || writer.flush()).await?.map_err(|cause| to_failure(&cause))
+    blocking(world, move || writer.flush()).await?.map_err(|cause| to_failure(&cause))?;
+    Ok(Transferred { lost: reader.lost_ranges().to_vec(), ..Outcome::Copied.into() })
 }

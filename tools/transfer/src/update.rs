@@ -16,7 +16,7 @@ use crate::stored::{complete, copy_within_cluster, may_complete};
 use crate::upload::{UploadMemory, UploadOptions, Uploader};
 use crate::{Goal, Transfer, contents};
 use dfs_client::failure::{Failure, FailureKind, of_upload};
-use dfs_client::local_file::blocking;
+use dfs_client::local_file::{Links, blocking};
 use dfs_client::{
     ClientError, DownloadRequest, Preserve, Progress, Replace, TransferMemory, UploadRequest,
 };
@@ -160,7 +160,7 @@ impl<'a> FileUpdates<'a> {
         let is_up_to_date = matches!(
             update.transferred.outcome,
             Outcome::Copied | Outcome::Updated | Outcome::Unchanged
-        );
+        ) && update.transferred.lost.is_empty();
         if is_up_to_date && self.is_still_linked(step).await? {
             first_name.set(LinkTarget { path: path.clone(), identity: update.identity });
         }
@@ -210,9 +210,10 @@ impl<'a> FileUpdates<'a> {
 
         let is_equal = match &self.route {
             Route::Upload { from, .. } => {
+                let Transfer { world, options, .. } = self.transfer;
                 let stored_file = StoredFile { client: &to.client, info: &copy };
                 copy.attributes.file_type != FileType::Regular
-                    || contents::equals_local(self.transfer.world, stored_file, &from.path(path))
+                    || contents::equals_local(world, stored_file, &from.path(path), options.links)
                         .await?
             }
             _ => contents::share_chunks(&to.client, stored(source), &copy).await?,
@@ -320,14 +321,17 @@ impl<'a> FileUpdates<'a> {
         FileStep { path, source, target, .. }: &FileStep,
     ) -> Result<bool, Failure> {
         let Some(target) = target else { return Ok(false) };
-        let world = self.transfer.world;
+        let Transfer { world, options, .. } = self.transfer;
 
         match &self.route {
             Route::Upload { from, to } => {
-                contents::equals_local(world, to.file(target), &from.path(path)).await
+                let copy = to.file(target);
+                Ok(contents::equals_local(world, copy, &from.path(path), options.links).await?
+                    && copy.client.is_readable(copy.info).await?)
             }
             Route::Download { from, to, .. } => {
-                contents::equals_local(world, from.file(source), &to.path(path)).await
+                contents::equals_local(world, from.file(source), &to.path(path), Links::Refused)
+                    .await
             }
             Route::WithinCluster(side) => {
                 contents::share_chunks(&side.client, stored(source), stored(target)).await
@@ -540,6 +544,7 @@ impl<'a> FileUpdates<'a> {
         DownloadRequest {
             parallel: self.transfer.options.parallel,
             memory: Some(memory.clone()),
+            if_unreadable: self.transfer.options.if_unreadable.clone(),
             ..DownloadRequest::default()
         }
     }

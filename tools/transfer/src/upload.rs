@@ -1,6 +1,7 @@
 //! Stores a local file of any type in a cluster.
 
 use crate::Transfer;
+use crate::contents::{StoredFile, equals_local};
 use crate::entry::{EntryAttributes, FileNode, Node};
 use crate::local::attribute;
 use crate::observer::{Event, Outcome};
@@ -90,10 +91,10 @@ struct LocalFile<'a> {
 }
 
 impl LocalFile<'_> {
-    /// Returns the cluster's file of the requested name, if it equals the local file.
+    /// Returns the cluster's file of the requested name, if it is readable and equal.
     ///
-    /// Compares the contents if `request.resume` is [`Resume::AnyTime`], otherwise the size and the
-    /// modification time.
+    /// Compares the contents. Only an upload that may replace files goes by the size and the
+    /// modification time, as `sync` does, unless `request.resume` is [`Resume::AnyTime`].
     async fn find_same(&self, world: &World, client: &Client) -> Result<Option<FileInfo>, Failure> {
         let LocalFile { request, size, path, links } = *self;
         let Some(size) = size else { return Ok(None) };
@@ -111,25 +112,35 @@ impl LocalFile<'_> {
             file.stored_bytes > 0 && request.chunk_size.is_some_and(|size| size != file.chunk_size);
         let replication_differs =
             request.replication.is_some_and(|replication| replication != file.replication);
-        let is_stored_differently =
-            is_too_open(&file, request) || chunk_size_differs || replication_differs;
-        // These differences count only if the upload may replace the file to correct them.
-        if is_stored_differently && request.replace != Replace::Never {
+        // The mode and the chunk size count only if the upload may replace the file to correct them.
+        let may_replace = request.replace != Replace::Never;
+        if replication_differs || may_replace && (is_too_open(&file, request) || chunk_size_differs)
+        {
             return Ok(None);
         }
 
         // Before a file gets another owner, make sure that it has the source's bytes.
         let owner = request.attributes.owner;
         let changes_owner = owner.is_some() && owner != file.attributes.owner;
-        let is_same = if request.resume == Resume::AnyTime || changes_owner {
-            let owned_path = path.to_owned();
-            let result = blocking(world, move || to_read(links).open(owned_path)).await?;
-            let copy = result.map_err(|cause| Failure::local_file("read", path, &cause))?;
-            client.verified_prefix(&file, copy).await? == size
+        let is_same = if !may_replace || request.resume == Resume::AnyTime || changes_owner {
+            equals_local(world, StoredFile { client, info: &file }, path, links).await?
         } else {
             file.attributes.modified == request.attributes.modified
         };
-        Ok(is_same.then_some(file))
+        if !is_same {
+            return Ok(None);
+        }
+
+        // The local file may be the last complete copy, so do not call a lost one up to date.
+        if client.is_readable(&file).await? {
+            Ok(Some(file))
+        } else if may_replace {
+            Ok(None)
+        } else {
+            let message = format!("{} already exists, but cannot be read", request.name);
+            Err(Failure::new(FailureKind::AlreadyExists, message)
+                .hint("its data is lost or on offline nodes; replace it with --overwrite"))
+        }
     }
 }
 
@@ -258,18 +269,10 @@ impl Uploader<'_> {
             Err(error) => return Err(of_upload(error, &request.name)),
         };
 
-        match local.find_same(world, client).await.map(|file| file.filter(is_reusable)) {
-            Ok(Some(file)) if skips_equal_files => Ok((file, Outcome::Unchanged)),
-            // An earlier run may have succeeded but lost its last response.
-            Ok(Some(file)) => {
-                let compares_bytes = request.resume == Resume::AnyTime;
-                let criterion = if compares_bytes { "bytes" } else { "size and modification time" };
-                Err(failure.hint(format_args!(
-                    "it is already uploaded: inode {} has the same {criterion}",
-                    file.inode
-                )))
-            }
-            Err(failure) if skips_equal_files => Err(failure),
+        match local.find_same(world, client).await {
+            Ok(Some(file)) if is_reusable(&file) => Ok((file, Outcome::Unchanged)),
+            // A user who may not read the file learns only that it exists.
+            Err(other) if other.kind != FailureKind::Denied => Err(other),
             _ => Err(failure),
         }
     }

@@ -375,6 +375,10 @@ async fn greet(
         watch(certificate.clone()).map_err(UnreachableReason::PeerCertificate)?;
     }
 
+    if shared.settings.is_disk_full {
+        return Err(UnreachableReason::DiskFull);
+    }
+
     let local_hello = shared.hello(peer_hello.class);
     shared
         .check_hello(&peer_hello, &local_hello, &certificate.peer)

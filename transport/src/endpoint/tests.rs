@@ -333,6 +333,17 @@ async fn packets_grow_to_the_mtu_of_the_path() {
     assert_eq!(stats.path.black_holes_detected, 0);
 }
 
+/// Clients save this list, and a mirror's source may be hostile.
+#[tokio::test]
+async fn the_list_of_members_is_bounded_and_never_emptied() {
+    let endpoint = Fixture::new().endpoint(Role::Client, "alice");
+    let member = |port| NodeAddress { node: NodeId(1), address: ([10, 0, 0, 1], port).into() };
+
+    endpoint.set_members(&(1..1000).map(member).collect::<Vec<_>>());
+    endpoint.set_members(&[]);
+    assert_eq!(endpoint.members().len(), MEMBERS_KNOWN_MAX);
+}
+
 #[tokio::test]
 async fn an_endpoint_that_does_not_serve_does_not_respond() {
     let fixture = Fixture::new();

@@ -295,6 +295,12 @@ impl SendHalf {
         self.probe.clone()
     }
 
+    /// Returns the deadline for sending. Each large message extends it.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Instant> {
+        self.timer.limits().deadline
+    }
+
     /// Sets the deadline for all further sending on this stream.
     pub fn set_deadline(&mut self, deadline: Instant) {
         self.timer.set_limits(WaitLimits::from(deadline));

@@ -121,10 +121,13 @@ fn write_and_rename(path: &Path, text: &str) -> io::Result<()> {
     File::open(target.parent().unwrap_or(&target))?.sync_all()
 }
 
-/// Gives `file` the old file's owner and mode, and writes `text` to it durably.
+/// Gives `file` the old file's owner, group and mode, and writes `text` to it durably.
 fn write_replacement(file: &mut File, old_metadata: &fs::Metadata, text: &str) -> io::Result<()> {
     if file.metadata()?.uid() != old_metadata.uid() {
         fchown(&*file, Some(old_metadata.uid()), Some(old_metadata.gid()))?;
+    } else {
+        // Others may read the file through its group. This fails only if the owner is no member.
+        let _ = fchown(&*file, None, Some(old_metadata.gid()));
     }
     file.set_permissions(old_metadata.permissions())?;
 

@@ -83,6 +83,9 @@ pub enum UnreachableReason {
     /// The peer closed the connection because the peer is shutting down.
     #[error("the peer is shutting down")]
     Stopping,
+    /// The peer is a metadata node that cannot run until its disk has free space.
+    #[error("the metadata node's disk is full")]
+    DiskFull,
     /// The local node or client is shutting down.
     #[error("this side is shutting down")]
     LocallyStopping,
@@ -129,6 +132,7 @@ const EXPIRED: u32 = 5;
 const REVOKED: u32 = 6;
 const REMOVED: u32 = 7;
 const SUPERSEDED: u32 = 8;
+const DISK_FULL: u32 = 9;
 
 /// QUIC reports a TLS alert as this value plus the alert's number (RFC 9001, section 4.8).
 const TLS_ALERT_BASE: u64 = 0x100;
@@ -185,6 +189,7 @@ impl UnreachableReason {
             }
             UnreachableReason::PeerCertificate(_) => (UNNAMED, Vec::new()),
             UnreachableReason::WrongPeer { .. } => (WRONG_PEER, Vec::new()),
+            UnreachableReason::DiskFull => (DISK_FULL, Vec::new()),
             _ => (DONE, Vec::new()),
         };
 
@@ -203,6 +208,7 @@ impl UnreachableReason {
             Ok(REVOKED) => UnreachableReason::OwnCertificate(CertificateFault::Revoked),
             Ok(REMOVED) => UnreachableReason::OwnCertificate(CertificateFault::Removed),
             Ok(SUPERSEDED) => UnreachableReason::OwnCertificate(CertificateFault::Superseded),
+            Ok(DISK_FULL) => UnreachableReason::DiskFull,
             Ok(WRONG_PEER) => UnreachableReason::NotExpected,
             _ => UnreachableReason::NotAPeer,
         }

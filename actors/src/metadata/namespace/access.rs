@@ -61,7 +61,7 @@ impl NamespaceServer {
 
     /// Writes an event that does not belong to a command, and waits until it is committed.
     pub(super) async fn record_event(&self, decision: Decision) -> Result<(), Refusal> {
-        let event = Event { at: self.endpoint.world().wall_clock.now(), decision };
+        let event = Event { at: self.now(), decision };
         self.raft.write(RecordEvents { events: vec![event] }).await
     }
 }

@@ -2,14 +2,12 @@
 
 use super::NamespaceServer;
 use dfs_core::health::liveness::NodeStatus;
-use dfs_core::meta::{self, NodeRecord, StateError, StateReader};
+use dfs_core::meta::{self, NodeRecord};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::{self, NodeSpace, UsableSpace};
 use dfs_core::placement::erasure::CodingTotals;
 use dfs_core::placement::quorum::WriteQuorum;
-use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::Health;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The disk space of all live storage nodes.
 pub(super) struct ClusterSpace {
@@ -68,7 +66,7 @@ impl NamespaceServer {
         }
 
         // Read the loads after the deleted data, so that a deletion in between is in one of them.
-        let deleted_bytes = self.deleted_bytes().await?;
+        let deleted_bytes = self.freed.sizes_by_node(&self.raft, meta::reclaimable_bytes).await?;
         let mut expected_spaces = targets.clone();
         for space in &mut expected_spaces {
             space.load = self.freed.expected_load(space.node).unwrap_or(space.load);
@@ -90,25 +88,6 @@ impl NamespaceServer {
         targets.retain(stays);
         reclaimed.retain(stays);
         Ok(ClusterSpace { capacity_bytes, available_bytes, targets, reclaimed })
-    }
-
-    /// Returns for each storage node the cluster's deleted data, less the blobs that it removed.
-    async fn deleted_bytes(&self) -> Result<BTreeMap<NodeId, u64>, Refusal> {
-        let positions =
-            self.freed.positions(self.raft.storage_nodes().iter().map(|node| node.node));
-
-        // Most nodes are at the same position in the list of freed blobs, so read each only once.
-        let distinct_positions: BTreeSet<u64> = positions.values().copied().collect();
-        let read = move |view: &dyn StateReader| {
-            let mut sizes = BTreeMap::new();
-            for &position in &distinct_positions {
-                sizes.insert(position, meta::reclaimable_bytes(view, position)?);
-            }
-            Ok::<_, StateError>(sizes)
-        };
-
-        let sizes = self.raft.look_up_local(read).await?;
-        Ok(positions.into_iter().map(|(node, position)| (node, sizes[&position])).collect())
     }
 }
 

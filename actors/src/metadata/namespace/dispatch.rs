@@ -4,6 +4,7 @@ use super::NamespaceServer;
 use super::joining::Sender;
 use dfs_core::meta::{self, Caller};
 use dfs_core::model::refusal::Refusal;
+use dfs_core::types::time::Timestamp;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::NAMESPACE;
@@ -293,7 +294,7 @@ impl NamespaceServer {
         request: ListDeleted,
         client: &Caller,
     ) -> Result<DeletedPage, Refusal> {
-        let now = self.raft.cluster_time();
+        let now = Timestamp { cluster: self.raft.cluster_time(), wall: self.now() };
         self.read(client, move |access| access.list_deleted(now, &request)).await
     }
 

@@ -115,8 +115,9 @@ impl NamespaceServer {
         }
     }
 
+    /// Returns the time that most metadata nodes have reached, or else this node's own time.
     pub(super) fn now(&self) -> WallTime {
-        self.endpoint.world().wall_clock.now()
+        self.raft.wall_time().unwrap_or_else(|_| self.endpoint.world().wall_clock.now())
     }
 
     /// Returns the issuer that currently signs the cluster's certificates.

@@ -26,7 +26,7 @@ impl NamespaceServer {
         MirrorStatus {
             activity: status.target().and(report),
             now: self.raft.cluster_time().max(status.now),
-            wall_time: Some(clock.now()),
+            wall_time: Some(self.now()),
             ..status
         }
     }

@@ -5,7 +5,7 @@ use crate::metadata::repair_scheduler::RepairMessage;
 use dfs_core::meta::{self, Caller, DiscardChunks, RecordRequest};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    AddMetadataNode, Decision, DiscardUnknown, ExplainChunks, ExplainedChunks, Once,
+    AddMetadataNode, Decision, DiscardRisks, DiscardUnknown, ExplainChunks, ExplainedChunks, Once,
     RemoveMetadataNode, RequestKey,
 };
 use tokio::time::Instant;
@@ -59,15 +59,28 @@ impl NamespaceServer {
         self.raft.write_for(client, key.of(RecordRequest)).await
     }
 
-    /// Lets storage nodes delete the chunks that the metadata lost track of in a recovery.
+    /// Lets storage nodes delete what recoveries left, if the operator accepts all risks.
     pub(super) async fn discard_unknown(
         &self,
-        request: DiscardUnknown,
+        DiscardUnknown { history, accepted }: DiscardUnknown,
         client: &Caller,
-    ) -> Result<(), Refusal> {
+    ) -> Result<DiscardRisks, Refusal> {
+        let ancestry = self.raft.read(|view| meta::ancestry(view)).await?;
+        let risks = self.backups.discard_risks(&self.raft.storage_nodes(), history, &ancestry);
+        let risks = risks.ok_or(Refusal::Unavailable)?;
+
+        let Some(accepted) = accepted else { return Ok(risks) };
+        if !accepted.include(&risks) {
+            return Err(Refusal::DiscardRisksNotAccepted);
+        }
+
         // Each log entry handles one batch. Repeat until no work is left.
-        while self.raft.write_for(client, DiscardChunks { history: request.history }).await? {}
-        self.record_event(Decision::UnknownChunksDiscarded { by: client.to_string() }).await
+        let abandoned = risks.backups.keys().copied().collect();
+        let command = DiscardChunks { history, offline: risks.offline.clone(), abandoned };
+        while self.raft.write_for(client, command.clone()).await? {}
+
+        self.record_event(Decision::UnknownChunksDiscarded { by: client.to_string() }).await?;
+        Ok(risks)
     }
 
     /// Explains the state of the least healthy chunk in the requested page.

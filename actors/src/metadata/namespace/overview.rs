@@ -18,8 +18,9 @@ use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::types::time::{ClusterTime, whole_milliseconds};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
-    ClusterSummary, CountCopies, CountedCopies, DegradedFiles, Health, ListNodes, MetadataNodeInfo,
-    NodeHealthHistory, NodeHistory, NodeMode, NodePage, StorageNodeInfo, UnhealthyNode,
+    ClusterSummary, CountCopies, CountedCopies, DegradedFiles, Health, ListNodes, MemberFault,
+    MetadataNodeInfo, NodeHealthHistory, NodeHistory, NodeMode, NodePage, StorageNodeInfo,
+    UnhealthyNode,
 };
 use dfs_core::wire::problem::Problem;
 use dfs_engine::raft::StateView;
@@ -45,6 +46,7 @@ impl NamespaceServer {
                 matched: progress.and_then(|progress| progress.matched),
                 silent_ms: progress.and_then(|progress| progress.silent_ms),
                 votes: progress.is_none_or(|progress| progress.votes),
+                is_behind: progress.is_some_and(|progress| progress.is_behind),
                 differs: differing_members.contains(&address.node),
                 fault: progress.and_then(|progress| progress.fault),
                 host: described
@@ -54,7 +56,13 @@ impl NamespaceServer {
             }
         };
 
-        leadership.members.iter().copied().map(describe).collect()
+        let mut members: Vec<_> = leadership.members.iter().copied().map(describe).collect();
+        for member in members.iter_mut().filter(|member| !member.responds()) {
+            if described.has_failed_disk(member.address.node) {
+                member.fault.get_or_insert(MemberFault::DiskFailed);
+            }
+        }
+        members
     }
 
     /// Combines each storage node's stored record, its current status and its disk into one report.
@@ -306,6 +314,7 @@ impl NamespaceServer {
             term: leadership.term,
             applied: leadership.applied,
             cluster_time: self.raft.cluster_time(),
+            wall_time: self.raft.wall_time().ok(),
             backups: count(
                 backup_ages().filter(|age_ms| health::is_backup_recent(*age_ms, &settings)).count(),
             ),
@@ -314,9 +323,7 @@ impl NamespaceServer {
             metadata_responding: count(metadata.iter().filter(|node| node.replicates()).count()),
             metadata_troubled: metadata
                 .iter()
-                .filter(|node| {
-                    !node.responds() || !node.votes || node.differs || node.fault.is_some()
-                })
+                .filter(|node| !node.can_commit() || node.differs || node.fault.is_some())
                 .cloned()
                 .collect(),
             restorable_bytes: totals.removed_bytes,

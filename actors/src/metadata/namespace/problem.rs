@@ -93,7 +93,18 @@ impl NamespaceServer {
         let newest_level = self.endpoint.build().levels.newest;
         let late_schedules = self.raft.read_local(|view| meta::late_schedules(view)).await?;
 
+        let ancestry = self.raft.read_local(|view| meta::ancestry(view)).await?;
+        let unrecovered = self.backups.unrecovered(cluster.history, &ancestry);
+
+        // Report early freeing for as long as somebody may miss the files.
+        let grace = Duration::from_millis(settings.delete_grace_ms);
+        let is_recent = |time| self.raft.cluster_time().since(time) < grace;
+
         let checks = [
+            (totals.trash.is_at_risk && totals.removed_bytes > 0).then_some(Problem::TrashAtRisk),
+            totals.trash.freed_early_at.is_some_and(is_recent).then_some(Problem::TrashFreedEarly),
+            (!unrecovered.is_empty()).then_some(Problem::BackupsNotRecovered(unrecovered)),
+            health::clock_problem(self.now(), self.raft.member_clocks()),
             (late_schedules > 0).then_some(Problem::SnapshotsLate(late_schedules)),
             self.backups.is_overdue().then_some(Problem::NoRecentBackup),
             totals.history.outdated_by.map(Problem::MetadataOutdated),
@@ -121,6 +132,11 @@ impl NamespaceServer {
         quorum: WriteQuorum,
         deadline: Instant,
     ) -> Result<Option<Refusal>, Refusal> {
+        // A node that is catching up keeps the leader in office, but commits nothing.
+        let majority = self.raft.majority();
+        if !majority.holds() {
+            return Ok(Some(majority.refusal()));
+        }
         if !self.raft.has_space() {
             return Ok(Some(Refusal::MetadataFull));
         }
@@ -147,9 +163,8 @@ impl NamespaceServer {
             .map(|node| (node.address.ip(), node.location.host.as_str()))
             .collect();
         let members_with_full_disks = self.raft.full_members();
-        let applied = self.raft.state().applied;
         let mut problems =
-            health::member_problems(nodes.metadata, &members_with_full_disks, applied, &hosts);
+            health::member_problems(nodes.metadata, &members_with_full_disks, &hosts);
 
         let low_members = self.raft.low_members();
         if !low_members.is_empty() {
@@ -213,7 +228,7 @@ impl NamespaceServer {
             Some((NodeName::storage(node.node), load.certificate_expires?))
         });
         let authority_expiry = self.endpoint.authority_expires();
-        let now = self.endpoint.world().wall_clock.now();
+        let now = self.now();
         problems.extend(health::certificate_problems(
             authority_expiry,
             own_expiry.chain(storage_expiries),

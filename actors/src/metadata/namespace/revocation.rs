@@ -1,9 +1,9 @@
 //! Serves the requests that read or add to the revocation list.
 
 use super::NamespaceServer;
-use dfs_core::meta::{Caller, CheckedRevokeKey, RecordRevocations};
+use dfs_core::meta::{self, Caller, CheckedRevokeKey, RecordRevocations};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::{KeyId, NodeId};
+use dfs_core::types::id::{KeyId, NodeId, Role};
 use dfs_core::wire::metadata::{Once, RevokeKey, Revoked};
 
 impl NamespaceServer {
@@ -31,6 +31,10 @@ impl NamespaceServer {
                 .await
                 .map(drop)
         };
-        self.raft.remove_member(node, revoke).await
+
+        let now = self.raft.cluster_time();
+        let excused =
+            self.raft.read(move |view| meta::excused_members(view, Role::Metadata, now)).await?;
+        self.raft.remove_member(node, &excused, revoke).await
     }
 }

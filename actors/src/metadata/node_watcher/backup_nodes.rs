@@ -5,8 +5,9 @@ use dfs_core::meta::backup::{BackupCandidate, BackupCoverage, BackupTracker};
 use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::repair::{KnownNodes, NodeFacts};
 use dfs_core::settings::ClusterSettings;
-use dfs_core::types::id::NodeId;
-use dfs_core::wire::metadata::Health;
+use dfs_core::types::backup::{Ancestry, BackupId};
+use dfs_core::types::id::{History, NodeId};
+use dfs_core::wire::metadata::{DiscardRisks, Health, HeldBackups};
 use dfs_transport::lock::Mutex;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -57,6 +58,46 @@ impl BackupNodes {
         };
         let now = self.started.elapsed();
         self.tracker.lock().handle_heartbeat(node, candidate, load, last_index, now);
+    }
+
+    /// Records the backups on a node's disk. `None` means that the node could not list them.
+    pub fn record_held(&self, node: NodeId, backups: Option<Vec<BackupId>>) {
+        self.tracker.lock().handle_held_backups(node, backups);
+    }
+
+    /// Returns the backups of other histories that have changes which the metadata lacks.
+    #[must_use]
+    pub fn unrecovered(&self, history: History, ancestry: &Ancestry) -> HeldBackups {
+        self.tracker.lock().unrecovered(history, ancestry)
+    }
+
+    /// Returns true if a node has listed its backups, and none goes beyond a recovery.
+    #[must_use]
+    pub fn has_only_recovered(&self, node: NodeId, history: History, ancestry: &Ancestry) -> bool {
+        self.tracker.lock().has_only_recovered(node, history, ancestry)
+    }
+
+    /// Returns the risks of discarding what recoveries left, or `None` until nodes have reported.
+    #[must_use]
+    pub fn discard_risks(
+        &self,
+        registry: &StorageNodes,
+        history: History,
+        ancestry: &Ancestry,
+    ) -> Option<DiscardRisks> {
+        let nodes = registry.iter().filter(|node| !node.has_discarded()).map(|node| node.node);
+        self.tracker.lock().discard_risks(nodes, history, ancestry, self.started.elapsed())
+    }
+
+    /// Returns a backup that a node should delete. See [`BackupTracker::obsolete_backup`].
+    #[must_use]
+    pub fn obsolete(
+        &self,
+        node: NodeId,
+        history: History,
+        discarded: Option<&Ancestry>,
+    ) -> Option<BackupId> {
+        self.tracker.lock().obsolete_backup(node, history, discarded, self.started.elapsed())
     }
 
     /// Keeps backups off a node until [`BackupNodes::record`] is next called for it.

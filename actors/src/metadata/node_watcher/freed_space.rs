@@ -8,24 +8,28 @@
 //!   bring back files whose chunks are deleted.
 //! - All earlier repair orders have ended. Otherwise, they could still copy the chunks.
 //!
-//! When storage nodes are low on space, deleted files and stalled uploads are freed early, oldest
-//! first, and backups become more frequent. Purged files and large amounts of overwritten data are
+//! When storage nodes are low on space, deleted files and stalled uploads are freed early
+//! ([`SpaceSupply`]), and backups become more frequent.
+//! Purged files and large amounts of overwritten data are
 //! *urgent*: freeing them triggers a backup at once.
 //!
 //! The same loop keeps the limit for the overdrafts of quotas in step with the free space.
 
-use dfs_core::limit::{CHUNK_BYTES_DEFAULT, FREED_BLOBS_PER_HEARTBEAT_MAX, ORDER_LEASE_MS};
-use dfs_core::meta::{self, ReclaimSpace, SpaceReports, StateError};
+use dfs_core::limit::{FREED_BLOBS_PER_HEARTBEAT_MAX, ORDER_LEASE_MS};
+use dfs_core::meta::{
+    self, EarlyFreeing, ReclaimSpace, SpaceReports, StateError, StateReader, TrashKey,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::{self, NodeSpace, StorageLoad};
 use dfs_core::placement::quorum::WriteQuorum;
+use dfs_core::placement::space_need::{SpaceNeed, SpaceSupply};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::membership::FreedBlobs;
 use dfs_core::wire::metadata::FreeingWait;
 use dfs_engine::raft::{RaftHandle, StateView};
 use dfs_transport::lock::Mutex;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,10 +52,6 @@ const UPLOADS_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// link can take longer; the target's next inventory then removes the replica.
 const ORDERS_END_AFTER: Duration = Duration::from_millis(2 * ORDER_LEASE_MS);
 
-/// A storage node is low on space if less than its capacity divided by this number is free.
-const LOW_SPACE_DIVISOR: u64 = 10;
-/// A storage node with fewer free bytes is always low on space: it will soon refuse chunks.
-const LOW_SPACE_BYTES: u64 = 16 * CHUNK_BYTES_DEFAULT as u64;
 /// A storage node's space is ignored after this long without a heartbeat.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// A write counts as waiting for this long after its last try.
@@ -60,8 +60,6 @@ const WRITE_WAITS_FOR: Duration = Duration::from_secs(30);
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(90);
 /// Maximum number of unreleased parts of the freed list. Beyond it, adjacent parts are merged.
 const PARTS_MAX: usize = 256;
-/// Maximum number of freed blobs that are read to find out how much is being deleted.
-const SUMMED_BLOBS_MAX: usize = 4096;
 /// Number of pages of the freed list that are kept in memory. Each takes up to about 100 KiB.
 const CACHED_PAGES_MAX: usize = 64;
 /// Maximum age of metadata backups while storage nodes are low on space.
@@ -136,13 +134,6 @@ struct UnreleasedSpace {
     since: Instant,
 }
 
-/// Returns true if a storage node would still be low on space after deleting `freed_bytes`.
-fn is_low(load: &StorageLoad, freed_bytes: u64) -> bool {
-    let capacity = load.chunk_bytes.saturating_add(load.available_bytes);
-    let threshold = (capacity / LOW_SPACE_DIVISOR).max(LOW_SPACE_BYTES);
-    load.available_bytes.saturating_add(freed_bytes) < threshold
-}
-
 /// A range of the list of freed blobs, which storage nodes are allowed to delete as a unit.
 ///
 /// The leader adds a part whenever it sees the list grow, because it cannot know at which log index
@@ -155,6 +146,14 @@ struct Part {
     index: u64,
     /// When the leader first saw these entries.
     since: Instant,
+}
+
+/// The result of one round of freeing space.
+#[derive(Clone, Copy, Debug, Default)]
+struct Round {
+    had_work: bool,
+    /// Where the search for trash to free early continues.
+    next_item: Option<TrashKey>,
 }
 
 impl FreedSpace {
@@ -224,7 +223,7 @@ impl FreedSpace {
     }
 
     /// Returns the position in the list of freed blobs up to which each of `nodes` has deleted.
-    pub fn positions(&self, nodes: impl IntoIterator<Item = NodeId>) -> BTreeMap<NodeId, u64> {
+    fn positions(&self, nodes: impl IntoIterator<Item = NodeId>) -> BTreeMap<NodeId, u64> {
         let progress = self.progress.lock();
         let position = |node| (node, progress.deleted.get(&node).copied().unwrap_or(0));
         nodes.into_iter().map(position).collect()
@@ -290,41 +289,46 @@ impl FreedSpace {
         settings.backup_interval_ms.min(low_space_limit).min(urgent_limit)
     }
 
-    /// Returns the position in the list of freed blobs up to which all live nodes have deleted.
-    fn deleted_by_live_nodes(&self) -> u64 {
-        let mut progress = self.progress.lock();
-        progress.space.retain(|_, (reported_at, _)| reported_at.elapsed() < SILENCE_MAX);
-        let nodes: Vec<NodeId> = progress.space.keys().copied().collect();
-        drop(progress);
+    /// Returns `size` of each storage node's position in the list of freed blobs.
+    ///
+    /// Read the nodes' loads afterwards, so that a deletion in between is in one of the results.
+    ///
+    /// # Errors
+    /// The errors of [`RaftHandle::look_up_local`].
+    pub async fn sizes_by_node(
+        &self,
+        raft: &RaftHandle,
+        size: fn(&dyn StateReader, u64) -> Result<u64, StateError>,
+    ) -> Result<BTreeMap<NodeId, u64>, Refusal> {
+        let positions = self.positions(raft.storage_nodes().iter().map(|node| node.node));
 
-        self.deleted_before(nodes)
+        // Most nodes are at the same position in the list of freed blobs, so read each only once.
+        let distinct_positions: BTreeSet<u64> = positions.values().copied().collect();
+        let read = move |view: &dyn StateReader| {
+            let mut sizes = BTreeMap::new();
+            for &position in &distinct_positions {
+                sizes.insert(position, size(view, position)?);
+            }
+            Ok::<_, StateError>(sizes)
+        };
+
+        let sizes = raft.look_up_local(read).await?;
+        Ok(positions.into_iter().map(|(node, position)| (node, sizes[&position])).collect())
     }
 
-    /// Returns true if the cluster is so short of space that deleted files must be freed early.
-    ///
-    /// This is the case if, even after deleting `freed_bytes`, most nodes are low on space and the
-    /// others are too few for a new file. It is also the case if a write waits while little is
-    /// being deleted: a few full disks can block writes that need their host or zone.
-    fn check_space(&self, replication: u8, freed_bytes: u64) -> bool {
-        let mut progress = self.progress.lock();
-        let low_count =
-            progress.space.values().filter(|(_, load)| is_low(load, freed_bytes)).count();
-        let node_count = progress.space.len();
-        let are_most_low =
-            2 * low_count > node_count && node_count - low_count < usize::from(replication);
-        let is_awaited = progress.write_waited_at.is_some_and(|at| at.elapsed() < WRITE_WAITS_FOR);
-        let bytes_per_node = freed_bytes / node_count.max(1) as u64;
-        let is_short = are_most_low || (is_awaited && bytes_per_node < LOW_SPACE_BYTES);
+    /// Returns the expected space of the live storage nodes that stay in the cluster.
+    fn live_nodes(&self, raft: &RaftHandle) -> Vec<NodeSpace> {
+        self.progress
+            .lock()
+            .space
+            .retain(|_, (reported_at, _)| reported_at.elapsed() < SILENCE_MAX);
 
-        if is_short && !progress.needs_backups {
-            tracing::warn!("storage nodes are low on space; freeing deleted files early");
+        let mut nodes = Vec::new();
+        for (node, domains) in raft.storage_nodes().staying() {
+            nodes.extend(self.expected_load(node).map(|load| NodeSpace { node, domains, load }));
         }
-
-        // Keep the backups frequent until the data that was freed early is deleted.
-        progress.is_short = is_short;
-        progress.needs_backups =
-            is_short || is_awaited || (progress.needs_backups && freed_bytes > 0);
-        is_short
+        capacity::divide_shared(&mut nodes);
+        nodes
     }
 
     /// Records that the list of freed blobs had grown to position `end` at Raft log index `index`.
@@ -362,7 +366,7 @@ impl FreedSpace {
         *self.progress.lock() = Progress::default();
         let elected_at = Instant::now();
         let mut last_upload_check: Option<Instant> = None;
-        let mut had_work = false;
+        let mut round = Round::default();
 
         loop {
             if last_upload_check.is_none_or(|checked_at| checked_at.elapsed() >= UPLOADS_INTERVAL) {
@@ -377,20 +381,20 @@ impl FreedSpace {
             // report it.
             let has_space_reports = elected_at.elapsed() >= SILENCE_MAX;
             if let Err(refusal) = self.limit_overdrafts(&raft, has_space_reports).await {
-                tracing::debug!(%refusal, "failed to update the overdraft limit");
+                tracing::debug!(%refusal, "failed to update the space limit for deleted files");
             }
 
             let started_at = Instant::now();
-            had_work = self.reclaim_once(&raft, has_space_reports, had_work).await.unwrap_or_else(
+            round = self.reclaim_once(&raft, has_space_reports, round).await.unwrap_or_else(
                 |refusal| {
                     tracing::debug!(%refusal, "failed to free the space used by deleted files");
-                    false
+                    Round::default()
                 },
             );
 
             // Pause in proportion to the batch's duration, so that clients have priority.
             sleep((started_at.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
-            if !had_work {
+            if !round.had_work && round.next_item.is_none() {
                 timeout_at(started_at + INTERVAL, self.new_work.notified()).await.ok();
             }
         }
@@ -407,13 +411,7 @@ impl FreedSpace {
         raft: &RaftHandle,
         has_space_reports: bool,
     ) -> Result<(), Refusal> {
-        let reports = self.progress.lock().space.clone();
-        let mut nodes = Vec::new();
-        for (node, domains) in raft.storage_nodes().staying() {
-            nodes.extend(reports.get(&node).map(|&(_, load)| NodeSpace { node, domains, load }));
-        }
-        capacity::divide_shared(&mut nodes);
-
+        let nodes = self.live_nodes(raft);
         let plan = move |view: &StateView| {
             let Some((_, settings)) = meta::cluster(view)? else { return Ok(None) };
             let topology = meta::counters(view)?.topology;
@@ -429,37 +427,66 @@ impl FreedSpace {
         }
     }
 
-    /// Frees one batch of space. Returns false if there was nothing to free.
+    /// Frees one batch of space.
     ///
     /// `has_space_reports` is true once all nodes have had time to report their free space.
-    /// `had_work` is the result of the previous call.
     async fn reclaim_once(
         &self,
         raft: &RaftHandle,
         has_space_reports: bool,
-        had_work: bool,
-    ) -> Result<bool, Refusal> {
-        // `pending_bytes` is the size of the freed blobs that live nodes have yet to delete.
-        let live_position = self.deleted_by_live_nodes();
-        let read = move |view: &StateView| {
+        last_round: Round,
+    ) -> Result<Round, Refusal> {
+        let read = |view: &StateView| {
             let replication = meta::cluster(view)?.map_or(1, |(_, settings)| settings.replication);
-            let totals = meta::counters(view)?;
-            let pending_bytes = meta::listed_bytes(view, live_position, SUMMED_BLOBS_MAX)?;
-            Ok::<_, StateError>((totals, view.applied()?, replication, pending_bytes))
+            Ok::<_, StateError>((meta::counters(view)?, view.applied()?, replication))
         };
-        let (totals, applied_index, replication, pending_bytes) = raft.read_local(read).await?;
+        let (totals, applied_index, replication) = raft.read_local(read).await?;
 
         // Record how far the list of freed blobs has grown, and where its urgent entries end.
-        let is_low_on_space = has_space_reports && self.check_space(replication, pending_bytes);
         self.listed(totals.next_deletable, applied_index);
         self.progress.lock().urgent_before = totals.urgent_before;
 
-        let deleted_before = self.deleted_before(raft.storage_nodes().iter().map(|node| node.node));
-        let command =
-            ReclaimSpace { deleted_before, is_short: is_low_on_space, expired_uploads: Vec::new() };
+        // Without all reports, a new leader may warn, but neither ends a warning nor frees early.
+        let pending_bytes = self.sizes_by_node(raft, meta::listed_disk_bytes).await?;
+        let pending = |node| pending_bytes.get(&node).copied().unwrap_or(0);
+        let nodes = self.live_nodes(raft);
+        let waited_at = self.progress.lock().write_waited_at;
+        let is_awaited = waited_at.is_some_and(|at| at.elapsed() < WRITE_WAITS_FOR);
+        let supply = SpaceSupply { nodes: &nodes, replication, is_awaited };
+        let was_at_risk = totals.trash.is_at_risk;
+        let lacks_reports = !has_space_reports || nodes.is_empty();
+        let is_at_risk = supply.is_trash_at_risk(was_at_risk) || (was_at_risk && lacks_reports);
+        let need = if has_space_reports { supply.need(pending) } else { SpaceNeed::default() };
+
+        let is_short = need.bytes > 0;
+        self.progress.lock().is_short = is_short;
+        self.progress.lock().needs_backups =
+            is_at_risk && nodes.iter().any(|node| pending(node.node) > 0);
+
+        let now = raft.cluster_time();
+        let plan = move |view: &StateView| {
+            meta::plan_early_freeing(view, now, &need, last_round.next_item)
+        };
+        let EarlyFreeing { items, next } = raft.read_local(plan).await?;
+        if !items.is_empty() {
+            tracing::warn!("storage nodes are low on space; freeing deleted files early");
+        }
+
+        let command = ReclaimSpace {
+            deleted_before: self.deleted_before(pending_bytes.keys().copied()),
+            is_short,
+            is_trash_at_risk: Some(is_at_risk),
+            early_items: items,
+            expired_uploads: Vec::new(),
+        };
         // After a batch with work, skip the dry run. There is probably more, and the dry run costs
         // as much as the work itself.
-        if had_work { raft.write(command).await } else { propose(raft, command).await }
+        let had_work = if last_round.had_work {
+            raft.write(command).await?
+        } else {
+            propose(raft, command).await?
+        };
+        Ok(Round { had_work, next_item: next })
     }
 }
 
@@ -486,7 +513,7 @@ async fn close_expired_uploads(raft: &RaftHandle, is_low_on_space: bool) -> Resu
             );
             propose(
                 raft,
-                ReclaimSpace { deleted_before: 0, is_short: is_low_on_space, expired_uploads },
+                ReclaimSpace { is_short: is_low_on_space, expired_uploads, ..Default::default() },
             )
             .await?;
         }
@@ -622,41 +649,5 @@ mod tests {
 
         tokio::time::advance(RELEASE_TIME_MAX).await;
         assert_eq!(expected_mib(60, 30), 30);
-    }
-
-    #[test]
-    fn space_is_short_if_too_few_nodes_have_enough() {
-        let freed = FreedSpace::default();
-        const GIB: u64 = 1 << 30;
-        let report_space = |node, used_gib: u64, free_gib: u64| {
-            let load = StorageLoad {
-                chunk_bytes: used_gib * GIB,
-                available_bytes: free_gib * GIB,
-                ..Default::default()
-            };
-            freed.record_space(NodeId(node), &load);
-        };
-
-        // A node is low on space below 10% free. `check_space` takes the replication factor and the
-        // bytes about to be deleted.
-        for node in 1..=4 {
-            report_space(node, 90, 10);
-        }
-        assert!(!freed.check_space(3, 0));
-
-        report_space(1, 91, 9);
-        assert!(!freed.check_space(3, 0), "the others are enough");
-        report_space(2, 100, 0);
-        assert!(!freed.check_space(3, 0), "another node may only be away for a minute");
-
-        report_space(3, 95, 5);
-        assert!(freed.check_space(3, 0));
-        assert!(!freed.check_space(3, 10 * GIB), "enough is being deleted");
-        assert!(!freed.check_space(1, 0));
-
-        freed.record_waiting_write();
-        assert!(freed.check_space(1, 0), "a write needs the full disks");
-        assert!(!freed.check_space(1, GIB), "enough is being deleted");
-        assert!(freed.progress.lock().needs_backups);
     }
 }

@@ -9,23 +9,27 @@ use crate::metadata::repair_scheduler::{NodeOrders, OtherNodes, RepairMessage};
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::health::liveness::NodeStatus;
 use dfs_core::limit::{
-    CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX,
-    REPORTS_PER_HEARTBEAT_MAX,
+    CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, HELD_BACKUPS_MAX,
+    INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX,
 };
 use dfs_core::meta::backup::age_limit_for_lag_ms;
-use dfs_core::meta::{self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies};
+use dfs_core::meta::{
+    self, NodeRecord, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::{CopyProof, Permission};
 use dfs_core::repair::DeletionPermit;
+use dfs_core::types::backup::BackupId;
+use dfs_core::types::checksum::crc32c;
 use dfs_core::types::id::{Incarnation, KeyId, NodeId};
 use dfs_core::types::time::whole_milliseconds;
-use dfs_core::wire::Request;
 use dfs_core::wire::membership::{
     CheckInventory, CheckWrites, CheckedInventory, CheckedWrites, DropCopies, DroppedCopies,
     FetchRevocations, FreedBlobs, Heartbeat, HeartbeatReply, LateReport, Order, OrderTask, Receipt,
     Register, Registered, Report, ReportRevocations, ReturnRevocations,
 };
-use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
+use dfs_core::wire::metadata::{Decision, FetchRoster, Health, NodeMode, SignedRoster, StartKind};
+use dfs_core::wire::{Request, encode};
 use dfs_engine::raft::StateView;
 use dfs_transport::endpoint::InboundRequest;
 use ractor::ActorRef;
@@ -91,6 +95,10 @@ impl WatcherArguments {
             },
             FetchRevocations::METHOD => match self.sign_revocations(&inbound).await {
                 Ok(page) => drop(inbound.exchange.reply(&page).await),
+                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
+            },
+            FetchRoster::METHOD => match self.sign_roster().await {
+                Ok(roster) => drop(inbound.exchange.reply(&roster).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
             ReturnRevocations::METHOD => match self.restore_revocations(node, &inbound).await {
@@ -169,6 +177,15 @@ impl WatcherArguments {
     /// states the newest metadata that it has seen. Until then, an unknown chunk may belong to a
     /// newer state.
     async fn is_proven_newest(&self, node: NodeId, deadline: Instant) -> Result<bool, Refusal> {
+        // A disk image from before a discard can have a backup that the operator has never seen.
+        if self.raft.storage_nodes().get(node).is_some_and(NodeRecord::has_discarded) {
+            let cluster = self.raft.state().cluster.ok_or(Refusal::Unavailable)?;
+            let ancestry = self.raft.look_up_local(|view| meta::ancestry(view)).await?;
+            if !self.backups.has_only_recovered(node, cluster.history, &ancestry) {
+                return Ok(false);
+            }
+        }
+
         let nodes: Vec<NodeId> =
             self.raft.storage_nodes().iter().map(|record| record.node).collect();
         let status = self.handle.status(nodes.clone(), deadline).await?;
@@ -250,7 +267,7 @@ impl WatcherArguments {
             Some(incarnation) => incarnation,
             None => self.register_new_process(node, request, inbound).await?,
         };
-        tracing::info!(%node, %incarnation, %store, %address, "a storage node registered");
+        tracing::info!(%node, starts = %incarnation, %store, %address, "a storage node registered");
 
         // The registration counts as the node's first heartbeat.
         let heartbeat = ReceivedHeartbeat {
@@ -289,6 +306,8 @@ impl WatcherArguments {
         inbound: &InboundRequest,
     ) -> Result<Incarnation, Refusal> {
         self.check_takeover(node, &request, inbound).await?;
+        // The new process may have other backups on its disk.
+        self.backups.record_held(node, None);
 
         let Register { boot, store, address, location, .. } = request;
         let start = match self.raft.storage_nodes().get(node) {
@@ -391,7 +410,8 @@ impl WatcherArguments {
         // A leader without a majority refuses heartbeats, so that storage nodes look for the new
         // leader.
         self.raft.check_leadership()?;
-        if heartbeat.reports.len() > REPORTS_PER_HEARTBEAT_MAX {
+        let held_count = heartbeat.held_backups.as_ref().map_or(0, Vec::len);
+        if heartbeat.reports.len() > REPORTS_PER_HEARTBEAT_MAX || held_count > HELD_BACKUPS_MAX {
             return Err(Refusal::TooLarge);
         }
         self.check_position(node, heartbeat.position).await?;
@@ -407,6 +427,7 @@ impl WatcherArguments {
             deleted_before,
             is_deleting,
             backup,
+            held_backups,
             working_bytes,
             mut copying,
             ..
@@ -418,6 +439,7 @@ impl WatcherArguments {
         } else {
             self.backups.record(node, &self.raft.storage_nodes(), load, backup);
         }
+        self.backups.record_held(node, held_backups);
         let keeps_backups = self.backups.should_fetch(node);
         let health_report =
             ReceivedHeartbeat { node, incarnation, load, working_bytes, leaving, slow, unreached };
@@ -468,10 +490,20 @@ impl WatcherArguments {
             settings.heartbeat_interval_ms = whole_milliseconds(pace.interval);
         }
 
+        // Include the certificate, so that no roster keeps a signature until it expires.
+        let storage_checksum = self.raft.storage_nodes().roster_checksum();
+        let roster_version =
+            crc32c(&encode(&(storage_checksum, &members, self.endpoint.certificate_expires())));
+
+        let record = self.raft.storage_nodes().get(node).cloned().ok_or(Refusal::Unavailable)?;
+        let obsolete_backup =
+            if held_count > 0 { self.obsolete_backup(&record).await? } else { None };
+
         Ok(HeartbeatReply {
+            roster_version,
             cluster_time,
             position,
-            discarded_before: self.raft.history().discarded_before,
+            discarded_before: record.discarded_before,
             probed,
             members,
             reports_taken,
@@ -479,12 +511,35 @@ impl WatcherArguments {
             surplus,
             freed,
             backup_age_max_ms,
+            obsolete_backup,
             backup_bytes: self.freed.backup_bytes(),
             settings,
             revocations: self.raft.revocations(),
             level: state.level,
             lacks_chunks: self.repair.lacks_chunks(),
         })
+    }
+
+    /// Returns the signed list of the cluster's nodes, for a storage node to keep.
+    async fn sign_roster(&self) -> Result<SignedRoster, Refusal> {
+        self.raft.check_history()?;
+        let state = self.raft.state();
+
+        let read = self.raft.read(move |view| meta::roster(view, state.applied, state.members));
+        let roster = read.await?;
+        let signature = self.endpoint.sign(&roster.message()).ok_or(Refusal::Internal)?;
+        Ok(SignedRoster { roster, signature })
+    }
+
+    /// Returns a backup that a storage node should delete, if it has one.
+    async fn obsolete_backup(&self, record: &NodeRecord) -> Result<Option<BackupId>, Refusal> {
+        let cluster = self.raft.state().cluster.ok_or(Refusal::Unavailable)?;
+        let discarded = if record.has_discarded() {
+            Some(self.raft.look_up_local(|view| meta::ancestry(view)).await?)
+        } else {
+            None
+        };
+        Ok(self.backups.obsolete(record.node, cluster.history, discarded.as_ref()))
     }
 
     /// Returns true if a recovery has lost the record of a node's key, which may be a thief's.

@@ -62,7 +62,7 @@ impl CensusTaker {
                 Ok(()) if self.recount.running.is_some() => start.elapsed(),
                 Ok(()) => UPDATE_INTERVAL,
                 Err(refusal) => {
-                    tracing::debug!(%refusal, "the census could not be updated");
+                    tracing::debug!(%refusal, "failed to update which failures the data survives");
                     UPDATE_INTERVAL
                 }
             };

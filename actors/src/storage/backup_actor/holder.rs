@@ -5,13 +5,15 @@ use super::{BackupArguments, BackupPolicy, BackupStatus};
 use dfs_core::model::ScanKind;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::repair::scan::{PacedScan, ScanPace};
+use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::History;
 use dfs_core::types::task::TaskName;
-use dfs_engine::raft::backup::{BackupCursor, BackupStore, Chain, PartialBase};
+use dfs_core::types::unit::ByteCount;
+use dfs_engine::raft::backup::{BackupCursor, BackupStore, Chain, PartialBase, held_backups};
 use dfs_transport::exchange::CallError;
 use std::io;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// The pause after a failed fetch, unless backups are due more often.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
@@ -32,12 +34,15 @@ pub(super) enum BackupJob {
     ExtendChain(Chain),
     FetchBase,
     DiscardBase,
+    Remove(BackupId),
 }
 
 impl BackupJob {
     pub(super) fn task_name(self) -> TaskName {
         match self {
-            BackupJob::Open | BackupJob::Check | BackupJob::DiscardBase => TaskName::BackupCheck,
+            BackupJob::Open | BackupJob::Check | BackupJob::DiscardBase | BackupJob::Remove(_) => {
+                TaskName::BackupCheck
+            }
             BackupJob::ExtendChain(_) | BackupJob::FetchBase => TaskName::BackupFetch,
         }
     }
@@ -54,6 +59,17 @@ enum ChainCondition {
     Stalled,
 }
 
+/// How much of the chain this process has read back from the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReadBack {
+    /// The first check has not begun, or its last page failed.
+    Pending,
+    /// The first check is running. Freeing waits for it, so it takes half of the disk's time.
+    Running,
+    /// All frames were read.
+    Done,
+}
+
 /// The backups of one disk, and the schedule of the work on them.
 pub struct BackupHolder {
     arguments: BackupArguments,
@@ -62,7 +78,10 @@ pub struct BackupHolder {
     store: Option<BackupStore>,
     /// When to open the store. `None` while it matches the disk.
     open_at: Option<Instant>,
+    /// The newest backup of each history after the last job. `None` if they could not be listed.
+    held: Option<Vec<BackupId>>,
     condition: ChainCondition,
+    read_back: ReadBack,
     /// When the chain last had all of the leader's log entries.
     current_at: Option<Instant>,
     lacks_space: bool,
@@ -70,6 +89,7 @@ pub struct BackupHolder {
     chosen_at: Instant,
     increment_failed_at: Option<Instant>,
     base_failed_at: Option<Instant>,
+    removal_failed_at: Option<Instant>,
     base_discarded_at: Option<Instant>,
     /// When the unfinished base was begun. `None` if that was before the actor started.
     base_begun_at: Option<Instant>,
@@ -94,12 +114,15 @@ impl BackupHolder {
             policy: None,
             store: None,
             open_at: Some(now),
+            held: None,
             condition: ChainCondition::Growing,
+            read_back: ReadBack::Pending,
             current_at: None,
             lacks_space: false,
             chosen_at: now,
             increment_failed_at: None,
             base_failed_at: None,
+            removal_failed_at: None,
             base_discarded_at: None,
             base_begun_at: None,
             base_fetcher: None,
@@ -131,6 +154,8 @@ impl BackupHolder {
         let check = self.scan.as_ref().zip(self.chain());
         *self.arguments.handle.status.lock() = BackupStatus {
             chain,
+            is_unchecked: chain.is_some() && self.read_back != ReadBack::Done,
+            held: self.held.clone(),
             current_at: self.chain().and(self.current_at),
             base_bytes: self.base().map_or(0, |base| base.chain.tip.offset),
             lacks_space: self.lacks_space,
@@ -145,10 +170,25 @@ impl BackupHolder {
         }
 
         let policy = self.policy?;
-        if self.chain().is_some() && has_passed(self.checked_at, CHECK_INTERVAL) {
+        let may_have_backups =
+            self.chain().is_some() || self.held.as_ref().is_none_or(|held| !held.is_empty());
+        if may_have_backups && has_passed(self.checked_at, CHECK_INTERVAL) {
             return Some(BackupJob::Check);
         }
 
+        if let Some(backup) = policy.obsolete
+            && self.held.as_ref().is_some_and(|held| held.contains(&backup))
+            && has_passed(self.removal_failed_at, RETRY_PAUSE)
+        {
+            return Some(BackupJob::Remove(backup));
+        }
+
+        let is_reading_back = self.chain().is_some() && self.read_back == ReadBack::Running;
+        self.next_fetch(policy).or(is_reading_back.then_some(BackupJob::Check))
+    }
+
+    /// Returns the job that is due for the chain's increments or for its next base.
+    fn next_fetch(&self, policy: BackupPolicy) -> Option<BackupJob> {
         let Some(age_max) = policy.age_max else {
             let is_unused = self.base().is_some()
                 && self.chosen_at.elapsed() >= UNUSED_BASE_KEPT
@@ -178,7 +218,11 @@ impl BackupHolder {
             BackupJob::ExtendChain(chain) => self.extend_chain(chain).await,
             BackupJob::FetchBase => self.fetch_base().await,
             BackupJob::DiscardBase => self.discard_base().await,
+            BackupJob::Remove(backup) => self.remove(backup).await,
         };
+
+        let disk = self.arguments.disk.clone();
+        self.held = self.blocking(move || held_backups(&*disk)).await.ok();
 
         match outcome {
             Ok(()) => {}
@@ -201,6 +245,7 @@ impl BackupHolder {
         let store = self.blocking(move || BackupStore::open(disk)).await?;
         if store.chain() != old_chain {
             self.current_at = None;
+            self.read_back = ReadBack::Pending;
             self.scan = None;
             self.checked_at = None;
         }
@@ -212,22 +257,31 @@ impl BackupHolder {
 
     /// Checks the chain's end, and the next page of its frames if that is due.
     async fn check(&mut self) -> Result<(), BackupError> {
-        let mut scan = self.scan.take().unwrap_or_else(|| self.resume_scan());
-        scan.set_pace(self.scan_pace());
-
-        let outcome = self.check_page(&mut scan).await;
-        self.scan = Some(scan);
+        let started_at = Instant::now();
+        let outcome = self.check_page().await;
         self.checked_at = Some(Instant::now());
+
         if outcome.is_err() {
             // Stop counting the chain. A read-only disk cannot record that it is damaged.
             self.current_at = None;
+            self.read_back = ReadBack::Pending;
+        } else if self.read_back == ReadBack::Running {
+            sleep(started_at.elapsed()).await;
         }
         Ok(outcome?)
     }
 
-    async fn check_page(&mut self, scan: &mut PacedScan) -> io::Result<()> {
+    async fn check_page(&mut self) -> io::Result<()> {
+        if self.chain().is_none() {
+            return Ok(());
+        }
         self.change(BackupStore::check_end).await?;
-        if !scan.is_due(self.started_at.elapsed()) {
+
+        let mut scan = self.scan.clone().unwrap_or_else(|| self.new_scan());
+        scan.set_pace(self.scan_pace());
+        if self.read_back != ReadBack::Done {
+            self.read_back = ReadBack::Running;
+        } else if !scan.is_due(self.started_at.elapsed()) {
             return Ok(());
         }
 
@@ -235,33 +289,27 @@ impl BackupHolder {
         let end = self.change(move |store| store.check_frames(start, CHECK_PAGE_BYTES)).await?;
         let Some((end, chain)) = end.zip(self.chain()) else { return Ok(()) };
 
-        let now = self.started_at.elapsed();
-        scan.handle_page(end.offset - start.offset, (end != chain.tip).then_some(&end), now);
-        if let Some(record) = scan.take_record_to_store(now)
-            && self.change(move |store| store.save_check(record)).await.is_err()
-        {
-            scan.handle_store_failure();
+        let next = (end != chain.tip).then_some(&end);
+        scan.handle_page(end.offset - start.offset, next, self.started_at.elapsed());
+        self.scan = Some(scan);
+        if next.is_none() {
+            self.read_back = ReadBack::Done;
         }
         Ok(())
     }
 
-    /// Resumes the check at once, because the file may have changed while the node was offline.
-    fn resume_scan(&self) -> PacedScan {
-        let record = self.store.as_ref().and_then(BackupStore::check_record);
+    /// Starts at the first frame, because the file may have changed while the node was offline.
+    fn new_scan(&self) -> PacedScan {
         let now = self.started_at.elapsed();
         let wall_time = self.arguments.wall_clock.now();
-
-        let mut scan =
-            PacedScan::resume(ScanKind::Backup, self.scan_pace(), record, now, wall_time);
-        scan.hurry(now);
-        scan
+        PacedScan::resume(ScanKind::Backup, self.scan_pace(), None, now, wall_time)
     }
 
     fn scan_pace(&self) -> ScanPace {
         ScanPace {
             page_pause: CHECK_INTERVAL,
             pass_pause: self.policy.map(|policy| policy.check_pause),
-            stored_items_min: CHECK_PAGE_BYTES,
+            ..ScanPace::default()
         }
     }
 
@@ -381,14 +429,16 @@ impl BackupHolder {
 
         // Each frame was read back, which counts as a check unless the node restarted since.
         let bytes = self.chain().map_or(0, |chain| chain.tip.offset);
-        let mut scan = self.resume_scan();
+        let mut scan = self.new_scan();
+        self.read_back = ReadBack::Pending;
         if self.base_begun_at.is_some() {
+            self.read_back = ReadBack::Done;
             scan.handle_page(bytes, None::<&BackupCursor>, self.started_at.elapsed());
         }
         self.scan = Some(scan);
         self.checked_at = None;
 
-        tracing::info!(bytes, "stored a full backup of the metadata");
+        tracing::info!(size = %ByteCount(bytes), "stored a full backup of the metadata");
         Ok(())
     }
 
@@ -400,6 +450,15 @@ impl BackupHolder {
             self.open().await?;
         }
         Ok(self.change(BackupStore::discard_base).await?)
+    }
+
+    async fn remove(&mut self, backup: BackupId) -> Result<(), BackupError> {
+        let outcome = self.change(move |store| store.remove(backup)).await;
+        self.removal_failed_at = outcome.is_err().then(Instant::now);
+        outcome?;
+
+        tracing::info!(%backup, "deleted an obsolete backup of the metadata");
+        Ok(())
     }
 
     /// Frees space for the next `bytes`: from the reserved space, and then from older backups.

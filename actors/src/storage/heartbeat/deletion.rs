@@ -1,6 +1,7 @@
 //! Deletes the chunks that the metadata leader has listed in its replies to heartbeats.
 
 use dfs_core::limit::backoff::Backoff;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::membership::FreedBlobs;
 use dfs_engine::chunk_store::{ChunkStore, DeletionCounts, StoreError};
 use dfs_transport::world::Entropy;
@@ -78,7 +79,7 @@ async fn delete(store: ChunkStore, entropy: Entropy, freed: FreedBlobs) -> u64 {
         match deletion.await {
             Ok(DeletionCounts { chunks, bytes }) => {
                 if chunks > 0 {
-                    tracing::info!(chunks, bytes, "deleted chunks that no file uses any more");
+                    tracing::info!(chunks, size = %ByteCount(bytes), "deleted chunks that no file uses any more");
                 }
                 return freed.next;
             }

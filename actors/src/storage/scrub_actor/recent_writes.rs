@@ -3,6 +3,7 @@
 use super::ScrubArguments;
 use super::inventory::{InventoryError, REQUEST_WITHIN, to_store_key};
 use dfs_core::limit::INVENTORY_PAGE_MAX;
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::membership::{CheckWrites, InventoryRecord};
 use dfs_engine::chunk_store::DeletionCounts;
 use dfs_transport::leader::MetadataLeader;
@@ -59,7 +60,7 @@ impl ScrubArguments {
             && let DeletionCounts { chunks: chunks @ 1.., bytes } =
                 self.node.store.delete_records(left_over).await?
         {
-            tracing::info!(chunks, bytes, "deleted chunks left behind by uploads");
+            tracing::info!(chunks, size = %ByteCount(bytes), "deleted chunks left behind by uploads");
         }
 
         // Stop tracking each write that is not in the leader's `undecided` list.

@@ -24,11 +24,17 @@ const SEARCH_RESULTS_MAX: usize = 100_000;
 /// Maximum number of references that the confirmation prompt lists.
 const PROMPT_LINES_MAX: usize = 20;
 
+/// The advice that precedes the list of lost files.
+const SALVAGE_FIRST: &str = "`dfs-cli get --salvage NAME` saves what is left of a file; once it is \
+                             in the trash, `dfs-cli undelete NAME` must come first";
+
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli abandon --all --dry-run
   dfs-cli abandon photos/cat.jpg
   dfs-cli abandon vault/db --version-id 000000000000002a
+
+First save what is left of the files, with `dfs-cli get --salvage`.
 
 Use this when the storage nodes that held the only copies of some chunks will not return. It \
 affects only files with a chunk that has no copies, or whose only copies are on dead nodes that \
@@ -119,6 +125,9 @@ impl AbandonArgs {
 
             if losses.is_empty() {
                 break;
+            }
+            if handled_references.is_empty() && !self.json {
+                note(SALVAGE_FIRST);
             }
             if self.dry_run {
                 return losses.iter().try_for_each(|loss| self.show(loss, None));

@@ -23,7 +23,7 @@ a node that is suspect or dead. Exits with code 7 if a \
 chunk has no live copy, or with code 10 if one has too few. Misplaced chunks share a failure \
 domain unnecessarily, and are moved automatically. To check the data itself, use `verify`.
 
-Older versions, parts and held files are treated like files. The trash, displaced bytes, open \
+Older versions, parts and deleted open files are treated like files. The trash, overwritten data, open \
 uploads and data abandoned with `abandon` are listed separately and do not affect the exit code.
 
 On a large cluster, fsck reads only the records of chunks that may be at risk. --full reads all \

@@ -6,7 +6,7 @@ mod verdict;
 use crate::view::table::labelled;
 use dfs_client::report::figures;
 
-use crate::command::connect::ClusterArgs;
+use crate::command::connect::{ClusterArgs, local_cluster_of};
 use crate::command::runtime::run_with_client;
 use crate::view::output::{print, show};
 use crate::view::{json, leaderless, node_report};
@@ -15,7 +15,9 @@ use dfs_client::diagnosis::Diagnosis;
 use dfs_client::failure::Failure;
 use dfs_client::report::{DiagnosisReport, StatusReport};
 use dfs_client::{Client, ClientError, Leaderless, NodeReport, World};
+use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::ClusterSummary;
+use dfs_core::wire::problem::ProblemKind;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -65,7 +67,12 @@ impl StatusArgs {
             return check::conclude(status, self.json);
         }
 
-        let status = status?;
+        let mut status = status?;
+        let path = self.cluster.choice.path_without_note();
+        if !self.json && path.is_ok_and(|path| local_cluster_of(&path).is_some()) {
+            status.omit_advice_to_grow();
+        }
+
         // A missing leader takes precedence over a failure to print.
         let print_result = print(if self.json { status.json() } else { status.screen() });
         match status.state {
@@ -106,6 +113,8 @@ enum ClusterState {
         summary: Box<ClusterSummary>,
         /// How long a new leader waits for reports before it declares storage nodes dead.
         listen_ms: u64,
+        /// The nodes whose heartbeats are overdue. They do not affect the verdict.
+        overdue: Vec<NodeName>,
     },
     /// Some metadata nodes responded, but there is no leader.
     Leaderless(Box<Leaderless>, Failure),
@@ -162,19 +171,37 @@ impl Status {
             state: ClusterState::WithLeader {
                 summary: summary.into(),
                 listen_ms: settings.dead_after_ms,
+                overdue: nodes.overdue(settings.heartbeat_interval_ms),
             },
         })
     }
 
+    /// Drops the notices that ask for more machines, if no other machine can reach the cluster.
+    ///
+    /// The lines `domains` and `margin` still say that all copies share a host.
+    fn omit_advice_to_grow(&mut self) {
+        use ProblemKind::{FewHosts, FewMetadataNodes, Incomplete};
+
+        if let ClusterState::WithLeader { summary, .. } = &self.state
+            && summary.leader.address.ip().is_loopback()
+        {
+            self.diagnosis.problems.retain(|problem| {
+                !matches!(problem.cause.kind(), FewHosts | FewMetadataNodes | Incomplete)
+            });
+        }
+    }
+
     /// Formats the status as text: the verdict first, and then the details.
     fn screen(&self) -> String {
-        let verdict = verdict::screen(&self.diagnosis);
+        let verdict = |overdue: &[NodeName]| verdict::screen(&self.diagnosis, overdue);
         match &self.state {
-            ClusterState::WithLeader { summary, listen_ms } => {
-                verdict + "\n" + &labelled(figures::all(summary, *listen_ms))
+            ClusterState::WithLeader { summary, listen_ms, overdue } => {
+                verdict(overdue) + "\n" + &labelled(figures::all(summary, *listen_ms))
             }
-            ClusterState::Leaderless(members, _) => verdict + "\n" + &leaderless::screen(members),
-            ClusterState::Unreachable(_) => verdict,
+            ClusterState::Leaderless(members, _) => {
+                verdict(&[]) + "\n" + &leaderless::screen(members)
+            }
+            ClusterState::Unreachable(_) => verdict(&[]),
         }
     }
 

@@ -44,7 +44,8 @@ impl CatArgs {
                     let reader = path.with_file(client, hint_for_directory, open).await?;
 
                     let no_progress = &();
-                    write_all(world, reader, StandardOutput, no_progress, Failure::output).await
+                    write_all(world, reader, StandardOutput, no_progress, Failure::output).await?;
+                    Ok(())
                 })
                 .await
             },

@@ -8,6 +8,7 @@ use super::download::DownloadArgs;
 use super::sync::{SyncOptions, synchronise};
 use super::upload::UploadArgs;
 use crate::command::bandwidth::TransferArgs;
+use crate::command::home::suggest_home;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::preservation::PreservationArgs;
@@ -173,7 +174,8 @@ impl CopyArgs {
             async |world, client| {
                 if sources.iter().all(|source| source.cluster == target.cluster) {
                     let clients = CopyClients { source: client, target: client };
-                    return self.copy_all(world, clients, sources, target).await;
+                    let outcome = self.copy_all(world, clients, sources, target).await;
+                    return suggest_home(client, Some(target), outcome).await;
                 }
 
                 let target_client = target_cluster.client(world)?;

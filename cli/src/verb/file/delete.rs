@@ -25,9 +25,9 @@ Examples:
   dfs-cli rm -r photos --dry-run    lists what would be deleted
   dfs-cli rm --id 7
 
-Deleted files can be restored for a day: see `dfs-cli undelete --help`. Their space is freed \
-after that, or after `dfs-cli purge`. A file with hard links keeps its other names. A file that \
-is created or replaced while -r runs may not be deleted.";
+Deleted files go to the trash, and `dfs-cli list --deleted` shows for how long `dfs-cli undelete` \
+can restore them. Their space is freed after that, or after `dfs-cli purge`. A file with hard \
+links keeps its other names. A file that is created or replaced while -r runs may not be deleted.";
 
 /// The hint for a name that turns out to be a directory.
 const HINT: &str = "delete it with -r";

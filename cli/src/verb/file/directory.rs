@@ -1,6 +1,7 @@
 //! `mkdir` and `rmdir`: create and remove directories.
 
 use crate::command::connect::ClusterArgs;
+use crate::command::home::suggest_home;
 use crate::command::operands::for_each;
 use crate::command::remote_path::NameArgs;
 use crate::command::runtime::run_with_client;
@@ -90,9 +91,9 @@ impl CommonArgs {
                 for_each(&paths, async |path| {
                     path.check_bucket(client).await?;
                     let name = path.below_root()?;
-                    change(world, client, name.clone())
-                        .await
-                        .map_err(|error| of_directory(error, name))?;
+                    let result = change(world, client, name.clone()).await;
+                    let outcome = result.map_err(|error| of_directory(error, name));
+                    suggest_home(client, Some(path), outcome).await?;
 
                     if !self.quiet {
                         note(format_args!("{verb} {name}/"));

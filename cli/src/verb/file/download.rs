@@ -1,6 +1,7 @@
 //! `download`: downloads a file or a directory to local files or to standard output.
 
 use crate::command::bandwidth::TransferArgs;
+use crate::command::home::suggest_home;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::preservation::PreservationArgs;
@@ -9,12 +10,12 @@ use crate::local::standard_stream::StandardOutput;
 use crate::view::omission::note_omissions;
 use crate::view::output::{Format, JsonLines, note};
 use crate::view::progress::{ProgressDisplay, SharedProgress, Verbosity};
-use crate::view::transfer::{FileResult, TransferTotals, TreeView, note_resuming};
+use crate::view::transfer::{FileResult, TransferTotals, TreeView, lost_lines, note_resuming};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{blocking, directory_of, is_stream, open_stream, sync};
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{Client, DownloadRequest, PARALLEL_MAX, Progress};
+use dfs_client::{Client, DownloadRequest, IfUnreadable, PARALLEL_MAX, Progress};
 use dfs_core::model::EntryKind;
 use dfs_core::types::name::FileName;
 use dfs_core::types::range::ByteRange;
@@ -29,6 +30,7 @@ use std::ffi::{OsStr, OsString};
 use std::io::{self};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -38,11 +40,15 @@ Examples:
   dfs-cli get -r photos/2026 pictures/      creates pictures/2026
   dfs-cli get -a files /srv/files --privileged --all-links
   dfs-cli get backups/etc.tar - | tar t
+  dfs-cli get --salvage videos/damaged.mkv
 
 The local file appears once it is complete. To resume an interrupted download, run the same \
 command again. With -r, files that are already up to date are skipped; if some files fail, the \
 others are still downloaded. Hard links within the directory are restored, as are named pipes and \
 sockets. Sparse files keep their holes.
+
+--salvage lists the ranges that it could not read, and then exits with code 13. A file with such \
+ranges never replaces a local file. The command waits once for each offline node.
 
 Without --archive, new files belong to the user who runs the command. With --privileged, anybody \
 who can write to the cluster can create programs that run as this user.";
@@ -69,6 +75,9 @@ pub struct DownloadArgs {
     /// Read and check one copy of every chunk without saving anything
     #[arg(long, conflicts_with = "out")]
     verify_only: bool,
+    /// Save what is left of damaged files, with zeros in place of unreadable bytes
+    #[arg(long, conflicts_with = "verify_only")]
+    salvage: bool,
     #[command(flatten)]
     saving: SaveArgs,
     /// Number of chunks to download in parallel, per file [default: 6, or more on high-latency
@@ -129,6 +138,7 @@ struct Download<'a> {
     saver: Saver<'a>,
     /// Counts the bytes of partial downloads that stay on disk for resuming.
     kept: &'a Kept,
+    request: DownloadRequest,
 }
 
 impl DownloadArgs {
@@ -147,6 +157,7 @@ impl DownloadArgs {
             out: None,
             range: None,
             verify_only: false,
+            salvage: false,
             saving: SaveArgs { preservation, ..SaveArgs::default() },
             parallel: None,
             quiet,
@@ -184,9 +195,13 @@ impl DownloadArgs {
                 let fidelity = if self.is_archive() { Fidelity::Archive } else { Fidelity::Plain };
                 let preservation = Preservation::new(direction, fidelity);
                 let saver = Saver::new(world, client, preservation, &kept, &self);
-                let download = Download { world, client, arguments: &self, saver, kept: &kept };
-                for_each(&operands.sources, async |source| download.run(&operands, source).await)
-                    .await
+                let request = self.request();
+                let download =
+                    Download { world, client, arguments: &self, saver, kept: &kept, request };
+                for_each(&operands.sources, async |source| {
+                    suggest_home(client, Some(source), download.run(&operands, source).await).await
+                })
+                .await
             },
         );
 
@@ -197,6 +212,11 @@ impl DownloadArgs {
         DownloadRequest {
             parallel: self.parallel.map(usize::from),
             range: self.range,
+            if_unreadable: if self.salvage {
+                IfUnreadable::Salvage(Arc::default())
+            } else {
+                IfUnreadable::Wait
+            },
             ..DownloadRequest::default()
         }
     }
@@ -273,6 +293,7 @@ impl Download<'_> {
             parallel: arguments.parallel.map(usize::from),
             saving: arguments.saving.into(),
             archive: arguments.is_archive(),
+            if_unreadable: self.request.if_unreadable.clone(),
             ..Options::new(goal)
         };
 
@@ -344,17 +365,24 @@ impl Download<'_> {
             result => result,
         };
 
+        let mut lines = JsonLines::default();
         if arguments.json {
-            let mut lines = JsonLines::default();
             lines.print(
                 &self
                     .file_result(name, lookup.as_ref().ok(), out, &result)
                     .report(arguments.past_verb()),
             );
-            return lines.conclude(result.map(drop));
         }
 
-        match (result?.outcome, out) {
+        let Transferred { outcome, lost, .. } = result?;
+        if !lost.is_empty() {
+            drop(progress);
+            lost_lines(name, &lost).for_each(note);
+            let message = format!("{name} was saved with zeros in place of these ranges");
+            return Err(Failure::new(FailureKind::Salvaged, message));
+        }
+
+        match (outcome, out) {
             (Outcome::Unchanged, Some(out)) => {
                 drop(progress);
                 if !arguments.is_quiet() {
@@ -371,7 +399,7 @@ impl Download<'_> {
         {
             note_omissions(self.saver.omissions(file), arguments.is_archive());
         }
-        Ok(())
+        lines.conclude(Ok(()))
     }
 
     /// Downloads a file to the local path `out`.
@@ -383,7 +411,7 @@ impl Download<'_> {
         out: Option<&Path>,
         progress: &dyn Progress,
     ) -> Result<Transferred, Failure> {
-        let request = self.arguments.request();
+        let request = self.request.clone();
 
         // Create a local file, unless `out` is an existing pipe or device that should receive the
         // bytes.
@@ -411,19 +439,19 @@ impl Download<'_> {
             });
             let (writer, stream) = open_job.await?.map_err(|cause| write_failure(&cause))?;
 
-            write_all(self.world, reader, writer, progress, write_failure).await?;
+            let transferred =
+                write_all(self.world, reader, writer, progress, write_failure).await?;
             blocking(self.world, move || sync(&stream))
                 .await?
                 .map_err(|cause| write_failure(&cause))?;
-            return Ok(Outcome::Copied.into());
+            return Ok(transferred);
         }
 
         if self.arguments.verify_only {
-            write_all(self.world, reader, io::sink(), progress, Failure::output).await?;
+            write_all(self.world, reader, io::sink(), progress, Failure::output).await
         } else {
-            write_all(self.world, reader, StandardOutput, progress, Failure::output).await?;
+            write_all(self.world, reader, StandardOutput, progress, Failure::output).await
         }
-        Ok(Outcome::Copied.into())
     }
 
     /// Collects the fields of a file's JSON line. `file` is `None` if its lookup failed.

@@ -35,7 +35,7 @@ Examples:
 STORED is the space that the files use on storage nodes before replication, and is what quotas \
 limit. It is smaller than SIZE for sparse files, and larger after in-place edits. A copy counts \
 in full, a hard link once, and deleted files not at all. Quotas also count older versions, parts \
-and held files; --references lists them, which can be slow if there are many.";
+and deleted open files; --references lists them, which can be slow if there are many.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_flag = true)]
@@ -208,7 +208,7 @@ impl UsageLines {
         for report in reports {
             if let Some(bytes) = report.kept_bytes.filter(|bytes| *bytes > 0).map(ByteCount) {
                 note(format_args!(
-                    "{} also has {bytes} in older versions, parts and held files",
+                    "{} also has {bytes} in older versions, parts and deleted open files",
                     report.name
                 ));
             }

@@ -3,6 +3,7 @@
 //! Each page is printed as it arrives.
 
 use crate::command::connect::ClusterArgs;
+use crate::command::home::suggest_home;
 use crate::command::name_argument::any_prefix;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_reader;
@@ -169,7 +170,8 @@ impl CommonArgs {
                 if self.deleted {
                     self.list_deleted(client, &selections).await?;
                 } else {
-                    self.list_existing(client, &selections, directory).await?;
+                    let outcome = self.list_existing(client, &selections, directory).await;
+                    suggest_home(client, self.paths.last(), outcome).await?;
                 }
                 if self.all {
                     self.list_uploads(client, &selections).await?;
@@ -437,7 +439,7 @@ fn entry_table(entries: &[ListEntry], directory: &NameBytes) -> Table<6> {
 /// Builds the table of trash items, with the time since each was removed and until it expires.
 fn deleted_table(files: &[DeletedFile]) -> Table<5> {
     let mut table = Table::new([">ID", ">SIZE", "WHAT HAPPENED", "RESTORABLE FOR", "NAME"]);
-    for DeletedFile { entry, reason, removed_ms, left_ms, .. } in files {
+    for item @ DeletedFile { entry, reason, removed_ms, .. } in files {
         let (id, size) = match (entry, reason) {
             (ListEntry::Directory(_), _) => ("-".to_owned(), "-".to_owned()),
             // Show the revision: the inode number now refers to the newer contents.
@@ -450,7 +452,7 @@ fn deleted_table(files: &[DeletedFile]) -> Table<5> {
         };
 
         let event = format!("{reason} {} ago", span_ms(*removed_ms));
-        table.row([&id, &size, &event, &span_ms(*left_ms), &entry.text()]);
+        table.row([&id, &size, &event, &item.time_left(span_ms), &entry.text()]);
     }
     table
 }
@@ -503,6 +505,22 @@ mod tests {
             (&json[1]["type"], &json[1]["modified"]),
             (&"file".into(), &"2026-11-22T08:36:05Z".into())
         );
+    }
+
+    #[test]
+    fn a_deleted_file_that_is_at_risk_shows_only_the_time_that_is_certain() {
+        let item = trash_item(ListEntry::File(file_info("a", 1)), RemovalReason::Deleted);
+        for (certain_ms, text) in
+            [(60_000, "  1 min, then may be freed early  a"), (0, "  may be freed early  a")]
+        {
+            let files = [DeletedFile { certain_ms: Some(certain_ms), ..item.clone() }];
+            let table = deleted_table(&files).to_string();
+            assert!(table.contains(text), "{table}");
+
+            let json = value(&DeletedFileReport::from(&files[0]));
+            assert_eq!(json["restorable_ms"], certain_ms);
+            assert_eq!(json["at_risk"], true);
+        }
     }
 
     #[test]

@@ -186,9 +186,9 @@ mod tests {
 
     #[test]
     fn the_result_is_shown_as_text_and_as_json() {
-        let purged = Purged { files: 2, bytes: 2048, more: false };
+        let purged = Purged { files: 2, bytes: 2048, ..Purged::default() };
         assert_eq!(
-            PurgeReport::from(purged).to_string(),
+            PurgeReport::from(purged.clone()).to_string(),
             "purged 2 files (2 KiB); the space is freed within five minutes"
         );
         assert_eq!(json::line(&PurgeReport::from(purged)), r#"{"files":2,"file_bytes":2048}"#);

@@ -3,6 +3,7 @@
 pub mod report;
 
 use crate::command::bandwidth::TransferArgs;
+use crate::command::home::suggest_home;
 use crate::command::preservation::PreservationArgs;
 use crate::command::runtime::{keeping_snapshots, run_interruptible};
 use clap::Args;
@@ -29,7 +30,7 @@ owner and permissions, unless you use --archive. To resume, run the same command
 --delete never removes excluded files, and removes nothing if any path failed or vanished (exit \
 code 24). It refuses a SOURCE that contains no files. A directory replaces a file with the same \
 name, but a file replaces a non-empty directory only with --delete. Files deleted or replaced in \
-a cluster can be restored for a day; local files cannot.
+a cluster go to its trash; local files cannot be restored.
 
 A pattern matches names at any depth, or relative to SOURCE if it begins with /. It matches only \
 directories if it ends with /. * and ? match within a name, and ** matches any number of \
@@ -158,8 +159,12 @@ pub async fn synchronise(
         Side::Local(_) => work.await,
     };
 
+    let mut outcome = view.conclude(outcome.err());
+    if let (Location::Cluster(root), Side::Cluster(side)) = (target_location, &target) {
+        outcome = suggest_home(&side.client, Some(root), outcome).await;
+    }
     tokio::join!(source.close(), target.close());
-    view.conclude(outcome.err())
+    outcome
 }
 
 impl From<&SyncOptions> for Options {

@@ -30,8 +30,8 @@ Examples:
   dfs-cli undelete -r photos/2026 --since 2h      undo all removals of the last two hours
   dfs-cli undelete -r photos/2026 --as-of 2h      also bring back what was overwritten since
 
-Deleted and replaced files can be restored for a day (`dfs-cli settings show` shows \
-delete_grace_ms). They keep their inode numbers.
+Deleted and replaced files can be restored for up to a day (delete_grace_ms). Nearly full disks \
+and quotas shorten that time. They keep their inode numbers.
 
 With -r, the command undoes the last operation that removed anything in the directory. An \
 operation is one command, or all removals by one process on a mount. Directories are restored \

@@ -1,6 +1,7 @@
 //! `upload`: uploads a file, standard input or a directory.
 
 use crate::command::bandwidth::TransferArgs;
+use crate::command::home::suggest_home;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::preservation::PreservationArgs;
@@ -42,8 +43,8 @@ Examples:
   tar c /etc | dfs-cli put - backups/etc.tar
 
 The file appears only once it is durable. To resume an interrupted upload, run the same command \
-again. With -r, files that are already stored are skipped; if some files fail, the others are \
-still uploaded. Hard links within the directory are preserved, as are named pipes, sockets and \
+again. A name that exists is skipped if its contents are the same, and otherwise needs \
+--overwrite. With -r, if some files fail, the others are still uploaded. Hard links within the directory are preserved, as are named pipes, sockets and \
 device nodes. Sparse files keep their holes.
 
 --overwrite creates a new file under the same name, so other hard links keep the old contents. \
@@ -84,8 +85,8 @@ pub struct UploadArgs {
     /// Number of chunks to upload in parallel [default: 6, or more on high-latency links]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
     parallel: Option<u16>,
-    /// Resume or skip files even if their modification time has changed, by comparing their
-    /// contents
+    /// Compare contents instead of modification times, to resume files or to skip them with
+    /// -r --overwrite
     #[arg(long)]
     checksum: bool,
     /// Start over and ignore any partial upload
@@ -174,11 +175,14 @@ impl UploadArgs {
                     .map_err(|failure| operands.missing_source().unwrap_or(failure))
             },
             async |world, client| {
-                operands.target.check_bucket(client).await?;
-                for_each(&operands.plan(client).await?, async |upload| {
-                    self.upload(world, client, upload).await
-                })
-                .await
+                let uploads = async {
+                    operands.target.check_bucket(client).await?;
+                    for_each(&operands.plan(client).await?, async |upload| {
+                        self.upload(world, client, upload).await
+                    })
+                    .await
+                };
+                suggest_home(client, Some(&operands.target), uploads.await).await
             },
         );
 
@@ -254,8 +258,14 @@ impl UploadArgs {
             self.upload_file(world, client, path, request, &progress).await
         };
         if let Ok(upload) = &outcome {
-            progress.finish("uploaded");
+            let is_unchanged = upload.outcome == Outcome::Unchanged;
+            if !is_unchanged {
+                progress.finish("uploaded");
+            }
             if !self.quiet && !self.json {
+                if is_unchanged {
+                    progress.remark(format_args!("{name} is up to date"));
+                }
                 note_omissions(upload.omissions, self.preservation.archive);
             }
         }
@@ -263,7 +273,7 @@ impl UploadArgs {
         let id = outcome.as_ref().ok().map(|upload| upload.file.inode);
         let bytes = outcome.as_ref().ok().map(|upload| upload.file.size);
         let resumed_bytes = progress.resumed_bytes();
-        let result = outcome.map(|upload| Transferred { outcome: upload.outcome, resumed_bytes });
+        let result = outcome.map(|upload| Transferred { resumed_bytes, ..upload.outcome.into() });
 
         let mut lines = JsonLines::default();
         if self.json {
@@ -384,8 +394,7 @@ impl UploadArgs {
             client,
             preservation: &Preservation::new(Direction::Upload, fidelity),
             links: if is_archive && !self.follow { Links::Refused } else { Links::Followed },
-            // Let a repeated command complete the attributes of an interrupted one.
-            skips_equal_files: is_archive && !self.overwrite,
+            skips_equal_files: !self.overwrite,
         };
         let upload = uploader.upload_path(path, UploadRequest { progress, ..request }).await?;
 

@@ -30,7 +30,7 @@ Examples:
   dfs-cli verify photos
   dfs-cli verify --all --json | jq '.affected_files[].name'
 
-Checking a directory includes its older versions, parts, trash, held files and open uploads; \
+Checking a directory includes its older versions, parts, trash, deleted open files and open uploads; \
 checking a file includes its older versions. Each storage node reads its copies from its disk; no \
 file data is transferred. Damaged and missing copies are replaced from intact ones within \
 minutes. Exit code 7 means that some copies were damaged or missing, and 5 that some could not be \

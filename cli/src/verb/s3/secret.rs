@@ -30,7 +30,7 @@ const IMPORT_EXAMPLES: &str = "\
 Example:
   dfs-cli s3 secret import s3.secret
 
-Run it right after `dfs-cli meta recover --from`. Access keys that were created between the \
+Run it right after `dfs-cli meta recover` has restored a backup. Access keys that were created between the \
                                recovery and the import stop working.";
 
 #[derive(Args, Debug)]

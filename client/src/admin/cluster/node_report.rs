@@ -3,6 +3,7 @@
 use super::{Admin, ClusterNodes};
 use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::{Leadership, NodeDescription};
+use dfs_transport::peers::UnreachableReason;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use std::net::SocketAddr;
@@ -19,6 +20,14 @@ pub struct NodeReport {
     pub address: SocketAddr,
     /// The node's reply, or the error message.
     pub description: Result<NodeDescription, String>,
+}
+
+impl NodeReport {
+    /// Returns true if the node refused the request because its disk is full.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        let reason = UnreachableReason::DiskFull.to_string();
+        self.description.as_ref().is_err_and(|error| error.ends_with(&reason))
+    }
 }
 
 /// What the metadata nodes report while the cluster has no leader.

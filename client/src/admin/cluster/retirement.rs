@@ -1,6 +1,6 @@
 //! Takes nodes out of service: temporarily for maintenance, or permanently by draining them.
 
-use super::{Admin, ClusterNodes, PrecautionError};
+use super::{Admin, PrecautionError};
 use crate::admin::joining::Joining;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::health::maintenance::{
@@ -13,22 +13,22 @@ use dfs_core::placement::capacity::{self, NodeSpace};
 use dfs_core::placement::erasure::SpreadShortage;
 use dfs_core::placement::quorum::{Topology, WriteQuorum};
 use dfs_core::types::id::{NodeId, NodeName, Role};
-use dfs_core::types::time::{ClusterTime, whole_milliseconds};
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::metadata::{
     AssessCopies, ChunkTotals, ClusterSummary, CountMethod, ExcuseMembers, FileAtRisk, Health,
-    MetadataNodeInfo, NodeMode, StorageNodeInfo,
+    NodeMode, StorageNodeInfo,
 };
 use dfs_core::wire::problem::Problem;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The pause between two checks whether the metadata nodes respond.
-const MEMBER_POLL: Duration = Duration::from_millis(100);
+/// How long `maintenance` waits before it refuses, because a restarted node may be about to count.
+const RESTART_WAIT: Duration = Duration::from_secs(5);
 /// How long a command waits for nodes that are checking their disks.
 const DISK_CHECK_WAIT: Duration = Duration::from_secs(3);
-/// The pause between two questions whether they have finished.
-const DISK_CHECK_POLL: Duration = Duration::from_millis(200);
+/// The pause between two questions whether such nodes are ready.
+const READY_POLL: Duration = Duration::from_millis(200);
 /// An end time in the past, which ends a maintenance at once.
 const MAINTENANCE_ENDED: ClusterTime = ClusterTime(0);
 
@@ -334,7 +334,7 @@ impl Admin<'_> {
         // request only returns the nodes that are already excused.
         let excused_before =
             if members.is_empty() { Vec::new() } else { self.excuse_members([], until).await? };
-        self.check_members(members, &excused_before).await?;
+        self.check_members(members).await?;
 
         let begin = async {
             for node in storage {
@@ -346,8 +346,8 @@ impl Admin<'_> {
             }
             // Check again after recording: if two operators do this at once, at least one now sees
             // the other's host.
-            self.check_members(members, &self.excuse_members(members.iter().copied(), until).await?)
-                .await
+            self.excuse_members(members.iter().copied(), until).await?;
+            self.check_members(members).await
         };
         let outcome = begin.await;
 
@@ -415,52 +415,42 @@ impl Admin<'_> {
 
     /// Checks that the cluster can do without the `leaving` metadata nodes.
     ///
-    /// The `excused` metadata nodes are already in maintenance.
-    async fn check_members(
-        self,
-        leaving: &BTreeSet<NodeId>,
-        excused: &[NodeId],
-    ) -> Result<(), ClientError> {
+    /// The caller must just have written a log entry. Only the nodes that store it count, because a
+    /// node that has stopped or whose disk hangs looks healthy for some seconds.
+    async fn check_members(self, leaving: &BTreeSet<NodeId>) -> Result<(), ClientError> {
         if leaving.is_empty() {
             return Ok(());
         }
 
-        let nodes = self.confirmed_nodes().await?;
-        let mut full_members = Vec::new();
-        for problem in self.status().await?.problems {
-            if let Problem::MetadataDisksFull(members) = problem {
-                full_members = members;
-            }
-        }
-
-        match find_member_risk(leaving, excused, &nodes.metadata, &nodes.storage, &full_members) {
-            Some((node, risk)) => {
-                Err(ClientError::NodeIndispensable { node: NodeName::metadata(node), risk })
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Waits until each metadata node responds again or times out, and returns all nodes.
-    ///
-    /// Without this wait, a node that has just stopped would still count as working.
-    async fn confirmed_nodes(self) -> Result<ClusterNodes, ClientError> {
-        let start = Instant::now();
+        let deadline = Instant::now() + RESTART_WAIT;
+        let new_entry = self.status().await?.applied;
         loop {
-            sleep(MEMBER_POLL).await;
-            let elapsed = start.elapsed();
+            let status = self.status().await?;
             let nodes = self.nodes().await?;
 
-            // A node's state is certain if it is the leader, has timed out, or was heard from since
-            // `start`.
-            let is_decided = |member: &MetadataNodeInfo| {
-                member.leads
-                    || !member.responds()
-                    || member.silent_ms < Some(whole_milliseconds(elapsed))
-            };
-            if nodes.metadata.iter().all(is_decided) {
-                return Ok(nodes);
+            let mut offline = status.excused_members;
+            let unproven = nodes.metadata.iter().filter(|member| member.matched < Some(new_entry));
+            offline.extend(unproven.map(|member| member.address.node));
+
+            let mut full = Vec::new();
+            for problem in status.problems {
+                if let Problem::MetadataDisksFull(members) = problem {
+                    full = members;
+                }
             }
+
+            let Some((node, risk)) =
+                find_member_risk(leaving, &offline, &nodes.metadata, &nodes.storage, &full)
+            else {
+                return Ok(());
+            };
+            if Instant::now() >= deadline {
+                return Err(ClientError::NodeIndispensable {
+                    node: NodeName::metadata(node),
+                    risk,
+                });
+            }
+            sleep(READY_POLL).await;
         }
     }
 
@@ -472,7 +462,7 @@ impl Admin<'_> {
             if unchecked_node.is_none() || Instant::now() >= deadline {
                 return Ok(unchecked_node);
             }
-            sleep(DISK_CHECK_POLL).await;
+            sleep(READY_POLL).await;
         }
     }
 
@@ -500,18 +490,22 @@ impl Admin<'_> {
 
     /// Checks that chunks can still be read and written while a storage node is offline.
     async fn check_maintenance(self, node: NodeId) -> Result<(), ClientError> {
-        self.await_disk_checks(node).await?;
+        let deadline = Instant::now() + RESTART_WAIT;
+        loop {
+            // One chunk that needs the node is enough to refuse.
+            let request =
+                AssessCopies { without: Some(node), method: CountMethod::Quick, after: None };
+            let is_needed = |totals: ChunkTotals| totals.without_active_copy > 0;
+            let totals = self.assess_until(request, |_, _| {}, is_needed).await?.totals;
 
-        // One chunk that needs the node is enough to refuse.
-        let request = AssessCopies { without: Some(node), method: CountMethod::Quick, after: None };
-        let is_needed = |totals: ChunkTotals| totals.without_active_copy > 0;
-        let totals = self.assess_until(request, |_, _| {}, is_needed).await?.totals;
-
-        match find_risk(node, &self.nodes().await?.storage, totals, &self.settings().await?) {
-            Some(risk) => {
-                Err(ClientError::NodeIndispensable { node: NodeName::storage(node), risk })
+            let nodes = self.nodes().await?.storage;
+            let Some(risk) = find_risk(node, &nodes, totals, &self.settings().await?) else {
+                return Ok(());
+            };
+            if Instant::now() >= deadline {
+                return Err(ClientError::NodeIndispensable { node: NodeName::storage(node), risk });
             }
-            None => Ok(()),
+            sleep(READY_POLL).await;
         }
     }
 }

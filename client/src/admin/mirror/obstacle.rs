@@ -8,7 +8,7 @@ use super::round::{RoundLimits, RoundProgress};
 use super::{MirrorError, Mirrors};
 use crate::admin::mirror::MirrorJob;
 use crate::files::client::Client;
-use crate::files::error::{ClientError, ErrorKind, TransferFailure};
+use crate::files::error::{ClientError, ErrorKind};
 use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision};
 use dfs_core::limit::backoff::Backoff;
 use dfs_core::model::refusal::Refusal;
@@ -156,11 +156,9 @@ impl ObstacleKind {
             MirrorError::Source(error) | MirrorError::Local(error) if is_interruption(error) => {
                 None
             }
-            MirrorError::Source(ClientError::ChunkUnreadable { attempts, .. }) => {
-                // A chunk that only its stripe can supply has no attempts.
-                let is_lost =
-                    !attempts.is_empty() && attempts.iter().all(|(_, failure)| is_damage(failure));
-                Some(if is_lost { ObstacleKind::LostData } else { ObstacleKind::OfflineData })
+            MirrorError::Source(error) if error.is_data_lost() => Some(ObstacleKind::LostData),
+            MirrorError::Source(ClientError::ChunkUnreadable { .. }) => {
+                Some(ObstacleKind::OfflineData)
             }
             MirrorError::Local(error) if is_lack_of_space(error) => Some(ObstacleKind::NoSpace),
             _ => Some(ObstacleKind::Other),
@@ -421,16 +419,6 @@ fn is_interruption(error: &ClientError) -> bool {
         )
 }
 
-fn is_damage(failure: &TransferFailure) -> bool {
-    matches!(
-        failure,
-        TransferFailure::WrongBytes
-            | TransferFailure::Call(CallError::Refused(
-                Refusal::ChunkMissing | Refusal::ChunkDamaged | Refusal::ChunkUnreadable
-            ))
-    )
-}
-
 fn is_lack_of_space(error: &ClientError) -> bool {
     matches!(
         (error, error.kind()),
@@ -441,6 +429,7 @@ fn is_lack_of_space(error: &ClientError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::error::TransferFailure;
     use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId};
 
     fn at_file(cause: MirrorError) -> MirrorError {

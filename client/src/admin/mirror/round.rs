@@ -175,7 +175,7 @@ impl<'c> SourceRoot<'c> {
         {
             let status =
                 self.tree.show_mirror(self.directory.clone()).await.map_err(MirrorError::Source)?;
-            let age = status.wall_time.unwrap_or_default().since(newest.time);
+            let age = status.age(newest.timestamp());
             let goal = MirrorGoal { id: newest.id, time: newest.time, is_last: false };
             return Ok(goal.dated(age, target_time, start.elapsed()));
         }

@@ -233,8 +233,8 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
 
     /// Waits for the next report, and keeps the key for the source valid meanwhile.
     ///
-    /// A client renews its certificate by itself, but needs a request to learn of a new issuer or
-    /// of new metadata nodes.
+    /// A client renews its certificate and follows the metadata nodes by itself, but needs a request
+    /// to learn of a new issuer.
     async fn wait_idle(&mut self) {
         if self.idle_contact.is_none_or(|time| time.elapsed() >= IDLE_CONTACT_INTERVAL) {
             self.idle_contact = Some(Instant::now());

@@ -37,12 +37,9 @@ impl Tree {
                 continue;
             }
 
-            let Purged { files, bytes, more } = self.purge(selection.text(), name_match).await?;
-            totals = Purged {
-                files: totals.files + files,
-                bytes: totals.bytes.saturating_add(bytes),
-                more,
-            };
+            let Purged { files, bytes, .. } = self.purge(selection.text(), name_match).await?;
+            totals.files += files;
+            totals.bytes = totals.bytes.saturating_add(bytes);
         }
 
         Ok(totals)

@@ -12,7 +12,9 @@ use dfs_core::types::id::ClusterIdentity;
 use dfs_core::types::position::LeaderTime;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::Request;
-use dfs_core::wire::metadata::{Leadership, Once, ServeSigned, ShowSettings, ShowTime, Signer};
+use dfs_core::wire::metadata::{
+    Leadership, Once, ServeSigned, ShowSettings, ShowTime, Signer, WhoLeads,
+};
 use dfs_transport::address::HostAddress;
 use dfs_transport::encoded::{EncodedRequest, ReceivedMessage};
 use dfs_transport::endpoint::Endpoint;
@@ -33,6 +35,8 @@ const TIME_KEPT: Duration = Duration::from_millis(CLUSTER_TIME_KEPT_MS);
 const CODING_KEPT: Duration = Duration::from_secs(30);
 /// How long a request waits for the trash before its [`SpaceWaitHook`] is called.
 const SILENT_SPACE_WAIT: Duration = Duration::from_secs(2);
+/// How long a client tries to refresh its list of metadata nodes.
+const REFRESH_TIME: Duration = Duration::from_secs(5);
 
 /// Receives the refusal of a request that waits until deleted files are freed.
 type SpaceWaitHook = fn(&Refusal);
@@ -47,6 +51,8 @@ pub(crate) struct LeaderClient {
     scope: Scope,
     endpoint: Endpoint,
     time: Arc<TimeCache>,
+    /// When the last request started.
+    used_at: Arc<Mutex<Instant>>,
     /// Caches whether erasure coding is on, with the time of the leader's reply.
     coding: Arc<Mutex<Option<(bool, Instant)>>>,
     /// The S3 user on whose behalf a gateway sends its requests, each inside a [`ServeSigned`].
@@ -99,6 +105,7 @@ impl LeaderClient {
             endpoint,
             settings,
             time: Arc::default(),
+            used_at: Arc::new(Mutex::new(Instant::now())),
             coding: Arc::default(),
             signer: None,
             waiter: None,
@@ -215,6 +222,7 @@ impl LeaderClient {
         // Timeouts count from the first try. Add the time spent waiting for the trash to those of
         // later errors, or one lost reply after a long wait would end the call.
         let started_at = Instant::now();
+        *self.used_at.lock() = started_at;
         let trash_wait = Mutex::new(Duration::ZERO);
         let patience = |cause: &CallError| {
             let timeout = self.retry_timeout(cause);
@@ -344,6 +352,25 @@ impl LeaderClient {
     /// Replaces the list of known metadata nodes.
     pub(crate) fn set_members(&self, members: Vec<dfs_core::wire::NodeAddress>) {
         self.leader.set_members(members);
+    }
+
+    /// Asks the cluster for its metadata nodes. Returns false if it has no reachable leader.
+    pub(crate) async fn refresh_members(&self) -> bool {
+        // Search separately, so that a failure does not make other requests avoid the leader.
+        let search = self.with_own_search(REFRESH_TIME).leader;
+        match search.call(&WhoLeads {}, |_| REFRESH_TIME).await {
+            // A node without a leader may be cut off, and have an old list.
+            Ok(Leadership { leader: Some(_), members, .. }) => {
+                self.endpoint.set_members(&members);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns the time since the last request. [`LeaderClient::refresh_members`] does not count.
+    pub(crate) fn idle_time(&self) -> Duration {
+        self.used_at.lock().elapsed()
     }
 
     /// Returns the addresses of metadata nodes from the configuration.

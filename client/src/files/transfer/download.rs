@@ -5,13 +5,16 @@
 //! of the task is bounded, so it waits while the caller reads nothing. For a range, the task
 //! requests only the locations and the 64 KiB blocks that the range needs.
 //!
-//! Deliberately absent: any way for unchecked bytes to reach the caller.
+//! Deliberately absent: any way for unchecked bytes to reach the caller. A salvage delivers zeros
+//! in their place, and lists them.
 
 mod cache;
 mod comparison;
 mod fetch;
 mod locations;
+mod loss;
 mod prefix;
+mod probe;
 mod race;
 mod replica;
 mod replicas;
@@ -22,10 +25,13 @@ mod stripe;
 mod target;
 
 pub use cache::ReadCache;
+pub use loss::LostRange;
 pub(crate) use prefix::verified_prefix;
+pub(crate) use probe::is_readable;
 pub use revision::FileRevision;
 pub(crate) use revision::{list_all, list_page};
 pub use segment::SpanKind;
+pub use target::IfUnreadable;
 
 use super::memory::{MemoryBudget, MemoryPermit, TransferMemory};
 use crate::files::connection::ClientContext;
@@ -41,6 +47,7 @@ use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{Extent, FileBlob, FileInfo, GroupPage};
 use dfs_transport::world::OwnedTask;
 use futures_util::stream::{FuturesOrdered, StreamExt};
+use loss::fetch_intact_blocks;
 use segment::{Segment, chunk_index, groups_of, leading, segments, skip};
 use std::future::poll_fn;
 use std::io;
@@ -85,6 +92,8 @@ pub struct DownloadRequest {
     pub starts_early: bool,
     /// A cache whose chunk locations the download shares. Its blocks are not used.
     pub cache: Option<Arc<ReadCache>>,
+    /// What to do about bytes that no replica delivers.
+    pub if_unreadable: IfUnreadable,
 }
 
 impl DownloadRequest {
@@ -115,10 +124,17 @@ struct ReadAhead<'b> {
     starts_early: bool,
     /// True if the locations outlive the download, so that those beyond its range are useful too.
     locates_whole_blobs: bool,
+    if_unreadable: &'b IfUnreadable,
 }
 
-/// The next part of a download with its memory reservation, or the error that ended the download.
-type Piece = Result<(PieceContent, MemoryPermit), ClientError>;
+/// The next part of a download.
+#[derive(Debug)]
+struct Piece {
+    content: PieceContent,
+    memory: MemoryPermit,
+    /// The bytes that a salvage replaced with zeros. Offsets count from the start of the piece.
+    lost: Vec<LostRange>,
+}
 
 #[derive(Debug)]
 enum PieceContent {
@@ -160,7 +176,10 @@ impl PieceContent {
 pub struct FileReader {
     file: Arc<FileRevision>,
     remaining: u64,
-    pieces: mpsc::Receiver<Piece>,
+    /// The offset in the file at which the download ends.
+    end: u64,
+    lost: Vec<LostRange>,
+    pieces: mpsc::Receiver<Result<Piece, ClientError>>,
     /// The remaining bytes of a piece that the caller has read only in part.
     rest: PieceContent,
     /// Memory reservation of the piece that the caller is using. The next call frees the memory.
@@ -184,6 +203,7 @@ impl FileReader {
         let revision = file.clone();
         let request = request.clone();
         let remaining = spans.iter().map(|span| span.length).sum();
+        let end = spans.last().map_or(0, |span| span.end());
 
         let task = scope.spawn_request(async move {
             let mut delivery = Delivery { pieces: sender, bytes: 0 };
@@ -197,6 +217,8 @@ impl FileReader {
         FileReader {
             file,
             remaining,
+            end,
+            lost: Vec::new(),
             pieces,
             rest: PieceContent::Hole(0),
             memory: None,
@@ -214,6 +236,15 @@ impl FileReader {
     #[must_use]
     pub fn remaining(&self) -> u64 {
         self.remaining
+    }
+
+    /// Returns the ranges that [a salvage](IfUnreadable::Salvage) has replaced with zeros so far.
+    ///
+    /// A range is listed before its first byte is delivered. The offsets are those in the file,
+    /// provided that the download has only one range.
+    #[must_use]
+    pub fn lost_ranges(&self) -> &[LostRange] {
+        &self.lost
     }
 
     /// Waits for the next bytes of the file. Returns `None` at the end of the requested range.
@@ -282,8 +313,12 @@ impl FileReader {
             // Free the finished piece's memory first: the download may need it for the next piece.
             self.memory = None;
             if self.remaining > 0 {
-                let (content, memory) =
+                let Piece { content, memory, lost } =
                     ready!(self.pieces.poll_recv(cx)).unwrap_or(Err(ClientError::Stopped))?;
+                for mut range in lost {
+                    range.span.offset += self.end.saturating_sub(self.remaining);
+                    range.append_to(&mut self.lost);
+                }
                 self.rest = content;
                 self.memory = Some(memory);
             }
@@ -320,14 +355,14 @@ impl Source for FileReader {
 
 /// Passes checked bytes to a [`FileReader`].
 struct Delivery {
-    pieces: mpsc::Sender<Piece>,
+    pieces: mpsc::Sender<Result<Piece, ClientError>>,
     /// Number of bytes that were passed so far.
     bytes: u64,
 }
 
 impl Delivery {
-    async fn send(&mut self, piece: Piece) {
-        self.bytes += piece.as_ref().map_or(0, |(content, _)| content.length());
+    async fn send(&mut self, piece: Result<Piece, ClientError>) {
+        self.bytes += piece.as_ref().map_or(0, |piece| piece.content.length());
         // Sending fails only if the reader was dropped.
         let _ = self.pieces.send(piece).await;
     }
@@ -398,6 +433,7 @@ async fn read_revision(
             budget,
             starts_early: request.starts_early && delivery.bytes == 0,
             locates_whole_blobs: request.cache.is_some(),
+            if_unreadable: &request.if_unreadable,
         };
         let page_spans = leading(&remaining_spans, page.end);
         let result = read_spans(
@@ -428,7 +464,7 @@ async fn read_spans(
     read_ahead: ReadAhead<'_>,
     delivery: &mut Delivery,
 ) -> Result<(), ClientError> {
-    let ReadAhead { parallel, budget, read_bytes, mut starts_early, locates_whole_blobs } =
+    let ReadAhead { parallel, budget, read_bytes, mut starts_early, if_unreadable, .. } =
         read_ahead;
     let segments: Vec<Segment> = spans.iter().flat_map(|span| segments(extents, *span)).collect();
 
@@ -446,13 +482,15 @@ async fn read_spans(
                     deliver_next(&mut reads, delivery).await?;
                 }
                 let memory = budget.take(BLOCK_BYTES as usize).await?;
-                delivery.send(Ok((PieceContent::Hole(length), memory))).await;
+                let content = PieceContent::Hole(length);
+                delivery.send(Ok(Piece { content, memory, lost: Vec::new() })).await;
                 continue;
             }
         };
 
         // Find the groups now, so that a file with too many chunks fails before the first read.
-        let located_span = if locates_whole_blobs { (0..blob_size).into() } else { span };
+        let located_span =
+            if read_ahead.locates_whole_blobs { (0..blob_size).into() } else { span };
         let groups = groups_of(located_span, chunk_size)?;
 
         for part in plan_reads(span, chunk_size, read_bytes, starts_early) {
@@ -480,13 +518,20 @@ async fn read_spans(
 
             // Without the box, the queue would allocate and copy the large future several times.
             reads.push_back(Box::pin(async move {
-                let fetch = |target| locations.fetch(client, target, groups, budget);
-                let bytes = if is_part_of_block {
-                    shared_blocks.read(client.history(), target, fetch).await?
+                let fetch = |target| locations.fetch(client, target, groups, budget, if_unreadable);
+                let result = if is_part_of_block {
+                    shared_blocks.read(client.history(), target, fetch).await
                 } else {
-                    fetch(target).await?
+                    fetch(target).await
                 };
-                Ok((PieceContent::Data(bytes), memory))
+
+                let (bytes, lost) = match (result, if_unreadable) {
+                    (Err(ClientError::ChunkUnreadable { .. }), IfUnreadable::Salvage(_)) => {
+                        Box::pin(fetch_intact_blocks(client, target, budget, if_unreadable)).await?
+                    }
+                    (result, _) => (result?, Vec::new()),
+                };
+                Ok(Piece { content: PieceContent::Data(bytes), memory, lost })
             }));
 
             // Let the caller take the first block before the other reads begin.
@@ -537,7 +582,7 @@ fn split(part: ChunkSpan, bytes: u32) -> impl Iterator<Item = ChunkSpan> {
 
 /// Waits for the next read in file order, and delivers its bytes.
 async fn deliver_next(
-    reads: &mut FuturesOrdered<impl Future<Output = Piece>>,
+    reads: &mut FuturesOrdered<impl Future<Output = Result<Piece, ClientError>>>,
     delivery: &mut Delivery,
 ) -> Result<(), ClientError> {
     if let Some(read) = reads.next().await {

@@ -11,10 +11,11 @@ use dfs_core::model::{BalanceState, WaitReason};
 use dfs_core::placement::erasure::{PARITY_SHARDS, SHARDS};
 use dfs_core::placement::survival::Exposure;
 use dfs_core::settings::write_quorum;
+use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::{NodeId, NodeName};
 use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{
-    ClusterSummary, ExpiringKeys, Health, MemberFault, MetadataNodeInfo, MirrorStatus,
+    ClusterSummary, ExpiringKeys, Health, HeldBackups, MemberFault, MetadataNodeInfo, MirrorStatus,
     UnhealthyNode,
 };
 use dfs_core::wire::problem::{
@@ -26,6 +27,7 @@ const NAMED_NODES_MAX: usize = 4;
 /// The advice for a cluster in which no metadata node responds.
 pub(super) const START_MEMBERS: &str =
     "start the metadata nodes; if they are running, check their addresses and the network";
+const SYNCHRONISE_CLOCKS: &str = "synchronise the clocks of all hosts with NTP";
 /// The `dfs-cli` arguments that show how to recover the metadata.
 const RECOVER: &str = "meta recover --help";
 /// The `dfs-cli` arguments that replace the cluster's signing key.
@@ -118,6 +120,17 @@ fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, R
     }
 }
 
+/// Names the backups that go beyond a recovery, newest first, each with the nodes that hold it.
+#[must_use]
+pub fn unrecovered_backups(backups: &HeldBackups) -> String {
+    let describe = |(backup, nodes): (&BackupId, &Vec<NodeId>)| {
+        let names = nodes.iter().map(|node| NodeName::storage(*node).to_string());
+        format!("{backup} on {}", list(names.collect()))
+    };
+    let descriptions: Vec<String> = backups.iter().rev().map(describe).collect();
+    format!("the recovered metadata lacks changes that are in {}", descriptions.join("; "))
+}
+
 /// Describes the late targets of a mirror's source.
 fn late_copies(status: &MirrorStatus) -> String {
     let copies = status.copies.iter().filter(|(_, copy)| status.is_late(copy));
@@ -151,10 +164,23 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             )
             .run(RECOVER),
         ),
+        Reported::BackupsNotRecovered(backups) => (
+            unrecovered_backups(backups),
+            advise(
+                "to get these changes and lose those made since the recovery, recover again with \
+                 `--from NODE:FILE --allow-older`; to destroy them, run `dfs-cli meta \
+                 discard-unknown --force`",
+            )
+            .run(RECOVER),
+        ),
         Reported::UnknownChunks(bytes) => (
             format!("storage nodes still hold {bytes} of files that were lost in a recovery"),
-            advise("if files are missing, recover from a newer backup; otherwise free the space")
-                .run("meta discard-unknown"),
+            if summary.has(ProblemKind::BackupsNotRecovered) {
+                advise("keep them until you have decided about the backups that were not recovered")
+            } else {
+                advise("check the recovered files, and then free the space")
+                    .run("meta discard-unknown")
+            },
         ),
         Reported::CopiesUnchecked => (
             "the leader has not finished scanning for missing and misplaced copies".to_owned(),
@@ -243,8 +269,11 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 "after the recovery, clients are waiting for the revocation lists of {}",
                 storage_names(nodes, summary)
             ),
-            advise("start these nodes; if they are lost, list them with --without")
-                .run("certs admit"),
+            advise(
+                "start these nodes, and run `dfs-cli set-address --metadata ADDRESS` there if the \
+                 metadata has moved; for each node that is lost",
+            )
+            .run("certs admit --without NODE"),
         ),
         Reported::KeysWaiting(keys) => (
             format!(
@@ -320,7 +349,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("almost no disk space is left on {}", metadata_names(nodes)),
             advise(
                 "free up space there: uploads need free space on a majority of metadata nodes, \
-                 and a node exits when its disk is full",
+                 and a node stops when its disk is full",
             ),
         ),
         Reported::MetadataDisksLow(nodes) => (
@@ -332,10 +361,6 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         Reported::StorageDisksFull(nodes) => (
             format!("no free space is left on {}", storage_names(nodes, summary)),
             free_space(summary),
-        ),
-        Reported::MetadataNodesBehind(nodes) => (
-            format!("the log of {} is far behind the leader's", metadata_names(nodes)),
-            advise("check its disk and its network; see the progress").run("nodes"),
         ),
         Reported::DrainStuck(reason) => {
             (format!("a drain cannot continue: {reason}"), stuck_drain(summary))
@@ -379,6 +404,15 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("less than {SPACE_LOW_PERCENT} % of the space for files is free"),
             free_space(summary),
         ),
+        Reported::TrashAtRisk => (
+            "storage nodes are low on space, so deleted files may be freed early".to_owned(),
+            advise("restore what you still need now, or add a disk; list the trash")
+                .run("list --deleted"),
+        ),
+        Reported::TrashFreedEarly => (
+            "deleted files were freed early, because storage nodes were low on space".to_owned(),
+            advise("add a disk to keep them for longer; see how many were freed").run("events"),
+        ),
         Reported::NoSpaceForRepair(kind, shortfall) => (
             format!(
                 "if a {} fails, the others will be {shortfall} short of the space to repair all \
@@ -391,6 +425,18 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("{} full or nearly full", count(*quotas, "quota is", "quotas are")),
             advise("raise the limits, or have the users delete files; list the quotas")
                 .run("quota"),
+        ),
+        Reported::ClocksDisagree(node, difference) => (
+            format!(
+                "the clock of {} differs from that of other metadata nodes by {}",
+                NodeName::metadata(*node),
+                span(*difference)
+            ),
+            advise(SYNCHRONISE_CLOCKS),
+        ),
+        Reported::ClientClockDiffers(difference) => (
+            format!("the cluster's clock differs from this machine's by {}", span(*difference)),
+            advise(SYNCHRONISE_CLOCKS),
         ),
         Reported::SnapshotsLate(roots) => (
             format!("{} missed a snapshot", count(*roots, "schedule has", "schedules have")),
@@ -620,6 +666,9 @@ fn free_space(summary: &ClusterSummary) -> Remedy {
 /// Returns the remedy for a cluster that refuses uploads for this reason.
 fn refused_uploads(reason: &Refusal, summary: &ClusterSummary) -> Remedy {
     match reason {
+        Refusal::MajorityNeeded { .. } => {
+            advise("start the metadata nodes that are down, or wait for those that are catching up")
+        }
         Refusal::MetadataFull => advise(
             "free up space on the metadata nodes' disks, and start any that are down; reads and \
              deletes still work",
@@ -739,22 +788,43 @@ fn degraded_members(nodes: u64, summary: &ClusterSummary) -> (String, Remedy) {
     let names = metadata_names(
         &summary.degraded_members().map(|node| node.address.node).collect::<Vec<_>>(),
     );
-    let message = format!(
-        "{} not replicating or not voting: {names}",
-        count(nodes, "metadata node is", "metadata nodes are")
-    );
+    let is_catching_up = summary.degraded_members().all(MetadataNodeInfo::is_catching_up);
+    let state = if is_catching_up { "catching up" } else { "not replicating or not voting" };
+    let message =
+        format!("{} {state}: {names}", count(nodes, "metadata node is", "metadata nodes are"));
 
     let remedy = match summary.degraded_members().find(|node| !node.responds()) {
-        Some(node) => advise(format!(
-            "start {}, and do not stop any other metadata node",
-            NodeName::metadata(node.address.node)
-        )),
+        Some(node) => {
+            advise(format!("{}, and do not stop any other metadata node", revival(node, summary)))
+        }
         None => advise(
             "do not stop any other metadata node until all have caught up; see their progress",
         )
         .run("nodes"),
     };
     (message, remedy)
+}
+
+/// Says how to bring back a metadata node that does not respond.
+fn revival(member: &MetadataNodeInfo, summary: &ClusterSummary) -> String {
+    let node = member.address.node;
+    let name = NodeName::metadata(node);
+    let is_full = summary.problems.iter().any(
+        |problem| matches!(problem, Reported::MetadataDisksFull(nodes) if nodes.contains(&node)),
+    );
+
+    if member.fault.is_some() {
+        format!("fix the fault of {name}")
+    } else if is_full {
+        free_member_disk(name)
+    } else {
+        format!("start {name} (its log says why if it exited)")
+    }
+}
+
+/// Returns the advice for a metadata node that has stopped because its disk is full.
+pub(super) fn free_member_disk(node: impl std::fmt::Display) -> String {
+    format!("free up space on the full disk of {node}, then start it unless its service does")
 }
 
 /// Describes the fault of one metadata node.
@@ -764,6 +834,12 @@ fn faulty_member(node: NodeName, fault: MemberFault) -> (String, Remedy) {
             format!("{node} cannot store log entries: its disk is hanging"),
             advise("check or replace its disk, and do not stop any other metadata node"),
         ),
+        MemberFault::DiskFailed => (
+            format!("{node} {fault}"),
+            advise("mount its disk if it still has the data; otherwise, on its machine")
+                .run(format!("disks replace {node}")),
+        ),
+        MemberFault::WrongClock => (format!("{node} {fault}"), advise(SYNCHRONISE_CLOCKS)),
         MemberFault::Stalled => (
             format!("{node} is responding, but is not storing log entries"),
             advise("read its log"),
@@ -820,7 +896,10 @@ impl StorageFault {
     /// Chooses the phrases for the node's most serious fault.
     fn of(node: &UnhealthyNode) -> StorageFault {
         let (state, advice) = match node.health {
-            Health::Dead => ("is dead", "start it again, or remove it if it will not return"),
+            Health::Dead => (
+                "is dead",
+                "start it again (its log says why if it exited), or remove it if it will not return",
+            ),
             Health::Suspect => ("is silent", "start it if it is down; otherwise check its network"),
             _ if node.unreachable.is_some() => {
                 ("is unreachable from other nodes", "check its network and firewall")

@@ -18,6 +18,13 @@ pub const NEW_INVITATION: &str = "ask an administrator for a new one: dfs-cli in
 /// The advice for a cluster that does not respond at all.
 pub const CHECK_CLUSTER: &str = "check that the cluster is running (`systemctl status dfs` on its \
                                  machines) and that the addresses are correct";
+/// The advice for a file that cannot be read completely.
+pub const TRY_SALVAGE: &str = "see `dfs-cli nodes` for the state of the storage nodes; `dfs-cli \
+                               get --salvage` saves what is left of a file";
+/// The advice for a cluster that runs an incompatible release.
+pub const USE_CLUSTER_RELEASE: &str = "use the release that the cluster runs; one of 0.3.0 or \
+                                       earlier cannot be upgraded, and the changelog describes how \
+                                       to copy its files";
 /// The advice for clock skew between machines.
 pub const SET_CLOCK: &str =
     "correct the clock that is wrong and keep it in sync: timedatectl set-ntp true";
@@ -111,10 +118,7 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Unreachable {
             cause: CallError::Unreachable(Hello(Refusal::UnsupportedVersion)),
             ..
-        } => {
-            "use the release that the cluster runs; one of 0.3.0 or earlier cannot be upgraded, and \
-             the changelog describes how to copy its files"
-        }
+        } => USE_CLUSTER_RELEASE,
         ClientError::Unreachable {
             cause:
                 CallError::Unreachable(
@@ -126,6 +130,7 @@ fn hint(error: &ClientError) -> Option<String> {
             "a machine needs `dfs-cli certs renew --recovery-key FILE`, an administrator `dfs-cli \
              certs admin`, and a user a new invitation; see `dfs-cli certs renew --help`"
         }
+        _ if error.is_metadata_disk_full() => "free up space there; see `dfs-cli status`",
         ClientError::Unreachable { .. } => CHECK_CLUSTER,
         ClientError::Unavailable { .. } => {
             "a majority of the metadata nodes must be running: see `dfs-cli status`"
@@ -179,9 +184,10 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::InvalidReply(_) => "the client and the cluster may have incompatible versions",
         ClientError::RangeBeyondEnd(_) => "see `dfs-cli stat` for the size of the file",
         ClientError::TooManyChunks => "choose a larger --chunk-size",
-        ClientError::ChunkUnwritable { .. } | ClientError::ChunkUnreadable { .. } => {
+        ClientError::ChunkUnwritable { .. } => {
             "see `dfs-cli nodes` for the state of the storage nodes"
         }
+        ClientError::ChunkUnreadable { .. } => TRY_SALVAGE,
         ClientError::SourceChanged { .. } | ClientError::SourceSize { .. } => {
             "upload it again when nothing is writing to it"
         }
@@ -229,7 +235,7 @@ fn hint(error: &ClientError) -> Option<String> {
             "start it (without the service: with --join), and check its address and certificate"
         }
         ClientError::Refused(Refusal::MajorityNeeded { .. }) => {
-            "start the other metadata nodes first"
+            "wait until `dfs-cli status` shows the others up to date and out of maintenance"
         }
         ClientError::Refused(Refusal::OutcomeUnknown) => {
             "the command was suspended or idle for too long; check the current state before you \

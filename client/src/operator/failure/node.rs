@@ -31,9 +31,10 @@ impl From<PrecautionError> for Failure {
         match error {
             PrecautionError::Request(cause) => cause.into(),
             PrecautionError::Lookup(cause) => cause.into(),
-            PrecautionError::NotDrained(node) => {
-                refusal.hint(format_args!("run `dfs-cli drain {node}` first"))
-            }
+            PrecautionError::NotDrained(node) => refusal.hint(format_args!(
+                "run `dfs-cli drain {node}` first; if it has just stopped, wait until `dfs-cli \
+                 nodes` shows it as dead"
+            )),
             PrecautionError::HasLastCopies { .. } => refusal.hint(
                 "start and drain it, or abandon these files with --force; `dfs-cli fsck` lists \
                  the ones that have a name",

@@ -103,7 +103,7 @@ fn storage_values(
             "state",
             format!("{}; last heartbeat {}", words::storage_state(node), ago(node.silent_ms)),
         ),
-        ("store", format!("{}, incarnation {}", node.store, node.incarnation)),
+        ("store", format!("{}; starts: {}", node.store, node.incarnation)),
     ];
     if let Some(host_disk) = node.disk.as_ref() {
         let text = format!("{host_disk} {}", host_disk.disk.device);
@@ -162,9 +162,11 @@ fn storage_values(
 /// `times` holds the slow peer's latencies, and `usual` holds the typical ones for comparison.
 fn slowness_line(observer: NodeId, peer: &SlowPeer) -> String {
     let SlowPeer { times, usual, .. } = peer;
-    let copy = format!("{} ms per copy (usual: {} ms)", times.copy_ms, usual.copy_ms);
-    let round_trip =
-        format!("{} ms round trip (usual: {} ms)", times.round_trip_ms, usual.round_trip_ms);
+    let describe = |what: &str, time_ms: u32, usual_ms: u32| {
+        format!("{} {what} (usual: {})", span_ms(time_ms.into()), span_ms(usual_ms.into()))
+    };
+    let copy = describe("per copy", times.copy_ms, usual.copy_ms);
+    let round_trip = describe("round trip", times.round_trip_ms, usual.round_trip_ms);
     format!("for {}: {copy}, {round_trip}", NodeName::storage(observer))
 }
 
@@ -263,7 +265,7 @@ mod tests {
             "space      unknown: no heartbeat since the leader was elected\n",
             "slow       for storage-5: 420 ms per copy (usual: 9 ms), 1 ms round trip (usual: 1 \
              ms)\n",
-            "history    31.0 s ago: suspect to dead: no heartbeat for 30000 ms\n           1 min \
+            "history    31.0 s ago: suspect to dead: no heartbeat for 30.0 s\n           1 min \
              30 s ago: unknown to alive: ",
             "process    no response\n",
         ] {

@@ -9,6 +9,7 @@ use dfs_core::types::id::NodeName;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::types::unit::{ByteCount, Milliseconds, count};
 use dfs_core::wire::metadata::{ClusterSummary, Health, NodeMode, RepairSummary, UnhealthyNode};
+use dfs_core::wire::problem::ProblemKind;
 
 /// Returns the labelled status lines of a cluster, omitting the empty ones.
 ///
@@ -119,10 +120,12 @@ fn deleted(summary: &ClusterSummary) -> String {
     let mut parts = Vec::new();
     if summary.restorable_bytes > 0 {
         let grace = SettingKey::DeleteGraceMs.setting().shown(summary.delete_grace_ms);
-        parts.push(format!(
-            "{} can be restored for up to {grace}",
-            ByteCount(summary.restorable_bytes)
-        ));
+        let size = ByteCount(summary.restorable_bytes);
+        parts.push(if summary.has(ProblemKind::TrashAtRisk) {
+            format!("{size} can be restored, but may be freed early")
+        } else {
+            format!("{size} can be restored for up to {grace}")
+        });
     }
     if summary.snapshot_bytes > 0 {
         parts.push(format!("{} in snapshots", ByteCount(summary.snapshot_bytes)));
@@ -166,7 +169,7 @@ fn metadata(summary: &ClusterSummary) -> String {
             // (`matched`) with the leader's.
             let percent =
                 node.matched.unwrap_or(0).min(summary.applied) * 100 / summary.applied.max(1);
-            text += &format!("\n{name} is catching up ({percent} %) and has no vote yet");
+            text += &format!("\n{name} is catching up ({percent} %) and does not count yet");
         } else {
             let silence = node
                 .silent_ms

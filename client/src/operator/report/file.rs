@@ -207,8 +207,10 @@ pub struct DeletedFileReport {
     pub operation: String,
     /// Time since the removal.
     pub removed_ms: u64,
-    /// The time left to restore the item.
+    /// The time left to restore the item. If it is `at_risk`, the time that is certain.
     pub restorable_ms: u64,
+    /// True if nearly full disks or a quota may free the item early.
+    pub at_risk: bool,
 }
 
 impl From<&DeletedFile> for DeletedFileReport {
@@ -218,7 +220,8 @@ impl From<&DeletedFile> for DeletedFileReport {
             reason: deleted.reason.to_string(),
             operation: deleted.operation.to_string(),
             removed_ms: deleted.removed_ms,
-            restorable_ms: deleted.left_ms,
+            restorable_ms: deleted.certain_ms.unwrap_or(deleted.left_ms),
+            at_risk: deleted.certain_ms.is_some(),
         }
     }
 }

@@ -32,13 +32,13 @@ pub struct FsckReport {
     ///
     /// Null unless an administrator runs the command, with `--full` or on a small cluster.
     pub wrong_usage: Option<Vec<u64>>,
-    /// The files, older versions, parts and held files with chunks at risk, ordered by name.
+    /// The files, older versions, parts and deleted open files with chunks at risk, ordered by name.
     ///
     /// At most eight copies of the same file are listed.
     pub files: Vec<FileAtRiskReport>,
     /// The references with chunks at risk that raise no alarm and are not in the totals.
     ///
-    /// These are the trash, displaced bytes, open uploads and abandoned references.
+    /// These are the trash, overwritten data, open uploads and abandoned references.
     pub others: Vec<FileAtRiskReport>,
 }
 

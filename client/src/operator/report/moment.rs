@@ -6,34 +6,14 @@ use dfs_core::types::time::{FileTime, WallTime};
 use dfs_core::types::unit::{InvalidTime, Milliseconds};
 use std::time::Duration;
 
+pub use dfs_core::types::unit::{span, span_ms};
+
 /// Formats a time in UTC for people, such as `2026-11-22 08:36:05`.
 pub fn utc(time: impl Into<FileTime>) -> String {
     /// Length of an RFC 3339 time up to its whole seconds.
     const DATE_TIME_LENGTH: usize = 19;
 
     rfc3339(time).get(..DATE_TIME_LENGTH).unwrap_or_default().replace('T', " ")
-}
-
-/// Formats a duration in a suitable unit: `850 ms`, `12.3 s`, `4 min 10 s`, `2 h 5 min`, `3 d 4 h`.
-pub fn span(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    let two_units = |major: u64, major_unit: &str, minor: u64, minor_unit: &str| match minor {
-        0 => format!("{major} {major_unit}"),
-        _ => format!("{major} {major_unit} {minor} {minor_unit}"),
-    };
-
-    match seconds {
-        0 => format!("{} ms", duration.as_millis()),
-        1..=59 => format!("{}.{} s", seconds, duration.subsec_millis() / 100),
-        60..=3599 => two_units(seconds / 60, "min", seconds % 60, "s"),
-        3600..=86_399 => two_units(seconds / 3600, "h", seconds % 3600 / 60, "min"),
-        _ => two_units(seconds / 86_400, "d", seconds % 86_400 / 3600, "h"),
-    }
-}
-
-/// Formats a duration that is given in milliseconds, such as `12.3 s`.
-pub fn span_ms(milliseconds: u64) -> String {
-    span(Duration::from_millis(milliseconds))
 }
 
 /// Parses a duration of at least one millisecond, such as `500ms`, `30s` or `2min`.

@@ -82,8 +82,10 @@ pub struct MetadataNodeReport {
     pub last_contact_ms: Option<u64>,
     /// False while the node catches up after losing its disk.
     pub votes: bool,
-    /// What is wrong with the node: `disk hangs`, `stalled`, `has lost entries` or `runs twice`.
-    /// `status` explains it.
+    /// True if the node counts towards a majority: it responds, votes, and is up to date.
+    pub can_commit: bool,
+    /// What is wrong with the node: `disk hangs`, `disk failed`, `stalled`, `has lost entries`,
+    /// `runs twice` or `wrong clock`. `status` explains it.
     pub fault: Option<&'static str>,
     /// The node's machine, if the node runs as part of a machine's service.
     pub host: Option<String>,
@@ -107,6 +109,7 @@ impl MetadataNodeReport {
             match_index: node.matched,
             last_contact_ms: node.silent_ms,
             votes: node.votes,
+            can_commit: node.can_commit(),
             host: node.host.clone(),
             fault: node.fault.map(MemberFault::word),
             version: build.map(|build| build.version.to_string()),
@@ -129,7 +132,7 @@ pub struct StorageNodeReport {
     pub state: String,
     /// Increases each time the node starts.
     #[schemars(with = "u64")]
-    pub incarnation: Incarnation,
+    pub starts: Incarnation,
     /// The id of the data directory.
     pub store: String,
     /// Time since the last heartbeat.
@@ -184,7 +187,7 @@ impl From<&StorageNodeInfo> for StorageNodeReport {
             id: node.address.node,
             address: node.address.address,
             state: node.health.to_string(),
-            incarnation: node.incarnation,
+            starts: node.incarnation,
             store: node.store.to_string(),
             last_contact_ms: node.silent_ms,
             capacity_bytes: node.load.map(|load| load.capacity_bytes),
@@ -329,7 +332,7 @@ pub struct HealthChangeReport {
 impl From<&HealthChange> for HealthChangeReport {
     fn from(change: &HealthChange) -> HealthChangeReport {
         HealthChangeReport {
-            cluster_time_ms: change.at.0,
+            cluster_time_ms: change.at.running_ms(),
             from: change.from.to_string(),
             to: change.to.to_string(),
             cause: change.cause.to_string(),

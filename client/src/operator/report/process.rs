@@ -144,7 +144,7 @@ impl LeaderlessReport {
             leader: (),
             term: leadership.term,
             applied_index: leadership.applied,
-            cluster_time_ms: leadership.cluster_time.0,
+            cluster_time_ms: leadership.cluster_time.running_ms(),
             metadata,
             storage: (),
         }

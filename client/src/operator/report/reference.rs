@@ -8,7 +8,7 @@ use serde::Serialize;
 /// The kind of a reference, and the ids that distinguish it from others with the same name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ReferenceReport {
-    /// The kind of reference: `file`, `older_version`, `part`, `held`, `trash`, `displaced`,
+    /// The kind of reference: `file`, `older_version`, `part`, `deleted_open`, `trash`, `overwritten`,
     /// `upload` or `snapshot`.
     pub reference: &'static str,
     /// The S3 version id of an older version.
@@ -17,13 +17,13 @@ pub struct ReferenceReport {
     pub upload_id: Option<String>,
     /// The number of a part.
     pub part: Option<u16>,
-    /// For a held file: the id of a session that holds it open.
+    /// For a deleted open file: the id of a session that holds it open.
     pub session: Option<u64>,
 }
 
 impl From<ReferenceRole> for ReferenceReport {
     fn from(role: ReferenceRole) -> ReferenceReport {
-        // Every report names the kind. Only versions, upload parts and held files also have ids.
+        // Every report names the kind. Only versions, upload parts and deleted open files also have ids.
         let report = ReferenceReport { reference: role.kind().key(), ..ReferenceReport::default() };
         match role {
             ReferenceRole::OlderVersion(version) => {

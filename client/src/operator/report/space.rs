@@ -14,7 +14,7 @@ use serde::Serialize;
 pub struct ReferenceUsageReport {
     /// The full path of the directory or file.
     pub name: String,
-    /// The kind: `file`, `older_version`, `part`, `held`, `trash`, `displaced`, `upload` or
+    /// The kind: `file`, `older_version`, `part`, `deleted_open`, `trash`, `overwritten`, `upload` or
     /// `snapshot`.
     pub reference: &'static str,
     /// Number of references of this kind.

@@ -114,7 +114,7 @@ impl StatusReport {
             // `listened` is true once a new leader has finished waiting for the storage nodes'
             // reports.
             repair: summary.repair.listened.then(|| RepairStatus::from(&summary.repair)),
-            cluster_time_ms: summary.cluster_time.0,
+            cluster_time_ms: summary.cluster_time.running_ms(),
         }
     }
 }
@@ -152,7 +152,7 @@ pub struct MetadataStatus {
     pub responding: u32,
     /// The names of the nodes that do not respond to the leader.
     pub not_responding: Vec<String>,
-    /// The nodes that have no vote yet, because they lost their disk.
+    /// The nodes that do not count towards a majority until they have received more of the log.
     pub catching_up: Vec<String>,
     /// The nodes whose metadata has diverged, because of a bug or a defective machine.
     pub differing: Vec<String>,
@@ -170,7 +170,7 @@ impl From<&ClusterSummary> for MetadataStatus {
             nodes: summary.metadata_nodes,
             responding: summary.metadata_responding,
             not_responding: names(|node| !node.responds()),
-            catching_up: names(|node| node.responds() && !node.votes),
+            catching_up: names(MetadataNodeInfo::is_catching_up),
             differing: names(|node| node.differs),
         }
     }
@@ -306,7 +306,7 @@ pub struct DomainCounts {
 /// The progress of rebalancing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct BalanceStatus {
-    /// `searching`, `moving`, `balanced` or `off`.
+    /// `checking`, `moving`, `balanced` or `off`.
     pub state: &'static str,
     /// Number of replicas that were moved.
     pub moves: u64,

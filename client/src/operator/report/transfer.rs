@@ -11,7 +11,7 @@ use serde::Serialize;
 pub struct TransferReport {
     /// `uploaded`, `downloaded`, `verified`, `unchanged` (the file was already there), `linked` (a
     /// hard link to another name in the directory), `skipped` (a device node, or a symbolic link
-    /// that points outside the directory) or `failed`.
+    /// that points outside the directory), `salvaged` (see `lost_ranges`) or `failed`.
     pub outcome: &'static str,
     /// The name in the cluster.
     #[schemars(with = "Option<String>")]
@@ -25,8 +25,21 @@ pub struct TransferReport {
     pub bytes: Option<u64>,
     /// Number of bytes that an interrupted run had already transferred.
     pub resumed_bytes: u64,
+    /// The ranges for which `--salvage` saved zeros, in file order.
+    pub lost_ranges: Vec<LostRangeReport>,
     /// Why the transfer failed.
     pub error: Option<String>,
+}
+
+/// Consecutive bytes of a file that could not be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct LostRangeReport {
+    /// The offset of the first byte in the cluster's file.
+    pub offset: u64,
+    /// Number of bytes.
+    pub length: u64,
+    /// True if a storage node that did not respond may still have these bytes.
+    pub offline: bool,
 }
 
 /// The combined results of many uploads or downloads.
@@ -38,6 +51,8 @@ pub struct TransferTotalsReport {
     pub unchanged: u64,
     /// Number of symbolic links and device nodes that were not created.
     pub skipped: u64,
+    /// Number of files that `--salvage` saved with zeros. `done` and `bytes` exclude them.
+    pub salvaged: u64,
     /// Number of files that failed.
     pub failed: u64,
     /// The total size of the transferred files. Linked files add nothing to it.

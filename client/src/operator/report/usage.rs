@@ -18,7 +18,7 @@ pub struct UsageReport {
     pub files: u64,
     /// Number of subdirectories at any depth.
     pub directories: u64,
-    /// The stored bytes of older versions, parts and held files. Quotas count them too.
+    /// The stored bytes of older versions, parts and deleted open files. Quotas count them too.
     ///
     /// Null unless the directory is a bucket, or has a quota or grants. `du --references` works for
     /// every directory.

@@ -14,7 +14,7 @@ pub struct VerifyReport {
     pub files: u64,
     /// Number of other references that were verified.
     ///
-    /// These are older versions, parts, held files, the trash, displaced bytes and open uploads.
+    /// These are older versions, parts, deleted open files, the trash, overwritten data and open uploads.
     pub other_references: u64,
     /// Number of references that were skipped, because the caller may not read them.
     pub denied_references: u64,

@@ -40,7 +40,7 @@ pub enum WhyReport {
         /// The latest events about the node.
         events: Vec<String>,
         /// The latest replica changes that involve the node.
-        receipts: Vec<String>,
+        changes: Vec<String>,
     },
 }
 
@@ -58,20 +58,20 @@ pub struct ChunkAnswer {
     /// One line for each storage node, saying that it has a replica or why it has none.
     pub nodes: Vec<String>,
     /// The latest changes to the chunk's replicas.
-    pub receipts: Vec<String>,
+    pub changes: Vec<String>,
 }
 
 impl ChunkAnswer {
     /// Returns the lines of each field, with the field's label.
     fn parts(&self) -> Vec<(&'static str, &Vec<String>)> {
-        let ChunkAnswer { chunk, references, waits, next, nodes, receipts } = self;
+        let ChunkAnswer { chunk, references, waits, next, nodes, changes } = self;
         vec![
             ("chunk", chunk),
             ("used by", references),
             ("waits", waits),
             ("next", next),
             ("nodes", nodes),
-            ("receipts", receipts),
+            ("changes", changes),
         ]
     }
 }
@@ -87,13 +87,13 @@ impl WhyReport {
             WhyReport::FileWithoutChunks { file, others } => {
                 vec![("file", file), ("others", others)]
             }
-            WhyReport::Node { node, disk, chunks, next, events, receipts } => vec![
+            WhyReport::Node { node, disk, chunks, next, events, changes } => vec![
                 ("node", node),
                 ("disk", disk),
                 ("chunks", chunks),
                 ("next", next),
                 ("events", events),
-                ("receipts", receipts),
+                ("changes", changes),
             ],
         };
 

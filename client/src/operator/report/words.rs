@@ -2,7 +2,7 @@
 
 use super::moment::{span, span_ms};
 use crate::admin::cluster::NodeReport;
-use dfs_core::model::{BalanceSummary, HostDisk, WaitReason};
+use dfs_core::model::{BalanceState, BalanceSummary, HostDisk, WaitReason};
 use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::types::id::{ChunkIndex, NodeId, NodeName};
 use dfs_core::types::unit::{ByteCount, count};
@@ -86,16 +86,15 @@ pub fn repair_advice(reason: WaitReason) -> &'static str {
 /// Describes the state of rebalancing.
 pub fn balance_progress(repair: &RepairSummary) -> String {
     let BalanceSummary { state, moves, bytes } = repair.balance;
-    let mut text = match moves {
-        0 => state.word().to_owned(),
-        _ => format!(
-            "{}; {} ({}) under this leader",
-            state.word(),
-            count(moves, "move", "moves"),
-            ByteCount(bytes)
-        ),
+    let mut text = match state {
+        BalanceState::Checking => "checking whether data should move".to_owned(),
+        state => state.word().to_owned(),
     };
 
+    if moves > 0 {
+        let moves = count(moves, "move", "moves");
+        text += &format!("; {moves} ({}) under this leader", ByteCount(bytes));
+    }
     if let Some(backlog) = repair.balance_left {
         text += &format!("; about {} and {} left", ByteCount(backlog.bytes), span(backlog.time));
     }
@@ -143,7 +142,7 @@ pub fn member_role(node: &MetadataNodeInfo) -> &'static str {
     match node.fault {
         _ if node.leads => "leader",
         Some(fault) => fault.word(),
-        None if node.votes => "follower",
+        None if node.votes && !node.is_catching_up() => "follower",
         None => "catching up",
     }
 }
@@ -215,6 +214,7 @@ pub fn member_state(member: &NodeReport) -> String {
                 description.fault.map(|fault| format!(", {}", fault.word())).unwrap_or_default();
             format!("up for {}{vote}{fault}", span_ms(description.uptime_ms))
         }
+        Err(_) if member.is_disk_full() => "disk full".to_owned(),
         Err(_) => "no response".to_owned(),
     }
 }

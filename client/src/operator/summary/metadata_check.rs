@@ -22,8 +22,9 @@ impl MetadataCheck {
 
         if totals.unavailable > 0 {
             let message = format!("{} no live copy", chunks_have(totals.unavailable));
-            let hint = "`dfs-cli why NAME` shows where the copies were; `dfs-cli abandon` clears \
-                        the alarm if they are lost";
+            let hint = "`dfs-cli why NAME` shows where the copies were; if they are lost, \
+                        `dfs-cli get --salvage` saves the rest, and `dfs-cli abandon` clears the \
+                        alarm";
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
 

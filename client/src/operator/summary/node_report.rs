@@ -32,7 +32,9 @@ impl Leaderless {
 
     /// Returns why there is no leader, and what to do.
     pub fn diagnosis(&self) -> Diagnosis {
-        Diagnosis::without_leader(&self.leadership, &self.descriptions())
+        let full_node = self.members.iter().find(|member| member.is_disk_full());
+        let full_node = full_node.map(|member| member.name);
+        Diagnosis::without_leader(&self.leadership, &self.descriptions(), full_node)
     }
 
     /// Returns the report for JSON.

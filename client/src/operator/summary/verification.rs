@@ -62,8 +62,8 @@ impl VerificationReport {
             let message =
                 format!("{} no intact copy{place}", count(lost_chunks, "chunk has", "chunks have"));
             let hint = "start storage nodes that had copies; repair also combines damaged ones. If \
-                        `fsck` still lists the files in a few minutes, upload them again or use \
-                        `dfs-cli abandon`";
+                        `fsck` still lists the files in a few minutes, upload them again, or use \
+                        `dfs-cli get --salvage` and `dfs-cli abandon`";
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
 

@@ -12,7 +12,7 @@ use crate::meta::tree::{deleted, level, listing};
 use crate::model::{NameMatch, Right};
 use crate::types::id::InodeId;
 use crate::types::name::NameBytes;
-use crate::types::time::ClusterTime;
+use crate::types::time::Timestamp;
 use crate::wire::metadata::{
     DeletedPage, EntryPage, ListDeleted, ListFiles, ListLevel, ListUploads, UploadList,
 };
@@ -94,7 +94,7 @@ impl Access<'_> {
     /// The caller may not list the prefix's directory, and has no grant below it.
     pub fn list_deleted(
         &self,
-        now: ClusterTime,
+        now: Timestamp,
         request: &ListDeleted,
     ) -> Result<DeletedPage, MetadataError> {
         // With `whole_name`, the request is for one exact path, so subtrees below it do not match.

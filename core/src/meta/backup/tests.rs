@@ -210,3 +210,97 @@ fn a_large_base_may_take_longer_than_the_backup_interval() {
     cluster.observe();
     assert_eq!(cluster.chosen(), [1, 2, 3]);
 }
+
+/// The history after a recovery from entry 100 of the first one.
+const RECOVERED: History = History(1 << 30);
+
+fn first_history(entry: u64) -> BackupId {
+    BackupId { history: 0, entry }
+}
+
+fn ancestry() -> Ancestry {
+    let mut ancestry = Ancestry::default();
+    ancestry.add(first_history(100));
+    ancestry
+}
+
+impl Cluster {
+    fn hold(&mut self, id: u64, backups: &[BackupId]) {
+        self.tracker.handle_held_backups(NodeId(id), Some(backups.to_vec()));
+    }
+
+    fn obsolete(&self, id: u64, discarded: Option<&Ancestry>) -> Option<BackupId> {
+        self.tracker.obsolete_backup(NodeId(id), RECOVERED, discarded, self.now)
+    }
+}
+
+#[test]
+fn a_backup_permits_no_deletion_until_it_was_read_back() {
+    let mut cluster = Cluster::on_hosts(&[1, 2, 3]);
+    cluster.back_up(1, 100);
+    let load =
+        StorageLoad { backup_age_ms: Some(0), is_backup_unchecked: true, ..StorageLoad::default() };
+    cluster.report(2, load, Some(100));
+    cluster.expect_coverage(None, None);
+
+    cluster.back_up(2, 100);
+    cluster.expect_coverage(Some(100), Some(100));
+}
+
+#[test]
+fn a_former_holder_drops_its_backup_only_for_newer_ones_on_two_hosts() {
+    let mut cluster = Cluster::on_hosts(&[1, 2, 3, 1]);
+    let backup = BackupId::new(RECOVERED, 50);
+    cluster.hold(3, &[backup]);
+    cluster.hold(4, &[backup, first_history(100)]);
+    cluster.back_up(1, 60);
+    cluster.back_up(2, 50);
+    assert_eq!(cluster.obsolete(4, None), None);
+
+    cluster.back_up(2, 51);
+    assert_eq!(cluster.obsolete(4, None), Some(backup));
+    assert_eq!(cluster.obsolete(3, None), None, "it is still a holder");
+
+    cluster.hold(4, &[first_history(100)]);
+    assert_eq!(cluster.obsolete(4, None), None, "another history's backup needs a discard");
+}
+
+#[test]
+fn a_discard_drops_only_recovered_backups_and_waits_for_new_ones() {
+    let mut cluster = Cluster::on_hosts(&[1, 2, 3]);
+    cluster.hold(1, &[first_history(100)]);
+    cluster.hold(2, &[first_history(101)]);
+    cluster.hold(3, &[first_history(99)]);
+    assert_eq!(cluster.obsolete(1, Some(&ancestry())), None);
+
+    cluster.run_out_of_space(3);
+    assert_eq!(cluster.obsolete(3, Some(&ancestry())), Some(first_history(99)));
+
+    cluster.back_up(1, 500);
+    cluster.back_up(2, 500);
+    assert_eq!(cluster.obsolete(1, Some(&ancestry())), Some(first_history(100)));
+    assert_eq!(cluster.obsolete(2, Some(&ancestry())), None);
+}
+
+#[test]
+fn newer_backups_and_silent_nodes_are_the_risks_of_a_discard() {
+    let mut cluster = Cluster::on_hosts(&[1, 2, 3, 4]);
+    cluster.hold(1, &[BackupId::new(RECOVERED, 900), first_history(100)]);
+    cluster.hold(2, &[first_history(101)]);
+    cluster.hold(3, &[first_history(101)]);
+    cluster.set_health(3, Health::Dead);
+
+    let risks_at = |tracker: &BackupTracker| {
+        tracker.discard_risks(cluster.nodes.keys().copied(), RECOVERED, &ancestry(), cluster.now)
+    };
+    let risks = DiscardRisks {
+        backups: [(first_history(101), vec![NodeId(2), NodeId(3)])].into(),
+        offline: [NodeId(3), NodeId(4)].into(),
+    };
+    assert_eq!(risks_at(&cluster.tracker).as_ref(), Some(&risks));
+    assert_eq!(risks_at(&BackupTracker::default()), None, "a new leader waits for heartbeats");
+
+    assert!(risks.include(&risks));
+    assert!(!DiscardRisks { offline: [NodeId(3)].into(), ..risks.clone() }.include(&risks));
+    assert!(!DiscardRisks { backups: HeldBackups::new(), ..risks.clone() }.include(&risks));
+}

@@ -15,7 +15,6 @@ use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::placement::erasure::coded_bytes;
 use crate::types::id::{BlobNumber, GroupIndex};
 use crate::wire::membership::FreedBlobs;
-use std::ops::Range;
 
 /// Returns an aborted upload's entry in the list of freed blobs, sized by its reported chunks.
 pub fn uploaded_so_far(number: BlobNumber, record: &BlobRecord, open: &OpenBlob) -> FreedBlob {
@@ -110,37 +109,10 @@ pub fn freed_blobs(
     Ok(FreedBlobs { blobs: rows.iter().map(|(_, freed)| freed.blob).collect(), next })
 }
 
-/// Returns the total size in bytes of the freed blobs from queue position `from` on.
-///
-/// The result is exact if at most `rows_max` blobs precede or follow that position. Otherwise it is
-/// estimated from their disk space.
+/// Returns the disk space of the freed blobs from queue position `from` on, in bytes.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn listed_bytes(view: &dyn StateReader, from: u64, rows_max: usize) -> Result<u64, StateError> {
-    let page_bytes = |positions: Range<u64>| -> Result<u64, StateError> {
-        let rows = FREED.rows(view, positions, rows_max)?;
-        Ok(rows.iter().map(|(_, freed)| freed.bytes).sum())
-    };
-
-    let bounds = FREED.bounds(view)?;
-    let from = from.clamp(bounds.first, bounds.next);
-    if bounds.next - from <= rows_max as u64 {
-        return page_bytes(from..bounds.next);
-    }
-
-    // The blobs before `from` soon leave the list, unless a node is offline.
-    let counters = query::counters(view)?;
-    if from - bounds.first <= rows_max as u64 {
-        return Ok(counters.freed_bytes.saturating_sub(page_bytes(bounds.first..from)?));
-    }
-
-    let replication = query::cluster(view)?.map_or(1, |(_, settings)| settings.replication);
-    let estimate = listed_disk_bytes(view, from)? / u64::from(replication);
-    Ok(estimate.max(page_bytes(from..bounds.next)?))
-}
-
-/// Returns the disk space of the freed blobs from queue position `from` on.
 pub fn listed_disk_bytes(view: &dyn StateReader, from: u64) -> Result<u64, StateError> {
     let end_offset = query::counters(view)?.trash.freed_offset;
     let position = from.max(FREED.bounds(view)?.first);

@@ -19,11 +19,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+/// The key of a row in `USES`.
+type UseKey = (BlobNumber, Reverse<InodeId>, Reverse<CommitNumber>);
+
 /// Iterates over the versions that use a blob.
 pub struct BlobUsers {
     /// The version that is stored inline in the blob's record, until it has been returned.
     first: Option<VersionId>,
-    others: RowScan<(BlobNumber, Reverse<InodeId>, Reverse<CommitNumber>), ()>,
+    others: RowScan<UseKey, ()>,
 }
 
 impl BlobUsers {
@@ -42,9 +45,7 @@ impl BlobUsers {
         // first.
         let first =
             if let BlobState::Stored { first_user, .. } = record.state { first_user } else { None };
-        let newest = VersionId { inode: *inodes.end(), created: CommitNumber(u64::MAX) };
-        let oldest = VersionId { inode: *inodes.start(), created: CommitNumber(0) };
-        let others = USES.range(key(number, newest)..=key(number, oldest)).scan();
+        let others = rows_among(number, &inodes).scan();
         BlobUsers { first: first.filter(|user| inodes.contains(&user.inode)), others }
     }
 
@@ -53,16 +54,24 @@ impl BlobUsers {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));
         }
-        Ok(self
-            .others
-            .next(view)?
-            .map(|((_, Reverse(inode), Reverse(created)), ())| VersionId { inode, created }))
+        Ok(self.others.next(view)?.map(|(row, ())| user_of(row)))
     }
 }
 
 /// Returns the key in `USES` which records that the file version `user` uses `blob`.
-fn key(blob: BlobNumber, user: VersionId) -> (BlobNumber, Reverse<InodeId>, Reverse<CommitNumber>) {
+fn key(blob: BlobNumber, user: VersionId) -> UseKey {
     (blob, Reverse(user.inode), Reverse(user.created))
+}
+
+fn user_of((_, Reverse(inode), Reverse(created)): UseKey) -> VersionId {
+    VersionId { inode, created }
+}
+
+/// Selects the rows in `USES` of the versions that use `blob` and belong to one of `inodes`.
+fn rows_among(blob: BlobNumber, inodes: &RangeInclusive<InodeId>) -> KeyRange<UseKey, ()> {
+    let newest = VersionId { inode: *inodes.end(), created: CommitNumber(u64::MAX) };
+    let oldest = VersionId { inode: *inodes.start(), created: CommitNumber(0) };
+    USES.range(key(blob, newest)..=key(blob, oldest))
 }
 
 /// Records that the version `user` uses these blobs, and raises each to at least `redundancy`.
@@ -125,7 +134,14 @@ pub fn remove(
     };
 
     // The version is either stored inline in the blob's record, or has its own row.
-    if first_user.take_if(|first| *first == user).is_some() {
+    if *first_user == Some(user) {
+        // Move another user into the record, so that later removals need no scan to find one.
+        let rows = rows_among(number, &(InodeId(0)..=InodeId(u64::MAX)));
+        let next_row = rows.next_key(&tx.state, key(number, user))?;
+        if let Some(row) = next_row {
+            tx.delete(USES, row);
+        }
+        *first_user = next_row.map(user_of);
         tx.put(BLOBS, number, &record);
     } else {
         tx.delete(USES, key(number, user));

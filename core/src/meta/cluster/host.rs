@@ -4,9 +4,9 @@
 //! an interrupted `join` can be repeated.
 
 use super::storage_nodes::StorageNodes;
-use super::{event, invitation, issuer, origin, returned_lists, revocation};
+use super::{event, invitation, issuer, origin, query, returned_lists, revocation};
 use crate::limit::{HOST_NODES_MAX, JOINED_NODES_MAX, TROUBLED_NODES_MAX};
-use crate::meta::record::HostRecord;
+use crate::meta::record::{HostRecord, NodeRecord};
 use crate::meta::state::{
     HOLDERS, HOST_DESCRIPTIONS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction, USED_KEYS,
     WAITING_KEYS,
@@ -19,10 +19,13 @@ use crate::model::{
 };
 use crate::placement::location::Location;
 use crate::placement::quorum::Topology;
+use crate::types::backup::BackupId;
 use crate::types::id::{KeyId, NodeId, NodeName, Role};
 use crate::types::time::WallTime;
+use crate::wire::NodeAddress;
+use crate::wire::metadata::Roster;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The roles whose members are identified by a number, as in `storage-2`.
 const NUMBERED: [Role; 4] = [Role::Host, Role::Metadata, Role::Storage, Role::Gateway];
@@ -440,6 +443,30 @@ pub fn host_description(
 /// The state cannot be read.
 pub fn host_names(view: &dyn StateReader) -> Result<Vec<String>, StateError> {
     HOSTS.range(..).keys(view, usize::MAX)
+}
+
+/// Returns the roster of a state that ends with the log entry `entry`, and has these `members`.
+///
+/// A node's host is the one that it joined with. Only a node that the cluster did not enrol is
+/// taken at its word.
+pub fn roster(
+    view: &dyn StateReader,
+    entry: u64,
+    members: Vec<NodeAddress>,
+) -> Result<Roster, StateError> {
+    let mut hosts = BTreeMap::new();
+    for (name, host) in HOSTS.range(..).rows(view, usize::MAX)? {
+        hosts.extend(host.nodes.into_keys().map(|node| (node, name.clone())));
+    }
+
+    let nodes = query::all_nodes(view)?.into_iter().filter(|node| node.mode != NodeMode::Removed);
+    let storage = nodes.map(|NodeRecord { node, address, location, .. }| {
+        let host = hosts.remove(&NodeName::storage(node)).unwrap_or(location.host);
+        (NodeAddress { node, address }, host)
+    });
+
+    let history = query::cluster(view)?.map(|(cluster, _)| cluster.history).unwrap_or_default();
+    Ok(Roster { as_of: BackupId::new(history, entry), members, storage: storage.collect() })
 }
 
 /// Removes a host, and revokes its keys.

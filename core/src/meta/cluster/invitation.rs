@@ -1,9 +1,9 @@
 //! Makes, checks and revokes invitations.
 
-use super::origin;
 use super::revocation::is_revoked;
+use super::{origin, query};
 use crate::limit::INVITATIONS_MAX;
-use crate::meta::state::{INVITATIONS, Transaction};
+use crate::meta::state::{INVITATIONS, ORIGINS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
 use crate::model::{
@@ -33,18 +33,28 @@ pub fn add(
     }
     check_user(&tx.state, &info.role)?;
 
-    let (expired, valid): (Vec<_>, Vec<_>) =
-        invitations(&tx.state)?.into_iter().partition(|invitation| invitation.expires <= *now);
-    if valid.len() >= INVITATIONS_MAX {
-        return Err(JoinRefusal::TooManyInvitations.into());
+    let mut kept_count = 0;
+    for invitation in invitations(&tx.state)? {
+        if invitation.expires <= *now && has_run_out(&tx.state, &invitation)? {
+            delete(tx, invitation.key);
+        } else {
+            kept_count += 1;
+        }
     }
-    for invitation in expired {
-        delete(tx, invitation.key);
+    if kept_count >= INVITATIONS_MAX {
+        return Err(JoinRefusal::TooManyInvitations.into());
     }
 
     tx.put(INVITATIONS, info.key, info);
     origin::set(tx, CredentialId::Invitation(info.key), maker_of(info), *now)?;
     Ok(true)
+}
+
+/// Returns true if an invitation's validity has passed in cluster time.
+fn has_run_out(view: &dyn StateReader, info: &InvitationInfo) -> Result<bool, StateError> {
+    let now = query::time(view)?;
+    let origin = ORIGINS.get(view, CredentialId::Invitation(info.key))?;
+    Ok(origin.is_none_or(|origin| now.since(origin.time) >= info.expires.since(origin.made)))
 }
 
 /// Deletes an invitation.
@@ -100,7 +110,7 @@ pub fn valid_invitation(
         || origin::has_key_ended(view, info.by_key)?
     {
         return Err(JoinRefusal::Revoked.into());
-    } else if info.expires <= now {
+    } else if info.expires <= now || has_run_out(view, &info)? {
         return Err(JoinRefusal::Expired.into());
     }
 

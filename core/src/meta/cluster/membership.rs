@@ -14,7 +14,10 @@ use crate::model::{ChangeSettings, ExcuseMembers, NodeMode, Privilege, SetNodeMo
 use crate::placement::location::{Domains, Location};
 use crate::placement::quorum::WriteQuorum;
 use crate::settings::{ClusterSettings, SettingKey};
-use crate::types::id::{BootId, ClusterId, Incarnation, NodeId, NodeName, Role, StoreId};
+use crate::types::backup::Ancestry;
+use crate::types::id::{
+    BlobNumber, BootId, ClusterId, Incarnation, NodeId, NodeName, Role, StoreId,
+};
 use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -69,7 +72,8 @@ pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), 
     let record = ClusterRecord {
         cluster: cluster.into(),
         skipped: Vec::new(),
-        skipped_time: Vec::new(),
+        ancestry: Ancestry::default(),
+        recovered_at: None,
         settings,
         level,
     };
@@ -151,6 +155,10 @@ pub fn register(
     let has_moved = previous.as_ref().is_some_and(|previous| previous.location != location);
     tx.counters.losses += u64::from(has_moved);
 
+    // Another data directory may have backups that the operator has never seen.
+    let same_store = previous.as_ref().filter(|previous| previous.store == store);
+    let discarded_before = same_store.map_or(BlobNumber(0), |previous| previous.discarded_before);
+
     let is_new = previous.is_none();
     tx.counters.storage_nodes += u64::from(is_new);
 
@@ -167,6 +175,7 @@ pub fn register(
             address,
             generation,
             drops,
+            discarded_before,
             mode,
             location,
             build,
@@ -268,7 +277,7 @@ pub fn excused_members(
     let excused = EXCUSED_MEMBERS.get(view, ())?.unwrap_or_default().0;
     Ok(excused
         .into_iter()
-        .filter(|(node, until)| node.role == role && *until > now)
+        .filter(|(node, until)| node.role == role && !now.has_reached(*until))
         .map(|(node, _)| node.id)
         .collect())
 }
@@ -283,7 +292,7 @@ pub fn excuse_members(
     let mut excused = tx.get(EXCUSED_MEMBERS, ())?.unwrap_or_default();
     // An `until` that has already passed ends the node's maintenance.
     excused.0.extend(command.nodes.iter().map(|node| (*node, command.until)));
-    excused.0.retain(|_, until| *until > tx.counters.time);
+    excused.0.retain(|_, until| !tx.counters.time.has_reached(*until));
     if excused.0.len() > CHANGED_MEMBERS_MAX {
         return Err(Refusal::TooLarge.into());
     }

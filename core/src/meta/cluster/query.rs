@@ -7,6 +7,7 @@ use crate::meta::table::{StateError, StateReader};
 use crate::model::token::TokenSecret;
 use crate::placement::quorum::WriteQuorum;
 use crate::settings::ClusterSettings;
+use crate::types::backup::Ancestry;
 use crate::types::id::{ClusterIdentity, NodeId};
 use crate::types::time::ClusterTime;
 use std::time::Duration;
@@ -37,6 +38,11 @@ pub fn cluster(
     view: &dyn StateReader,
 ) -> Result<Option<(ClusterIdentity, ClusterSettings)>, StateError> {
     Ok(CLUSTER.get(view, ())?.map(|record: ClusterRecord| (record.cluster, record.settings)))
+}
+
+/// Returns how much of each earlier history was restored, or abandoned by an operator.
+pub fn ancestry(view: &dyn StateReader) -> Result<Ancestry, StateError> {
+    Ok(CLUSTER.get(view, ())?.map(|record| record.ancestry).unwrap_or_default())
 }
 
 /// Returns the secret that storage nodes' keys derive from, or `None` before initialisation.

@@ -23,6 +23,7 @@ use crate::types::id::RequestId;
 use crate::types::time::ClusterTime;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// Records that a request, such as a change of Raft members, ran outside the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,7 +106,8 @@ fn keep(
         && tx.counters.request_bytes + bytes > REQUESTS_KEPT_BYTES_MAX
     {
         // Throttle a user who already stores many large results, rather than evict a recent result.
-        let is_oldest_young = tx.counters.time.0.saturating_sub(oldest.0) < YOUNG_RESULT_MS;
+        let is_oldest_young =
+            tx.counters.time.since(oldest) < Duration::from_millis(YOUNG_RESULT_MS);
         if bytes > SMALL_RESULT_BYTES_MAX
             && is_oldest_young
             && !tx.request.is_privileged
@@ -178,8 +180,10 @@ fn request_at(
 }
 
 /// Returns true if a request result stored at `since` is now too old to keep for retries.
+///
+/// A recovery ends all results, because their uploads and sessions are gone.
 fn has_expired(now: ClusterTime, since: ClusterTime) -> bool {
-    now.0.saturating_sub(since.0) > REQUEST_KEPT_MS
+    now > since.plus(Duration::from_millis(REQUEST_KEPT_MS))
 }
 
 /// Returns the space that a stored request result takes, including its keys.

@@ -1,12 +1,14 @@
 //! An in-memory cache of the registered storage nodes, which nearly every request needs.
 
 use super::query;
+use crate::format::encoding::encode;
 use crate::meta::record::NodeRecord;
 use crate::meta::state::{HOST_DESCRIPTIONS, NODES, SECRETS};
 use crate::meta::table::{StateError, StateOverlay, StateReader};
 use crate::model::token::{StoreKey, TokenSecret};
 use crate::model::{DescribedNodes, NodeMode};
 use crate::placement::location::{DomainKind, Domains};
+use crate::types::checksum::crc32c;
 use crate::types::id::{NodeId, StoreId};
 use std::collections::BTreeMap;
 
@@ -19,6 +21,7 @@ pub struct StorageNodes {
     leader_key: Option<StoreKey>,
     staying_hosts: usize,
     described: DescribedNodes,
+    roster_checksum: u32,
 }
 
 impl StorageNodes {
@@ -43,12 +46,20 @@ impl StorageNodes {
         };
         let keys = nodes.iter().filter_map(key).collect();
 
+        let places: Vec<_> = nodes
+            .iter()
+            .filter(|record| record.mode != NodeMode::Removed)
+            .map(|record| (record.node, record.address, &record.location))
+            .collect();
+        let roster_checksum = crc32c(&encode(&places));
+
         let records = nodes.into_iter().map(|record| (record.node, record)).collect();
         Ok(StorageNodes {
             records,
             domains,
             keys,
             staying_hosts,
+            roster_checksum,
             described: DescribedNodes::new(HOST_DESCRIPTIONS.range(..).rows(view, usize::MAX)?),
             leader_key: secret.as_ref().map(TokenSecret::leader_key),
         })
@@ -78,6 +89,12 @@ impl StorageNodes {
     #[must_use]
     pub fn described(&self) -> &DescribedNodes {
         &self.described
+    }
+
+    /// Returns a number that changes when a storage node joins, moves or is removed.
+    #[must_use]
+    pub fn roster_checksum(&self) -> u32 {
+        self.roster_checksum
     }
 
     /// Returns the failure domains of a storage node.

@@ -172,8 +172,9 @@ pub fn complete(
         // The upload has ended. If it created the current object, this is a repeated request, and
         // succeeds again.
         let is_result = |record: &ObjectRecord| {
+            let stored_digest = record.digests.as_ref().map(|stored| stored.etag.digest);
             record.upload.is_some_and(|(id, _)| id == upload.id)
-                && record.digests.as_ref().is_some_and(|stored| stored.etag == digests.etag)
+                && stored_digest == Some(digests.etag.digest)
         };
         let result = object::current(&tx.state, &upload.key)?
             .filter(|current| current.record().is_some_and(is_result));

@@ -10,7 +10,8 @@ use crate::meta::blob::uses;
 use crate::meta::cluster::allotment;
 use crate::meta::record::{BlobShare, ChangeId, Resource, VersionId, VersionLayout, VersionRecord};
 use crate::meta::state::{
-    ABANDONED_VERSIONS, CHANGES, DISPLACED, EXTENTS, RANGES, SHARES, Transaction, VERSION_PARTS,
+    ABANDONED_VERSIONS, CHANGES, DISPLACED, DeletionCursor, EXTENTS, RANGES, SHARES, Transaction,
+    VERSION_PARTS,
 };
 use crate::meta::table::{Key, MetadataError, Record, StateError, Table};
 use crate::types::id::{BlobNumber, CommitNumber};
@@ -19,6 +20,19 @@ use std::ops::RangeInclusive;
 /// Removes the rows of a version that is no longer readable. Returns false if rows may remain.
 pub fn remove_version(
     tx: &mut Transaction<'_>,
+    id: VersionId,
+    version: &VersionRecord,
+    row_budget: &mut usize,
+) -> Result<bool, MetadataError> {
+    DeletionCursor::resume(tx, id.created, |tx, cursor| {
+        remove_next_rows(tx, cursor, id, version, row_budget)
+    })
+}
+
+/// Removes the rows of a version that follow `cursor`. Returns false if rows may remain.
+fn remove_next_rows(
+    tx: &mut Transaction<'_>,
+    cursor: &mut DeletionCursor,
     id: VersionId,
     version: &VersionRecord,
     row_budget: &mut usize,
@@ -33,7 +47,7 @@ pub fn remove_version(
     let was_edited = version.commit != version.created;
     let is_multipart = version.object.as_ref().is_some_and(|object| object.upload.is_some());
     if was_edited || is_multipart {
-        take(tx, VERSION_PARTS, (id.created, 0)..=(id.created, u32::MAX), row_budget)?;
+        take(tx, cursor, VERSION_PARTS, (id.created, 0)..=(id.created, u32::MAX), row_budget)?;
         if *row_budget == 0 {
             return Ok(false);
         }
@@ -53,23 +67,27 @@ pub fn remove_version(
     let last = u64::MAX;
     take(
         tx,
+        cursor,
         DISPLACED,
         (created, 0, CommitNumber(0), 0)..=(created, last, CommitNumber(last), last),
         row_budget,
     )?;
 
     let rows = VersionWriter::of(tx, id)?;
-    for (_, end) in first_keys(tx, EXTENTS, (created, 0)..=(created, last), row_budget)? {
+    for ((_, end), _) in
+        cursor.next_rows(tx, EXTENTS, (created, 0)..=(created, last), row_budget)?
+    {
         rows.set_extent(tx, end, None)?;
     }
-    take(tx, RANGES, (created, 0)..=(created, last), row_budget)?;
+    take(tx, cursor, RANGES, (created, 0)..=(created, last), row_budget)?;
 
-    let shares =
-        first_keys(tx, SHARES, (created, BlobNumber(0))..=(created, BlobNumber(last)), row_budget)?;
-    for (_, blob) in &shares {
-        rows.set_share(tx, *blob, None)?;
+    let keys = (created, BlobNumber(0))..=(created, BlobNumber(last));
+    let mut blobs = Vec::new();
+    for ((_, blob), _) in cursor.next_rows(tx, SHARES, keys, row_budget)? {
+        rows.set_share(tx, blob, None)?;
+        blobs.push(blob);
     }
-    release(tx, shares.into_iter().map(|(_, blob)| blob).collect(), id, row_budget)?;
+    release(tx, blobs, id, row_budget)?;
 
     Ok(*row_budget > 0)
 }
@@ -80,9 +98,11 @@ pub fn remove_map(
     version: CommitNumber,
     row_budget: &mut usize,
 ) -> Result<bool, StateError> {
-    take(tx, EXTENTS, (version, 0)..=(version, u64::MAX), row_budget)?;
-    take(tx, RANGES, (version, 0)..=(version, u64::MAX), row_budget)?;
-    Ok(*row_budget > 0)
+    DeletionCursor::resume(tx, version, |tx, cursor| {
+        take(tx, cursor, EXTENTS, (version, 0)..=(version, u64::MAX), row_budget)?;
+        take(tx, cursor, RANGES, (version, 0)..=(version, u64::MAX), row_budget)?;
+        Ok(*row_budget > 0)
+    })
 }
 
 /// Removes an expired edit's record, and the overwritten extents that it saved for readers.
@@ -103,7 +123,8 @@ pub fn remove_change(
     while let Some(&range) = change.ranges.last() {
         let mut unused_blobs = Vec::new();
         let keys = (created, range, commit, 0)..=(created, range, commit, u64::MAX);
-        for (_, extent) in take(tx, DISPLACED, keys, row_budget)? {
+        // A file range has so few extents that the next entry can start at its front again.
+        for (_, extent) in take(tx, &mut DeletionCursor::default(), DISPLACED, keys, row_budget)? {
             let key = (created, extent.blob);
             let mut share = SHARES.referred(&tx.state, key)?;
             share.displaced = share
@@ -155,29 +176,17 @@ fn release(
     Ok(())
 }
 
-/// Returns up to `row_budget` keys for the caller to delete, and subtracts them from the budget.
-fn first_keys<K: Key, V: Record>(
-    tx: &Transaction<'_>,
-    table: Table<K, V>,
-    keys: RangeInclusive<K>,
-    row_budget: &mut usize,
-) -> Result<Vec<K>, StateError> {
-    let keys = table.range(keys).keys(&tx.state, *row_budget)?;
-    *row_budget -= keys.len();
-    Ok(keys)
-}
-
 /// Deletes up to `row_budget` rows in a key range, and returns them.
 ///
 /// The range is empty afterwards, unless the budget has dropped to zero.
 fn take<K: Key + Copy, V: Record>(
     tx: &mut Transaction<'_>,
+    cursor: &mut DeletionCursor,
     table: Table<K, V>,
     keys: RangeInclusive<K>,
     row_budget: &mut usize,
 ) -> Result<Vec<(K, V)>, StateError> {
-    let rows = table.range(keys).rows(&tx.state, *row_budget)?;
-    *row_budget -= rows.len();
+    let rows = cursor.next_rows(tx, table, keys, row_budget)?;
     for (key, _) in &rows {
         tx.delete(table, *key);
     }

@@ -1,24 +1,31 @@
 //! Object lock: decides whether a retention or a legal hold protects a version.
 //!
-//! A retention ends only when two clocks agree: the caller's clock has reached the end date, and
-//! the retention's full length has passed in cluster time. Cluster time does not jump, and the time
-//! that recoveries skip does not count.
+//! A retention ends only when the wall clocks have reached the end date, and the retention's full
+//! length has passed in cluster time.
 
-use super::trash::RemovalGrace;
 use crate::limit::{DAY_MS, RETENTION_DAYS_MAX};
 use crate::meta::record::{InodeRecord, ObjectRecord};
 use crate::meta::state::{LOCK_LIMITS, Transaction, USERS};
-use crate::meta::table::{MetadataError, StateError};
+use crate::meta::table::MetadataError;
 use crate::model::{
     BucketInfo, BucketRefusal, Governance, ObjectLock, ObjectRetention, RetentionMode,
 };
 use crate::types::time::{WallTime, whole_milliseconds};
 
+/// Returns the time that both the caller and most metadata nodes have reached.
+fn now(tx: &Transaction<'_>) -> WallTime {
+    tx.request.received.min(tx.request.time.into())
+}
+
 /// Returns how much cluster time must still pass before a retention can end, in milliseconds.
-fn remaining_ms(tx: &Transaction<'_>, object: &ObjectRecord) -> Result<u64, StateError> {
+fn remaining_ms(tx: &Transaction<'_>, object: &ObjectRecord) -> u64 {
     let (set_at, length_ms) = object.retained;
-    let elapsed = RemovalGrace::read(&tx.state, tx.counters.time)?.age(set_at);
-    Ok(length_ms.saturating_sub(whole_milliseconds(elapsed)))
+    length_ms.saturating_sub(whole_milliseconds(tx.counters.time.since(set_at)))
+}
+
+/// Returns the time until a retention's end date in milliseconds, or zero without a retention.
+fn length_ms(tx: &Transaction<'_>, retention: Option<ObjectRetention>) -> u64 {
+    retention.map_or(0, |retention| whole_milliseconds(retention.until.since(now(tx))))
 }
 
 /// Returns a version's retention, unless it has ended or the caller bypasses it.
@@ -26,16 +33,13 @@ fn in_force(
     tx: &Transaction<'_>,
     object: &ObjectRecord,
     governance: Governance,
-) -> Result<Option<ObjectRetention>, StateError> {
-    let Some(retention) = object.lock.retention else { return Ok(None) };
+) -> Option<ObjectRetention> {
+    let retention = object.lock.retention?;
     if governance == Governance::Bypass && retention.mode != RetentionMode::Compliance {
-        return Ok(None);
+        return None;
     }
 
-    // A retention ends only when both the caller's clock and cluster time say so.
-    let is_in_force =
-        WallTime::from(tx.request.time) < retention.until || remaining_ms(tx, object)? > 0;
-    Ok(is_in_force.then_some(retention))
+    (now(tx) < retention.until || remaining_ms(tx, object) > 0).then_some(retention)
 }
 
 /// Fails with [`BucketRefusal::Locked`] if a legal hold or a retention protects the file.
@@ -50,7 +54,7 @@ pub fn check_unlocked(
         return Ok(());
     };
     let is_locked =
-        object.lock.legal_hold == Some(true) || in_force(tx, object, governance)?.is_some();
+        object.lock.legal_hold == Some(true) || in_force(tx, object, governance).is_some();
     if is_locked { Err(BucketRefusal::Locked.into()) } else { Ok(()) }
 }
 
@@ -64,15 +68,14 @@ pub fn set(
     retention: Option<ObjectRetention>,
     governance: Governance,
 ) -> Result<(), MetadataError> {
-    let mut length_ms =
-        retention.map_or(0, |new| new.until.0.saturating_sub(WallTime::from(tx.request.time).0));
-    if let Some(old) = in_force(tx, object, governance)? {
+    let mut length_ms = length_ms(tx, retention);
+    if let Some(old) = in_force(tx, object, governance) {
         let is_extension =
             retention.is_some_and(|new| new.mode == old.mode && new.until >= old.until);
         if !is_extension {
             return Err(BucketRefusal::Locked.into());
         }
-        length_ms = length_ms.max(remaining_ms(tx, object)?);
+        length_ms = length_ms.max(remaining_ms(tx, object));
     }
 
     object.lock.retention = retention;
@@ -86,9 +89,7 @@ pub fn check_allowed(
     bucket: &BucketInfo,
     lock: ObjectLock,
 ) -> Result<(), MetadataError> {
-    let length_ms = lock
-        .retention
-        .map_or(0, |new| new.until.0.saturating_sub(WallTime::from(tx.request.time).0));
+    let length_ms = length_ms(tx, lock.retention);
     // A legal hold counts as one day, so only a limit of zero forbids it.
     let legal_hold_days = u64::from(lock.legal_hold == Some(true));
     check_days(tx, bucket, length_ms.div_ceil(DAY_MS).max(legal_hold_days))
@@ -149,12 +150,11 @@ pub fn start(
 
     // Cap the default retention at the bucket's limit, which may have been lowered since the
     // default was set.
-    let now = WallTime::from(tx.request.time);
     let days_max = tx.get(LOCK_LIMITS, bucket.directory)?.unwrap_or(u64::MAX);
     let default_retention = match locking.default {
         Some((mode, period)) if days_max > 0 => Some(ObjectRetention {
             mode,
-            until: WallTime(now.0 + period.days().min(days_max) * DAY_MS),
+            until: WallTime(now(tx).0 + period.days().min(days_max) * DAY_MS),
         }),
         _ => None,
     };

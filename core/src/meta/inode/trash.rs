@@ -4,10 +4,13 @@
 //! item's replicas until the item expires.
 
 use super::description;
-use crate::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
+use crate::limit::{
+    DELETE_GRACE_MIN_MS, DISPLACED_KEPT_MS, FREED_VERSIONS_PER_ENTRY_MAX, PURGE_DELAY_MS,
+};
 use crate::meta::cluster::query;
 use crate::meta::record::{
-    Amount, Charges, EntryTarget, Link, Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord,
+    Amount, Charges, Counters, EntryTarget, Link, Retention, TrashItem, TrashKey, TrashOrigin,
+    TrashRecord,
 };
 use crate::meta::state::{CLUSTER, REMOVED, TRASH, TRASH_BELOW, Transaction};
 use crate::meta::table::{StateError, StateReader};
@@ -15,7 +18,6 @@ use crate::model::RemovalReason;
 use crate::types::name::NameBytes;
 use crate::types::time::ClusterTime;
 use std::cmp::Reverse;
-use std::ops::Range;
 use std::time::Duration;
 
 /// Returns `record` with the path and the parents of `link`, so that users can restore it there.
@@ -27,7 +29,8 @@ pub fn with_origin(
 ) -> Result<TrashRecord, StateError> {
     let (name, parents) = description::name_and_parents(&tx.state, link)?;
 
-    record.origin = Some(TrashOrigin { name, reason, operation: tx.request.operation });
+    let operation = tx.request.operation;
+    record.origin = Some(TrashOrigin { name, reason, operation, at: tx.request.received });
     record.parents = parents;
     Ok(record)
 }
@@ -58,6 +61,17 @@ pub fn put(tx: &mut Transaction<'_>, key: TrashKey, record: &TrashRecord) {
             tx.put(TRASH_BELOW, (*directory, key.number), &key);
         }
     }
+}
+
+/// Returns a lower bound on the keys of the items with this retention.
+pub fn oldest_key(counters: &Counters, retention: Retention) -> TrashKey {
+    TrashKey { retention, at: counters.first_in_trash[retention as usize], number: 0 }
+}
+
+/// Returns one batch of the keys with the retention of `first`, from `first` on.
+pub fn keys_from(view: &dyn StateReader, first: TrashKey) -> Result<Vec<TrashKey>, StateError> {
+    let last = TrashKey { at: ClusterTime(u64::MAX), number: u64::MAX, ..first };
+    TRASH.range(first..=last).keys(view, FREED_VERSIONS_PER_ENTRY_MAX)
 }
 
 /// Removes an item from the trash and returns it.
@@ -118,8 +132,6 @@ fn charges(key: TrashKey, record: &TrashRecord) -> Charges {
 #[derive(Clone, Debug)]
 pub struct RemovalGrace {
     now: ClusterTime,
-    /// The periods of cluster time that recoveries skipped.
-    skipped: Vec<Range<ClusterTime>>,
     /// The cluster's grace period for deleted files.
     length: Duration,
 }
@@ -127,17 +139,13 @@ pub struct RemovalGrace {
 impl RemovalGrace {
     /// Reads the grace period from the cluster's settings. `now` is the current cluster time.
     pub fn read(view: &dyn StateReader, now: ClusterTime) -> Result<RemovalGrace, StateError> {
-        let cluster = CLUSTER.get(view, ())?;
-        let (skipped, settings) =
-            cluster.map(|cluster| (cluster.skipped_time, cluster.settings)).unwrap_or_default();
-        Ok(RemovalGrace { now, skipped, length: Duration::from_millis(settings.delete_grace_ms) })
+        let settings = CLUSTER.get(view, ())?.map(|cluster| cluster.settings).unwrap_or_default();
+        Ok(RemovalGrace { now, length: Duration::from_millis(settings.delete_grace_ms) })
     }
 
-    /// Returns the time since `removed_at`, without the jumps of cluster time at recoveries.
+    /// Returns the cluster time since `removed_at`.
     pub fn age(&self, removed_at: ClusterTime) -> Duration {
-        let later_gaps = self.skipped.iter().filter(|gap| removed_at <= gap.start);
-        let skipped_time: Duration = later_gaps.map(|gap| gap.end.since(gap.start)).sum();
-        self.now.since(removed_at).saturating_sub(skipped_time)
+        self.now.since(removed_at)
     }
 
     /// Returns the time until an item expires, or zero if it has expired.
@@ -149,6 +157,11 @@ impl RemovalGrace {
             Retention::Expired => Duration::ZERO,
         };
         length.saturating_sub(self.age(key.at))
+    }
+
+    /// Returns the time until a lack of space may free an item early, or zero if it may now.
+    pub fn protected_for(&self, key: TrashKey) -> Duration {
+        Duration::from_millis(DELETE_GRACE_MIN_MS).saturating_sub(self.age(key.at))
     }
 
     /// Returns true if an item has expired.
@@ -182,9 +195,14 @@ pub fn removal_of(
     file: EntryTarget,
 ) -> Result<Option<TrashKey>, StateError> {
     let name = NameBytes::from(&description::whole_name(&tx.state, link)?);
-    let removals = REMOVED.range((name.clone(), Reverse(u64::MAX))..=(name, Reverse(0)));
+    let mut newest = u64::MAX;
 
-    for ((_, Reverse(number)), at) in removals.rows(&tx.state, REMOVALS_SEARCHED)? {
+    // Read one row at a time. The first one usually matches, and many tombstones may follow it.
+    for _ in 0..REMOVALS_SEARCHED {
+        let removals = REMOVED.range((name.clone(), Reverse(newest))..=(name.clone(), Reverse(0)));
+        let Some(((_, Reverse(number)), at)) = removals.rows(&tx.state, 1)?.pop() else { break };
+        newest = number.saturating_sub(1);
+
         let key = TrashKey { retention: Retention::Grace, at, number };
         if TRASH.referred(&tx.state, key)?.item == TrashItem::Entry(file) {
             return Ok(Some(key));

@@ -40,7 +40,7 @@ pub struct Entry {
     pub request: Option<RequestKey>,
     /// The command that changes the state.
     pub command: Command,
-    /// The leader's wall-clock time.
+    /// The wall-clock time that most metadata nodes had reached.
     pub wall_time: WallTime,
     /// The mount that sent the request, if it may have a delegation.
     pub mount: Option<MountId>,
@@ -66,7 +66,7 @@ impl Entry {
         }
     }
 
-    /// Stamps the entry with the leader's wall time `now`.
+    /// Stamps the entry with the wall time `now`.
     ///
     /// `now` also replaces the client's time if that is more than [`CLIENT_CLOCK_AHEAD_MAX_MS`]
     /// ahead. A ctime never decreases, so one wrong clock would otherwise spoil it for good.

@@ -65,6 +65,7 @@ impl RowKind {
             | TableId::OldRevision
             | TableId::KeptVersion
             | TableId::NullVersion
+            | TableId::NewestVersion
             | TableId::GrantedTo
             | TableId::OwnedBucket
             | TableId::SnapshotName => Some(RowKind::Evidence),
@@ -123,6 +124,7 @@ impl RowKind {
             | TableId::StoreCensus
             | TableId::WeakGroup
             | TableId::DroppedMap
+            | TableId::DeletionCursor
             | TableId::Group
             | TableId::PlacedOn
             | TableId::RepairNeed

@@ -35,8 +35,8 @@ pub enum BlobState {
     Stored {
         /// The size of the blob in bytes.
         length: u64,
-        /// The version that the blob was committed to, while it exists. The `USES` table lists the
-        /// other versions that use the blob.
+        /// A version that uses the blob, at first the one that it was committed to. The `USES`
+        /// table lists the others.
         first_user: Option<VersionId>,
     },
     /// A metadata recovery closed the upload. Its chunks are kept, because it may have been

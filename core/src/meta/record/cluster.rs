@@ -5,6 +5,7 @@ use crate::format::build::Build;
 use crate::model::{NodeMode, Signer};
 use crate::placement::location::Location;
 use crate::settings::ClusterSettings;
+use crate::types::backup::Ancestry;
 use crate::types::id::{
     BlobNumber, BootId, ClusterIdentity, Incarnation, KeyId, NodeId, NodeName, Role, StoreId,
 };
@@ -25,8 +26,10 @@ pub struct ClusterRecord {
     /// These are the numbers that recoveries skipped, and the numbers that were reserved for small
     /// files at the time. A number that has a blob record belongs to the current history.
     pub skipped: Vec<Range<BlobNumber>>,
-    /// The periods of cluster time that metadata recoveries skipped, oldest first.
-    pub skipped_time: Vec<Range<ClusterTime>>,
+    /// How much of each earlier history was restored, or abandoned by an operator.
+    pub ancestry: Ancestry,
+    /// The cluster time at which the latest metadata recovery began this history.
+    pub recovered_at: Option<ClusterTime>,
     /// The settings of the cluster.
     pub settings: ClusterSettings,
     /// The cluster's format level.
@@ -56,6 +59,11 @@ pub struct NodeRecord {
     /// How many times the node was allowed to delete surplus replicas. After each time, the results
     /// of earlier orders to copy chunks to this node are ignored.
     pub drops: u32,
+    /// The node may delete unknown chunks with a blob number below this one.
+    ///
+    /// It is zero until an operator discards them while the node reports its backups. A recovery
+    /// or another data directory resets it.
+    pub discarded_before: BlobNumber,
     /// The mode that an operator set. A removed node keeps its record, so that its generation never
     /// repeats.
     pub mode: NodeMode,
@@ -63,6 +71,14 @@ pub struct NodeRecord {
     pub location: Location,
     /// The build that the node's latest incarnation runs.
     pub build: Build,
+}
+
+impl NodeRecord {
+    /// Returns true if an operator has discarded what the last recovery left on this node.
+    #[must_use]
+    pub fn has_discarded(&self) -> bool {
+        self.discarded_before > BlobNumber(0)
+    }
 }
 
 /// The result of a request, which is kept for retries.

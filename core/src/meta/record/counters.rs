@@ -109,6 +109,12 @@ pub struct TrashTotals {
     pub overdrawn_bytes: u64,
     /// The limit for `overdrawn_bytes`, which the leader derives from the free space.
     pub overdrawn_bytes_max: u64,
+    /// True if storage nodes have so little free space that the trash may be freed early.
+    pub is_at_risk: bool,
+    /// When files were last freed early for that reason.
+    pub freed_early_at: Option<ClusterTime>,
+    /// The number of the event that counts them.
+    pub freed_early_event: Option<u64>,
 }
 
 /// Blob numbers that a metadata leader has reserved for small files.
@@ -184,7 +190,4 @@ pub struct HistoryProgress {
     pub position: LogPosition,
     /// The node that has proved that this metadata lacks committed entries, if any.
     pub outdated_by: Option<NodeName>,
-    /// Unknown chunks with a blob number below this one may be deleted: an operator discarded them
-    /// after a recovery.
-    pub discarded_before: BlobNumber,
 }

@@ -1,6 +1,6 @@
 //! The records of buckets, of the versions and multipart uploads in them, and of access keys.
 
-use super::MarkedDirectories;
+use super::{MarkedDirectories, TrashKey};
 use crate::model::token::TokenSecret;
 use crate::model::{
     AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, Maker, MultipartId,
@@ -94,6 +94,12 @@ pub struct KeptVersion {
     pub since: ClusterTime,
     /// The file or the delete marker.
     pub item: KeptItem,
+    /// The trash item that lists the file's removed name, unless it has left the trash since.
+    pub removal: Option<TrashKey>,
+    /// The number of the key's next newer row, if there is one.
+    pub newer: Option<CommitNumber>,
+    /// The number of the key's next older row, if there is one.
+    pub older: Option<CommitNumber>,
 }
 
 /// The content of a [`KeptVersion`]: a file or a delete marker.

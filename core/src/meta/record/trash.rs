@@ -5,7 +5,7 @@ use crate::meta::table::Key;
 use crate::model::{RemovalReason, TrashParent};
 use crate::types::id::OperationId;
 use crate::types::name::{FileName, NameBytes};
-use crate::types::time::ClusterTime;
+use crate::types::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use strum::VariantArray;
@@ -78,6 +78,8 @@ pub struct TrashOrigin {
     pub reason: RemovalReason,
     /// The command, or the process in a mount, that removed the item.
     pub operation: OperationId,
+    /// When the item was removed, by the wall clock. It has no effect on the item's expiry.
+    pub at: WallTime,
 }
 
 impl TrashRecord {

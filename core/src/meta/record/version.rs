@@ -7,7 +7,7 @@ use super::{ObjectRecord, TrashKey};
 use crate::model::{ExtendedAttributes, FileAttributes};
 use crate::placement::quorum::Redundancy;
 use crate::types::id::{BlobNumber, CommitNumber, InodeId};
-use crate::types::time::{ClusterTime, FileTime};
+use crate::types::time::{ClusterTime, FileTime, Timestamp};
 use crate::types::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
@@ -81,6 +81,12 @@ pub struct OldVersion {
 }
 
 impl VersionRecord {
+    /// Returns when the version was last committed, by both clocks.
+    #[must_use]
+    pub fn written_at(&self) -> Timestamp {
+        Timestamp { cluster: self.stored_at, wall: self.committed_at.into() }
+    }
+
     /// Returns the id of this version of the file `inode`.
     pub fn id(&self, inode: InodeId) -> VersionId {
         VersionId { inode, created: self.created }

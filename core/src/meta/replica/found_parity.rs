@@ -41,7 +41,7 @@ pub(super) fn can_adopt(
     parity: &InventoryRecord,
 ) -> Result<bool, StateError> {
     let was_recovered =
-        CLUSTER.get(view, ())?.is_some_and(|cluster| !cluster.skipped_time.is_empty());
+        CLUSTER.get(view, ())?.is_some_and(|cluster| cluster.recovered_at.is_some());
     if !was_recovered {
         return Ok(false);
     }

@@ -129,6 +129,8 @@ struct InventoryChecker<'v> {
     others: OtherCopies<'v>,
     /// The node has already deleted the blobs before this position in the queue of freed blobs.
     deleted_before: u64,
+    /// An operator has discarded the node's unknown chunks below this blob number.
+    discarded_before: BlobNumber,
     cluster: Option<ClusterRecord>,
     counters: Counters,
     generations: StoreGenerations,
@@ -147,12 +149,15 @@ impl<'v> InventoryChecker<'v> {
     ) -> Result<Self, StateError> {
         let cluster = CLUSTER.get(view, ())?;
         let counters = query::counters(view)?;
+        let node = query::node(view, owner)?;
+        let discarded_before = node.map_or(BlobNumber(0), |node| node.discarded_before);
         let generations = StoreGenerations::default();
         Ok(Self {
             view,
             owner,
             others,
             deleted_before,
+            discarded_before,
             cluster,
             counters,
             generations,
@@ -197,7 +202,7 @@ impl<'v> InventoryChecker<'v> {
 
         // A different random part means that metadata lost in a recovery used the same blob number.
         if record.random != blob.random {
-            let is_discarded = blob.number < self.counters.history.discarded_before;
+            let is_discarded = blob.number < self.discarded_before;
             return Ok(if is_discarded { Verdict::Garbage } else { Verdict::Unknown });
         }
 
@@ -268,8 +273,10 @@ impl<'v> InventoryChecker<'v> {
     /// have lost the record.
     fn judge_without_blob(&self, chunk: ChunkId) -> Verdict {
         let number = chunk.blob.number;
-        let is_skipped =
-            |cluster: &ClusterRecord| cluster.skipped.iter().any(|range| range.contains(&number));
+        let is_skipped = |cluster: &ClusterRecord| {
+            number >= self.discarded_before
+                && cluster.skipped.iter().any(|range| range.contains(&number))
+        };
 
         if self.cluster.as_ref().is_none_or(is_skipped) {
             Verdict::Unknown
@@ -296,10 +303,10 @@ impl<'v> InventoryChecker<'v> {
             return Ok(Verdict::ReadBack);
         }
 
-        let last_recovery = self.cluster.as_ref().and_then(|cluster| cluster.skipped_time.last());
-        let is_discarded = replica.chunk.blob.number < self.counters.history.discarded_before;
+        let last_recovery = self.cluster.as_ref().and_then(|cluster| cluster.recovered_at);
+        let is_discarded = replica.chunk.blob.number < self.discarded_before;
         let predates_recovery =
-            last_recovery.is_some_and(|gap| replica.epoch <= parity_epoch(gap.end));
+            last_recovery.is_some_and(|time| replica.epoch <= parity_epoch(time));
         if predates_recovery && !is_discarded {
             return Ok(Verdict::Unknown);
         }

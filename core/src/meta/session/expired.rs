@@ -23,6 +23,7 @@ use crate::model::{
 use crate::types::checksum::Digest;
 use crate::types::id::{InodeId, SessionId};
 use crate::wire::metadata::FindConflict;
+use std::time::Duration;
 
 /// Ends a session whose lease ran out, and remembers its locks so that it can be resumed.
 ///
@@ -275,8 +276,7 @@ pub fn abandoned_sessions(view: &dyn StateReader) -> Result<Vec<SessionId>, Stat
     let mut sessions = Vec::new();
 
     while let Some((session, expired)) = rows.next(view)? {
-        let age_ms = now.0.saturating_sub(expired.since.0);
-        if age_ms > EXPIRED_SESSION_KEPT_MS {
+        if now.since(expired.since) > Duration::from_millis(EXPIRED_SESSION_KEPT_MS) {
             sessions.push(session);
         }
     }

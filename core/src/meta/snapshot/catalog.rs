@@ -147,6 +147,7 @@ pub fn take(
         root,
         name,
         time,
+        taken_at: tx.counters.time,
         author,
         is_held: false,
         files,

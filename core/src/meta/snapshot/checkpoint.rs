@@ -99,7 +99,8 @@ pub fn advance(
 
     // The checkpoint gets the id and the time of the source snapshot that it mirrors.
     let number = snapshot.number;
-    tx.put(SNAPSHOTS, number, &SnapshotInfo { id: goal.id, time: goal.time, ..snapshot });
+    let taken_at = tx.counters.time;
+    tx.put(SNAPSHOTS, number, &SnapshotInfo { id: goal.id, time: goal.time, taken_at, ..snapshot });
     Ok(number)
 }
 

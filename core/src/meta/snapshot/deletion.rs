@@ -10,7 +10,9 @@ use crate::meta::blob::freed;
 use crate::meta::inode::past_view::Snapshot;
 use crate::meta::inode::{need, past};
 use crate::meta::record::{InodeRecord, PastKey, PastRow, RootRecord, VersionId};
-use crate::meta::state::{DELETED_SNAPSHOTS, PAST, PAST_ABANDONED, PAST_BY, ROOTS, Transaction};
+use crate::meta::state::{
+    DELETED_SNAPSHOTS, DeletionCursor, PAST, PAST_ABANDONED, PAST_BY, ROOTS, Transaction,
+};
 use crate::meta::table::{MetadataError, Record, StateError};
 use crate::types::id::{CommitNumber, InodeId};
 use crate::types::name::NameBytes;
@@ -36,16 +38,30 @@ pub fn advance_one(
     root: InodeId,
     number: CommitNumber,
 ) -> Result<(), MetadataError> {
-    let record = ROOTS.referred(&tx.state, root)?;
     let snapshot = Snapshot { root, number };
+    if DeletionCursor::resume(tx, number, |tx, cursor| clean_up_page(tx, cursor, snapshot))? {
+        tx.delete(DELETED_SNAPSHOTS, (root, number));
+        root::release_if_unused(tx, root)?;
+    }
+    Ok(())
+}
+
+/// Moves or deletes the saved rows that follow `cursor`. Returns true after the last page.
+fn clean_up_page(
+    tx: &mut Transaction<'_>,
+    cursor: &mut DeletionCursor,
+    snapshot @ Snapshot { root, number }: Snapshot,
+) -> Result<bool, MetadataError> {
+    let record = ROOTS.referred(&tx.state, root)?;
     let freed_before = tx.counters.freed_bytes;
 
     let first_key_of = |number| (root, number, PastKey::Entry(InodeId(0), NameBytes::default()));
-    let keys = PAST_BY.range(first_key_of(number)..first_key_of(CommitNumber(number.0 + 1)));
-    let keys = keys.keys(&tx.state, SNAPSHOT_ROWS_PER_ENTRY_MAX)?;
+    let keys = first_key_of(number)..first_key_of(CommitNumber(number.0 + 1));
+    let mut row_budget = SNAPSHOT_ROWS_PER_ENTRY_MAX;
+    let rows = cursor.next_rows(tx, PAST_BY, keys, &mut row_budget)?;
 
     let mut group_budget = REPLICATED_GROUPS_MAX;
-    for (.., key) in &keys {
+    for ((.., key), ()) in &rows {
         let row = PAST.referred(&tx.state, (key.clone(), root, number))?;
         let older_snapshot = next_reading_snapshot(tx, snapshot, &record, key, &row)?;
         if let Some(number) = older_snapshot {
@@ -63,12 +79,7 @@ pub fn advance_one(
     }
     freed::count_waste(tx, tx.counters.freed_bytes - freed_before)?;
 
-    let is_last_page = keys.len() < SNAPSHOT_ROWS_PER_ENTRY_MAX;
-    if is_last_page {
-        tx.delete(DELETED_SNAPSHOTS, (root, number));
-        root::release_if_unused(tx, root)?;
-    }
-    Ok(())
+    Ok(row_budget > 0)
 }
 
 /// Returns the newest older snapshot that still reads a row saved for the deleted snapshot.

@@ -10,7 +10,7 @@ use crate::model::{
     Mirror, MirrorCopy, MirrorCopyState, MirrorRefusal, MirrorRole, RecordMirrorCopy,
     SnapshotAuthor, SnapshotInfo, SourceRole,
 };
-use crate::types::time::{ClusterTime, Timestamp, WallTime};
+use crate::types::time::{Timestamp, WallTime};
 use std::collections::BTreeMap;
 
 /// Starts to wait for the first copy of a newly allowed user, and forgets former users.
@@ -38,11 +38,8 @@ pub fn record(tx: &mut Transaction<'_>, request: &RecordMirrorCopy) -> Result<()
 
     // A snapshot that the source lacks proves nothing, so the copy keeps its age.
     if let Some(snapshot) = snapshots.iter().find(|info| Some(info.id) == request.checkpoint) {
-        let is_known = copy.state == MirrorCopyState::Complete && copy.since.wall == snapshot.time;
-        if !is_known {
-            copy.state = MirrorCopyState::Complete;
-            copy.since = Timestamp { wall: snapshot.time, ..now };
-        }
+        copy.state = MirrorCopyState::Complete;
+        copy.since = snapshot.timestamp();
     } else if request.checkpoint.is_none() {
         copy.state = MirrorCopyState::Missing;
     }
@@ -86,10 +83,7 @@ fn estimate(mut snapshots: Vec<SnapshotInfo>, user: &str) -> Option<MirrorCopy> 
     let author = SnapshotAuthor::Mirror(user.to_owned());
     snapshots.retain(|info| info.author == author);
     let base = snapshots.iter().find(|info| !info.is_held).or(snapshots.last())?;
-
-    // A snapshot has no cluster time, so only the wall clock counts.
-    let since = Timestamp { cluster: ClusterTime(u64::MAX), wall: base.time };
-    Some(MirrorCopy { state: MirrorCopyState::Assumed, since, interval: None })
+    Some(MirrorCopy { state: MirrorCopyState::Assumed, since: base.timestamp(), interval: None })
 }
 
 fn missing_since(since: Timestamp) -> MirrorCopy {

@@ -1,8 +1,8 @@
 //! Takes and deletes scheduled snapshots.
 //!
-//! A snapshot is due in each new period of the shortest tier, by the leader's clock. Half a period
-//! must also have passed in cluster time, so a clock that jumps back and forth cannot push out
-//! older snapshots.
+//! A snapshot is due in each new period of the shortest tier, by the wall clock. Half a period must
+//! also have passed in cluster time. A snapshot is deleted only when it is old enough in cluster
+//! time, so a wrong clock can only add snapshots.
 
 use super::{catalog, checkpoint, root};
 use crate::limit::{SCHEDULED_SNAPSHOTS_MAX, SNAPSHOTS_MAX};
@@ -85,7 +85,7 @@ pub fn run(
         )?;
     }
 
-    for info in expired(&tx.state, &record)? {
+    for info in expired(&tx.state, &record, now)? {
         catalog::delete(tx, &info)?;
     }
     for info in checkpoint::expired(&tx.state, root, now)? {
@@ -145,7 +145,7 @@ pub fn due_schedules(
     while let Some((root, record)) = roots.next(view)? {
         let is_abandoned =
             now.since(record.since) >= UNUSED_ROOT_KEPT && root::is_unused(view, root, &record)?;
-        let has_expired_snapshots = !expired(view, &record)?.is_empty()
+        let has_expired_snapshots = !expired(view, &record, now)?.is_empty()
             || !checkpoint::expired(view, root, now)?.is_empty();
         let needs_snapshot = is_due(&record, now, wall_time) && !is_paused(view, root)?;
         if is_abandoned || needs_snapshot || has_expired_snapshots {
@@ -202,7 +202,11 @@ fn is_due(record: &RootRecord, now: ClusterTime, wall_time: WallTime) -> bool {
 }
 
 /// Returns the scheduled snapshots that the schedule no longer keeps, except held ones.
-fn expired(view: &dyn StateReader, record: &RootRecord) -> Result<Vec<SnapshotInfo>, StateError> {
+fn expired(
+    view: &dyn StateReader,
+    record: &RootRecord,
+    now: ClusterTime,
+) -> Result<Vec<SnapshotInfo>, StateError> {
     // Without a schedule, nothing expires.
     let mut snapshots = if record.schedule.tiers().next().is_some() {
         catalog::all(view, record)?
@@ -212,9 +216,13 @@ fn expired(view: &dyn StateReader, record: &RootRecord) -> Result<Vec<SnapshotIn
     snapshots.retain(|info| info.author == SnapshotAuthor::Schedule);
 
     let times: Vec<_> = snapshots.iter().map(|info| info.time).collect();
+    let is_old_enough = |index: &usize| {
+        now.since(snapshots[*index].taken_at) >= record.schedule.lifetime(&times, *index)
+    };
     let expired_indexes = record.schedule.expired(&times);
     Ok(expired_indexes
         .into_iter()
+        .filter(is_old_enough)
         .map(|index| snapshots[index].clone())
         .filter(|info| !info.is_held)
         .collect())

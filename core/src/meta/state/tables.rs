@@ -4,6 +4,7 @@
 //! its rows. The number of a released table never changes. A new table goes under the heading of
 //! its [`FormatLevel`]. The Raft engine uses the numbers from [`ENGINE_TABLES`] upwards.
 
+use super::DeletionCursor;
 use crate::format::FormatLevel;
 use crate::meta::record::{
     AccessKeyRecord, AccountRecord, ArrivalRecord, BlobRecord, BlobShare, CensusRecord, ChangeId,
@@ -362,6 +363,11 @@ tables! {
     119 REVOKED_DIRECTORIES: Table<(InodeId, DelegationId), ()> => RevokedDirectory;
     /// The digests of the names that other clients have used there since the revocation.
     120 USED_NAMES: Table<(DelegationId, u128), ()> => UsedName;
+
+    /// The newest row in `KEPT_VERSIONS` of each key that has any.
+    121 NEWEST_VERSIONS: Table<(InodeId, NameBytes), CommitNumber> => NewestVersion;
+    /// How far the rows of a version, extent map or snapshot are deleted, by its number.
+    122 DELETION_CURSORS: Table<CommitNumber, DeletionCursor> => DeletionCursor;
 }
 
 /// Implements [`Record`] for types that have one version.

@@ -62,6 +62,18 @@ impl<K: Key, V: Record> KeyRange<K, V> {
         self.pairs(view, limit)?.iter().map(|(key, _)| Ok(self.table.decode_key(key)?)).collect()
     }
 
+    /// Returns the first key after `previous`, or else the first key of the range.
+    ///
+    /// A caller that deletes keys one by one uses this to avoid the tombstones of the earlier ones.
+    pub fn next_key(self, view: &dyn StateReader, previous: K) -> Result<Option<K>, StateError> {
+        let whole_range =
+            KeyRange { table: self.table, start: self.start.clone(), end: self.end.clone() };
+        match self.after_key(Some(previous)).keys(view, 1)?.pop() {
+            None => Ok(whole_range.keys(view, 1)?.pop()),
+            later_key => Ok(later_key),
+        }
+    }
+
     /// Starts to read rows one by one.
     pub fn scan(self) -> RowScan<K, V> {
         RowScan { rest: self, batch: Pairs::new(), batch_size: BATCH_FIRST, is_last_batch: false }

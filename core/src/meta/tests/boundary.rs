@@ -188,7 +188,7 @@ fn a_rotation_after_a_recovery_revokes_the_issuers_of_earlier_histories() {
     let mut machine = Machine::with_nodes(0);
     let history = History::default().next([], START, 7);
     machine.state.write(
-        crate::meta::recovery::begin_history(&machine.state, history, SECRET, START).unwrap(),
+        crate::meta::recovery::begin_history(&machine.state, history, SECRET, START, 0).unwrap(),
     );
     machine.now = counters(&machine.state).unwrap().time.0;
 

@@ -300,7 +300,7 @@ impl Machine {
     }
 
     pub fn purge(&mut self, prefix: &str) -> Purged {
-        self.once(Purge { prefix: prefix.into(), whole_name: false }).unwrap()
+        self.once(Purge { prefix: prefix.into(), whole_name: false, after: None }).unwrap()
     }
 
     pub fn stat(&self, text: &str) -> Result<FileInfo, Refusal> {
@@ -407,7 +407,7 @@ impl Machine {
 
         loop {
             let request = ListDeleted { prefix: prefix.into(), whole_name: false, after, limit };
-            let page = self.access().list_deleted(ClusterTime(self.now), &request).unwrap();
+            let page = self.access().list_deleted(timestamp(self.now), &request).unwrap();
             assert!(page.files.len() <= limit as usize);
             files.extend(page.files);
 

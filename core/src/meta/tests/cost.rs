@@ -1,7 +1,11 @@
 //! Checks that the cost of a log entry does not grow with the number of stored or deleted rows.
 
 use super::*;
-use crate::limit::{REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX};
+use crate::limit::{
+    FREED_EXTENTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX, PURGE_DELAY_MS, REQUEST_KEPT_MS,
+    REQUESTS_EXPIRED_PER_ENTRY_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX,
+};
+use crate::model::{IfNotEmpty, SnapshotAction};
 
 const MANY: u32 = 1_000;
 
@@ -22,6 +26,168 @@ fn costs_the_same(
     for item in items {
         let cost = touched(machine, |machine| step(machine, item));
         assert_eq!(cost, *first_cost.get_or_insert(cost), "keys for item {item}");
+    }
+}
+
+/// Checks that four times the work steps over at most about four times as many tombstones.
+///
+/// `work` deletes as many rows as it is told, and returns its machine. A scan that starts before
+/// the deleted rows each time steps over sixteen times as many.
+pub(super) fn is_linear(size: usize, work: impl Fn(usize) -> Machine) {
+    let [small, large] = [size, 4 * size].map(|size| work(size).state.skipped.get());
+    assert!(large <= 5 * small + size, "scans stepped over {small} tombstones, then over {large}");
+}
+
+/// Returns a cluster in which `count` empty files below `d/` were deleted, in reverse name order.
+fn with_deleted_files(count: usize) -> Machine {
+    let mut machine = Machine::with_nodes(3);
+    for number in (0..count).rev() {
+        machine.now += 1;
+        machine.upload(&format!("d/{number:05}"), 0);
+        machine.remove(&format!("d/{number:05}"));
+    }
+    machine
+}
+
+/// Purges like a client, and lets the leader reclaim space between the requests.
+fn purge_all(machine: &mut Machine, prefix: &str) {
+    let mut purged = Purged { more: true, ..Purged::default() };
+    while purged.more {
+        machine.now += 1;
+        let request = Purge { prefix: prefix.into(), whole_name: false, after: purged.next };
+        purged = machine.once(request).unwrap();
+        machine.reclaim_all();
+    }
+}
+
+#[test]
+fn purging_many_files_is_linear() {
+    is_linear(2 * FREED_VERSIONS_PER_ENTRY_MAX, |count| {
+        let mut machine = with_deleted_files(count);
+        machine.wait(PURGE_DELAY_MS);
+        purge_all(&mut machine, "d/");
+        assert!(machine.trash().is_empty());
+        machine
+    });
+}
+
+#[test]
+fn purged_files_do_not_slow_down_the_expiry_of_others() {
+    let mut machine = Machine::with_nodes(3);
+    for text in ["older".to_owned()].into_iter().chain((0..100).map(|number| format!("d/{number}")))
+    {
+        machine.now += 1;
+        machine.upload(&text, 0);
+        machine.remove(&text);
+    }
+    machine.wait(PURGE_DELAY_MS);
+    purge_all(&mut machine, "d/");
+
+    machine.state.skipped.set(0);
+    machine.reclaim_all();
+    assert_eq!(machine.state.skipped.get(), 0);
+}
+
+#[test]
+fn the_expiry_of_many_files_is_linear() {
+    is_linear(2 * FREED_VERSIONS_PER_ENTRY_MAX, |count| {
+        let mut machine = with_deleted_files(count);
+        machine.expire_all();
+        machine
+    });
+}
+
+#[test]
+fn emptying_and_removing_a_directory_is_linear() {
+    is_linear(50, |count| {
+        let mut machine = Machine::with_nodes(3);
+        machine.make_directory(1, "d").unwrap();
+        for number in 0..count {
+            machine.upload(&format!("d/{number:05}"), 0);
+        }
+
+        for number in 0..count {
+            assert!(machine.remove_directory(2, "d", IfNotEmpty::Fail).is_err());
+            machine.remove(&format!("d/{number:05}"));
+        }
+        machine
+    });
+}
+
+#[test]
+fn freeing_a_file_with_many_extents_is_linear() {
+    is_linear(2 * FREED_EXTENTS_PER_ENTRY_MAX, |count| {
+        let mut machine = Machine::with_nodes(3);
+        let file = machine.upload("a", 0);
+        machine.send(scatter(&file, (0..count as u64).map(|number| number << 20))).unwrap();
+
+        machine.remove("a");
+        machine.expire_all();
+        assert_eq!(machine.row_count(EXTENTS.number()), 0);
+        machine
+    });
+}
+
+#[test]
+fn deleting_a_snapshot_with_many_rows_is_linear() {
+    is_linear(SNAPSHOT_ROWS_PER_ENTRY_MAX, |count| {
+        let mut machine = Machine::with_nodes(3);
+        machine.make_directory(1, "r").unwrap();
+        machine.take_snapshot("r", "s").unwrap();
+        for number in 0..count {
+            machine.upload(&format!("r/{number}"), 0);
+        }
+
+        machine.change_snapshot("r", "s", SnapshotAction::Delete).unwrap();
+        machine.reclaim_all();
+        assert_eq!(machine.row_count(PAST_BY.number()), 0);
+        machine
+    });
+}
+
+#[test]
+fn removing_the_hard_links_of_a_file_in_order_is_linear() {
+    is_linear(50, |count| {
+        let mut machine = Machine::with_nodes(3);
+        let file = machine.upload("00000", 1).inode;
+        for number in 1..count {
+            machine.link(file, &format!("{number:05}")).unwrap();
+        }
+
+        for number in 0..count {
+            machine.remove(&format!("{number:05}"));
+        }
+        machine
+    });
+}
+
+/// A log entry frees many copies. It may step over the earlier ones a few times, but not for each.
+#[test]
+fn freeing_the_copies_of_a_file_does_not_scan_for_each_copy() {
+    const COPIES: usize = 200;
+
+    for is_newest_first in [false, true] {
+        let mut machine = Machine::with_nodes(3);
+        let file = machine.upload("original", 1);
+        let mut names: Vec<_> = (0..COPIES).map(|number| number.to_string()).collect();
+        for name in &names {
+            machine.send(copy_of(&file, name, Expect::Absent)).unwrap();
+        }
+        machine.remove("original");
+        machine.expire_all();
+
+        if is_newest_first {
+            names.reverse();
+        }
+        for name in &names {
+            machine.remove(name);
+        }
+        machine.state.skipped.set(0);
+        machine.expire_all();
+
+        assert_eq!(machine.row_count(BLOBS.number()), 0);
+        let skipped = machine.state.skipped.get();
+        assert!(skipped < 20 * COPIES, "scans stepped over {skipped} tombstones");
     }
 }
 

@@ -150,7 +150,7 @@ proptest! {
         }
 
         let request = ListDeleted { prefix: "".into(), whole_name: false, after: None, limit: 10 };
-        let _ = machine.access().list_deleted(ClusterTime(machine.now), &request);
+        let _ = machine.access().list_deleted(timestamp(machine.now), &request);
 
         for range in [ScanRange::All, ScanRange::OnReplacedStores, ScanRange::OnNode(NodeId(1))] {
             let scan = GroupScan { range, after: None, number: 0 };

@@ -162,10 +162,11 @@ fn many_extents_are_removed_by_several_entries_and_cannot_be_restored_meanwhile(
     let rows = |machine: &Machine| {
         machine.row_count(EXTENTS.number()) + machine.row_count(DISPLACED.number())
     };
-    for remaining_batches in [2, 1] {
+    // The first entry removes overwritten extents. The second one frees the file early.
+    for (command, remaining_batches) in [(ReclaimSpace::default(), 2), (machine.freeing_early(), 1)]
+    {
         assert!(machine.by_id(file.inode).is_ok());
-        // `is_short` means that space is short, so the trash is freed early.
-        machine.apply(ReclaimSpace { is_short: true, ..ReclaimSpace::default() }).unwrap();
+        machine.apply(command).unwrap();
         assert_eq!(rows(&machine), remaining_batches * FREED_EXTENTS_PER_ENTRY_MAX);
         consistency::check(&machine.state);
     }

@@ -19,7 +19,7 @@ use crate::types::id::{GroupId, InodeId, NodeId};
 use crate::wire::chunk::*;
 use crate::wire::membership::*;
 use crate::wire::metadata::*;
-use crate::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
+use crate::wire::request::{BACKUPS, CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use crate::wire::{PROTOCOL_VERSIONS, Request, Service};
 use dfs_formats::Catalog;
 use serde::Serialize;
@@ -208,7 +208,7 @@ fn add_tables(catalog: &mut Catalog) {
         GRANTED_BY USERS ACCESS_KEYS USER_KEYS BUCKETS OWNED_BUCKETS BUCKET_SETTINGS KEPT_VERSIONS NULL_VERSIONS MULTIPARTS
         PARTS ENDED_MULTIPARTS VERSION_PARTS KEPT_AS ABANDONED_VERSIONS INVITATIONS HOLDERS HOSTS LAST_NUMBERS
         FORMER_NAMES FORMER_BUCKETS FORMER_BUCKET_COUNTS RECLAIMABLE RECOUNTS FREED_OFFSETS OVERDRAFTS PURGE_EVENTS
-        ORIGINALS DELETED_SETTINGS ARRIVALS
+        ORIGINALS DELETED_SETTINGS ARRIVALS NEWEST_VERSIONS DELETION_CURSORS
         ORIGINS MADE_ON KEY_EXPIRIES USED_KEYS WAITING_KEYS RECOVERY REPLACED_SIGNERS EXCUSED_MEMBERS HOST_DESCRIPTIONS ACCOUNTS
         ACCOUNT_DIRECTORIES LOCK_LIMITS EXPIRED_SESSIONS EXPIRED_LOCKS
         SETUPS SETUP_ENTRIES PREPARED_ITEMS SETUP_STAMP
@@ -273,7 +273,7 @@ fn add_messages(catalog: &mut Catalog) {
         ($($request:ty,)+) => { [$(add_call::<$request>(catalog)),+] };
     }
     let added_calls = include!("../../../tests/fuzz/calls.rs");
-    for table in [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE] {
+    for table in [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE, BACKUPS] {
         for row in table.rows {
             assert!(
                 added_calls.contains(&(table.service, row.method)),

@@ -93,11 +93,22 @@ fn chunks_of_another_history_are_kept() {
 
     // `DiscardChunks` must name the current history. It turns the unknown chunks into garbage.
     let history = cluster(&machine.state).unwrap().unwrap().0.history;
-    assert_eq!(
-        machine.apply(DiscardChunks { history: Default::default() }),
-        Err(Refusal::OldHistory)
-    );
-    assert_eq!(machine.apply(DiscardChunks { history }), Ok(false));
+    let discard = |history, offline: &[NodeId]| DiscardChunks {
+        history,
+        offline: offline.iter().copied().collect(),
+        abandoned: Vec::new(),
+    };
+    assert_eq!(machine.apply(discard(Default::default(), &[])), Err(Refusal::OldHistory));
+
+    // An offline node keeps its chunks. The closed upload stays on all nodes.
+    assert_eq!(machine.apply(discard(history, &[NodeId(2)])), Ok(false));
+    assert_eq!(judge(&machine, &[(open, 0, 1), (lost, 0, 1)]), "??");
+    assert_eq!(check(&machine, record).unknown, [0]);
+    assert_eq!(machine.apply(discard(history, &[NodeId(1)])), Ok(false));
+    assert_eq!(judge(&machine, &[(open, 0, 1)]), "?");
+    assert_eq!(check(&machine, record).garbage, [0]);
+
+    assert_eq!(machine.apply(discard(history, &[])), Ok(false));
     machine.apply(ReclaimSpace::default()).unwrap();
     machine.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }).unwrap();
     assert_eq!(judge(&machine, &[(open, 0, 1), (lost, 0, 1), (new, 0, 1)]), "--+");

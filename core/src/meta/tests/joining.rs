@@ -334,3 +334,19 @@ fn uploads_to_the_only_disk_go_on_after_a_second_one_has_registered_but_need_two
         Err(Refusal::CopiesPending { chunks: 1 })
     );
 }
+
+#[test]
+fn a_wrong_clock_neither_deletes_nor_prolongs_an_invitation() {
+    let mut machine = Machine::with_nodes(0);
+    invite(&mut machine, 1, InvitedRole::Metadata, 1);
+    let is_valid = |machine: &Machine| valid_invitation(&machine.state, key(1), NOW).is_ok();
+
+    // Another invitation is made while the clock is far ahead.
+    let info = InvitationInfo { key: key(2), ..invitations(&machine.state).unwrap().remove(0) };
+    machine.apply(AddInvitation { info, now: WallTime(u64::MAX) }).unwrap();
+    assert!(is_valid(&machine));
+
+    // The clock is set back.
+    machine.wait(1);
+    assert!(!is_valid(&machine));
+}

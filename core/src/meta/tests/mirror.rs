@@ -741,6 +741,16 @@ fn the_lag_survives_an_outage_a_rollback_and_a_clock_that_is_set_back() {
 }
 
 #[test]
+fn a_recovery_adds_nothing_to_the_lag_at_either_site() {
+    for mut machine in [with_source(), with_target()] {
+        machine.wait(HOUR_MS);
+        super::recovery::recover(&mut machine, 1_800_000_000);
+        machine.wait(HOUR_MS);
+        assert_eq!(lag_hours(&status_at(&machine, 0)), 2);
+    }
+}
+
+#[test]
 fn a_goal_is_dated_by_the_clock_of_the_target() {
     let second = MirrorPace::INTERVAL_MIN;
     let date = |claim, age: u32| goal(claim).dated(second * age, WallTime(50_000), second).time.0;

@@ -2,6 +2,7 @@
 
 mod boundary;
 mod bucket;
+mod cost;
 mod lifecycle;
 mod lock;
 mod model;

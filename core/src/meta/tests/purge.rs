@@ -12,7 +12,7 @@ fn a_purged_file_is_freed_a_minute_after_its_removal() {
     machine.remove("a");
     machine.wait(10_000);
 
-    assert_eq!(machine.purge("a"), Purged { files: 1, bytes: 100, more: false });
+    assert_eq!(machine.purge("a"), Purged { files: 1, bytes: 100, ..Purged::default() });
     assert_eq!((machine.trash(), machine.link(file.inode, "a")), (vec![], Err(Refusal::NotFound)));
     assert_eq!(machine.purge("a"), Purged::default());
 
@@ -57,12 +57,16 @@ fn a_purge_selects_by_prefix_or_by_whole_name() {
     machine.remove_directory(2, "d", IfNotEmpty::Fail).unwrap();
     let live_file = machine.upload("a", 1);
 
-    assert_eq!(machine.once(Purge { prefix: "a".into(), whole_name: true }).unwrap().files, 2);
+    assert_eq!(
+        machine.once(Purge { prefix: "a".into(), whole_name: true, after: None }).unwrap().files,
+        2
+    );
     assert_eq!(machine.purge("d/").files, 1, "directories do not count");
     assert_eq!(machine.trash(), ["ab deleted", "d0 deleted"]);
     assert_eq!(machine.purge("").files, 2);
 
-    let too_long = Purge { prefix: "a".repeat(NAME_BYTES_MAX + 2).into(), whole_name: false };
+    let too_long =
+        Purge { prefix: "a".repeat(NAME_BYTES_MAX + 2).into(), whole_name: false, after: None };
     assert_eq!(machine.once(too_long), Err(Refusal::Malformed));
 
     machine.wait(PURGE_DELAY_MS);
@@ -82,7 +86,7 @@ fn a_purged_file_takes_its_displaced_and_overwritten_versions_along() {
 
     // The old version has 100 bytes. After the merge, the current one uses blobs of 50 and 20
     // bytes.
-    assert_eq!(machine.purge("a"), Purged { files: 2, bytes: 170, more: false });
+    assert_eq!(machine.purge("a"), Purged { files: 2, bytes: 170, ..Purged::default() });
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
     assert_eq!(machine.bytes_of(&[BLOBS.number(), DISPLACED.number()]), 0);
@@ -204,8 +208,9 @@ fn only_an_administrator_purges_what_is_too_young() {
         machine.remove(text);
     }
 
-    let early_purge = machine
-        .as_user("alice", |machine| machine.once(Purge { prefix: "a".into(), whole_name: false }));
+    let early_purge = machine.as_user("alice", |machine| {
+        machine.once(Purge { prefix: "a".into(), whole_name: false, after: None })
+    });
     assert_eq!(
         (early_purge, machine.purge("b").files),
         (Err(Refusal::TooYoungToPurge { after_ms: 60_000 }), 1)

@@ -49,7 +49,7 @@ fn freed(machine: &Machine) -> Vec<BlobNumber> {
 }
 
 #[test]
-fn the_size_of_the_freed_blobs_includes_those_beyond_one_page() {
+fn the_disk_space_of_the_freed_blobs_is_known_from_each_position() {
     let mut machine = Machine::with_nodes(3);
     for (request, name) in (1..).zip(["a", "b", "c", "d", "e"]) {
         machine.upload(name, 1);
@@ -59,7 +59,8 @@ fn the_size_of_the_freed_blobs_includes_those_beyond_one_page() {
     reclaim(&mut machine, 0);
 
     for from in 0..=5 {
-        assert_eq!(listed_bytes(&machine.state, from, 1).unwrap(), (5 - from) * u64::from(CHUNK));
+        let bytes = listed_disk_bytes(&machine.state, from).unwrap();
+        assert_eq!(bytes, (5 - from) * 3 * u64::from(CHUNK));
     }
 }
 
@@ -86,8 +87,8 @@ fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     assert_eq!(freed(&machine), [blob]);
     assert_eq!(counters(&machine.state).unwrap().freed_bytes, 3 * u64::from(CHUNK));
     assert_eq!(
-        [0, 1].map(|from| listed_bytes(&machine.state, from, 9).unwrap()),
-        [3 * u64::from(CHUNK), 0]
+        [0, 1].map(|from| listed_disk_bytes(&machine.state, from).unwrap()),
+        [3 * 3 * u64::from(CHUNK), 0]
     );
     assert_eq!(freed_blobs(&machine.state, 0, 0).unwrap().blobs, [], "no backup has it yet");
     assert_eq!(freed_blobs(&machine.state, 1, 1).unwrap().blobs, [], "the node has deleted it");
@@ -123,8 +124,8 @@ fn deleted_files_are_freed_early_if_there_is_little_space() {
     machine.delete(2, "b").unwrap();
     machine.now += DELETE_GRACE_MIN_MS - 1;
 
-    // With `is_short` (space is short), a file is freed after only the minimum grace period.
-    let command = ReclaimSpace { is_short: true, ..ReclaimSpace::default() };
+    // If space is short, a file is freed after only the minimum grace period.
+    let command = machine.freeing_early();
     assert_eq!(reclaim(&mut machine, 0), 0);
     assert_eq!(machine.apply(command.clone()), Ok(true));
     assert_eq!(freed(&machine), [blobs[0]]);
@@ -147,6 +148,7 @@ fn uploads_expire_early_if_there_is_little_space() {
             deleted_before: 0,
             is_short,
             expired_uploads: vec![UploadNonce(1)],
+            ..ReclaimSpace::default()
         })
     };
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::meta::recovery::{begin_history, close_uploads};
-use crate::types::id::History;
+use crate::types::id::{History, NodeName};
 use crate::wire::metadata::Decision;
 
 /// Runs a recovery at a wall time, and returns the number of steps needed to close the open
@@ -11,8 +11,14 @@ pub fn recover(machine: &mut Machine, wall_seconds: u64) -> usize {
     // Start a new history (a generation of the metadata), with an arbitrary random part and secret.
     let history = History::default().next([], WallTime(wall_seconds * 1000), 7);
     machine.state.write(
-        begin_history(&machine.state, history, TokenSecret([9; 32]), WallTime(wall_seconds * 1000))
-            .unwrap(),
+        begin_history(
+            &machine.state,
+            history,
+            TokenSecret([9; 32]),
+            WallTime(wall_seconds * 1000),
+            0,
+        )
+        .unwrap(),
     );
 
     let mut steps = 0;
@@ -107,6 +113,39 @@ fn a_deleted_file_can_be_restored_for_as_long_after_a_recovery() {
     assert!(machine.by_id(file).is_err());
 }
 
+/// `undelete --as-of` compares these ages with a time of day.
+#[test]
+fn the_ages_of_a_deleted_file_include_the_outage_but_not_the_jump() {
+    let mut machine = Machine::with_nodes(3);
+    machine.upload("file", 1);
+    machine.wait(1_000);
+    machine.remove("file");
+    recover(&mut machine, 1_800_000_000);
+
+    let mut now = timestamp(machine.now);
+    now.wall.0 += 60_000;
+    let request = ListDeleted { prefix: "file".into(), whole_name: true, after: None, limit: 1 };
+    let file = machine.access().list_deleted(now, &request).unwrap().files.remove(0);
+    assert_eq!((file.removed_ms, file.written_ms), (60_000, Some(61_000)));
+    assert_eq!(file.left_ms, delete_grace_ms());
+}
+
+#[test]
+fn a_recovery_does_not_end_a_maintenance() {
+    let mut machine = Machine::with_nodes(3);
+    let until = ClusterTime(machine.now + 1_000);
+    machine.apply(ExcuseMembers { nodes: vec![NodeName::metadata(NodeId(2))], until }).unwrap();
+    recover(&mut machine, 1_800_000_000);
+
+    let in_maintenance = |now| {
+        let role = crate::types::id::Role::Metadata;
+        let mode = crate::model::NodeMode::Maintenance { until };
+        [!excused_members(&machine.state, role, now).unwrap().is_empty(), mode.at(now) == mode]
+    };
+    assert_eq!(in_maintenance(ClusterTime(machine.now + 999)), [true; 2]);
+    assert_eq!(in_maintenance(ClusterTime(machine.now + 1_000)), [false; 2]);
+}
+
 #[test]
 fn a_request_from_before_the_recovery_is_not_executed_again() {
     let mut machine = Machine::with_nodes(3);
@@ -120,6 +159,20 @@ fn a_request_from_before_the_recovery_is_not_executed_again() {
 
     let now = time(&machine.state).unwrap().0;
     machine.delete_tried_at(2, "file", now).unwrap();
+}
+
+#[test]
+fn a_second_recovery_from_one_backup_starts_after_the_history_of_the_first() {
+    const DAY_S: u64 = 24 * 60 * 60;
+    // The backup itself is from a history that a recovery began.
+    let start_after_days = |days| {
+        let mut machine = Machine::with_nodes(3);
+        recover(&mut machine, 1_800_000_000);
+        recover(&mut machine, 1_800_000_000 + days * DAY_S);
+        time(&machine.state).unwrap()
+    };
+
+    assert!(start_after_days(2) > start_after_days(1).plus(std::time::Duration::from_secs(DAY_S)));
 }
 
 #[test]

@@ -185,7 +185,8 @@ fn a_claimed_file_outlives_its_grace_period_a_purge_and_a_lack_of_space() {
                 && machine.locate_in(file.inode, file.blob.unwrap()).is_ok()
         );
 
-        assert_eq!(machine.apply(ReclaimSpace { is_short, ..ReclaimSpace::default() }), Ok(true));
+        let command = if is_short { machine.freeing_early() } else { ReclaimSpace::default() };
+        assert_eq!(machine.apply(command), Ok(true));
         let file = machine.send(write(&file, 0..10)).unwrap();
         assert!(machine.byte_origins(&file).is_ok() && machine.trash().is_empty());
 

@@ -102,7 +102,7 @@ fn a_file_is_stored_once() {
 
     // Free the blob as early as possible, and then retry the request.
     machine.now += DELETE_GRACE_MIN_MS;
-    let reclaim = ReclaimSpace { is_short: true, ..ReclaimSpace::default() };
+    let reclaim = machine.freeing_early();
     while machine.apply(reclaim.clone()).unwrap() {}
     machine.apply(ReclaimSpace { deleted_before: 1, ..reclaim }).unwrap();
     assert_eq!(BLOBS.get(&machine.state, blob).unwrap(), None);

@@ -179,7 +179,7 @@ fn a_snapshot_keeps_its_bytes_whatever_happens_to_the_file() {
         // The fixture has the 30-byte file `r/d/a`, and the snapshot `s` of `r`.
         let (mut machine, file, contents) = with_snapshot();
         change(&mut machine, &file);
-        machine.apply(ReclaimSpace { is_short: true, ..ReclaimSpace::default() }).unwrap();
+        machine.apply(machine.freeing_early()).unwrap();
         machine.expire_all();
         assert_eq!(machine.contents("r/.snapshots/s/"), contents, "{number}");
 
@@ -859,11 +859,66 @@ fn a_schedule_keeps_counts_and_is_not_hurried_by_a_clock() {
     machine.wait(2 * HOUR_MS);
     assert_eq!(late_schedules(&machine.state).unwrap(), 1);
 
+    // The daily snapshot of the 30th stays, because it is not two days old yet.
     run_at(&mut machine, 24 * 400);
     assert_eq!(
         (machine.snapshot_names("r").len(), late_schedules(&machine.state).unwrap()),
-        (5, 0)
+        (6, 0)
     );
+}
+
+/// Compares a schedule with a twin whose clock is always right.
+#[test]
+fn a_wrong_clock_deletes_no_snapshot_early_and_the_schedule_continues() {
+    const DAY_MS: u64 = 24 * HOUR_MS;
+    const JANUARY_1_MS: u64 = 1_798_761_600_000;
+
+    for error_days in [-20 * 365, -31, 31, 20 * 365_i64] {
+        let mut right = Machine::with_nodes(3);
+        let root = right.make_directory(1, "r").unwrap().inode;
+        let schedule = SnapshotSchedule { daily: 3, monthly: 2, ..SnapshotSchedule::default() };
+        right.once(SetSnapshotSchedule { directory: by_name("r"), schedule }).unwrap();
+        let mut wrong = right.clone();
+
+        let run_at = |machine: &mut Machine, wall_ms| {
+            let entry = machine.entry(RunSchedule { root });
+            machine.execute(Entry { wall_time: WallTime(wall_ms), ..entry }).unwrap();
+        };
+        for day in 0..130 {
+            let wall_ms = JANUARY_1_MS + day * DAY_MS;
+            run_at(&mut right, wall_ms);
+            run_at(&mut wrong, wall_ms);
+            let kept_names = wrong.snapshot_names("r");
+            for name in right.snapshot_names("r") {
+                assert!(kept_names.contains(&name), "{name} on day {day}, error {error_days}");
+            }
+
+            // The clock is wrong for a moment at noon of one day.
+            wrong.wait(DAY_MS / 2);
+            if day == 40 {
+                run_at(&mut wrong, wall_ms.saturating_add_signed(error_days * DAY_MS as i64));
+            }
+            wrong.wait(DAY_MS / 2);
+            right.wait(DAY_MS);
+        }
+
+        // The additional snapshots expire too.
+        assert_eq!(wrong.snapshot_names("r"), right.snapshot_names("r"));
+    }
+}
+
+#[test]
+fn a_recovery_does_not_make_a_schedule_late() {
+    let mut machine = Machine::with_nodes(3);
+    let root = machine.make_directory(1, "r").unwrap().inode;
+    let schedule = SnapshotSchedule { daily: 7, ..SnapshotSchedule::default() };
+    machine.once(SetSnapshotSchedule { directory: by_name("r"), schedule }).unwrap();
+    machine.apply(RunSchedule { root }).unwrap();
+
+    recover(&mut machine, 1_800_000_000);
+    assert_eq!(late_schedules(&machine.state).unwrap(), 0);
+    machine.wait(25 * HOUR_MS);
+    assert_eq!(late_schedules(&machine.state).unwrap(), 1);
 }
 
 #[test]

@@ -1,14 +1,16 @@
 //! Lists and purges trash items by name.
 
 use super::path;
-use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_PASSED_MAX};
-use crate::meta::cluster::event;
+use crate::limit::{
+    FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_DELAY_MS, PURGE_PASSED_MAX,
+};
+use crate::meta::cluster::{event, query};
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{account, description, inodes, mark, quota, trash, usage};
 use crate::meta::record::{
-    ChargeRecord, InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, TrashOrigin,
-    TrashRecord, VersionId, VersionRecord,
+    ChargeRecord, InodePlace, InodeRecord, MarkedDirectories, OldVersion, Retention, TrashItem,
+    TrashKey, TrashOrigin, TrashRecord, VersionId, VersionRecord,
 };
 use crate::meta::state::{
     CHARGES, EXCESS_TRASH, INODES, OLD_VERSIONS, PURGE_EVENTS, REMOVED, TRASH, TRASH_BELOW,
@@ -19,9 +21,10 @@ use crate::model::refusal::Refusal;
 use crate::model::{Decision, Event, EventPlace, ListEntry, Purge, Purged, Right};
 use crate::types::id::{CommitNumber, InodeId};
 use crate::types::name::NameBytes;
-use crate::types::time::{ClusterTime, whole_milliseconds};
+use crate::types::time::{ClusterTime, Timestamp, whole_milliseconds};
 use crate::wire::metadata::{DeletedFile, DeletedPage, ListDeleted};
 use std::cmp::Reverse;
+use std::time::Duration;
 
 /// The longest encoding of an item's parent: a variable-length id, and a flag.
 const ENCODED_PARENT_BYTES_MAX: usize = 11;
@@ -90,7 +93,7 @@ impl<'p> RemovedNames<'p> {
 pub fn list_deleted(
     view: &dyn StateReader,
     requester: &Requester,
-    now: ClusterTime,
+    now: Timestamp,
     request: &ListDeleted,
 ) -> Result<DeletedPage, StateError> {
     let mut page = DeletedPage { files: Vec::new(), next: None };
@@ -98,7 +101,7 @@ pub fn list_deleted(
         return Ok(page);
     }
 
-    let grace = RemovalGrace::read(view, now)?;
+    let grace = RemovalGrace::read(view, now.cluster)?;
     let mut budget = PageBudget::new(request.limit);
     let mut unrestorable_rows = 0;
     let mut cursor = None;
@@ -115,7 +118,7 @@ pub fn list_deleted(
             continue;
         }
 
-        let file = if grace.is_over(key) { None } else { restorable(view, key, &grace)? };
+        let file = if grace.is_over(key) { None } else { restorable(view, key, &grace, now)? };
         let has_space = if let Some(file) = &file {
             budget.take(file.entry.bytes() + file.parents.len() * ENCODED_PARENT_BYTES_MAX)
         } else {
@@ -142,15 +145,16 @@ fn restorable(
     view: &dyn StateReader,
     key: TrashKey,
     grace: &RemovalGrace,
+    now: Timestamp,
 ) -> Result<Option<DeletedFile>, StateError> {
-    let TrashRecord { item, origin, parents, .. } = TRASH.referred(view, key)?;
-    let TrashOrigin { name, reason, operation } = origin.ok_or_else(|| TRASH.damaged(key))?;
+    let TrashRecord { item, origin, parents, marked, .. } = TRASH.referred(view, key)?;
+    let TrashOrigin { name, reason, operation, at } = origin.ok_or_else(|| TRASH.damaged(key))?;
 
     let (written_at, entry) = match item {
         TrashItem::Entry(target) => {
             match inodes::get(view, target.inode())?.filter(|record| can_link(record, grace)) {
                 Some(record) => (
-                    record.version().map(|version| version.stored_at),
+                    record.version().map(VersionRecord::written_at),
                     description::entry(view, target.inode(), name, record),
                 ),
                 None => return Ok(None),
@@ -159,7 +163,7 @@ fn restorable(
         TrashItem::Version(VersionId { inode, created }) => {
             let old = OLD_VERSIONS.referred(view, (inode, created))?;
             (
-                Some(old.version.stored_at),
+                Some(old.version.written_at()),
                 ListEntry::File(description::of_old_version(inode, name, old)),
             )
         }
@@ -167,9 +171,11 @@ fn restorable(
         TrashItem::Change(_) => return Err(TRASH.damaged(key).into()),
     };
 
-    let removed_ms = whole_milliseconds(grace.age(key.at));
+    // These ages include outages, because `undelete` compares them with a time of day.
+    let removed_ms = whole_milliseconds(now.since(Timestamp { cluster: key.at, wall: at }));
     let left_ms = whole_milliseconds(grace.left(key));
-    let written_ms = written_at.map(|time| whole_milliseconds(grace.age(time)));
+    let written_ms = written_at.map(|time| whole_milliseconds(now.since(time)));
+    let certain_ms = certain_time(view, key, &marked, grace)?.map(whole_milliseconds);
     Ok(Some(DeletedFile {
         entry,
         operation,
@@ -177,9 +183,29 @@ fn restorable(
         reason,
         removed_ms,
         left_ms,
+        certain_ms: certain_ms.filter(|certain_ms| *certain_ms < left_ms),
         written_ms,
         parents,
     }))
+}
+
+/// Returns for how long an item stays for certain, if it is at risk of being freed early.
+///
+/// `marked` are its former ancestors. Their quotas are a risk once their trash is half full.
+fn certain_time(
+    view: &dyn StateReader,
+    key: TrashKey,
+    marked: &MarkedDirectories,
+    grace: &RemovalGrace,
+) -> Result<Option<Duration>, StateError> {
+    for &directory in &marked.0 {
+        let trash = usage::charges(view, directory)?.trash;
+        if usage::has_excess_trash(account::lowest_limits(view, directory)?, trash + trash) {
+            return Ok(Some(Duration::ZERO));
+        }
+    }
+
+    Ok(query::counters(view)?.trash.is_at_risk.then(|| grace.protected_for(key)))
 }
 
 /// Ends the grace period of one batch of the trash items that match the request.
@@ -188,23 +214,27 @@ pub fn purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<Purged, Metada
         return Err(Refusal::Malformed.into());
     }
 
-    let PurgeBatch { keys, has_more } = select_for_purge(tx, request)?;
+    let PurgeBatch { items, is_full, has_more } = select_for_purge(tx, request)?;
     let mut purged = Purged { more: has_more, ..Purged::default() };
     let mut budget = FREED_VERSIONS_PER_ENTRY_MAX;
+    let mut cursor = None;
 
-    for key in keys {
+    for (name, key) in items {
         if budget == 0 {
-            return Ok(Purged { more: true, ..purged });
+            return Ok(Purged { more: true, next: cursor, ..purged });
         }
         purge_item(tx, key, &mut purged, &mut budget)?;
+        cursor = Some(REMOVED.encode(&(name, Reverse(key.number))));
     }
 
-    Ok(purged)
+    Ok(Purged { next: cursor.filter(|_| is_full), ..purged })
 }
 
 /// The trash items that one request purges.
 struct PurgeBatch {
-    keys: Vec<TrashKey>,
+    items: Vec<(NameBytes, TrashKey)>,
+    /// True if further items follow these.
+    is_full: bool,
     /// True if the client must repeat the request.
     has_more: bool,
 }
@@ -217,20 +247,21 @@ fn select_for_purge(
     tx: &mut Transaction<'_>,
     request: &Purge,
 ) -> Result<PurgeBatch, MetadataError> {
-    let mut names = RemovedNames::new(&request.prefix, request.whole_name, None);
+    let mut names =
+        RemovedNames::new(&request.prefix, request.whole_name, request.after.as_deref());
     names.note_directories(&tx.state)?;
     let requester = Requester::of(tx)?;
     let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
     let after_ms = tx.cluster()?.settings.purge_after_ms;
 
     // Count both kinds of skipped items, to bound the work of one log entry.
-    let mut keys = Vec::new();
+    let mut items = Vec::new();
     let mut is_full = false;
     let mut forbidden_items = 0;
     let mut young_items = 0;
 
     while young_items <= PURGE_PASSED_MAX
-        && let Some((_, key)) = names.next(&tx.state)?
+        && let Some((name, key)) = names.next(&tx.state)?
     {
         if !requester.is_privileged
             && !requester
@@ -249,20 +280,21 @@ fn select_for_purge(
             continue;
         }
 
-        is_full = keys.len() == FREED_VERSIONS_PER_ENTRY_MAX;
+        is_full = items.len() == FREED_VERSIONS_PER_ENTRY_MAX;
         if is_full {
             break;
         }
-        keys.push(key);
+        items.push((name, key));
     }
 
-    if young_items > 0 && keys.is_empty() {
+    if young_items > 0 && items.is_empty() {
         return Err(Refusal::TooYoungToPurge { after_ms }.into());
     }
 
     // If items were too recent to purge, make the client ask again, so that a later request fails
-    // and reports them.
-    Ok(PurgeBatch { keys, has_more: is_full || young_items > 0 })
+    // and reports them. They may be before the cursor, so the last request has none.
+    let has_more = is_full || young_items > 0 || request.after.is_some();
+    Ok(PurgeBatch { items, is_full, has_more })
 }
 
 /// Purges a batch of the oldest items of directories whose trash exceeds their quota.
@@ -347,7 +379,7 @@ fn purge_oldest(
 /// Purging a file also purges the old versions that are kept only for readers, because they may use
 /// the same blobs. The number of old versions is subtracted from `budget`. Versions beyond
 /// [`FREED_VERSIONS_PER_ENTRY_MAX`] expire at their usual time.
-fn purge_item(
+pub fn purge_item(
     tx: &mut Transaction<'_>,
     key: TrashKey,
     purged: &mut Purged,
@@ -355,7 +387,13 @@ fn purge_item(
 ) -> Result<(), MetadataError> {
     // Take the item out, and put it back below with the short retention of purged items.
     let item = trash::take(tx, key)?;
-    let purged_key = TrashKey { retention: Retention::Purged, ..key };
+
+    // Treat all items that are due at once as equally old. Each batch then sorts after the
+    // tombstones of the earlier ones.
+    let now = tx.counters.time;
+    let is_due = whole_milliseconds(now.since(key.at)) > PURGE_DELAY_MS;
+    let at = if is_due { ClusterTime(now.0 - PURGE_DELAY_MS) } else { key.at };
+    let purged_key = TrashKey { retention: Retention::Purged, at, ..key };
 
     let size = match item.item {
         TrashItem::Version(VersionId { inode, created }) => {

@@ -92,10 +92,10 @@ pub fn unlink(
             // item expires.
             let item = TrashRecord::new(TrashItem::Entry(target), marked.clone());
             let item = trash::with_origin(tx, item, link, reason)?;
-            trash::add(tx, Retention::Grace, &item);
+            let removal = trash::add(tx, Retention::Grace, &item);
 
             entries::remove(tx, link, target, parents)?;
-            versioning::keep(tx, key, id, record, marked.clone())?
+            versioning::keep(tx, key, id, record, marked.clone(), removal)?
         }
         _ => discard(tx, link, target, record, reason, parents)?,
     };
@@ -143,7 +143,7 @@ pub fn discard(
     // The inode itself goes to the trash only with its last name.
     record.place = match record.place {
         InodePlace::Linked { first, count: count @ 2.. } if first == *link => {
-            InodePlace::Linked { first: take_next_link(tx, id)?, count: count - 1 }
+            InodePlace::Linked { first: take_next_link(tx, id, first)?, count: count - 1 }
         }
         InodePlace::Linked { first, count: count @ 2.. } => {
             usage::remove_link(tx, id, link.clone());
@@ -157,11 +157,16 @@ pub fn discard(
     Ok(record)
 }
 
-/// Takes one of a file's hard links out of the link table, to make it the first link.
-fn take_next_link(tx: &mut Transaction<'_>, id: InodeId) -> Result<Link, MetadataError> {
-    let key = LINKS.range((id, InodeId(0), NameBytes::default())..).keys(&tx.state, 1)?.pop();
-    let (_, directory, component) =
-        key.filter(|(inode, ..)| *inode == id).ok_or_else(|| INODES.damaged(id))?;
+/// Takes the hard link after `removed` out of the link table, to make it the first link.
+fn take_next_link(
+    tx: &mut Transaction<'_>,
+    id: InodeId,
+    removed: Link,
+) -> Result<Link, MetadataError> {
+    let key = |directory| (id, InodeId(directory), NameBytes::default());
+    let links = LINKS.range(key(0)..key(u64::MAX));
+    let next = links.next_key(&tx.state, (id, removed.directory, removed.component))?;
+    let (_, directory, component) = next.ok_or_else(|| INODES.damaged(id))?;
 
     let link = Link { directory, component };
     usage::remove_link(tx, id, link.clone());

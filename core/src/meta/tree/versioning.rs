@@ -3,21 +3,26 @@
 //! The current version of a key is the file at that path. All other versions are rows in
 //! `KEPT_VERSIONS`, with lower commit numbers. If no file is at the path, the newest row is a
 //! delete marker. A key has at most one null version.
+//!
+//! The rows of a key form a doubly linked list that starts in `NEWEST_VERSIONS`. A scan for the
+//! newest rows would step over the tombstones of all versions that were deleted before.
 
 use super::entries;
 use crate::meta::inode::{bucket, description, inodes, mark, retention, trash, usage};
 use crate::meta::record::{
     EntryTarget, InodeBody, InodePlace, InodeRecord, KeptAs, KeptItem, KeptVersion,
-    MarkedDirectories, Retention, TrashItem, TrashOrigin, TrashRecord,
+    MarkedDirectories, Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord,
 };
-use crate::meta::state::{INODES, KEPT_AS, KEPT_VERSIONS, NULL_VERSIONS, Transaction};
+use crate::meta::state::{
+    INODES, KEPT_AS, KEPT_VERSIONS, NEWEST_VERSIONS, NULL_VERSIONS, TRASH, Transaction,
+};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
 use crate::model::{
     BucketInfo, FilePath, FileType, Governance, ObjectKey, ObjectVersion, RemovalReason, Versioning,
 };
 use crate::types::id::{CommitNumber, InodeId};
-use crate::types::name::FileName;
+use crate::types::name::{FileName, NameBytes};
 use std::cmp::Reverse;
 
 /// Maximum number of a key's rows that [`uncover`] searches for the version to restore.
@@ -43,9 +48,16 @@ pub fn latest(
     key: &ObjectKey,
     limit: usize,
 ) -> Result<Vec<VersionRow>, StateError> {
-    let row_key = |number| (key.bucket, key.text(), Reverse(CommitNumber(number)));
-    let rows = KEPT_VERSIONS.range(row_key(u64::MAX)..=row_key(0)).rows(view, limit)?;
-    Ok(rows.into_iter().map(|((.., Reverse(number)), row)| (number, row)).collect())
+    let mut rows = Vec::new();
+    let mut next = NEWEST_VERSIONS.get(view, (key.bucket, key.text()))?;
+    while rows.len() < limit
+        && let Some(number) = next
+    {
+        let row = KEPT_VERSIONS.referred(view, row_key(key, number))?;
+        next = row.older;
+        rows.push((number, row));
+    }
+    Ok(rows)
 }
 
 /// Looks up an older version or delete marker by its version id.
@@ -61,7 +73,7 @@ pub fn find(
     let Some(number) = number else { return Ok(None) };
 
     // The null version has a commit number too, but clients cannot use that as its id.
-    let row = KEPT_VERSIONS.get(view, (key.bucket, key.text(), Reverse(number)))?;
+    let row = KEPT_VERSIONS.get(view, row_key(key, number))?;
     Ok(row.filter(|row| row.is_null == (version == ObjectVersion::Null)).map(|row| (number, row)))
 }
 
@@ -80,17 +92,18 @@ pub fn has_id(file: &InodeRecord) -> bool {
 /// Turns a file into an older version, and returns the updated inode.
 ///
 /// The caller must already have removed the file's name. The version counts against the quotas of
-/// the directories in `marked`.
+/// the directories in `marked`. `removal` is the trash item of the name.
 pub fn keep(
     tx: &mut Transaction<'_>,
     key: &ObjectKey,
     id: InodeId,
     file: InodeRecord,
     marked: MarkedDirectories,
+    removal: TrashKey,
 ) -> Result<InodeRecord, StateError> {
     let number = file.version().ok_or_else(|| INODES.damaged(id))?.created;
     let is_null = !has_id(&file);
-    insert(tx, key, number, is_null, KeptItem::File(id));
+    insert(tx, key, number, is_null, KeptItem::File(id), Some(removal))?;
     tx.put(KEPT_AS, id, &KeptAs::version(key.bucket, key.text(), number, is_null));
 
     let mut file = InodeRecord { place: InodePlace::Kept(marked), ..file };
@@ -141,8 +154,7 @@ pub fn add_marker(
 
     let marker =
         KeptItem::Marker { created: tx.request.time, user: tx.request.user.clone(), marked };
-    insert(tx, key, number, !has_id, marker);
-    Ok(())
+    Ok(insert(tx, key, number, !has_id, marker, None)?)
 }
 
 /// Removes an older version or a delete marker.
@@ -169,30 +181,32 @@ pub fn remove(
                 name,
                 reason: RemovalReason::Deleted,
                 operation: tx.request.operation,
+                at: tx.request.received,
             };
             discard(tx, *id, Some(origin))?;
         }
     }
 
-    delete(tx, key, &row);
-    Ok(())
+    Ok(delete(tx, key, row.0)?)
 }
 
 /// Makes the newest older version current again, unless a delete marker hides it.
 ///
 /// No file may be at the key's path.
 pub fn restore_latest(tx: &mut Transaction<'_>, key: &ObjectKey) -> Result<(), MetadataError> {
-    let Some(row @ (_, KeptVersion { item: KeptItem::File(id), .. })) =
+    let Some((number, KeptVersion { item: KeptItem::File(id), removal, .. })) =
         latest(&tx.state, key, 1)?.pop()
     else {
         return Ok(());
     };
 
-    delete(tx, key, &row);
+    delete(tx, key, number)?;
     let first = entries::add(tx, &key.path(), EntryTarget::File(id), None)?;
 
     // Remove the trash item that listed the name for `undelete`.
-    if let Some(trash_key) = trash::removal_of(tx, &first, EntryTarget::File(id))? {
+    if let Some(trash_key) = removal
+        && TRASH.contains(&tx.state, trash_key)?
+    {
         trash::take(tx, trash_key)?;
     }
 
@@ -293,22 +307,66 @@ fn insert(
     number: CommitNumber,
     is_null: bool,
     item: KeptItem,
-) {
+    removal: Option<TrashKey>,
+) -> Result<(), StateError> {
     if is_null {
         tx.put(NULL_VERSIONS, (key.bucket, key.text()), &number);
     }
 
-    tx.put(
-        KEPT_VERSIONS,
-        (key.bucket, key.text(), Reverse(number)),
-        &KeptVersion { is_null, since: tx.counters.time, item },
-    );
+    // Find the row's place in the list, which is normally the front.
+    let mut newer = None;
+    let mut older = NEWEST_VERSIONS.get(&tx.state, (key.bucket, key.text()))?;
+    while let Some(next) = older.filter(|next| *next > number) {
+        newer = older;
+        older = KEPT_VERSIONS.referred(&tx.state, row_key(key, next))?.older;
+    }
+
+    let row = KeptVersion { is_null, since: tx.counters.time, item, removal, newer, older };
+    tx.put(KEPT_VERSIONS, row_key(key, number), &row);
+    connect(tx, key, newer, Some(number))?;
+    connect(tx, key, Some(number), older)
 }
 
 /// Deletes a version's row, and its index entry if it is the null version.
-fn delete(tx: &mut Transaction<'_>, key: &ObjectKey, (number, row): &VersionRow) {
+fn delete(
+    tx: &mut Transaction<'_>,
+    key: &ObjectKey,
+    number: CommitNumber,
+) -> Result<(), StateError> {
+    // Read the row again, because its neighbours may have changed since the caller read it.
+    let row = KEPT_VERSIONS.referred(&tx.state, row_key(key, number))?;
     if row.is_null {
         tx.delete(NULL_VERSIONS, (key.bucket, key.text()));
     }
-    tx.delete(KEPT_VERSIONS, (key.bucket, key.text(), Reverse(*number)));
+
+    tx.delete(KEPT_VERSIONS, row_key(key, number));
+    connect(tx, key, row.newer, row.older)
+}
+
+/// Makes two rows of a key neighbours in its list. `None` stands for an end of the list.
+fn connect(
+    tx: &mut Transaction<'_>,
+    key: &ObjectKey,
+    newer: Option<CommitNumber>,
+    older: Option<CommitNumber>,
+) -> Result<(), StateError> {
+    if let Some(number) = older {
+        let row = KEPT_VERSIONS.referred(&tx.state, row_key(key, number))?;
+        tx.put(KEPT_VERSIONS, row_key(key, number), &KeptVersion { newer, ..row });
+    }
+
+    match (newer, older) {
+        (Some(number), _) => {
+            let row = KEPT_VERSIONS.referred(&tx.state, row_key(key, number))?;
+            tx.put(KEPT_VERSIONS, row_key(key, number), &KeptVersion { older, ..row });
+        }
+        (None, Some(number)) => tx.put(NEWEST_VERSIONS, (key.bucket, key.text()), &number),
+        (None, None) => tx.delete(NEWEST_VERSIONS, (key.bucket, key.text())),
+    }
+    Ok(())
+}
+
+/// Returns the key of a row in [`KEPT_VERSIONS`].
+fn row_key(key: &ObjectKey, number: CommitNumber) -> (InodeId, NameBytes, Reverse<CommitNumber>) {
+    (key.bucket, key.text(), Reverse(number))
 }

@@ -1,15 +1,15 @@
 //! Expires objects, older versions and unfinished multipart uploads.
 //!
 //! The leader scans all multipart uploads, and the objects under the prefixes of lifecycle rules.
-//! It lists the expired items in a log entry, and applying the entry checks each item again. Ages are
-//! measured in cluster time, excluding the time that recoveries skipped.
+//! It lists the expired items in a log entry, and applying the entry checks each item again. Ages
+//! are measured in cluster time. Dates are compared with the time that most metadata nodes have
+//! reached.
 
 use crate::limit::{
     COMMAND_BYTES_MAX, DAY_MS, LIFECYCLE_PAGE_MAX, LIFECYCLE_PAUSE_MAX_MS, LIFECYCLE_PAUSE_MS,
     MULTIPART_IDLE_DAYS,
 };
 use crate::meta::commit::multipart;
-use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{bucket, fence, mark, retention};
 use crate::meta::object::deletion;
 use crate::meta::object::deletion::CurrentFile;
@@ -49,8 +49,6 @@ const STORED_ITEMS_MIN: u64 = 1000;
 /// Items that turn out not to be expired when the entry is applied are skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireObjects {
-    /// The leader's wall-clock time.
-    pub now: WallTime,
     /// The directory of the bucket.
     pub bucket: InodeId,
     /// The versions and delete markers.
@@ -130,8 +128,8 @@ impl LifecyclePass {
         // This transaction only evaluates the rules, and is never written.
         let mut tx = Transaction::open(view)?;
         tx.advance(now);
-        let mut command =
-            ExpireObjects { now: wall, bucket, versions: Vec::new(), uploads: Vec::new() };
+        tx.request.received = wall;
+        let mut command = ExpireObjects { bucket, versions: Vec::new(), uploads: Vec::new() };
         let rules = Rules::read(&mut tx, &command)?;
 
         // Check all of the bucket's uploads first, and then its versions.
@@ -272,27 +270,22 @@ pub fn expire(tx: &mut Transaction<'_>, command: &ExpireObjects) -> Result<(), M
 /// A bucket's enabled lifecycle rules, and the clocks needed to evaluate them.
 struct Rules {
     enabled: Vec<LifecycleRule>,
-    /// Measures ages in cluster time.
-    clock: RemovalGrace,
-    now: WallTime,
+    now: ClusterTime,
+    wall_time: WallTime,
 }
 
 impl Rules {
     /// Reads the rules of the command's bucket.
     ///
-    /// Also sets the transaction's request time to the leader's clock, which object lock checks and
+    /// Also sets the transaction's request time to the entry's time, which object lock checks and
     /// new delete markers use.
     fn read(tx: &mut Transaction<'_>, command: &ExpireObjects) -> Result<Rules, StateError> {
-        tx.request.time = command.now.into();
+        tx.request.time = tx.request.received.into();
 
         let mut enabled =
             BUCKET_SETTINGS.get(&tx.state, command.bucket)?.unwrap_or_default().settings.lifecycle;
         enabled.retain(|rule| rule.is_enabled);
-        Ok(Rules {
-            enabled,
-            clock: RemovalGrace::read(&tx.state, tx.counters.time)?,
-            now: command.now,
-        })
+        Ok(Rules { enabled, now: tx.counters.time, wall_time: tx.request.received })
     }
 
     /// Returns the prefixes under which versions can expire, in order and without overlaps.
@@ -309,14 +302,14 @@ impl Rules {
 
     /// Returns true if at least `days` of cluster time have passed since `since`.
     fn is_older(&self, since: ClusterTime, days: u32) -> bool {
-        whole_milliseconds(self.clock.age(since)) >= u64::from(days) * DAY_MS
+        whole_milliseconds(self.now.since(since)) >= u64::from(days) * DAY_MS
     }
 
     /// Returns true if the rule's age or date limit has passed for an object stored at `since`.
     fn has_expired(&self, rule: &LifecycleRule, since: ClusterTime) -> bool {
         rule.expiry.is_some_and(|expiry| match expiry {
             ObjectExpiry::Days(days) => self.is_older(since, days),
-            ObjectExpiry::Date(date) => self.now >= date,
+            ObjectExpiry::Date(date) => self.wall_time >= date,
         })
     }
 

@@ -8,9 +8,9 @@
 //! 4. When all storage nodes have done so, the blob is removed from the list, and its record is
 //!    deleted.
 //!
-//! If storage nodes have little free space, the oldest versions and uploads without progress are
-//! removed early, but not before [`DELETE_GRACE_MIN_MS`] and [`UPLOAD_EXPIRY_MIN_MS`]. A directory
-//! that has more in the trash than its quota loses its oldest items as if a user had purged them.
+//! If storage nodes have little free space, the oldest items are purged ([`early_freeing`]), and
+//! uploads without progress expire after [`UPLOAD_EXPIRY_MIN_MS`]. A directory that has more in the
+//! trash than its quota also loses its oldest items as if a user had purged them.
 //!
 //! Each log entry does a limited part of this work. Before the leader sends a freed blob to the
 //! storage nodes, it waits for a metadata backup that lists the blob as freed. Otherwise, a
@@ -24,9 +24,10 @@
 //! Uploads that a recovery closed are kept until an operator discards them, because they may have
 //! been committed after the backup.
 
+use super::early_freeing;
 use crate::limit::{
-    DELETE_GRACE_MIN_MS, FREED_EXTENTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX,
-    UPLOAD_EXPIRY_MIN_MS, UPLOADS_CHECKED_AT_ONCE,
+    FREED_EXTENTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX, UPLOAD_EXPIRY_MIN_MS,
+    UPLOADS_CHECKED_AT_ONCE,
 };
 use crate::meta::blob::freed;
 use crate::meta::cluster::query;
@@ -38,7 +39,7 @@ use crate::meta::record::{
     InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, UploadRecord,
 };
 use crate::meta::snapshot::deletion;
-use crate::meta::state::{INODES, OLD_VERSIONS, QuotaAllowance, TRASH, Transaction, UPLOADS};
+use crate::meta::state::{INODES, OLD_VERSIONS, QuotaAllowance, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::deleted;
 use crate::model::refusal::Refusal;
@@ -54,20 +55,23 @@ use std::time::Duration;
 pub struct ReclaimSpace {
     /// All storage nodes have deleted the blobs before this number in the list of freed blobs.
     pub deleted_before: u64,
-    /// True if storage nodes have little free space.
-    ///
-    /// The oldest deleted files and idle uploads are then freed early.
+    /// True if storage nodes have little free space, so that idle uploads expire early.
     pub is_short: bool,
+    /// Whether the trash may have to be freed early. Absent if the leader has not checked that.
+    pub is_trash_at_risk: Option<bool>,
+    /// The trash items to free early, at most
+    /// [`FREED_VERSIONS_PER_ENTRY_MAX`](crate::limit::FREED_VERSIONS_PER_ENTRY_MAX).
+    pub early_items: Vec<TrashKey>,
     /// Uploads that have expired according to the leader, at most
     /// [`UPLOADS_CHECKED_AT_ONCE`](crate::limit::UPLOADS_CHECKED_AT_ONCE).
     pub expired_uploads: Vec<UploadNonce>,
 }
 
-const DELETE_GRACE_MIN: Duration = Duration::from_millis(DELETE_GRACE_MIN_MS);
-
 /// Runs one bounded step of each cleanup task. Returns false if none had work to do.
 pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool, MetadataError> {
-    if command.expired_uploads.len() > UPLOADS_CHECKED_AT_ONCE {
+    if command.expired_uploads.len() > UPLOADS_CHECKED_AT_ONCE
+        || command.early_items.len() > FREED_VERSIONS_PER_ENTRY_MAX
+    {
         return Err(Refusal::Malformed.into());
     }
 
@@ -80,7 +84,11 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
     made_progress |= extent_map::remove_discarded(tx)?;
     made_progress |= multipart::free_ended(tx)?;
     made_progress |= deleted::purge_excess(tx)?;
-    made_progress |= expire_trash(tx, command.is_short)?;
+    if let Some(is_at_risk) = command.is_trash_at_risk {
+        made_progress |= early_freeing::set_risk(tx, is_at_risk)?;
+    }
+    early_freeing::purge(tx, &command.early_items)?;
+    made_progress |= expire_trash(tx)?;
     made_progress |= deletion::advance(tx)?;
     made_progress |= freed::delete_groups(tx)?;
     made_progress |= reclaimable::catch_up(tx)?;
@@ -176,27 +184,34 @@ fn close_expired_uploads(
 }
 
 /// Removes a batch of expired trash items, and returns true if there were any.
-///
-/// If free space is short, items expire after [`DELETE_GRACE_MIN`] at the latest.
-fn expire_trash(tx: &mut Transaction<'_>, is_short: bool) -> Result<bool, MetadataError> {
+fn expire_trash(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
     let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
+    let old_bounds = tx.counters.first_in_trash;
     let mut item_count = 0;
     let mut extent_budget = FREED_EXTENTS_PER_ENTRY_MAX;
 
-    // Each retention class expires in order of removal time. `first_in_trash` remembers where its
-    // last scan ended.
+    // Each retention class expires in order of removal time. `first_in_trash` follows its oldest
+    // item, so that a scan starts only when it may find work, and after the tombstones.
     for retention in Retention::ALL.into_iter().rev() {
-        let first =
-            TrashKey { retention, at: tx.counters.first_in_trash[retention as usize], number: 0 };
-        let last = TrashKey { retention, at: ClusterTime(u64::MAX), number: u64::MAX };
+        let first = trash::oldest_key(&tx.counters, retention);
+        if !grace.is_over(first) {
+            continue;
+        }
 
-        for key in TRASH.range(first..=last).keys(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)? {
-            let is_over = grace.is_over(key) || (is_short && grace.age(key.at) >= DELETE_GRACE_MIN);
-            if !is_over || item_count >= FREED_VERSIONS_PER_ENTRY_MAX || extent_budget == 0 {
+        // Move the bound past this batch. The items that stay lower it again.
+        let keys = trash::keys_from(&tx.state, first)?;
+        let batch_end = keys.get(FREED_VERSIONS_PER_ENTRY_MAX - 1);
+        tx.counters.first_in_trash[retention as usize] =
+            batch_end.map_or(tx.counters.time, |key| key.at);
+
+        for key in keys {
+            let has_budget = item_count < FREED_VERSIONS_PER_ENTRY_MAX && extent_budget > 0;
+            if !has_budget || !grace.is_over(key) {
+                let bound = &mut tx.counters.first_in_trash[retention as usize];
+                *bound = key.at.min(*bound);
                 break;
             }
 
-            tx.counters.first_in_trash[retention as usize] = key.at;
             let freed_before = tx.counters.freed_bytes;
             item_count += 1;
             expire(tx, key, &mut extent_budget)?;
@@ -212,6 +227,10 @@ fn expire_trash(tx: &mut Transaction<'_>, is_short: bool) -> Result<bool, Metada
         }
     }
 
+    // An entry without work must not change the state.
+    if item_count == 0 {
+        tx.counters.first_in_trash = old_bounds;
+    }
     Ok(item_count > 0)
 }
 

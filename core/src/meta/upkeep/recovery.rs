@@ -15,9 +15,7 @@ use crate::meta::commit::upload;
 use crate::meta::commit::upload::UploadRecords;
 use crate::meta::delegation;
 use crate::meta::inode::{reclaimable, reservation, usage};
-use crate::meta::record::{
-    BlobRecord, BlobState, ClusterRecord, NodeRecord, SecretRecord, UploadRecord,
-};
+use crate::meta::record::{BlobRecord, BlobState, NodeRecord, SecretRecord, UploadRecord};
 use crate::meta::replica::census;
 use crate::meta::session::lifetime;
 use crate::meta::snapshot::role;
@@ -25,12 +23,14 @@ use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, SECRETS, Trans
 use crate::meta::table::{Changes, MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
 use crate::model::token::TokenSecret;
-use crate::model::{Decision, Event, RecoveryAdmin};
+use crate::model::{Decision, Event, NodeMode, RecoveryAdmin};
+use crate::types::backup::BackupId;
 use crate::types::id::{
-    BlobNumber, BootId, CommitNumber, History, Incarnation, InodeId, SessionId,
+    BlobNumber, BootId, CommitNumber, History, Incarnation, InodeId, NodeId, SessionId,
 };
-use crate::types::time::{ClusterTime, WallTime};
+use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Minimum number of ids that a recovery skips.
@@ -41,7 +41,7 @@ const SKIPPED_IDS: u64 = 1 << 30;
 /// restore the same backup. Ids stay below 2^53 until the year 2242, so JSON parsers that use
 /// floating-point numbers do not round them.
 const IDS_PER_SECOND: u64 = 1 << 20;
-/// Minimum amount by which a recovery advances cluster time.
+/// Minimum amount by which a recovery moves cluster time ahead. No age includes the jump.
 ///
 /// The jump prevents retries of earlier requests from being executed a second time.
 const SKIPPED_TIME: Duration = Duration::from_secs(366 * 24 * 60 * 60);
@@ -55,6 +55,7 @@ const UPLOADS_AT_ONCE: usize = 256;
 /// They skip the ids and cluster time that may have been used since the state was saved, end all
 /// sessions, and replace the token secret. Clients then have to wait until the storage nodes return
 /// their revocation lists. `now` is the time of the event that records the recovery.
+/// `last_entry` is the index of the last log entry that was restored.
 ///
 /// # Errors
 /// [`Refusal::Unavailable`] if the state belongs to no cluster.
@@ -63,6 +64,7 @@ pub fn begin_history(
     history: History,
     secret: TokenSecret,
     now: WallTime,
+    last_entry: u64,
 ) -> Result<Changes, MetadataError> {
     let mut tx = Transaction::open(view)?;
     let mut record = tx.cluster()?;
@@ -94,9 +96,10 @@ pub fn begin_history(
     FREED.skip_to(&mut tx.state, skip_ahead(FREED.bounds(view)?.next))?;
 
     // Jump ahead in cluster time, so that retries of earlier requests are refused. A history's
-    // number is a time in seconds.
-    let last_time = counters.time;
-    counters.time = counters.time.plus(SKIPPED_TIME).max(ClusterTime(history.number() * 1000));
+    // number is a time in seconds, so a later recovery from the same backup jumps further.
+    let history_age_s = history.number().saturating_sub(record.cluster.history.number());
+    let skipped_s = counters.time.skipped_s() + SKIPPED_TIME.as_secs() + history_age_s;
+    counters.time = counters.time.skip_to(skipped_s);
     counters.forgotten_before = counters.time;
 
     // If the cluster ran on outdated metadata, treat all blob ids as skipped. It may have run for
@@ -104,10 +107,14 @@ pub fn begin_history(
     let was_outdated = counters.history.outdated_by.take().is_some();
     let skipped_from = if was_outdated { BlobNumber(0) } else { first_skipped_blob };
     record.skipped.push(skipped_from..counters.next_blob);
-    counters.history.discarded_before = BlobNumber(0);
+
+    // Outdated metadata reused log indexes, so any backup of its history may have other entries.
+    if !was_outdated {
+        record.ancestry.add(BackupId::new(record.cluster.history, last_entry));
+    }
 
     record.cluster.history = history;
-    record.skipped_time.push(last_time..counters.time);
+    record.recovered_at = Some(counters.time);
     tx.put(CLUSTER, (), &record);
     tx.put(SECRETS, (), &SecretRecord::recovered(SECRETS.get(view, ())?, secret));
 
@@ -116,7 +123,8 @@ pub fn begin_history(
     for node in query::all_nodes(view)? {
         let boot = BootId(!node.boot.0);
         let incarnation = Incarnation(node.incarnation.0 + SKIPPED_INCARNATIONS);
-        tx.put(NODES, node.node, &NodeRecord { boot, incarnation, ..node });
+        let discarded_before = BlobNumber(0);
+        tx.put(NODES, node.node, &NodeRecord { boot, incarnation, discarded_before, ..node });
     }
 
     let events = vec![Event {
@@ -172,10 +180,14 @@ pub fn close_uploads(view: &dyn StateReader) -> Result<Option<Changes>, StateErr
 }
 
 /// Discards the chunks that were kept because a metadata recovery may have lost their files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscardChunks {
     /// The current history. The command is refused if there has been another recovery since.
     pub history: History,
+    /// The storage nodes that the command skips, because their backups are unknown.
+    pub offline: BTreeSet<NodeId>,
+    /// The backups whose later changes the operator abandons.
+    pub abandoned: Vec<BackupId>,
 }
 
 /// Allows the deletion of chunks that recoveries left unknown, and frees a batch of the uploads
@@ -186,14 +198,30 @@ pub(in crate::meta) fn discard_unknown(
     tx: &mut Transaction<'_>,
     command: &DiscardChunks,
 ) -> Result<bool, MetadataError> {
-    let record = tx.cluster()?;
+    let mut record = tx.cluster()?;
     if record.cluster.history != command.history {
         return Err(Refusal::OldHistory.into());
     }
 
-    // Chunks with `skipped` blob numbers were protected until now.
-    tx.put(CLUSTER, (), &ClusterRecord { skipped: Vec::new(), ..record });
-    tx.counters.history.discarded_before = tx.counters.next_blob;
+    for backup in &command.abandoned {
+        // Skip a blob number, because a node searches its disk only if `discarded_before` rises.
+        tx.counters.next_blob.0 +=
+            u64::from(record.ancestry.is_exceeded_by(command.history, *backup));
+        record.ancestry.add(*backup);
+    }
+    tx.put(CLUSTER, (), &record);
+
+    let discarded_before = tx.counters.next_blob;
+    for node in query::all_nodes(&tx.state)? {
+        if node.mode != NodeMode::Removed && !command.offline.contains(&node.node) {
+            tx.put(NODES, node.node, &NodeRecord { discarded_before, ..node });
+        }
+    }
+
+    // Every node deletes freed blobs, so the closed uploads must wait for the offline nodes.
+    if !command.offline.is_empty() {
+        return Ok(false);
+    }
 
     let uploads = ABANDONED.range(..).rows(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)?;
     for &(number, blob) in &uploads {

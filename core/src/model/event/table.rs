@@ -18,7 +18,7 @@ use crate::model::{
 use crate::placement::location::Location;
 use crate::settings::SettingChange;
 use crate::types::id::{History, KeyId, NodeId, NodeName, SessionId};
-use crate::types::unit::{ByteCount, count};
+use crate::types::unit::{ByteCount, count, span};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -207,7 +207,7 @@ events! {
         took: Duration [rename = "duration_ms"],
     } => {
         let copies = count(*replicas, "copy", "copies");
-        format!("repair finished after creating {copies} in {} s", took.as_secs())
+        format!("repair finished after creating {copies} in {}", span(*took))
     };
 
     /// Replicas began to move to emptier nodes or other failure domains.
@@ -624,6 +624,22 @@ events! {
         /// What the mounts do not get: `read leases` or `delegations`.
         withheld: String,
     } => format!("{user}'s mounts kept other clients waiting and were denied {withheld} for a while");
+
+    /// Storage nodes ran so low on space that the trash may be freed early.
+    TrashAtRisk(purge)
+        => "storage nodes ran low on space, so deleted files may be freed early".to_owned();
+
+    /// The oldest deleted files were freed early to make space. One event covers up to a day.
+    TrashFreedEarly(purge) {
+        /// Number of files and versions.
+        files: u64,
+        /// The total size of the files and versions.
+        bytes: u64,
+    } => format!(
+        "the leader freed {} ({}) early, because storage nodes were low on space",
+        count(*files, "deleted file", "deleted files"),
+        ByteCount(*bytes)
+    );
 }
 
 /// Returns a phrase such as ` and 2 others`, or nothing if there are none.

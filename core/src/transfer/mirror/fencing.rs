@@ -48,6 +48,7 @@ mod tests {
             root: InodeId::ROOT,
             name: String::new(),
             time: WallTime(0),
+            taken_at: Default::default(),
             author: SnapshotAuthor::Mirror(user.to_owned()),
             is_held: false,
             files: 0,

@@ -1,8 +1,10 @@
 //! Requests that read metadata backups from the leader, and that finish a recovery.
 
 use crate::format::FormatLevel;
-use crate::types::id::History;
+use crate::types::backup::BackupId;
+use crate::types::id::{History, NodeId};
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Requests the next part of a backup of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,14 +55,39 @@ pub struct BackupPage {
     pub next: Option<BackupPosition>,
 }
 
-/// Discards the chunks of files that were lost in metadata recoveries.
+/// Backups, each with the storage nodes that hold it.
+pub type HeldBackups = BTreeMap<BackupId, Vec<NodeId>>;
+
+/// Discards the chunks of files that were lost in recoveries, and the backups of earlier histories.
 ///
 /// Storage nodes then delete them, after which no backup can bring their files back. The request is
-/// idempotent.
+/// idempotent. The reply lists the current risks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscardUnknown {
     /// Identifies the latest recovery. The request is refused if there has been another since.
     pub history: History,
+    /// The risks that the operator accepts. The request is refused if there are others.
+    ///
+    /// If absent, nothing is discarded.
+    pub accepted: Option<DiscardRisks>,
+}
+
+/// The reasons why [`DiscardUnknown`] may destroy files that a recovery could still bring back.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiscardRisks {
+    /// The backups of earlier histories that have changes which the metadata lacks.
+    pub backups: HeldBackups,
+    /// The storage nodes that may hold such a backup, but do not report. A discard skips them.
+    pub offline: BTreeSet<NodeId>,
+}
+
+impl DiscardRisks {
+    /// Returns true if these risks include all of the `other` ones.
+    #[must_use]
+    pub fn include(&self, other: &DiscardRisks) -> bool {
+        self.offline.is_superset(&other.offline)
+            && other.backups.keys().all(|backup| self.backups.contains_key(backup))
+    }
 }
 
 /// Asks the leader to take a Raft snapshot that includes a given log entry.

@@ -11,7 +11,7 @@ use crate::placement::location::Location;
 use crate::types::id::{
     ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, StoreId,
 };
-use crate::types::time::ClusterTime;
+use crate::types::time::{ClusterTime, WallTime};
 use crate::types::traffic::TrafficSample;
 use crate::wire::NodeAddress;
 use crate::wire::membership::SlowPeer;
@@ -140,6 +140,9 @@ pub struct MetadataNodeInfo {
     /// True if the metadata node can vote in Raft. A node that lost its log can vote again once it
     /// has caught up.
     pub votes: bool,
+    /// True if the node lacks log entries that were committed seconds ago, for example while it
+    /// fetches a snapshot.
+    pub is_behind: bool,
     /// True if this node's metadata differs from the other members', because of a bug or a hardware
     /// defect.
     pub differs: bool,
@@ -149,7 +152,7 @@ pub struct MetadataNodeInfo {
     pub host: Option<String>,
 }
 
-/// A fault of a running metadata node.
+/// A fault of a metadata node.
 ///
 /// The `Display` form continues a sentence that starts with the node's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
@@ -166,6 +169,12 @@ pub enum MemberFault {
     /// A second process with the same node number runs at this address, without a vote.
     #[strum(to_string = "runs twice")]
     RunsTwice(SocketAddr),
+    /// The node is down, and its machine's service has found that its disk is broken or empty.
+    #[strum(to_string = "disk failed")]
+    DiskFailed,
+    /// The node takes the leader's valid certificate for expired, so its clock is far ahead.
+    #[strum(to_string = "wrong clock")]
+    WrongClock,
 }
 
 impl MemberFault {
@@ -181,6 +190,12 @@ impl fmt::Display for MemberFault {
         match self {
             MemberFault::DiskHangs => {
                 f.write_str("cannot store log entries because its disk is hanging")
+            }
+            MemberFault::DiskFailed => {
+                f.write_str("is down: its disk has failed, is not mounted, or was emptied")
+            }
+            MemberFault::WrongClock => {
+                f.write_str("rejects valid certificates as expired, because its clock is wrong")
             }
             MemberFault::Stalled => {
                 f.write_str("responds but is not storing log entries; see its log")
@@ -214,10 +229,18 @@ impl MetadataNodeInfo {
         self.responds() && matches!(self.fault, None | Some(MemberFault::RunsTwice(_)))
     }
 
-    /// Returns true if the node does not count towards a majority now.
+    /// Returns true if the node would store a new log entry now, and so counts towards a majority.
+    ///
+    /// This is the only definition: everything that counts metadata nodes for a majority uses it.
     #[must_use]
-    pub fn is_degraded(&self) -> bool {
-        !self.replicates() || !self.votes
+    pub fn can_commit(&self) -> bool {
+        self.replicates() && self.votes && !self.is_behind
+    }
+
+    /// Returns true if the node works, but cannot commit until it has received more of the log.
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        self.replicates() && !self.can_commit()
     }
 }
 
@@ -319,6 +342,8 @@ pub struct ClusterSummary {
     pub applied: u64,
     /// The current cluster time.
     pub cluster_time: ClusterTime,
+    /// The wall-clock time that most metadata nodes have reached, if the leader knows it.
+    pub wall_time: Option<WallTime>,
     /// Number of live storage nodes that have a recent backup of the metadata.
     pub backups: u32,
     /// Milliseconds since the latest backup of the metadata; absent if no live storage node has
@@ -328,7 +353,7 @@ pub struct ClusterSummary {
     pub metadata_nodes: u32,
     /// Number of metadata nodes that respond and store log entries, including the leader itself.
     pub metadata_responding: u32,
-    /// The metadata nodes that do not respond, have no vote, or have another fault.
+    /// The metadata nodes that cannot commit, have diverged, or have another fault.
     pub metadata_troubled: Vec<MetadataNodeInfo>,
     /// Total size of the deleted and replaced files that can be restored, in bytes and without
     /// replication.

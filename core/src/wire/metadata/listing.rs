@@ -124,13 +124,27 @@ pub struct DeletedFile {
     pub reason: RemovalReason,
     /// Time since the file was deleted or replaced, in milliseconds of cluster time.
     pub removed_ms: u64,
-    /// For how much longer the file can be restored, in milliseconds of cluster time.
+    /// The time until the item expires, in milliseconds of cluster time.
     pub left_ms: u64,
+    /// The shorter time for which the item stays for certain, if full disks or a quota may free it
+    /// early. In milliseconds of cluster time.
+    pub certain_ms: Option<u64>,
     /// Time since the file's contents last changed, in milliseconds of cluster time. Absent for a
     /// directory.
     pub written_ms: Option<u64>,
     /// The directories that were on the item's path, from the top down. Empty if they are unknown.
     pub parents: Vec<TrashParent>,
+}
+
+impl DeletedFile {
+    /// Says for how long the item can be restored. `span` formats a number of milliseconds.
+    pub fn time_left(&self, span: impl Fn(u64) -> String) -> String {
+        match self.certain_ms {
+            None => span(self.left_ms),
+            Some(0) => "may be freed early".to_owned(),
+            Some(certain_ms) => format!("{}, then may be freed early", span(certain_ms)),
+        }
+    }
 }
 
 /// Lists open uploads, ordered by file name. Uploads of the same name are listed newest first.

@@ -50,10 +50,10 @@ problem_kinds! {
     MajorityOnOneHost      "majority_on_one_host"      Degraded    Leader;
     ChunksNeedOneDomain    "chunks_need_one_domain"    Degraded    Leader;
     MajorityInOneDomain    "majority_in_one_domain"    Degraded    Leader;
+    BackupsNotRecovered    "backups_not_recovered"     Degraded    Leader;
     NoRecentBackup         "no_recent_backup"          Degraded    Leader;
     NoSpaceForBackup       "no_space_for_backup"        Degraded    Leader;
     MetadataNodesDegraded  "metadata_nodes_degraded"   Degraded    Leader;
-    MetadataNodesBehind    "metadata_nodes_behind"     Degraded    Leader;
     MetadataNodeStalled    "metadata_node_stalled"     Degraded    Leader;
     MetadataNodeRunsTwice  "metadata_node_runs_twice"  Degraded    Leader;
     MetadataDiskHangs      "metadata_disk_hangs"       Degraded    Leader;
@@ -76,6 +76,7 @@ problem_kinds! {
     KeysWaiting            "keys_waiting"              Degraded    Leader;
     RevocationsFull        "revocations_full"          Degraded    Leader;
     AccessSecretLost       "access_secret_lost"        Degraded    Leader;
+    ClocksDisagree         "clocks_disagree"           Degraded    Leader;
     SnapshotsLate          "snapshots_late"            Degraded    Leader;
     MirrorUnconfirmed      "mirror_unconfirmed"        Degraded    Leader;
     MirrorDiffers          "mirror_differs"            Degraded    Leader;
@@ -88,8 +89,11 @@ problem_kinds! {
     FewMetadataNodes       "few_metadata_nodes"        Notice      Leader;
     SingleCopies           "single_copies"             Notice      Leader;
     SpaceLow               "space_low"                 Notice      Leader;
+    TrashAtRisk            "trash_at_risk"             Notice      Leader;
+    TrashFreedEarly        "trash_freed_early"         Notice      Leader;
     NoSpaceForRepair       "no_space_for_repair"       Notice      Leader;
     MetadataDisksLow       "metadata_disks_low"        Notice      Leader;
+    ClientClockDiffers     "client_clock_differs"      Notice      Client;
     IdleKeys               "idle_keys"                 Notice      Leader;
     QuotasNearlyFull       "quotas_nearly_full"        Notice      Leader;
     WastefulFiles          "wasteful_files"            Notice      Leader;

@@ -8,6 +8,7 @@ use crate::raft::codec::{self, CodecError};
 use crate::raft::log_store::decode_entry;
 use crate::raft::snapshot::{END, Frame, HEADER, PAGE, SnapshotFile, decode_frame};
 use crate::raft::types::{LogEntry, Payload};
+use dfs_core::meta::{Command, Entry};
 use dfs_core::types::checksum::{crc32c, crc32c_append};
 use dfs_core::wire::metadata::{BackupPage, BackupPosition};
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,8 @@ pub struct BackupCursor {
     pub snapshot_bytes: u64,
     /// The index of the next log entry.
     pub next_index: u64,
+    /// The log entries after this one only advance the cluster time.
+    pub last_change: u64,
     /// The number of increments that have begun.
     pub(super) increments: u64,
     pub(super) overlap: Overlap,
@@ -114,6 +117,7 @@ impl BackupCursor {
             (HEADER, None) if self.offset == 0 => {
                 next.snapshot = file.position()?.last.map(|last| last.index);
                 next.next_index = next.snapshot.map_or(0, |index| index + 1);
+                next.last_change = next.snapshot.unwrap_or(0);
                 next.overlap.first_index = next.next_index;
                 next.header_checksum = next.last_frame_checksum;
                 next.pairs = Some(0);
@@ -165,6 +169,10 @@ impl BackupCursor {
                 return Err(CodecError::Damaged);
             }
 
+            match &entry.payload {
+                Payload::Blank | Payload::Normal(Entry { command: Command::Tick(_), .. }) => {}
+                _ => self.last_change = self.next_index,
+            }
             if matches!(entry.payload, Payload::Normal(_)) {
                 self.overlap =
                     Overlap { first_index: self.next_index, checksum: 0, has_command: true };

@@ -3,7 +3,6 @@
 use super::{entries_frame, footer};
 use crate::raft::local_member::LocalMember;
 use crate::raft::log_store::encode_entry;
-use crate::raft::network::SNAPSHOT_CHUNK_BYTES;
 use crate::raft::retention::LogUser;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{LogEntry, Payload};
@@ -17,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Approximate maximum size of a page in bytes. A frame of the snapshot has about half this size.
-const PAGE_BYTES: usize = SNAPSHOT_CHUNK_BYTES / 2;
+const PAGE_BYTES: usize = 512 * 1024;
 /// A snapshot stays open for at least this long after its last page, so that a reader can restart.
 const IDLE_TIME: Duration = Duration::from_secs(3 * 60);
 /// Maximum number of snapshots that are kept open for readers.

@@ -10,6 +10,7 @@ use crate::disk::DiskFile;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{LogEntry, Payload, StoredMembership};
 use dfs_core::format::{FormatLevel, LevelRange};
+use dfs_core::types::id::NodeName;
 use dfs_core::types::time::WallTime;
 use std::collections::VecDeque;
 use std::io;
@@ -36,6 +37,8 @@ pub struct BackupSource {
 /// The step that the restore of a backup has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreProgress {
+    /// This percentage of the file was downloaded from a storage node.
+    Downloading(NodeName, u64),
     /// This percentage of the file was checked.
     Checking(u64),
     /// The snapshot is being loaded.
@@ -103,12 +106,6 @@ pub struct BackupContent {
 }
 
 impl BackupContent {
-    /// Returns the highest node id among the backup's metadata nodes, or 0 if there are none.
-    #[must_use]
-    pub fn last_member(&self) -> u64 {
-        self.members.nodes().map(|(id, _)| id.node.0).max().unwrap_or(0)
-    }
-
     fn add_point(&mut self, cursor: &BackupCursor, time: Option<WallTime>) {
         let point = cursor.last_index().map(|index| RestorePoint { index, time });
         if point != self.points.back().copied() {

@@ -16,15 +16,16 @@ use crate::disk::{Disk, DiskFile};
 use crate::raft::codec::{self, CodecError};
 use crate::raft::snapshot::encode_frame;
 use dfs_core::format::FormatLevel;
-use dfs_core::limit::BACKUPS_KEPT;
-use dfs_core::repair::scan::ScanRecord;
+use dfs_core::limit::{BACKUPS_KEPT, HELD_BACKUPS_MAX};
+use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::History;
 use dfs_core::wire::metadata::BackupPosition;
 use serde::{Deserialize, Serialize};
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-const DIRECTORY: &str = "backups";
+/// The directory of the backups, relative to the data directory.
+pub const DIRECTORY: &str = "backups";
 const UNFINISHED: &str = "backups/unfinished.tmp";
 const STATE: &str = "backups/state";
 const NEW_STATE: &str = "backups/state.tmp";
@@ -33,8 +34,10 @@ pub(super) const EXTENSION: &str = ".backup";
 const PREVIOUS_EXTENSION: &str = "-previous.backup";
 /// The kind of the only frame in the file `state`.
 const STATE_FRAME: u8 = b'B';
-/// A chain up to this size is checked before each increment, which costs about one seek on an HDD.
-const SMALL_CHAIN_BYTES: u64 = 1 << 20;
+/// A chain up to this size is checked before each increment.
+///
+/// That averages about 1 MiB/s in a busy cluster, which adds an increment every 15 seconds.
+const SMALL_CHAIN_BYTES: u64 = 16 << 20;
 
 /// A whole backup to which increments are added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,8 +72,6 @@ pub(in crate::raft) struct StoreRecord {
     /// A damaged chain. Its file stays until a new one is whole, so that a recovery reports the
     /// damage and does not pick an older file.
     damaged: Option<Chain>,
-    /// The progress of checking the chain.
-    check: Option<ScanRecord>,
 }
 
 impl StoreRecord {
@@ -101,22 +102,30 @@ pub struct BackupStore {
 /// Returns the log index in a file name that a storage node gave to a backup.
 #[must_use]
 pub fn last_entry_in_name(name: &str) -> Option<u64> {
-    let stem = name.strip_suffix(PREVIOUS_EXTENSION).or(name.strip_suffix(EXTENSION))?;
-    let (history, index) = stem.split_once('-')?;
-    let index = index.parse().ok()?;
-
-    // Require the exact form, so that a name such as `2027-01.backup` does not count.
-    (stem == file_stem(history.parse().ok()?, index)).then_some(index)
+    BackupId::from_file_name(name).map(|backup| backup.entry)
 }
 
-fn file_stem(history_number: u64, last_index: u64) -> String {
-    format!("{history_number:010}-{last_index:016}")
+/// Returns the newest backup of each history on a disk, newest first. Reads only the file names.
+pub fn held_backups(disk: &dyn Disk) -> io::Result<Vec<BackupId>> {
+    let names = match disk.list(DIRECTORY) {
+        Err(error) if is_missing(&error) => Vec::new(),
+        names => names?,
+    };
+
+    let mut backups: Vec<_> =
+        names.iter().rev().filter_map(|name| BackupId::from_file_name(name)).collect();
+    backups.dedup_by_key(|backup| backup.history);
+    backups.truncate(HELD_BACKUPS_MAX);
+    Ok(backups)
 }
 
 impl Chain {
+    fn id(&self) -> BackupId {
+        BackupId::new(self.history, self.tip.last_index().unwrap_or(0))
+    }
+
     fn path(&self) -> String {
-        let stem = file_stem(self.history.number(), self.tip.last_index().unwrap_or(0));
-        format!("{DIRECTORY}/{stem}{EXTENSION}")
+        format!("{DIRECTORY}/{}", self.id())
     }
 
     /// Durably writes frames and a footer at the tip, and reads the frames back.
@@ -246,7 +255,6 @@ impl BackupStore {
         chain.tip.last_index().ok_or(CodecError::Damaged)?;
         chain.seal(&chain.open(&*self.disk, UNFINISHED)?)?;
 
-        self.record.check = None;
         self.commit(chain, UNFINISHED.to_owned())
     }
 
@@ -281,16 +289,19 @@ impl BackupStore {
         })
     }
 
-    /// Returns the stored progress of checking the chain.
-    #[must_use]
-    pub fn check_record(&self) -> Option<ScanRecord> {
-        self.record.check.clone()
-    }
+    /// Removes a backup, and the older ones of the same history.
+    pub fn remove(&mut self, backup: BackupId) -> io::Result<()> {
+        // Update the record first, so that the files do not count as lost.
+        self.record.chain.take_if(|chain| backup.includes(chain.id()));
+        self.record.damaged.take_if(|chain| backup.includes(chain.id()));
+        self.save_or_remove()?;
 
-    /// Stores the progress of checking the chain.
-    pub fn save_check(&mut self, check: ScanRecord) -> io::Result<()> {
-        self.record.check = Some(check);
-        self.save()
+        for name in self.disk.list(DIRECTORY)? {
+            if BackupId::from_file_name(&name).is_some_and(|other| backup.includes(other)) {
+                self.disk.remove(&format!("{DIRECTORY}/{name}"))?;
+            }
+        }
+        self.disk.sync_directory(DIRECTORY)
     }
 
     /// Frees space by removing the backups before the last whole one.

@@ -306,3 +306,20 @@ fn a_recovery_does_not_order_names_that_an_operator_chose() {
     assert_eq!(choose_newest(&names, None), Err(refusal));
     assert_eq!(choose_newest(&names[..1], None), Ok("old.backup"));
 }
+
+#[test]
+fn removing_a_backup_spares_other_histories_and_later_entries() {
+    let mut holder = Holder::new();
+    holder.begin_base(History(1 << 30), 100);
+    holder.finish_base(101);
+    let [latest, first] = held_backups(&*holder.disk).unwrap()[..] else { panic!("two histories") };
+    assert_eq!((latest.entry, first.entry), (101, 10));
+
+    holder.extend(102);
+    holder.store.remove(latest).unwrap();
+    assert_eq!(holder.files(), [10, 102]);
+
+    holder.store.remove(held_backups(&*holder.disk).unwrap()[0]).unwrap();
+    holder.restart();
+    assert_eq!((holder.files(), holder.store.chain()), (vec![10], None));
+}

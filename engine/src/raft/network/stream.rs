@@ -6,7 +6,7 @@
 
 use super::{RaftNetwork, rpc_error};
 use crate::raft::types::{MemberId, TypeConfig};
-use crate::raft::wire::{Append, AppendAnswer};
+use crate::raft::wire::{Append, AppendAnswer, Timed};
 use dfs_core::types::task::TaskName;
 use dfs_transport::exchange::{CallError, ReceiveHalf, SendHalf};
 use dfs_transport::peers::{ConnectionClass, Destination};
@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout_at};
 const PIPELINE_DEPTH: usize = 64;
 /// Maximum time to open the network stream.
 const OPEN_WAIT: Duration = Duration::from_secs(1);
-/// Maximum time to send a request, and also to wait for its response.
+/// Maximum time to send a request, and also to wait for its response. Large requests get more.
 const STEP_WAIT: Duration = Duration::from_secs(5);
 /// Minimum time between two updates of a follower's commit index under steady load.
 ///
@@ -67,10 +67,11 @@ where
     let answers = ResponseReceiver { receive, in_flight, _sender: sender };
 
     // Yield the responses up to and including the first rejection or error.
-    Ok(Box::pin(stream::unfold(Some(answers), |answers| async move {
+    Ok(Box::pin(stream::unfold(Some(answers), move |answers| async move {
         let mut answers = answers?;
         match answers.next().await? {
             Ok(answer) => {
+                let answer = network.clocks.record(member, answer);
                 let answer = StreamAppendResult::<TypeConfig>::from(answer);
                 let next = if answer.is_ok() { Some(answers) } else { None };
                 Some((Ok(answer), next))
@@ -88,7 +89,7 @@ async fn send_all<S>(
     member: MemberId,
     requests: S,
     mut send: SendHalf,
-    in_flight: mpsc::Sender<Result<(), CallError>>,
+    in_flight: mpsc::Sender<Result<Duration, CallError>>,
 ) where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
 {
@@ -116,8 +117,12 @@ async fn send_all<S>(
             announced_at = Instant::now();
         }
 
-        send.set_deadline(Instant::now() + STEP_WAIT);
+        // A large request may still be on its way when it counts as sent, so its response gets as
+        // much time as the sending did.
+        let start = Instant::now();
+        send.set_deadline(start + STEP_WAIT);
         let result = send.send_message(&Append::new(&request, member)).await;
+        let result = result.map(|()| send.deadline().map_or(STEP_WAIT, |end| end - start));
         let has_failed = result.is_err();
         if in_flight.send(result).await.is_err() || has_failed {
             return;
@@ -131,20 +136,20 @@ async fn send_all<S>(
 /// Receives one response for each request that [`send_all`] has sent.
 struct ResponseReceiver {
     receive: ReceiveHalf,
-    /// The send result of each request that still waits for its response.
-    in_flight: mpsc::Receiver<Result<(), CallError>>,
+    /// How long to wait for each outstanding response, or why its request was not sent.
+    in_flight: mpsc::Receiver<Result<Duration, CallError>>,
     /// Stops the sending task when the receiver is dropped.
     _sender: OwnedTask<()>,
 }
 
 impl ResponseReceiver {
     /// Returns the next response, or `None` after the last one.
-    async fn next(&mut self) -> Option<Result<AppendAnswer, CallError>> {
+    async fn next(&mut self) -> Option<Result<Timed<AppendAnswer>, CallError>> {
         // `in_flight` yields the result of sending each request. Only a request that was sent gets
         // a response.
         match self.in_flight.recv().await? {
-            Ok(()) => {
-                self.receive.set_deadline(Instant::now() + STEP_WAIT);
+            Ok(wait) => {
+                self.receive.set_deadline(Instant::now() + wait);
                 Some(self.receive.receive_message().await)
             }
             Err(error) => Some(Err(error)),

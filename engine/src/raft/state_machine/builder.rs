@@ -6,6 +6,7 @@ use crate::raft::pace::{Pace, Pacer};
 use crate::raft::snapshot::{PageReader, STEP_BYTES, SnapshotFile, SnapshotWriter};
 use crate::raft::types::TypeConfig;
 use dfs_core::meta::SECRET_KEY;
+use dfs_core::types::unit::ByteCount;
 use openraft::storage::RaftSnapshotBuilder;
 use openraft::type_config::alias::SnapshotOf;
 use std::io;
@@ -81,7 +82,7 @@ impl SnapshotBuilder {
             let entry = snapshot.position.last.map(|last| last.index);
             let bytes = snapshot.file.length;
             machine.make_snapshot_current(&path, snapshot)?;
-            tracing::info!(entry, bytes, "took a metadata snapshot");
+            tracing::info!(entry, size = %ByteCount(bytes), "took a metadata snapshot");
             Ok(())
         });
         job.await??;

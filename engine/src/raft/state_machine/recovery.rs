@@ -4,13 +4,15 @@
 use super::{APPLIED_KEY, MEMBERSHIP_KEY, StateMachine, store};
 use crate::key_value::{Batch, Durability, KeyValue};
 use crate::raft::codec::{self, CodecError, LogIdForm, StoredMembershipForm};
-use crate::raft::snapshot::{SnapshotFile, StatePosition};
+use crate::raft::recovery::NewHistory;
+use crate::raft::snapshot::{OWN_KEYS, SnapshotFile, StatePosition};
 use crate::raft::types::{LogEntry, LogId, Membership, StoredMembership};
 use crate::raft::view::StoreView;
-use dfs_core::meta::{Changes, recovery};
+use dfs_core::format::encoding::encode;
+use dfs_core::meta::{Changes, SECRET_KEY, recovery};
 use dfs_core::model::RecoveryAdmin;
 use dfs_core::model::token::TokenSecret;
-use dfs_core::types::id::History;
+use dfs_core::types::checksum::Digest;
 use dfs_core::types::time::WallTime;
 use futures_util::stream;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
@@ -52,13 +54,38 @@ impl StateMachine {
         Ok(result.map_err(io::Error::other)?.unwrap_or_default())
     }
 
+    /// Deletes the secret, which a genuine backup never has, and returns a SHA-256 of the rest.
+    ///
+    /// The digest in a snapshot's header cannot replace this, because a forger can copy it.
+    pub(in crate::raft) async fn digest_without_secret(&self) -> io::Result<Digest> {
+        let StatePosition { last, membership, .. } = self.position().await?;
+        let position = (last.map(LogIdForm::from), StoredMembershipForm::from(&membership));
+        let mut digest = Digest::of(&encode(&position));
+        let state = self.current()?;
+
+        let job = self.0.worker.run(move || {
+            write(&*state.store, vec![(SECRET_KEY.to_vec(), None)])?;
+            for pairs in state.store.snapshot().into_pages() {
+                for pair in pairs
+                    .map_err(std::io::Error::other)?
+                    .iter()
+                    .filter(|(key, _)| key[..] < OWN_KEYS[..])
+                {
+                    digest = Digest::of(&encode(&(digest, pair)));
+                }
+            }
+            Ok(digest)
+        });
+        job.await?
+    }
+
     /// Starts a new history (generation) of the metadata after a disaster recovery.
     ///
     /// Sets the membership, admits `admin`, closes all uploads, and writes a snapshot. The state
     /// records `entry` as its last applied log entry.
     pub(in crate::raft) async fn begin_history(
         &self,
-        history: History,
+        NewHistory { history, last_entry }: NewHistory,
         secret: TokenSecret,
         now: WallTime,
         admin: Option<RecoveryAdmin>,
@@ -71,8 +98,9 @@ impl StateMachine {
 
         let job = self.0.worker.run(move || -> io::Result<()> {
             let store = &*state.store;
-            let history_changes = recovery::begin_history(&StoreView(store), history, secret, now)
-                .map_err(io::Error::other)?;
+            let history_changes =
+                recovery::begin_history(&StoreView(store), history, secret, now, last_entry)
+                    .map_err(io::Error::other)?;
             let raft_changes = [
                 (
                     MEMBERSHIP_KEY.to_vec(),

@@ -287,7 +287,7 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
     for id in (1..=4).map(NodeId) {
         loop {
             let leader = cluster.leader().await;
-            match cluster.nodes[&leader].raft.remove_member(id, async { Ok(()) }).await {
+            match cluster.nodes[&leader].raft.remove_member(id, &[], async { Ok(()) }).await {
                 Ok(()) => break,
                 // A leader first transfers its leadership, and its successor may not have heard
                 // from the other nodes yet.
@@ -304,7 +304,7 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
     // The last member cannot be removed.
     let last_removal = cluster
         .node(5)
-        .remove_member(NodeId(5), async { panic!("a refused removal is not prepared") })
+        .remove_member(NodeId(5), &[], async { panic!("a refused removal is not prepared") })
         .await;
-    assert_eq!(last_removal, Err(Refusal::MajorityNeeded { responding: 0, needed: 1 }));
+    assert_eq!(last_removal, Err(Refusal::MajorityNeeded { left: 0, needed: 1 }));
 }

@@ -32,10 +32,8 @@ impl Cluster {
             peers,
             disk,
             stores,
-            source,
-            lost,
-            cluster: None,
-            admin: None,
+            endpoint,
+            request: RecoveryRequest { lost, ..RecoveryRequest::new(source) },
             levels: Default::default(),
         };
 
@@ -227,13 +225,10 @@ async fn an_interrupted_restore_starts_again_from_the_backup() {
     // Simulate an interrupted restore: the marker exists, and the metadata differs from the backup.
     std::fs::write(cluster.directories[&NodeId(1)].directory.path().join("raft/recovering"), b"R")
         .unwrap();
-    for source in [RecoverySource::Own, RecoverySource::DryRun] {
-        let outcome = cluster.recover(1, source).await;
-        assert!(matches!(outcome, Err(RecoveryError::RestoreInterrupted)), "{outcome:?}");
-    }
+    let outcome = cluster.recover(1, RecoverySource::Own).await;
+    assert!(matches!(outcome, Err(RecoveryError::Nothing)), "{outcome:?}");
 
-    std::fs::remove_dir_all(cluster.directories[&NodeId(1)].directory.path().join("raft/log"))
-        .unwrap();
+    // The Raft log stays, as it does if the restore is interrupted in its last step.
     cluster.recover(1, backup).await.unwrap();
     cluster.start_node(NodeId(1), address).await;
     cluster.write(register(3)).await;

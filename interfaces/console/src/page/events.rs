@@ -71,6 +71,8 @@ fn tone(decision: &Decision) -> Tone {
         | Decision::RepairStuck { .. }
         | Decision::DelegationRevoked { .. }
         | Decision::UserBanned { .. }
+        | Decision::TrashAtRisk
+        | Decision::TrashFreedEarly { .. }
         | Decision::WalIndexRefused { .. }
         | Decision::MetadataRecovered { .. } => Tone::Warning,
         Decision::QueueStopped { .. } => Tone::Critical,

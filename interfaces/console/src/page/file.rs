@@ -159,7 +159,7 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
                     @for (column, chunk) in chunks.iter().enumerate() {
                         @if chunk.damaged.contains(&node) { (cell(column, "replica damaged", 100)) }
                         @else if chunk.holders.contains(&node) {
-                            (cell(column, if is_live(context, node) { "replica" } else { "replica away" }, 100))
+                            (cell(column, if is_live(context, node) { "replica" } else { "replica offline" }, 100))
                         }
                     }
                 }
@@ -167,7 +167,7 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
         }
         ul.legend {
             (legend_entry("replica", "Live copy"))
-            (legend_entry("replica away", "Copy on a dead node"))
+            (legend_entry("replica offline", "Copy on a dead node"))
             (legend_entry("replica damaged", "Damaged or missing"))
         }
         (pager)

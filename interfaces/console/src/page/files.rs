@@ -210,7 +210,7 @@ pub fn trash(context: Context<'_>, route: &Route, page: &DeletedPage) -> Markup 
                 }
                 td.number.optional { @if let Some(size) = size { (size) } }
                 td.optional { (item.reason) " " (span(item.removed_ms)) " ago" }
-                td.minor { (span(item.left_ms)) }
+                td.minor { (item.time_left(span)) }
                 td.wrap { (command(&restoring_command(item))) }
             }
         }

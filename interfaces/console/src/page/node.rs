@@ -105,7 +105,7 @@ fn storage_facts(node: &StorageNodeInfo) -> Markup {
         ]);
     }
 
-    rows.push(("Incarnation", html! { (node.incarnation) }));
+    rows.push(("Starts", html! { (node.incarnation) }));
     facts(rows)
 }
 

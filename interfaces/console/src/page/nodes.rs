@@ -100,7 +100,7 @@ pub fn member_badge(node: &MetadataNodeInfo) -> Markup {
         Tone::Critical.badge("no response")
     } else if node.differs {
         Tone::Critical.badge("diverged")
-    } else if node.fault.is_some() || !node.votes {
+    } else if node.fault.is_some() || !node.can_commit() {
         Tone::Warning.badge(member_role(node))
     } else {
         Tone::Good.badge(member_role(node))

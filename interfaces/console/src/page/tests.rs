@@ -132,6 +132,7 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
             reason,
             removed_ms: 1,
             left_ms: 1,
+            certain_ms: None,
         })
     };
     let trash = DeletedPage {
@@ -199,6 +200,7 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
         root: root.inode,
         name: "s".to_owned(),
         time: NOW,
+        taken_at: Default::default(),
         author: SnapshotAuthor::User(name.to_owned()),
         is_held: true,
         files: 1,

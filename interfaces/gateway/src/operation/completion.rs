@@ -85,7 +85,9 @@ async fn complete(
             let checksum = checksum_kind(&page, input)?
                 .map(|kind| combine_checksums(kind, &stored_parts))
                 .transpose()?;
-            let digests = Digests { etag, checksum };
+            // The ETag is the one that S3 defines only if each part's ETag is an MD5.
+            let is_hash = stored_parts.iter().all(|part| part.digests.etag.parts.is_none());
+            let digests = Digests { etag: if is_hash { etag } else { etag.opaque() }, checksum };
             verify_checksum(input, &digests)?;
             digests
         }
@@ -103,7 +105,7 @@ async fn complete(
 
     // If the upload was already complete, the leader returned the earlier result. A different ETag
     // then means that this request lists other parts, and is not a retry.
-    if object.digests.etag != etag {
+    if object.digests.etag.digest != etag.digest {
         return Err(error::of_bucket(BucketRefusal::NoSuchUpload));
     }
     verify_checksum(input, &object.digests)?;

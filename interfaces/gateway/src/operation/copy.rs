@@ -2,7 +2,8 @@
 //!
 //! A copy shares the blobs of its source. The gateway reads the bytes only to compute a checksum
 //! that the source lacks, and writes them only if the cluster cannot share the blobs. The MD5 of a
-//! range that was not read is unknown, so its ETag ends with `-0`.
+//! part that was not read is known only if it is a whole source or one of the source's own parts.
+//! Any other part's ETag ends with `-0`.
 
 use super::condition::{self, ReadCondition};
 use super::digest::{self, with_checksum};
@@ -16,8 +17,8 @@ use dfs_client::ChunkSize;
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
     ChecksumAlgorithm, ChecksumKind, CommitTarget, Digests, Etag, EtagPattern, ExtendedAttributes,
-    HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, NewObject, NewPart, ObjectChecksum, StoredObject,
-    TAG_ATTRIBUTE,
+    HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, NewObject, NewPart, ObjectChecksum, PartRange,
+    StoredObject, TAG_ATTRIBUTE,
 };
 use md5::{Digest, Md5};
 use s3s::dto::{self, CopySource, MetadataDirective, Range, TaggingDirective};
@@ -47,7 +48,8 @@ impl Operations {
             if_modified_since: input.copy_source_if_modified_since.as_ref(),
             if_unmodified_since: input.copy_source_if_unmodified_since.as_ref(),
         };
-        let source = &open_source(context, &input.copy_source, source_condition).await?;
+        let no_parts = PartRange::default();
+        let source = &open_source(context, &input.copy_source, source_condition, no_parts).await?;
         properties.extended = merge_attributes(
             &source.object.extended,
             &properties.extended,
@@ -79,8 +81,12 @@ impl Operations {
         let span = (0..source.object.summary.size).into();
         let condition = &condition;
         let properties = &properties;
+        let known_digests = Some(source.digests.clone());
         let digests = &context
-            .run_cancellable(&input.bucket, digests_of(context, source, span, algorithm))
+            .run_cancellable(
+                &input.bucket,
+                digests_of(context, source, span, known_digests, algorithm),
+            )
             .await?;
 
         // Store the copy, given the bucket's directory.
@@ -144,17 +150,19 @@ impl Operations {
             if_modified_since: input.copy_source_if_modified_since.as_ref(),
             if_unmodified_since: input.copy_source_if_unmodified_since.as_ref(),
         };
-        let source = open_source(context, &input.copy_source, source_condition).await?;
+        // Clients usually copy with the part size of the upload, so look at the same part there.
+        let same_part = PartRange { after: number - 1, limit: 1 };
+        let source = open_source(context, &input.copy_source, source_condition, same_part).await?;
         let span = parse_span(input.copy_source_range.as_deref(), source.object.summary.size)?;
 
         let algorithm = info.checksum.map(|kind| kind.algorithm);
-        let mut digests = context
-            .run_cancellable(&input.bucket, digests_of(context, &source, span, algorithm))
+        let known_digests = part_digests(&source, span);
+        let digests = context
+            .run_cancellable(
+                &input.bucket,
+                digests_of(context, &source, span, known_digests, algorithm),
+            )
             .await?;
-        if let Some(digests) = &mut digests {
-            // Drop a composite checksum: it describes the source's parts, not this single part.
-            digests.checksum.take_if(|checksum| checksum.kind.is_composite);
-        }
 
         let target = CommitTarget::Part(Box::new(NewPart { upload, number, digests }));
         let part =
@@ -173,18 +181,20 @@ impl Operations {
     }
 }
 
-/// Opens the source of a copy, and evaluates the conditions on it.
+/// Opens the source of a copy with the descriptions of `parts`, and evaluates the conditions on it.
 async fn open_source(
     context: &Context,
     source: &CopySource,
     condition: ReadCondition<'_>,
+    parts: PartRange,
 ) -> S3Result<OpenedVersion> {
     let CopySource::Bucket { bucket, key, version_id } = source else {
         return Err(s3_error!(NotImplemented, "access points are not supported"));
     };
 
-    let result =
-        OpenedVersion::open(context, Lookup::new(bucket, key, version_id.as_deref())).await;
+    let mut lookup = Lookup::new(bucket, key, version_id.as_deref());
+    lookup.parts = parts;
+    let result = OpenedVersion::open(context, lookup).await;
     // Replace these two errors with plain ones. Their headers describe the source, but a client
     // would take them to describe the copy's target.
     let version = result.map_err(|error| match error.code() {
@@ -249,24 +259,40 @@ fn parse_span(range: Option<&str>, size: u64) -> S3Result<FileSpan> {
     }
 }
 
+/// Returns the digests of a part that copies `span`, if the source has stored them.
+fn part_digests(source: &OpenedVersion, span: FileSpan) -> Option<Digests> {
+    let OpenedVersion { object, digests } = source;
+    let source_part =
+        object.parts.iter().find(|part| part.offset == span.offset && part.size == span.length);
+    let digests = match source_part {
+        Some(part) => &part.digests,
+        None if span.length == object.summary.size => digests,
+        None => return None,
+    };
+
+    // A multipart object's digests describe its own parts, so they are no hashes of this one.
+    Some(match digests.etag.parts {
+        None => digests.clone(),
+        Some(_) => Digests { etag: digests.etag.opaque(), checksum: None },
+    })
+}
+
 /// Returns the digests of the copied bytes, if they are known.
 ///
-/// If `algorithm` asks for a checksum that the source lacks, this reads the bytes to compute it.
+/// If `algorithm` asks for a checksum that `known_digests` lack, this reads the bytes to compute it.
 async fn digests_of(
     context: &Context,
     source: &OpenedVersion,
     span: FileSpan,
+    known_digests: Option<Digests>,
     algorithm: Option<ChecksumAlgorithm>,
 ) -> S3Result<Option<Digests>> {
-    // The source's digests apply only if all of its bytes are copied.
-    let is_whole_object = span.length == source.object.summary.size;
-    let known_digests = is_whole_object.then_some(&source.digests);
-    let Some(algorithm) = algorithm else { return Ok(known_digests.cloned()) };
+    let Some(algorithm) = algorithm else { return Ok(known_digests) };
 
     let kind = ChecksumKind { algorithm, is_composite: false };
-    let known_checksum = known_digests.and_then(|digests| digests.checksum.as_ref());
+    let known_checksum = known_digests.as_ref().and_then(|digests| digests.checksum.as_ref());
     if known_checksum.is_some_and(|checksum| checksum.kind == kind) {
-        return Ok(known_digests.cloned());
+        return Ok(known_digests);
     }
 
     compute_digests(context, source, span, kind).await.map(Some)

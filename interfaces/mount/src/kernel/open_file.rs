@@ -132,6 +132,8 @@ pub struct ReadAhead {
     pub sequential_bytes: u64,
     /// The running download, which continues at `position`.
     pub prefetch: Option<Prefetch>,
+    /// The offsets at which no read-ahead starts, because one has just failed there.
+    pub unreadable: std::ops::Range<u64>,
 }
 
 /// A download that runs ahead of a program's reads.

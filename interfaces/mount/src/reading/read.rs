@@ -8,7 +8,9 @@ use crate::limit::{PARALLEL_IN_ORDER, READ_AHEAD_BYTES_MAX, REQUEST_BYTES_MAX, c
 use crate::state::dirty::DirtyBytes;
 use crate::writing::PartSource;
 use bytes::{Bytes, BytesMut};
-use dfs_client::{ClientError, DownloadRequest, FileReader, FileRevision, ReadCache, Source};
+use dfs_client::{
+    ClientError, DownloadRequest, FileReader, FileRevision, IfUnreadable, ReadCache, Source,
+};
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::types::range::FileSpan;
 use rustix::io::Errno;
@@ -150,19 +152,29 @@ impl Reading {
 
         let cache = self.context.cache_for(&file.inode.state.lock());
         let request = DownloadRequest { cache, ..DownloadRequest::default() };
-        let Some((mut reader, memory)) = running_reader
-            .or_else(|| self.start_reading_ahead(&base, span, sequential_bytes, &request))
-        else {
-            // Unlock first, so that random reads can run concurrently.
-            drop(read_ahead);
-            return self.read_once(&file.inode, base, span, sequential_bytes, &request).await;
-        };
-
-        let bytes = read_exact(&mut reader, span.length).await?;
-        if reader.remaining() > 0 {
-            read_ahead.prefetch = Some(Prefetch { reader, memory, used_at: Instant::now() });
+        if !read_ahead.unreadable.contains(&span.offset)
+            && let Some((mut reader, memory)) = running_reader
+                .or_else(|| self.start_reading_ahead(&base, span, sequential_bytes, &request))
+        {
+            match read_exact(&mut reader, span.length).await {
+                // The fault may be in another block of the chunk, so read only `span` below.
+                Err(ClientError::ChunkUnreadable { .. }) => {
+                    let chunk_bytes = u64::from(base.info.chunk_size.bytes());
+                    read_ahead.unreadable = span.offset..span.end() + chunk_bytes;
+                }
+                result => {
+                    if result.is_ok() && reader.remaining() > 0 {
+                        let used_at = Instant::now();
+                        read_ahead.prefetch = Some(Prefetch { reader, memory, used_at });
+                    }
+                    return result;
+                }
+            }
         }
-        Ok(bytes)
+
+        // Unlock first, so that random reads can run concurrently.
+        drop(read_ahead);
+        self.read_once(&file.inode, base, span, sequential_bytes, &request).await
     }
 
     /// Starts to download `span` and the bytes after it.
@@ -196,7 +208,11 @@ impl Reading {
             };
 
             let memory = self.context.memory.try_reserve_read_ahead(bytes.min(length) as u32)?;
-            let request = DownloadRequest { parallel: Some(parallel), ..request.clone() };
+            let request = DownloadRequest {
+                parallel: Some(parallel),
+                if_unreadable: IfUnreadable::Fail,
+                ..request.clone()
+            };
             let spans = vec![FileSpan { length, ..span }];
             Some((self.context.client.read_revision(Arc::clone(base), spans, &request), memory))
         })
@@ -229,8 +245,14 @@ impl Reading {
         } else {
             span.end()
         };
-        let bytes =
-            self.context.client.read_cached(cache, &base, (span.offset..end).into()).await?;
+        let client = &self.context.client;
+        let bytes = match client.read_cached(cache, &base, (span.offset..end).into()).await {
+            // The fault may be in a later block.
+            Err(ClientError::ChunkUnreadable { .. }) if end > span.end() => {
+                Box::pin(client.read_cached(cache, &base, span)).await?
+            }
+            result => result?,
+        };
         Ok(bytes.slice(..span.length as usize))
     }
 

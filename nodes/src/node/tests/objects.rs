@@ -7,7 +7,6 @@ use dfs_client::{
 use dfs_core::model::Governance;
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::*;
-use std::collections::BTreeSet;
 use tokio::io::AsyncWriteExt;
 
 /// The user `alice` with a key and a bucket, and a gateway.
@@ -367,10 +366,13 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
     crate::recover(
         &settings,
         environment,
-        crate::RecoverySource::Backup(crate::find_backup(&path).unwrap()),
-        BTreeSet::new(),
-        None,
-        Some(recovery_admin),
+        crate::RecoveryRequest {
+            admin: Some(recovery_admin),
+            allows_older: true,
+            ..crate::RecoveryRequest::new(crate::RecoverySource::Backup(
+                crate::find_backup(&path).unwrap(),
+            ))
+        },
     )
     .await
     .unwrap()

@@ -13,7 +13,6 @@ use dfs_core::wire::metadata::{
 use dfs_engine::raft::RecoverySource;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use dfs_transport::peers::{CertificateFault, UnreachableReason};
-use std::collections::BTreeSet;
 
 /// A peer with its own key and connections.
 struct Sender {
@@ -172,10 +171,9 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
         stores: Arc::new(FjallStores::new(&settings.data.join("stores"))),
         machine: None,
     };
-    crate::recovery::recover(&settings, environment, source, BTreeSet::new(), None, None)
-        .await
-        .unwrap()
-        .unwrap();
+    let request =
+        crate::RecoveryRequest { allows_older: true, ..crate::RecoveryRequest::new(source) };
+    crate::recovery::recover(&settings, environment, request).await.unwrap().unwrap();
 
     let metadata = cluster.start(settings).await;
     thief.wait_for(Role::Metadata, &metadata, revoked).await;

@@ -6,7 +6,7 @@
 use crate::check::data_layout::DataLayout;
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::NodeName;
-use crate::cluster::operator::{discard_unknown_chunks, read_backup};
+use crate::cluster::operator::{discard_unless_refused, read_backup};
 use crate::cluster::test_cluster::{Disks, TestCluster};
 use crate::workload::checked_user::CheckedUser;
 use crate::world::random::Random;
@@ -92,7 +92,7 @@ async fn run_command(
     match action {
         Action::Nothing => return Ok(()),
         Action::BackUp => drop(read_backup(client).await?),
-        Action::DiscardUnknown => discard_unknown_chunks(judge).await?,
+        Action::DiscardUnknown => discard_unless_refused(judge).await?,
         // `drain` may refuse, for example if the data does not fit on the other disks.
         Action::Drain(node) => {
             if client.admin().check_space(&[node.id]).await.is_ok() {

@@ -85,6 +85,7 @@ mod tests {
             address: ([10, 0, 0, 1], 1).into(),
             generation,
             drops: 0,
+            discarded_before: dfs_core::types::id::BlobNumber(0),
             mode: Default::default(),
         };
         test.change_tables(|tables| tables.nodes.insert(record.node, record));

@@ -34,7 +34,7 @@ impl Invariant for QuarantinedChunksAreKept {
         for (id, node) in &evidence.view.storage {
             for record in node.records.values() {
                 if record.whole().is_some()
-                    && state.tables.is_quarantined(record.key.chunk.blob.number)
+                    && state.tables.is_quarantined(*id, record.key.chunk.blob.number)
                 {
                     replicas.insert((*id, record.key));
                 }
@@ -42,7 +42,8 @@ impl Invariant for QuarantinedChunksAreKept {
         }
 
         for (node, key) in self.replicas.difference(&replicas) {
-            if !evidence.truth.destroyed.contains(*node, key) {
+            let is_discarded = !state.tables.is_quarantined(*node, key.chunk.blob.number);
+            if !is_discarded && !evidence.truth.destroyed.contains(*node, key) {
                 return Err(format!("storage node {node} deleted chunk {key}"));
             }
         }

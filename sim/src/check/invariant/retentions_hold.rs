@@ -23,7 +23,7 @@ struct RetainedFile {
     commit: CommitNumber,
     replicas: u8,
     until: WallTime,
-    /// The earliest end of the retention.
+    /// The earliest end of the retention, as a running time.
     ends: ClusterTime,
 }
 
@@ -44,7 +44,7 @@ impl RetainedFile {
             .filter(|retention| retention.mode == RetentionMode::Compliance)?
             .until;
         let (set_at, duration_ms) = object.retained;
-        let ends = ClusterTime(set_at.0.saturating_add(duration_ms));
+        let ends = ClusterTime(set_at.running_ms().saturating_add(duration_ms));
 
         Some(RetainedFile { commit: version.commit, replicas: redundancy.copies(), until, ends })
     }
@@ -67,7 +67,7 @@ impl RetentionsHold {
         let old_files = std::mem::replace(&mut self.files, files);
 
         for (id, old_file) in &old_files {
-            let is_still_retained = tables.counters.time < old_file.ends;
+            let is_still_retained = tables.counters.time.running_ms() < old_file.ends.0;
             if is_still_retained
                 && !self.files.get(id).is_some_and(|file| file.can_follow(old_file))
             {

@@ -102,6 +102,7 @@ fn node_record(node: u64, store: u128) -> NodeRecord {
         address: ([10, 0, 0, 1], 1).into(),
         generation: 0,
         drops: 0,
+        discarded_before: dfs_core::types::id::BlobNumber(0),
         mode: Default::default(),
     }
 }

@@ -3,7 +3,7 @@
 use crate::check::consistency::tables::StateTables;
 use dfs_core::meta::inspect::{BlobState, ChangeId, InodePlace, InodeRecord, VersionId};
 use dfs_core::meta::{Pairs, StateError};
-use dfs_core::types::id::{BlobNumber, CommitNumber};
+use dfs_core::types::id::{BlobNumber, CommitNumber, NodeId};
 use dfs_engine::key_value::{KeyValueView, pages};
 use std::cmp::Reverse;
 use std::ops::Bound;
@@ -54,14 +54,22 @@ impl TableReader {
 }
 
 impl StateTables {
-    /// True if the blob may belong to a file that was lost in a metadata recovery.
-    pub fn is_quarantined(&self, blob: BlobNumber) -> bool {
+    /// True if `node` must keep the blob, because a metadata recovery may have lost its file.
+    pub fn is_quarantined(&self, node: NodeId, blob: BlobNumber) -> bool {
         match self.blobs.get(&blob) {
             Some(record) => record.state == BlobState::Abandoned,
             // Without a record, the blob may have been created after the recovered state. A
             // recovery skips those numbers.
-            None => self.skipped.iter().any(|skipped| skipped.contains(&blob)),
+            None => {
+                self.awaits_discard(node)
+                    && self.skipped.iter().any(|skipped| skipped.contains(&blob))
+            }
         }
+    }
+
+    /// True if the metadata was recovered, and no discard has included `node` since.
+    pub fn awaits_discard(&self, node: NodeId) -> bool {
+        !self.skipped.is_empty() && self.nodes.get(&node).is_none_or(|node| !node.has_discarded())
     }
 
     /// Returns the ids of a version's recent edits, appends and merges.

@@ -19,11 +19,16 @@ pub struct StoredBackup {
 impl StoredBackup {
     /// Returns the newest backup on a disk, if it has any.
     pub fn newest(disk: &SimDisk) -> Option<StoredBackup> {
+        StoredBackup::all(disk).into_iter().max()
+    }
+
+    /// Returns all backups on a disk.
+    pub fn all(disk: &SimDisk) -> Vec<StoredBackup> {
         let parse = |name: &String| {
             let (history, last) = name.strip_suffix(".backup")?.split_once('-')?;
             Some(StoredBackup { history: history.parse().ok()?, last: last.parse().ok()? })
         };
-        disk.durable().list(DIRECTORY).ok()?.iter().filter_map(parse).max()
+        disk.durable().list(DIRECTORY).unwrap_or_default().iter().filter_map(parse).collect()
     }
 
     /// Returns the path of the backup's file in the data directory.

@@ -381,6 +381,7 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
         [
             "kept-files-have-rows",
             "retentions-hold",
+            "snapshots-reach-their-age",
             "stripes-keep-their-margin",
             "parity-is-backed-up",
             "quarantined-chunks-are-kept",

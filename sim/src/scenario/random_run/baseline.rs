@@ -169,6 +169,7 @@ async fn test_a_claim(run: &mut Run<'_>) -> Verdict {
         2 | 3 if plan.is_nearly_full => {
             Box::pin(claims::write_without_a_host(cluster, *judge, random, *round)).await
         }
+        0 => Box::pin(claims::reboot_metadata_nodes(cluster, *judge, random)).await,
         3 | 4 => Box::pin(claims::inflict_survivable_loss(cluster, *judge, random)).await,
         5 => Box::pin(claims::follow_advice(cluster, *judge, random)).await,
         _ => Ok(()),

@@ -5,6 +5,7 @@ use crate::check::references;
 use crate::check::verdict::{AnyError, Verdict};
 use crate::workload::Faults;
 use crate::workload::common_files::ObjectUser;
+use crate::workload::expiring_objects::ExpiringObjects;
 use crate::workload::objects::ObjectUsers;
 use crate::world::random::Random;
 use async_trait::async_trait;
@@ -19,6 +20,7 @@ const VERSIONED: &str = "versioned";
 
 pub(super) struct Objects<'w> {
     users: Rc<ObjectUsers<'w>>,
+    expiring: ExpiringObjects<'w>,
     workload: Workload<'w>,
 }
 
@@ -27,6 +29,7 @@ pub(super) async fn start<'w>(run: &Run<'w>, mut random: Random) -> Result<Objec
         run.cluster.cluster.gateways.split_last().ok_or("there is no gateway")?;
     let common_user = ObjectUser::start(run.client(), last_gateway).await?;
     let users = Rc::new(ObjectUsers::start(run.judge, gateways).await?);
+    let expiring = ExpiringObjects::start(run.judge).await?;
 
     let files = run.files;
     let working_users = Rc::clone(&users);
@@ -34,7 +37,7 @@ pub(super) async fn start<'w>(run: &Run<'w>, mut random: Random) -> Result<Objec
         let own_work = working_users.run(random.fork(), gate, PAUSE, Faults::Expected);
         tokio::try_join!(biased; files.run(common_user, random, gate), own_work).map(drop)
     });
-    Ok(Objects { users, workload })
+    Ok(Objects { users, expiring, workload })
 }
 
 #[async_trait(?Send)]
@@ -45,6 +48,12 @@ impl Participant for Objects<'_> {
 
     async fn finish(self: Box<Self>, run: &mut Run<'_>) -> Verdict {
         self.workload.end().await?;
+
+        // The clock of a single metadata node is a majority, so it decides when a date has come.
+        self.expiring.check_age().await?;
+        if run.plan.shape.metadata > 1 {
+            self.expiring.check_date().await?;
+        }
 
         references::check_verify(&mut run.cluster, run.judge, VERSIONED).await?;
         if run.plan.shape.storage > 4 && run.random.chance(400_000) {

@@ -323,13 +323,17 @@ impl RunPlan {
     /// Faults that destroy data only hit the run's fixed victims, so that every file survives.
     fn draw_target(&self, kind: FaultKind, random: &mut Random) -> NodeName {
         match kind {
-            FaultKind::EmptyDisk if random.chance(500_000) => {
+            FaultKind::EmptyDisk | FaultKind::DeletedFiles if random.chance(500_000) => {
                 self.metadata_victim.unwrap_or(self.victim)
             }
             kind if kind.destroys_data() => self.victim,
             FaultKind::SlowSync | FaultKind::RottenSnapshot => self.metadata_node(random),
             FaultKind::NewAddress | FaultKind::OlderLog | FaultKind::Cloned => {
                 self.metadata_victim.unwrap_or(self.victim)
+            }
+            // Only one node ever has a wrong date, so that most clocks are right.
+            FaultKind::WrongDate => {
+                self.metadata_victim.unwrap_or_else(|| self.metadata_node(random))
             }
             FaultKind::FailingReads | FaultKind::FilledDisk => self.storage_node(random),
             kind if kind.affects_users() && random.chance(350_000) => {

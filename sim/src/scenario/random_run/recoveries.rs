@@ -6,7 +6,7 @@ use super::coding;
 use super::feature::Feature;
 use super::participant::{Participant, Run};
 use crate::check::verdict::Verdict;
-use crate::cluster::operator::{self, ChainMishap, RecoverFrom};
+use crate::cluster::operator::{self, ChainMishap, Hazard, RecoverFrom};
 use async_trait::async_trait;
 use std::time::Duration;
 
@@ -32,6 +32,14 @@ impl Participant for Recoveries {
 
 /// Loses the metadata and recovers it, in a randomly chosen way.
 async fn recover(run: &mut Run<'_>) -> Verdict {
+    if run.random.chance(250_000) {
+        let Run { cluster, judge, random, .. } = run;
+        let hazard = Hazard::ALL[random.index(Hazard::ALL.len())];
+        let victim = random.index(3);
+        let recovery = operator::recover_as_advised(cluster, *judge, hazard, victim, random);
+        return Box::pin(recovery).await.map(drop);
+    }
+
     let can_code = run.has(Feature::Coding) && coding::holds_stripes(run, None);
     if run.random.chance(if can_code { 300_000 } else { 600_000 }) {
         return recover_from_chains(run).await;

@@ -32,7 +32,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("budget-hundred-mounts", 3, 1, hundred_mounts)
             .shows("A hundred mounts with one client file write, lock and outlast an election."),
         scripted("budget-unused-mount", 1, 1, unused_mount)
-            .shows("A mount that no program has used for twelve minutes sends nothing."),
+            .shows("An unused mount only asks for the metadata nodes, every five minutes."),
         scripted("budget-read-storm", 1, 2, read_storm)
             .shows("Two hundred clients overload the storage nodes of one file, and all finish."),
         scripted("budget-shuffled", 1, 1, shuffled)

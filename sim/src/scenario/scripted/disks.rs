@@ -2,7 +2,8 @@
 
 use super::{ScriptedScenario, Stage, kib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{
-    Crash, DamagedStores, EmptyDisk, FailingSync, FullDisk, OlderDisk, PowerCut, SlowDisk,
+    Crash, DamagedStores, DeletedFiles, EmptyDisk, FailingSync, FullDisk, OlderDisk, PowerCut,
+    SlowDisk,
 };
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Holder, Leader, Storage};
 
@@ -38,6 +39,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         ),
         scripted("older-disk", 3, 3, older_disk)
             .shows("No file is lost if a node returns with an older copy of its disk (26)."),
+        scripted("deleted-files", 3, 3, deleted_files).shows(
+            "A node whose directory is emptied exits, whether it is idle or busy, and no file is \
+             lost (57).",
+        ),
         scripted("damaged-stores", 3, 3, damaged_stores)
             .shows(
                 "Nodes restore key-value stores that do not open, from the Raft log and from \
@@ -45,6 +50,26 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             )
             .snapshots_every(100),
     ]
+}
+
+/// Nodes exit when their directories are emptied. The fault itself checks that they do.
+async fn deleted_files(stage: &Stage<'_>) {
+    stage.upload("before", kib(300)).await;
+
+    for (name, nodes) in [("a", Storage(1)), ("b", Follower), ("c", Leader)] {
+        for is_busy in [false, true] {
+            let uploads = is_busy.then(|| stage.upload_many(name, 6, kib(100)).spawn());
+            let node = stage.inject(DeletedFiles, nodes).await;
+            stage.expect_status("a node is missing", |status| !status.is_healthy()).await;
+            if let Some(uploads) = uploads {
+                uploads.await;
+            }
+
+            stage.recover(node).await;
+            stage.until_healthy().await;
+        }
+    }
+    stage.read_back("before").await;
 }
 
 /// Nodes rebuild damaged key-value stores from the Raft log or from their chunk files.

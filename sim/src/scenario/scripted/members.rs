@@ -173,8 +173,7 @@ async fn metadata_moves(stage: &Stage<'_>) {
         stage.recover(Metadata(node)).await;
         stage.until_healthy().await;
 
-        // Force an election, because clients learn new member addresses when they search for a
-        // leader.
+        // Force an election, so that the client has to search for the leader.
         let old_leader = stage.inject(Crash, Leader).await;
         stage.upload(&format!("moved/{node}"), kib(100)).await;
         stage.recover(old_leader).await;

@@ -34,6 +34,13 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("freed-early", 1, 3, freed_early).shows(
             "A deleted file is freed before its grace period ends if the disks are full (51).",
         ),
+        scripted("trash-times-hold", 1, 3, trash_times_hold).shows(
+            "On nearly full disks, a deleted file stays for as long as the trash says, and \
+             `status` and an event report early freeing (51).",
+        ),
+        scripted("only-needed-trash-goes", 1, 3, only_needed_trash_goes).shows(
+            "Nearly full disks lose only the oldest deleted files that make enough space (51).",
+        ),
         scripted("write-waits-for-trash", 3, 3, write_waits_for_trash).shows(
             "The space of a deleted file is available at once, and a write waits for it (51).",
         ),
@@ -202,6 +209,49 @@ async fn freed_early(stage: &Stage<'_>) {
 
     stage.wait(minutes(22)).await;
     stage.expect_chunk_count(AllStorage, 0).await;
+}
+
+/// Deletes four files of 2 MiB, and leaves each disk 3 MiB less than the leader wants to be free.
+///
+/// The oldest item in the trash is `shared`, whose bytes a copy still uses.
+async fn delete_on_nearly_full_disks(stage: &Stage<'_>) {
+    stage.upload("shared", kib(300)).await;
+    stage.copy("shared", "copy").await;
+    stage.delete("shared").await;
+
+    for name in ["d", "c", "b", "a"] {
+        stage.upload(name, mib(2)).await;
+        stage.expect_copies(name, 3).await;
+        stage.delete(name).await;
+    }
+
+    // Let all files reach the minimum age at once, as after `rm -r`.
+    stage.wait(minutes(15)).await;
+    stage.fill_disks(mib(61)).await;
+}
+
+/// Checks that the trash promises no more time than it keeps a file, and reports early freeing.
+async fn trash_times_hold(stage: &Stage<'_>) {
+    stage.upload("a", mib(1)).await;
+    stage.fill_disks(mib(40)).await;
+    stage.wait(minutes(1)).await;
+    stage.delete("a").await;
+
+    stage.expect_trash_times_to_hold(minutes(17)).await;
+    stage.expect_trash(&[]).await;
+    stage.expect_events(&["may be freed early", "1 deleted file (1 MiB)"]).await;
+    stage
+        .expect_status("early freeing is reported", |status| {
+            status.problems.iter().any(|problem| problem.kind().name() == "trash_freed_early")
+        })
+        .await;
+}
+
+/// Checks that early freeing takes the oldest files that gain space, and stops when it has enough.
+async fn only_needed_trash_goes(stage: &Stage<'_>) {
+    delete_on_nearly_full_disks(stage).await;
+    stage.wait(minutes(6)).await;
+    stage.expect_trash(&["a", "b", "shared"]).await;
 }
 
 /// Checks that `df` counts the trash of full disks as free, and that this space can be written.

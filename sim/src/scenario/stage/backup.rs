@@ -23,15 +23,43 @@ impl Stage<'_> {
 
     /// Overwrites some bytes in the middle of each node's newest backup.
     pub async fn damage_backups(&self, nodes: Nodes) {
+        self.damage_backups_at(nodes, 50).await;
+    }
+
+    /// Overwrites some bytes of each node's newest backup, after `percent` of its length.
+    pub async fn damage_backups_at(&self, nodes: Nodes, percent: u64) {
         let damage = async |cluster: &mut TestCluster, node| {
             let machine = cluster.machine(node)?;
             let path = StoredBackup::newest(machine.disk()).ok_or("there is no backup")?.path();
             let file = machine.disk().mount().open(&path)?;
-            file.write_at(file.length()? / 2, &[IoSlice::new(b"damage")])?;
+            file.write_at(file.length()? * percent / 100, &[IoSlice::new(b"damage")])?;
             Ok(file.sync_data()?)
         };
 
         self.change("damage the backup of", nodes, damage).await;
+    }
+
+    /// Loses the metadata, and recovers it as `meta recover` advises.
+    ///
+    /// The hazard affects the holder number `victim`. `is_asked` says whether the operator must
+    /// choose.
+    pub async fn recover_as_advised(
+        &self,
+        hazard: operator::Hazard,
+        victim: usize,
+        is_asked: bool,
+    ) {
+        let recover = async {
+            let mut cluster = self.cluster();
+            let mut random = cluster.fork_random();
+            let judge = self.users[1];
+            let recovery =
+                operator::recover_as_advised(&mut cluster, judge, hazard, victim, &mut random);
+
+            let doubts = Box::pin(recovery).await?;
+            require(doubts.is_empty() != is_asked, || format!("{hazard:?} led to {doubts:?}"))
+        };
+        self.step("recover as advised", recover).await;
     }
 
     /// Recovers the metadata from a storage node's chain after each kind of mishap in turn.

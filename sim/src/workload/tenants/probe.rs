@@ -255,7 +255,7 @@ impl Tenant<'_> {
                     (&name.join(SecretName::File(file.number).component().as_bytes())?).into();
                 drop(
                     self.change(
-                        Purge { prefix, whole_name: true },
+                        Purge { prefix, whole_name: true, after: None },
                         &[Subject::Slot(slot).with(Manage)],
                     )
                     .await?,

@@ -19,6 +19,14 @@ impl SimDisk {
         SimDisk::with_names(state.capacity_bytes, Seed::new(0), state.names.live())
     }
 
+    /// Deletes all names, as `rm -r` does, and returns a disk with the deleted files.
+    ///
+    /// Open handles keep working. What they write appears only on the returned disk.
+    pub fn unlink_all(&self) -> SimDisk {
+        let mut state = self.state();
+        SimDisk::with_names(state.capacity_bytes, Seed::new(0), std::mem::take(&mut state.names))
+    }
+
     /// Replaces the data with another disk's durable data, and invalidates all open handles.
     pub fn restore(&self, from: &SimDisk) {
         let names = from.state().names.durable();

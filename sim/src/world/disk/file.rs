@@ -111,6 +111,10 @@ impl DiskFile for SimFile {
         Ok(!keeps_holes)
     }
 
+    fn id(&self) -> io::Result<u128> {
+        Ok(Arc::as_ptr(&self.content).addr() as u128)
+    }
+
     fn length(&self) -> io::Result<u64> {
         let _state = self.disk.alive(self.incarnation)?;
         Ok(self.content.lock().length())

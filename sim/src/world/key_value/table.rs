@@ -29,6 +29,8 @@ pub(super) struct VersionedTable {
     snapshots: BTreeMap<u64, usize>,
     /// Keys of rows with old versions that only snapshots need.
     versioned: BTreeSet<Key>,
+    /// The deleted keys. A scan of an LSM tree steps over them until a compaction drops them.
+    tombstones: BTreeSet<Key>,
     /// The rows that survive any power cut.
     durable: BTreeMap<Key, Value>,
     /// The committed batches that are not durable yet, oldest first.
@@ -73,6 +75,11 @@ impl VersionedTable {
             let version = Version { since: self.version, value: value.clone() };
             self.rows.entry(key.clone()).or_default().push(version);
             self.prune(key);
+
+            match value {
+                Some(_) => self.tombstones.remove(key),
+                None => self.tombstones.insert(key.clone()),
+            };
         }
 
         self.pending.push(changes);
@@ -147,6 +154,24 @@ impl VersionedTable {
         limit: usize,
     ) -> Pairs {
         self.visible_rows(version, start, end).take(limit).collect()
+    }
+
+    /// Returns the cost of a scan that returned `rows`: these, and the tombstones that it passed.
+    pub fn scanned_rows(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+        rows: &Pairs,
+    ) -> usize {
+        // A scan that reaches its limit stops at its last row.
+        let last_row = rows.last().filter(|_| rows.len() == limit);
+        let end = last_row.map_or(end, |(key, _)| Bound::Included(key.as_slice()));
+        if limit == 0 || is_empty_range(start, end) {
+            return 0;
+        }
+
+        rows.len() + self.tombstones.range::<[u8], _>((start, end)).count()
     }
 
     pub fn last(

@@ -133,8 +133,8 @@ fn not_ready(
 
         let is_ready = if name.role == Role::Metadata {
             let node = nodes.metadata.iter().find(|node| node.address.node == name.id);
-            if node.is_some_and(|node| !node.votes) {
-                return Some("it is catching up and has no vote yet");
+            if node.is_some_and(|node| !node.votes || node.is_catching_up()) {
+                return Some("it is catching up");
             }
             node.map(|node| {
                 node.leads
@@ -219,10 +219,7 @@ mod tests {
 
         let mut replaced = members();
         replaced[2].votes = false;
-        assert_eq!(
-            readiness(replaced, node(1), None),
-            "metadata-3: it is catching up and has no vote yet"
-        );
+        assert_eq!(readiness(replaced, node(1), None), "metadata-3: it is catching up");
 
         let mut leaderless = members();
         leaderless[1].leads = false;

@@ -179,6 +179,13 @@ impl PartFile {
         self.preservation = preservation;
     }
 
+    /// Leaves the complete file with the current time, because it is not a copy of its source.
+    ///
+    /// With the source's size and time, `sync` would take it for up to date.
+    pub(crate) fn omit_time(&mut self) {
+        self.source.modified = None;
+    }
+
     /// Opens the unverified bytes that an earlier run downloaded, if there are any.
     pub fn written(&self) -> io::Result<Option<File>> {
         // `keep` is `None` for a download that cannot be resumed.

@@ -48,7 +48,7 @@ fn decisions() -> Vec<(Decision, &'static str)> {
             },
             "storage-2 joined at 127.0.0.1:7102, in east/a",
         ),
-        (death(), "storage-2 was marked dead: no heartbeat for 30100 ms"),
+        (death(), "storage-2 was marked dead: no heartbeat for 30.1 s"),
         (
             Decision::ModeSet { by: by(), node, mode: NodeMode::Draining },
             "alice set storage-2 to draining",
@@ -71,7 +71,7 @@ fn decisions() -> Vec<(Decision, &'static str)> {
         ),
         (
             Decision::RepairEnded { replicas: 5, took: Duration::from_millis(2500) },
-            "repair finished after creating 5 copies in 2 s",
+            "repair finished after creating 5 copies in 2.5 s",
         ),
         (
             Decision::RebalanceBegan,
@@ -106,7 +106,7 @@ fn every_type_of_event_has_a_sentence() {
     let line = dfs_client::report::event_line(0, &event(death()), &DiskLabels::default());
     assert_eq!(
         line,
-        "1970-01-01 00:00:00  health     storage-2 was marked dead: no heartbeat for 30100 ms"
+        "1970-01-01 00:00:00  health     storage-2 was marked dead: no heartbeat for 30.1 s"
     );
 }
 

@@ -1,74 +1,79 @@
 //! `meta recover`: restores the metadata on one node, which becomes the cluster's first member.
 
 mod backup_file;
+mod candidates;
 
 use crate::command::connect::ClusterChoice;
 use crate::command::machine_options::MachineArgs;
-use crate::command::{build, runtime};
+use crate::command::{build, confirmation, runtime};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::words::names;
+use dfs_core::meta::survey::Doubt;
+use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::types::unit::ByteCount;
 use dfs_machine::enrolment::{HostOptions, domain_name};
 use dfs_machine::node::environment::load_settings;
-use dfs_machine::recovery::{AdministratorChoice, Recovered, Recovery};
+use dfs_machine::recovery::{AdministratorChoice, NotRecovered, Recovered, Recovery};
 use dfs_machine::recovery_key::RecoveryKey;
 use dfs_nodes::settings::NodeSettings;
-use dfs_nodes::{RecoveredState, RecoverySource};
-use std::net::IpAddr;
-use std::path::PathBuf;
+use dfs_nodes::{RecoveredState, RecoveryRequest, RecoverySource};
+use dfs_transport::peers::Destination;
+use dfs_transport::world::World;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
+  dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key
   dfs-cli meta recover --dry-run
   dfs-cli meta recover --dry-run --from /mnt/disk1/backups
-  dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key
-  dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key --from \
-/mnt/disk1/backups
   dfs-cli meta recover --config /etc/dfs/node.toml --lost metadata-2,metadata-3
 
 Use this only if a majority of metadata nodes have permanently lost their disks, or if `dfs-cli \
 status` says that the metadata is an old copy. Otherwise start them again: the cluster resumes as \
 soon as a majority is running.
 
-1. Stop all metadata nodes.
-2. Run --dry-run on each node that still has its disk.
-3. If a backup on a storage node has a higher log entry than all these nodes, or no disk is left, \
-restore it with --from. That works on any machine.
-4. Otherwise recover the node with the highest term; if there is a tie, choose the one with the \
-highest log entry. List the others with --lost.
+Keep the service running on all machines, and run this on one that still has its metadata, if there \
+is one. The command compares that metadata with the backups on the storage nodes, and takes the \
+newest. If a node does not respond, or no second host confirms a backup, it lists the candidates \
+and asks.
 
-If the metadata is an old copy, its log has grown since, so these numbers can be misleading. Use \
-the newest backup or disk from before the copy was put back.
-
-Changes missing from the chosen node or backup are lost, so keep the other disks until you have \
-checked the result.
+Later changes are lost, and files that were deleted, overwritten or edited in place since then may \
+be unreadable. Keep all disks until you have checked the result.
 
 The recovered cluster initially serves only one administrator: a new one with --recovery-key, or \
 the one given with --admin. Other clients wait until all storage nodes have returned their \
 revocation lists. Keys that the recovered metadata does not know need `dfs-cli certs admit`.
 
-A backup does not contain the master secret for S3 access keys. After a restore with --from, they \
+A backup does not contain the master secret for S3 access keys. After a restore, they \
 work again once you run `dfs-cli s3 secret import`.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct RecoverArgs {
     /// The root key written by `dfs-cli init`, used to give the cluster a new signing key
-    #[arg(long, value_name = "FILE", conflicts_with = "dry_run")]
+    #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,
     #[command(flatten)]
     machine: MachineArgs,
     /// TOML settings file, for a node that is not run by the service
     #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "recovery_key"])]
     config: Option<PathBuf>,
-    /// Backup to restore: a file, or a storage node's `backups` directory
-    #[arg(long, value_name = "PATH")]
+    /// Metadata to recover: a node, NODE:FILE as listed by --dry-run, a backup file, or a directory
+    /// of backups [default: the newest]
+    #[arg(long, value_name = "SOURCE")]
     from: Option<PathBuf>,
-    /// Restore the backup only up to this log entry; files deleted since then may have lost their
-    /// content
+    /// Go back on purpose, although newer metadata exists
+    #[arg(long, conflicts_with = "dry_run")]
+    allow_older: bool,
+    /// Address of any running storage node, if the command finds none by itself
+    #[arg(long, value_name = "IP:PORT", value_delimiter = ',')]
+    storage: Vec<SocketAddr>,
+    /// Restore the backup only up to this log entry
     #[arg(long, value_name = "ENTRY", requires = "from", conflicts_with = "dry_run")]
     until: Option<u64>,
     /// The other metadata nodes, whose disks are permanently lost
@@ -83,17 +88,16 @@ pub struct RecoverArgs {
     client_file: Option<PathBuf>,
     /// On a machine outside any cluster: the address that others use to reach it [default: its
     /// address on the default route]
-    #[arg(long, value_name = "IP", requires = "from", conflicts_with = "config")]
+    #[arg(long, value_name = "IP", requires = "lost", conflicts_with = "config")]
     address: Option<IpAddr>,
     /// On a machine outside any cluster: the UDP port for its metadata node [default: 7001]
-    #[arg(long, value_name = "PORT", requires = "from", conflicts_with = "config", value_parser = clap::value_parser!(u16).range(1..65_000))]
+    #[arg(long, value_name = "PORT", requires = "lost", conflicts_with = "config", value_parser = clap::value_parser!(u16).range(1..65_000))]
     port: Option<u16>,
     /// On a machine outside any cluster: a name not used by any host in the cluster [default: its
     /// host name and a number]
-    #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "config", value_parser = domain_name)]
+    #[arg(long, value_name = "NAME", requires = "lost", conflicts_with = "config", value_parser = domain_name)]
     name: Option<String>,
-    /// Only show what this node's metadata contains; with --from, check the backups and list their
-    /// restore points
+    /// Only list the candidates; with --from PATH, check those backups and list their restore points
     #[arg(long)]
     dry_run: bool,
 }
@@ -104,15 +108,23 @@ impl RecoverArgs {
         let recovery_key = self.recovery_key.as_deref().map(RecoveryKey::read).transpose()?;
         let source = match &self.from {
             Some(path) if self.dry_run => return backup_file::list_restore_points(path),
-            Some(path) => RecoverySource::Backup(backup_file::open(path, self.until)?),
+            Some(source) => parse_source(source, self.until)?,
             None if self.dry_run => RecoverySource::DryRun,
-            None => RecoverySource::Own,
+            None => RecoverySource::Newest,
         };
 
         for &node in &self.lost {
             super::check_role(node)?;
         }
-        let lost = self.lost.iter().map(|node| node.id).collect();
+        let storage_node = |&address| Destination { address, role: Role::Storage, node: None };
+        let request = RecoveryRequest {
+            allows_older: self.allow_older,
+            may_restore: recovery_key.is_some() || self.config.is_some(),
+            storage: self.storage.iter().map(storage_node).collect(),
+            lost: self.lost.iter().map(|node| node.id).collect(),
+            progress: backup_file::progress(),
+            ..RecoveryRequest::new(source)
+        };
 
         // Choose the administrator who can use the recovered cluster first: the one named by
         // `--admin`, a new one, or the caller.
@@ -127,11 +139,9 @@ impl RecoverArgs {
             name: self.name,
             ..HostOptions::default()
         };
-        // With a backup and the recovery key, even a machine outside the cluster can run the
-        // recovery.
-        let works_on_any_machine =
-            !self.lost.is_empty() && self.from.is_some() && recovery_key.is_some();
-        let recovery = Recovery { source, lost, root: recovery_key, admin, host };
+        // With the recovery key, even a machine outside the cluster can run the recovery.
+        let works_on_any_machine = !self.lost.is_empty() && recovery_key.is_some();
+        let mut recovery = Recovery { request, root: recovery_key, admin, host };
 
         // With `--config`, the node is a standalone process. Otherwise this machine's service runs
         // it.
@@ -139,41 +149,20 @@ impl RecoverArgs {
             let settings = load_settings(Some(config), Vec::new(), |sources| {
                 NodeSettings::load(Role::Metadata, sources)
             })?;
-            runtime::run(async |world| {
-                recovery.run_alone(&world, settings, build::program()).await
+            recover(&mut recovery, async |world, recovery| {
+                recovery.run_alone(world, settings.clone(), build::program()).await
             })?
         } else {
             let directory =
                 if works_on_any_machine { self.machine.create() } else { self.machine.open() }?;
-            runtime::run(async |world| recovery.run(&world, &directory).await)?
+            recover(&mut recovery, async |world, recovery| recovery.run(world, &directory).await)?
         };
-
-        if self.dry_run {
-            report_dry_run(&outcome.state, outcome.settings.name());
-            return Ok(());
-        }
+        let Some(outcome) = outcome else { return Ok(()) };
 
         report_recovery(&outcome.state);
-        if self.from.is_some() {
-            note(
-                "some disks keep outdated backups; before you start this node, check that no \
-                 storage node has a newer one",
-            );
-        }
-        if self.until.is_some() {
-            note(
-                "warning: files that were deleted after this entry may have lost their content; \
-                 `dfs-cli verify` checks them",
-            );
-        }
         report_administrator(&outcome);
         report_next_steps(&outcome, self.config.is_none());
-        if self.from.is_some() {
-            note(
-                "if the cluster has S3 access keys, they work again after `dfs-cli s3 secret \
-                 import FILE`",
-            );
-        }
+        note("if `dfs-cli status` asks for the S3 secret, run `dfs-cli s3 secret import FILE`");
 
         // The metadata is recovered. `unfinished` is the error of a later step, such as writing the
         // client file.
@@ -184,6 +173,57 @@ impl RecoverArgs {
     }
 }
 
+/// Interprets the value of `--from`. `./storage-1` is a path.
+fn parse_source(source: &Path, until: Option<u64>) -> Result<RecoverySource, Failure> {
+    let text = source.to_string_lossy();
+    let (node, file) = text.split_once(':').unwrap_or((&text, ""));
+    let backup = BackupId::from_file_name(file);
+
+    match node.parse::<NodeName>() {
+        Ok(node) if node.role == Role::Metadata && until.is_some() => {
+            Err(Failure::new(FailureKind::Usage, "--until applies only to a backup"))
+        }
+        Ok(node) if backup.is_some() || file.is_empty() => {
+            Ok(RecoverySource::Node { node, backup, until })
+        }
+        _ => backup_file::open(source, until).map(RecoverySource::Backup),
+    }
+}
+
+/// Runs `attempt`, and runs it again if the operator chooses a candidate on the terminal.
+///
+/// Returns `None` after a dry run.
+fn recover(
+    recovery: &mut Recovery,
+    attempt: impl AsyncFn(&World, &Recovery) -> Result<Recovered, NotRecovered>,
+) -> Result<Option<Recovered>, Failure> {
+    let has_terminal = confirmation::check_can_ask().is_ok();
+    if has_terminal {
+        note("looking for the metadata nodes and the backups; this can take half a minute");
+    }
+
+    loop {
+        let (doubt, survey) = match runtime::run(async |world| Ok(attempt(&world, recovery).await))?
+        {
+            Ok(outcome) => return Ok(Some(outcome)),
+            Err(NotRecovered::Failed(failure)) => return Err(failure),
+            Err(NotRecovered::Undecided(doubt, survey)) => (doubt, survey),
+        };
+
+        candidates::show(&survey)?;
+        if doubt == Doubt::DryRun {
+            return Ok(None);
+        }
+
+        let may_ask = matches!(recovery.request.source, RecoverySource::Newest)
+            && !survey.candidates.is_empty()
+            && has_terminal;
+        let choice = may_ask.then(|| candidates::ask(doubt, &survey)).flatten();
+        let choice = choice.ok_or_else(|| candidates::refusal(doubt, &survey))?;
+        recovery.request.source = parse_source(Path::new(&choice), None)?;
+    }
+}
+
 /// Prints which administrator can use the recovered cluster at once.
 ///
 /// Warns instead if none was named.
@@ -191,7 +231,7 @@ fn report_administrator(outcome: &Recovered) {
     match &outcome.admin {
         None => note(
             "warning: no administrator was specified, so all clients wait for every storage node; \
-             if one is lost, recover again with --admin FILE",
+             if one is lost, recover again with --from NODE and --admin FILE",
         ),
         Some(admin) => {
             let name = &admin.record.name;
@@ -212,31 +252,32 @@ fn report_administrator(outcome: &Recovered) {
     }
 }
 
-/// Prints how recent the metadata of `node` is, so that the operator can compare nodes.
-fn report_dry_run(state: &RecoveredState, node: NodeName) {
-    let last_entry = state.last;
-    let files = count(state.files, "file", "files");
-    note(format_args!(
-        "{node}: term {}, log entry {}, about {files}",
-        last_entry.term, last_entry.index
-    ));
-    if state.log_damaged {
-        note("its Raft log is damaged, so some of its latest changes may be missing");
-    }
-}
-
 /// Prints how much was recovered, and which changes may be lost.
 fn report_recovery(state: &RecoveredState) {
-    let RecoveredState { last, files, uploads, log_damaged, silent_storage, .. } = state;
+    let RecoveredState { last, files, uploads, log_damaged, survey, unrestored, .. } = state;
+    for candidate in survey.candidates.iter().filter(|candidate| !candidate.is_own()) {
+        if !candidate.note.is_empty() {
+            note(format_args!("warning: {}: {}", candidates::name(candidate), candidate.note));
+        }
+    }
+    if !survey.silent.is_empty() {
+        let nodes = names(&Vec::from_iter(survey.silent.keys().copied()));
+        note(format_args!("warning: {nodes} did not respond, and may have a newer backup"));
+    }
+
     note(format_args!(
         "recovered {} as of log entry {}",
         count(*files, "file", "files"),
         last.index
     ));
-    note(
-        "changes after this entry are lost: newer files are missing, and files that were deleted \
-         or moved since then have reappeared",
-    );
+    note(format_args!("any changes after this entry are lost: {}", candidates::LOSS_WARNING));
+    for candidate in unrestored {
+        note(format_args!(
+            "warning: {} has changes that this recovery lacks; if files are missing, recover again \
+             from it before you run `dfs-cli meta discard-unknown`",
+            candidates::name(candidate)
+        ));
+    }
 
     if *log_damaged {
         note("this node's Raft log is damaged, so some of its latest changes may be missing too");
@@ -253,14 +294,6 @@ fn report_recovery(state: &RecoveredState) {
             count(*uploads, "interrupted upload", "interrupted uploads")
         ));
     }
-    // `silent_storage` is the number of storage nodes that did not respond during the recovery.
-    if *silent_storage > 0 {
-        let silent_nodes = count(*silent_storage as u64, "storage node", "storage nodes");
-        note(format_args!(
-            "{silent_nodes} did not respond; check with `dfs-cli status` that they all accept \
-             this recovery"
-        ));
-    }
 }
 
 /// Prints the steps with which the operator restarts the cluster.
@@ -274,7 +307,7 @@ fn report_next_steps(Recovered { state, settings, is_new, .. }: &Recovered, has_
         state.others.iter().map(|other| NodeName::metadata(other.node).to_string()).collect();
 
     if has_service {
-        note("now start the service");
+        note(format_args!("the service now starts {node}; start the service if it is stopped"));
         if *is_new {
             note(format_args!(
                 "this machine now hosts the new {node}; on every other machine, run: dfs-cli \

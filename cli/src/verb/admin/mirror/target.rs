@@ -20,6 +20,7 @@ use dfs_client::{
     Client, ComparedBytes, FileName, MirrorError, MirrorJob, Mirrors, Promotion, RoundLimits,
     RoundProgress, SourceVersions, TargetOptions, World,
 };
+use dfs_core::types::time::Timestamp;
 use dfs_core::wire::metadata::{MirrorChange, MirrorPace, MirrorRefusal, MirrorWork, SnapshotInfo};
 use dfs_machine::mirror::MachineMirror;
 use std::time::Duration;
@@ -397,10 +398,9 @@ impl PromoteArgs {
                 if self.force {
                     // A round may have completed since the status was read.
                     let checkpoint_time = status.target().and_then(|role| role.checkpoint_time());
-                    let age = match checkpoint_time {
-                        Some(time) if time.wall == snapshot.time => status.age(time),
-                        _ => status.wall_time.unwrap_or_default().since(snapshot.time),
-                    };
+                    let time = checkpoint_time.filter(|time| time.wall == snapshot.time);
+                    let new_time = Timestamp { cluster: status.now, wall: snapshot.time };
+                    let age = status.age(time.unwrap_or(new_time));
                     note(format_args!("that state is {} old", span(age)));
                 }
             }

@@ -75,7 +75,7 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
     assert_eq!((&dead_node["state"], &dead_node["state_for_ms"]), (&"dead".into(), &10_000.into()));
     assert_eq!(
         (&dead_node["cause"], &dead_node["last_contact_ms"]),
-        (&"no heartbeat for 30100 ms".into(), &40_100.into())
+        (&"no heartbeat for 30.1 s".into(), &40_100.into())
     );
     assert!(json["leader"]["name"] == "metadata-2" && json["repair"].is_null(), "{json}");
 }
@@ -120,7 +120,7 @@ fn the_worst_problem_decides_the_verdict() {
 #[test]
 fn the_verdict_comes_first_and_each_problem_says_what_to_do() {
     // One chunk has no replica, and eleven have two of three.
-    let screen = verdict::screen(&diagnosis(lacking(1, 0, 11), vec![]));
+    let screen = verdict::screen(&diagnosis(lacking(1, 0, 11), vec![]), &[]);
 
     let expected = [
         "data at risk: 2 problems",
@@ -182,7 +182,11 @@ fn every_command_to_copy_is_valid() {
         Problem::SingleCopies,
         Problem::MetadataDisksLow(vec![NodeId(1)]),
         Problem::QuotasNearlyFull(1),
+        Problem::TrashAtRisk,
+        Problem::TrashFreedEarly,
         Problem::SnapshotsLate(1),
+        Problem::ClocksDisagree(NodeId(1), std::time::Duration::from_secs(60)),
+        Problem::ClientClockDiffers(std::time::Duration::from_secs(600)),
         Problem::CodingHeldBack(dfs_core::placement::erasure::CodingObstacle::Space),
         Problem::ParityDisputed(vec![node]),
         Problem::MirrorFaulty(
@@ -213,7 +217,7 @@ fn every_command_to_copy_is_valid() {
 
     let commands: BTreeSet<String> =
         diagnosis.problems.into_iter().filter_map(|problem| problem.command).collect();
-    assert_eq!(commands.len(), 25, "{commands:?}");
+    assert_eq!(commands.len(), 26, "{commands:?}");
     for command in commands {
         // clap also returns `--help` as an error, but prints only real errors to stderr.
         let error = CommandLine::try_parse_from(command.split(' ')).err();
@@ -268,4 +272,31 @@ fn nothing_is_called_whole_that_was_not_looked_at() {
 /// Renders the figures of `status`. `listen_ms` is how long a new leader waits for storage nodes.
 fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
     crate::view::table::labelled(dfs_client::report::figures::all(summary, listen_ms))
+}
+
+#[test]
+fn the_first_line_names_nodes_whose_heartbeats_are_overdue() {
+    use dfs_client::sample::{RaftRole, metadata_node, storage_node};
+    use dfs_core::wire::metadata::{Health, StorageNodeInfo};
+
+    let headline = |member_silent_ms, storage_silent_ms| {
+        let nodes = dfs_client::ClusterNodes {
+            metadata: vec![metadata_node(2, RaftRole::Follower, Some(member_silent_ms))],
+            storage: vec![StorageNodeInfo {
+                health: Health::Alive,
+                silent_ms: Some(storage_silent_ms),
+                ..storage_node(3)
+            }],
+            gateways: Vec::new(),
+        };
+        let diagnosis = Diagnosis { verdict: Verdict::Healthy, problems: Vec::new() };
+        let screen = verdict::screen(&diagnosis, &nodes.overdue(3_000));
+        console::strip_ansi_codes(&screen).into_owned()
+    };
+
+    assert_eq!(headline(100, 3_100), "healthy: nothing needs attention\n");
+    assert_eq!(
+        headline(900, 4_000),
+        "healthy so far; a heartbeat is overdue from metadata-2, storage-3\n"
+    );
 }

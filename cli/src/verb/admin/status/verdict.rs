@@ -3,18 +3,28 @@
 use crate::view::table::{count, labelled};
 use console::style;
 use dfs_client::diagnosis::{Diagnosis, Problem, Verdict};
+use dfs_client::report::words::names;
+use dfs_core::types::id::NodeName;
 
 /// Formats the verdict on the first line, and the problems below it.
 ///
-/// Each suggested command gets its own line, so that it is easy to copy.
-pub fn screen(diagnosis: &Diagnosis) -> String {
+/// The first line also names the `overdue` nodes, which have missed a heartbeat. Each suggested
+/// command gets its own line, so that it is easy to copy.
+pub fn screen(diagnosis: &Diagnosis, overdue: &[NodeName]) -> String {
     let verdict = style(diagnosis.verdict).bold();
     let problems = count(problem_count(diagnosis), "problem", "problems");
-    let headline = match diagnosis.verdict {
-        Verdict::Healthy => format!("{}: nothing needs attention\n", verdict.green()),
-        Verdict::Degraded => format!("{}: {problems}\n", verdict.yellow()),
-        Verdict::DataAtRisk | Verdict::Unavailable => format!("{}: {problems}\n", verdict.red()),
+    let mut headline = match diagnosis.verdict {
+        Verdict::Healthy if overdue.is_empty() => {
+            format!("{}: nothing needs attention", verdict.green())
+        }
+        Verdict::Healthy => format!("{} so far", verdict.yellow()),
+        Verdict::Degraded => format!("{}: {problems}", verdict.yellow()),
+        Verdict::DataAtRisk | Verdict::Unavailable => format!("{}: {problems}", verdict.red()),
     };
+    if !overdue.is_empty() {
+        headline += &format!("; a heartbeat is overdue from {}", names(overdue));
+    }
+    headline.push('\n');
     if diagnosis.problems.is_empty() {
         return headline;
     }

@@ -71,7 +71,7 @@ impl AdmitArgs {
                 .admin()
                 .skip_revocation_lists(nodes.iter().map(|node| node.id).collect())
                 .await?;
-            note(format_args!("the cluster is not waiting for {}", names(&nodes)));
+            note(format_args!("the cluster no longer waits for {}", names(&nodes)));
         }
 
         for (key, holder) in keys {

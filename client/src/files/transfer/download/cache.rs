@@ -15,7 +15,7 @@ pub(super) use location::LocationCache;
 
 use super::FileRevision;
 use super::segment::{Segment, chunk_index, groups_of, segments};
-use super::target::ReadTarget;
+use super::target::{IfUnreadable, ReadTarget};
 use crate::files::commit::ContentCache;
 use crate::files::connection::ClientContext;
 use crate::files::error::ClientError;
@@ -165,7 +165,7 @@ impl ReadCache {
                     .locate_together(client, FileBlob { inode, blob }, neighbours)
                     .await?;
             }
-            self.locations.fetch(client, target, groups, &self.budget).await
+            self.locations.fetch(client, target, groups, &self.budget, &IfUnreadable::Wait).await
         };
 
         let mut reads = Vec::new();
@@ -251,7 +251,9 @@ impl ReadCache {
         for part in FileSpan::from(0..file.size).parts(file.chunk_size) {
             let index = chunk_index(part.index)?;
             let target = ReadTarget { inode, blob, index, chunk_length: part.length, part };
-            let fetch = |target| self.locations.fetch(client, target, 0..1, &self.budget);
+            let fetch = |target| {
+                self.locations.fetch(client, target, 0..1, &self.budget, &IfUnreadable::Wait)
+            };
             self.blocks.prefetch(client.history(), target, fetch).await?;
         }
         Ok(())

@@ -21,7 +21,7 @@ use super::replica::{ReadProgress, read_replica};
 use super::replicas::Replica;
 use super::salvage::salvage_part;
 use super::stripe::decode_part;
-use super::target::{Failures, ReadTarget, is_fault_of_node, is_permanent};
+use super::target::{Failures, IfUnreadable, ReadTarget, is_fault_of_node, is_permanent};
 use crate::files::connection::ClientContext;
 use crate::files::connection::hedging::{ReadPatience, ReadTiming};
 use crate::files::connection::peer_health::PeerRank;
@@ -63,8 +63,16 @@ pub(super) async fn fetch_part(
     target: ReadTarget,
     locations: &Locations,
     budget: &MemoryBudget,
+    if_unreadable: &IfUnreadable,
 ) -> Result<Bytes, ClientError> {
     const CHUNK_MISSING: ClientError = ClientError::InvalidReply("a chunk of the file is missing");
+
+    let (rounds_min, timeout) = match if_unreadable {
+        IfUnreadable::Wait => (ROUNDS_MIN, client.settings.read_timeout),
+        IfUnreadable::Fail => (1, Duration::ZERO),
+        // A salvage locates the chunk again itself. A pause for each lost block would add up.
+        IfUnreadable::Salvage(_) => (1, client.settings.read_timeout),
+    };
 
     // Wait for a transfer slot, and then for the bandwidth limit.
     let admission = client.receiving.admit(target.blocks().length).await;
@@ -81,6 +89,7 @@ pub(super) async fn fetch_part(
 
     // Each round tries all replicas.
     for round in 1.. {
+        location.exclude(&if_unreadable.offline_nodes());
         let outcome = race_once(client, target, &location, budget, &mut failures).await;
         if location.replicas.is_empty() || !failures.values().all(TransferFailure::is_overload) {
             locations.record_failure();
@@ -116,8 +125,8 @@ pub(super) async fn fetch_part(
         }
 
         let is_hopeless = failures.values().all(is_permanent)
-            || stopwatch.elapsed().saturating_sub(overloaded_until) >= client.settings.read_timeout;
-        if round >= ROUNDS_MIN && is_hopeless {
+            || stopwatch.elapsed().saturating_sub(overloaded_until) >= timeout;
+        if round >= rounds_min && is_hopeless {
             break;
         }
 
@@ -129,6 +138,10 @@ pub(super) async fn fetch_part(
 
     // List only real storage nodes in the error. `STRIPE` is the pseudo node for erasure decoding.
     failures.remove(&STRIPE);
+    if let IfUnreadable::Salvage(offline_nodes) = if_unreadable {
+        let offline = failures.iter().filter(|(_, failure)| !is_permanent(failure));
+        offline_nodes.lock().extend(offline.map(|(node, _)| *node));
+    }
     Err(ClientError::ChunkUnreadable {
         chunk: location.chunk,
         attempts: failures.into_iter().collect(),

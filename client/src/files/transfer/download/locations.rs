@@ -9,7 +9,7 @@ use dfs_core::placement::erasure::{DATA_SHARDS, Stripe};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId};
 use dfs_core::wire::metadata::{FileTarget, GroupLocations, GroupPage, LocateGroups};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -35,6 +35,20 @@ pub(super) struct Location {
     ///
     /// `replicas` includes [`STRIPE`] if enough shards are left to decode the whole chunk.
     pub(super) stripe: Option<Box<StripeLocation>>,
+}
+
+impl Location {
+    /// Removes the replicas on `nodes`, also from the stripe. Returns true if there were any.
+    pub(super) fn exclude(&mut self, nodes: &BTreeSet<NodeId>) -> bool {
+        let count = self.replicas.len();
+        self.replicas.retain(|replica| !nodes.contains(&replica.node));
+
+        let mut has_removed = self.replicas.len() < count;
+        for other in self.stripe.iter_mut().flat_map(|stripe| &mut stripe.others) {
+            has_removed |= other.location.exclude(nodes);
+        }
+        has_removed
+    }
 }
 
 /// A pseudo node in a chunk's list of replicas.
@@ -174,6 +188,17 @@ impl Locations {
             nodes.map(|(node, token)| (node.node, ReadableNode { address: node.address, token })),
         );
         Ok(())
+    }
+
+    /// Returns true if the replicas without known damage can supply a chunk.
+    pub(super) fn is_intact(&self, index: ChunkIndex) -> bool {
+        self.groups.iter().filter(|group| group.group == index.group()).any(|group| {
+            let is_held = |chunk: ChunkIndex, node| {
+                let holders = group.holders_beside(chunk);
+                holders.iter().any(|holder| holder.node == node && holder.held.has(chunk.slot()))
+            };
+            group.worth_in_copies(index, is_held) > 0
+        })
     }
 
     /// Returns a chunk's location, or `None` if the leader has not sent it.

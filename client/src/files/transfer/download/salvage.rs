@@ -47,15 +47,18 @@ pub(super) async fn salvage_part(
     location: &Location,
     failures: &mut Failures,
 ) -> Option<Bytes> {
+    // Single blocks show more exactly why decoding fails, so forget the earlier reasons.
+    failures.retain(|node, _| {
+        *node != STRIPE && location.replicas.iter().any(|replica| replica.node == *node)
+    });
+
+    // Even with one replica, single blocks tell damage from a broken connection.
     let reader = BlockReader::new(client, target, location, failures);
     let blocks = target.blocks();
-    let may_combine = reader.replicas.len() > 1 && blocks.length > BLOCK_BYTES;
-    if location.stripe.is_none() && !may_combine {
+    if location.stripe.is_none() && blocks.length <= BLOCK_BYTES {
         return None;
     }
 
-    // Single blocks show more exactly why decoding fails, so forget the earlier reason.
-    failures.remove(&STRIPE);
     let mut output = Vec::with_capacity(blocks.length as usize);
     let range = blocks.offset..blocks.offset + blocks.length;
     reader.recover(range, failures, |block| output.extend_from_slice(block)).await?;
@@ -184,10 +187,8 @@ impl<'l> BlockReader<'l> {
         failures: &mut Failures,
     ) -> ReadFault {
         let fault = classify_failure(&failure);
-        if source.shard == self.shard {
+        if source.shard == self.shard || !is_permanent(&failure) {
             failures.insert(source.replica.node, failure);
-        } else if !is_permanent(&failure) {
-            failures.insert(STRIPE, failure);
         }
         fault
     }

@@ -6,8 +6,37 @@ use dfs_core::placement::erasure::Stripe;
 use dfs_core::types::id::{BlobNumber, ChunkIndex, InodeId, NodeId};
 use dfs_core::types::range::ChunkSpan;
 use dfs_transport::exchange::CallError;
-use std::collections::BTreeMap;
+use dfs_transport::lock::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
+
+/// What a download does if no replica delivers a part of a chunk.
+#[derive(Clone, Debug, Default)]
+pub enum IfUnreadable {
+    /// Waits for offline nodes until [`read_timeout`](crate::ClientSettings::read_timeout), and
+    /// then fails. Fails at once if all nodes report damage.
+    #[default]
+    Wait,
+    /// Fails without waiting for offline nodes. This suits read-ahead, whose bytes may be unneeded.
+    Fail,
+    /// Delivers zeros for each unreadable block, and lists it in
+    /// [`lost_ranges`](crate::FileReader::lost_ranges).
+    ///
+    /// The set collects the nodes for which a read has waited in vain. Downloads that share it skip
+    /// these nodes, so each costs one timeout in all.
+    Salvage(Arc<Mutex<BTreeSet<NodeId>>>),
+}
+
+impl IfUnreadable {
+    /// Returns the nodes that a salvage skips.
+    pub(super) fn offline_nodes(&self) -> BTreeSet<NodeId> {
+        match self {
+            IfUnreadable::Salvage(nodes) => nodes.lock().clone(),
+            _ => BTreeSet::new(),
+        }
+    }
+}
 
 /// The part of one chunk that a download needs.
 #[derive(Clone, Copy, Debug)]

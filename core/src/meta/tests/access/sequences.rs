@@ -109,7 +109,7 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
     let mut names = Vec::new();
     loop {
         let request = ListDeleted { prefix: "hr/".into(), whole_name: false, after, limit: 1 };
-        let page = machine.access().list_deleted(ClusterTime(0), &request).unwrap();
+        let page = machine.access().list_deleted(timestamp(0), &request).unwrap();
         names.extend(page.files.iter().map(|file| file.entry.text()));
         after = page.next;
         let Some(position) = &after else { break };
@@ -127,7 +127,7 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
     assert_eq!(machine.once(copy_of(&pay, "hr/pay", Expect::Any)), Err(Refusal::NotFound));
     assert_eq!(machine.purge("hr/").files, 2);
     assert_eq!(
-        machine.once(Purge { prefix: "".into(), whole_name: false }),
+        machine.once(Purge { prefix: "".into(), whole_name: false, after: None }),
         denied("bob", Right::Manage, "")
     );
 
@@ -154,8 +154,9 @@ fn a_purge_passes_over_a_limited_number_of_foreign_items() {
 
     // The old `hr` vanished with its last file, so bob's grant is on a new directory of that name.
     machine.share("hr", "bob", "all");
-    let result = machine
-        .as_user("bob", |machine| machine.once(Purge { prefix: "hr/".into(), whole_name: false }));
+    let result = machine.as_user("bob", |machine| {
+        machine.once(Purge { prefix: "hr/".into(), whole_name: false, after: None })
+    });
     assert_eq!(result, denied("bob", Right::Manage, "hr/"));
 }
 

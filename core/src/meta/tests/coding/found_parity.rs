@@ -66,7 +66,8 @@ impl Leader {
 
     fn discard_unknown(&mut self) {
         let history = cluster(&self.machine.state).unwrap().unwrap().0.history;
-        self.machine.apply(DiscardChunks { history }).unwrap();
+        let command = DiscardChunks { history, offline: BTreeSet::new(), abandoned: Vec::new() };
+        self.machine.apply(command).unwrap();
     }
 }
 

@@ -56,8 +56,7 @@ fn listings_usage_and_the_trash_recall_the_delegations_in_their_tree() {
 
         let recalls = [
             machine.read_recalls(BOB, |access| access.list(&files).unwrap()),
-            machine
-                .read_recalls(BOB, |access| access.list_deleted(ClusterTime(0), &trash).unwrap()),
+            machine.read_recalls(BOB, |access| access.list_deleted(timestamp(0), &trash).unwrap()),
             machine.read_recalls(BOB, |access| access.show_usage(&usage).unwrap()),
         ];
         assert_eq!(recalls, [must_recall; 3], "{text}");
@@ -109,8 +108,11 @@ fn a_change_that_only_reads_a_delegated_directory_recalls_it() {
 
     // These would succeed.
     let bulk_deletion = machine.entry(machine.key(1).of(DeleteFiles { files: vec![deletion] }));
-    let purge =
-        machine.entry(machine.key(1).of(Purge { prefix: "top/d/".into(), whole_name: false }));
+    let purge = machine.entry(machine.key(1).of(Purge {
+        prefix: "top/d/".into(),
+        whole_name: false,
+        after: None,
+    }));
     let session = machine.once(OpenSession { label: "mount".to_owned() }).unwrap();
     let inode = machine.inode("top/d/f");
     let claim = machine.entry(SetClaim { session, inode, number: 1, locks: Some(Vec::new()) });

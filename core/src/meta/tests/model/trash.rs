@@ -1,7 +1,7 @@
 //! The model of the trash, as one list.
 
 use super::*;
-use crate::limit::{DELETE_GRACE_MIN_MS, DISPLACED_KEPT_MS, PURGE_DELAY_MS};
+use crate::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 
 /// A removed name, an old version, or a file that never had a name.
 #[derive(Clone, Debug)]
@@ -116,7 +116,7 @@ impl Model {
     }
 
     /// Marks the matching items as purged, and returns their totals.
-    pub fn purge(&mut self, Purge { prefix, whole_name }: &Purge) -> Purged {
+    pub fn purge(&mut self, Purge { prefix, whole_name, .. }: &Purge) -> Purged {
         let is_selected = |text: String| {
             if *whole_name { *prefix == text.as_str() } else { text.as_bytes().starts_with(prefix) }
         };
@@ -158,11 +158,7 @@ impl Model {
             self.freed.clear();
         }
 
-        // When space is short (`is_short`), items are evicted after the minimum grace period.
-        let has_expired = |item: &mut Item| {
-            let is_evicted_early = command.is_short && self.now - item.at >= DELETE_GRACE_MIN_MS;
-            item.left_ms(self.now) == 0 || is_evicted_early
-        };
+        let has_expired = |item: &mut Item| item.left_ms(self.now) == 0;
         let expired_items: Vec<Item> = self.trash.extract_if(.., has_expired).collect();
         for item in expired_items.iter().filter(|item| item.is_last) {
             self.files.remove(&item.inode);

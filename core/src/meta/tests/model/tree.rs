@@ -159,7 +159,12 @@ impl Model {
         if self.first_names[&inode] == text {
             let other_names =
                 self.names.iter().filter(|(_, target)| **target == inode).map(|(text, _)| text);
-            match other_names.min_by_key(|text| (self.parent(text), *text)) {
+            let removed = (self.parent(text), text);
+            let order = |other: &&String| {
+                let parent = self.parent(other);
+                ((parent, other.as_str()) < removed, parent, (*other).clone())
+            };
+            match other_names.min_by_key(order) {
                 Some(next) => self.first_names.insert(inode, next.clone()),
                 None => self.first_names.remove(&inode),
             };

@@ -216,7 +216,7 @@ fn a_key_must_be_of_the_right_kind_and_in_the_right_bucket() {
         Err(Refusal::Malformed)
     );
     let versions = keys.map(|key| (key, deleted_version.unwrap())).into();
-    let expire = ExpireObjects { now: START, bucket: bucket.id, versions, uploads: Vec::new() };
+    let expire = ExpireObjects { bucket: bucket.id, versions, uploads: Vec::new() };
     assert_eq!(bucket.machine.as_admin(|machine| machine.apply(expire)), Err(Refusal::Malformed));
 }
 
@@ -307,9 +307,7 @@ fn apply_expires_only_what_a_rule_selects_whatever_the_leader_lists() {
         [(0, "a=4 a=3 a=2 a=1", 1), (1, "a=4 a=3 a=1", 0), (2, "a=- a=4 a=1", 0)]
     {
         bucket.machine.wait(days * DAY_MS);
-        let now = WallTime(START.0 + bucket.machine.now);
         let expire = ExpireObjects {
-            now,
             bucket: bucket.id,
             versions: versions.clone(),
             uploads: vec![upload.clone()],

@@ -188,6 +188,7 @@ fn a_backup_shows_no_secret_and_keys_work_again_with_the_exported_one() {
             History::default(),
             TokenSecret([2; 32]),
             START,
+            0,
         );
         machine.state.write(changes.unwrap());
         machine.now = time(&machine.state).unwrap().0;

@@ -76,6 +76,7 @@ fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
         History::default(),
         SECRET,
         START,
+        0,
     );
     bucket.machine.state.write(changes.unwrap());
     bucket.machine.now = time(&bucket.machine.state).unwrap().0 + 2 * DAY_MS - 1;
@@ -85,15 +86,30 @@ fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
         LifecycleRule { is_enabled: true, older_version_days: Some(1), ..LifecycleRule::default() };
     bucket.change(BucketChange::Lifecycle(vec![rule])).unwrap();
     bucket.expire();
-    while bucket.machine.apply(ReclaimSpace { is_short: true, ..ReclaimSpace::default() }).unwrap()
-    {
-    }
+    while bucket.machine.apply(bucket.machine.freeing_early()).unwrap() {}
     assert_eq!(bucket.delete_with("a", version, Governance::Bypass), Err(BucketRefusal::Locked));
     let removal = bucket.machine.once(RemoveBucket { bucket: bucket.id, keeps_files: false });
     assert_eq!(removal, refused(BucketRefusal::NotEmpty));
 
     bucket.machine.wait(1);
     assert_eq!(bucket.delete("a", version), Ok(None));
+}
+
+#[test]
+fn the_end_of_a_retention_needs_the_clocks_of_the_metadata_nodes() {
+    let mut bucket = Bucket::locked(Locking::default());
+    let version = bucket.put("a", 1);
+    bucket.lock(retention(RetentionMode::Compliance, 2, Governance::Enforce)).unwrap();
+    bucket.machine.wait(2 * DAY_MS);
+
+    // The caller's clock has reached the date, and theirs lack a second.
+    let objects =
+        vec![DeleteObject { key: bucket.key("a"), version, condition: ObjectCondition::default() }];
+    let request = bucket.machine.key(1).of(DeleteObjects { objects, bypasses_governance: false });
+    let entry = bucket.machine.entry(request);
+    let wall_time = WallTime(entry.wall_time.0 - 1_000);
+    bucket.machine.execute(Entry { wall_time, ..entry }).unwrap();
+    assert_eq!(bucket.versions(), ["a=1"]);
 }
 
 #[test]

@@ -198,9 +198,9 @@ impl Run {
                 let (inode, text) = pick(item, named_items).unwrap_or((UNKNOWN.inode, "a"));
                 key.of(MakeLink { inode, path: path(text), replaces: true }).into()
             }
-            Step::Purge { prefix, whole_name } => {
-                key.of(Purge { prefix: (*prefix).into(), whole_name: *whole_name }).into()
-            }
+            Step::Purge { prefix, whole_name } => key
+                .of(Purge { prefix: (*prefix).into(), whole_name: *whole_name, after: None })
+                .into(),
             Step::MakeDirectory { place, is_exclusive } => key
                 .of(MakeDirectory {
                     path: self.path(place),
@@ -231,7 +231,7 @@ impl Run {
             }
             Step::Reclaim { is_deleted, is_short } => {
                 let deleted_before = if *is_deleted { u64::MAX } else { 0 };
-                ReclaimSpace { deleted_before, is_short: *is_short, expired_uploads: Vec::new() }
+                ReclaimSpace { deleted_before, is_short: *is_short, ..ReclaimSpace::default() }
                     .into()
             }
             Step::Wait { .. } | Step::Again { .. } => Tick.into(),

@@ -24,6 +24,8 @@ struct CoreEntry;
 fn encodings_are_as_recorded() {
     let mut catalog = Catalog::default();
     add_messages(&mut catalog);
+    catalog.message::<KnownPage>("snapshot known page".to_owned());
+    catalog.message::<SnapshotPart>("snapshot part".to_owned());
     add_log(&mut catalog);
     add_state(&mut catalog);
     catalog.message::<backup::StoreRecord>("backup state".to_owned());

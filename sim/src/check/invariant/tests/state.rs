@@ -99,8 +99,12 @@ fn add_tree(state: &mut StateTables) {
 
 /// Puts [`DELETED`] and the first version of [`FILE`] into the trash.
 fn add_trash(state: &mut StateTables) {
-    let origin =
-        TrashOrigin { name: name("e"), reason: RemovalReason::Deleted, operation: OperationId(1) };
+    let origin = TrashOrigin {
+        name: name("e"),
+        reason: RemovalReason::Deleted,
+        operation: OperationId(1),
+        at: Default::default(),
+    };
     let item = TrashItem::Entry(EntryTarget::File(DELETED));
     state.inodes.insert(DELETED, file(InodePlace::Trash(trash_key(0)), empty_version(2)));
     state.trash.insert(

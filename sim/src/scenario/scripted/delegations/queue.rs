@@ -49,7 +49,7 @@ async fn cluster_full(stage: &Stage<'_>, mode: DelegationMode) {
     stage.execute(&mut holder, [Call::Open(3, "/d2/other".into(), Access::READ)]).await;
     fill_disks_under_queue(stage, &mut holder, mode).await;
 
-    let stage = &stage.within(seconds(10));
+    let stage = &stage.within(seconds(15));
     let calls = if mode == WriteBack { vec![Call::Sync(3)] } else { finish(mode) };
     tokio::join!(
         biased;

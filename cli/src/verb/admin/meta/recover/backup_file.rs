@@ -11,40 +11,41 @@ use dfs_transport::lock::Mutex;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
-/// A smaller backup is restored too quickly to need progress reports.
-const PROGRESS_BYTES_MIN: u64 = 64 << 20;
+/// The minimum time between two progress reports, and before the first.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Opens the backup at `path`, or the newest one in that directory.
 pub fn open(path: &Path, until: Option<u64>) -> Result<BackupSource, Failure> {
     let read_failure = |cause: io::Error| Failure::local_file("read", path, &cause);
-    let mut backup = BackupSource { until, ..find_backup(path).map_err(read_failure)? };
+    let backup =
+        BackupSource { until, progress: progress(), ..find_backup(path).map_err(read_failure)? };
     dfs_machine::format::check_backup(&backup, path, build::current().levels)?;
-
-    if backup.file.length().map_err(read_failure)? >= PROGRESS_BYTES_MIN {
-        let last_line = Mutex::new(String::new());
-        backup.progress = Arc::new(move |progress| {
-            let line = describe(progress);
-            let mut last_line = last_line.lock();
-            if *last_line != line {
-                note(&line);
-                *last_line = line;
-            }
-        });
-    }
     Ok(backup)
 }
 
-/// Describes the progress in steps of ten percent.
-fn describe(progress: RestoreProgress) -> String {
-    match progress {
-        RestoreProgress::Checking(percent) => {
-            format!("checking the backup: {}%", percent / 10 * 10)
+/// Returns a callback that prints the progress of a slow restore.
+pub fn progress() -> Arc<dyn Fn(RestoreProgress) + Send + Sync> {
+    let last_report = Mutex::new(None);
+    Arc::new(move |progress| {
+        let mut last_report = last_report.lock();
+        if last_report.get_or_insert_with(Instant::now).elapsed() < PROGRESS_INTERVAL {
+            return;
         }
-        RestoreProgress::LoadingSnapshot => "loading its snapshot".to_owned(),
-        RestoreProgress::Applying(percent) => format!("applying its log: {}%", percent / 10 * 10),
-        RestoreProgress::Finishing => "writing a snapshot of the recovered metadata".to_owned(),
-    }
+
+        *last_report = Some(Instant::now());
+        note(match progress {
+            RestoreProgress::Downloading(node, percent) => {
+                format!("downloading the backup of {node}: {percent}%")
+            }
+            RestoreProgress::Checking(percent) => format!("checking the backup: {percent}%"),
+            RestoreProgress::LoadingSnapshot => "loading its snapshot".to_owned(),
+            RestoreProgress::Applying(percent) => format!("applying its log: {percent}%"),
+            RestoreProgress::Finishing => "finishing the restore".to_owned(),
+        });
+    })
 }
 
 /// Checks the backups at `path`, and prints their restore points.

@@ -5,7 +5,7 @@ use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use crate::files::transfer::download::fetch::fetch_part;
 use crate::files::transfer::download::locations::Locations;
-use crate::files::transfer::download::target::ReadTarget;
+use crate::files::transfer::download::target::{IfUnreadable, ReadTarget};
 use crate::files::transfer::memory::MemoryBudget;
 use bytes::Bytes;
 use dfs_core::limit::{LOCATE_BLOBS_MAX, LOCATE_PAGE_MAX};
@@ -51,6 +51,7 @@ impl LocationCache {
         target: ReadTarget,
         groups: Range<u32>,
         budget: &MemoryBudget,
+        if_unreadable: &IfUnreadable,
     ) -> Result<Bytes, ClientError> {
         const PAGE_GROUPS: u32 = LOCATE_PAGE_MAX as u32;
         let ReadTarget { inode, blob, index, .. } = target;
@@ -71,7 +72,7 @@ impl LocationCache {
             }
         };
 
-        fetch_part(client, target, &locations, budget).await
+        fetch_part(client, target, &locations, budget, if_unreadable).await
     }
 
     /// Caches the locations that came with a file's lookup, if there are any.

@@ -1,0 +1,79 @@
+//! Steps that set wall clocks wrong, and check what expires.
+
+use super::{Nodes, Stage, eventually, require};
+use crate::cluster::test_cluster::TestCluster;
+use crate::workload::expiring_objects::ExpiringObjects;
+use dfs_client::{FileName, WallTime};
+use dfs_core::model::SnapshotSchedule;
+use dfs_core::wire::metadata::MemberFault;
+use dfs_core::wire::problem::Problem;
+
+/// The directory with the snapshot schedule.
+const SCHEDULED: &str = "scheduled";
+
+impl<'s> Stage<'s> {
+    /// Sets the nodes' wall clocks this many days ahead of the correct time, or behind if negative.
+    pub async fn set_clock_error(&self, nodes: Nodes, days: i64) -> Nodes {
+        let set = async |cluster: &mut TestCluster, node| {
+            cluster.machine(node)?.set_clock_error(days);
+            Ok(())
+        };
+        self.change(&format!("set a clock error of {days} days on"), nodes, set).await
+    }
+
+    /// Waits until `status` reports clocks that disagree, or until it no longer does.
+    pub async fn expect_clocks_disagree(&self, disagree: bool) {
+        let is_about_clocks = |problem: &Problem| matches!(problem, Problem::ClocksDisagree(..));
+        self.expect_status(&format!("clocks disagree: {disagree}"), |summary| {
+            summary.problems.iter().any(is_about_clocks) == disagree
+        })
+        .await;
+    }
+
+    /// Waits until `status` names a wrong clock as the reason why a metadata node is silent.
+    pub async fn expect_wrong_clock_fault(&self) {
+        self.expect_status("a metadata node has a wrong clock", |summary| {
+            summary.metadata_troubled.iter().any(|node| node.fault == Some(MemberFault::WrongClock))
+        })
+        .await;
+    }
+
+    /// Creates a directory with a snapshot schedule.
+    pub async fn schedule_snapshots(&self, schedule: SnapshotSchedule) {
+        let set = async {
+            let directory = FileName::new(SCHEDULED)?;
+            self.observer().tree().make_directory(directory.clone(), WallTime(1)).await?;
+            Ok(self.observer().snapshots(Some(directory)).set_schedule(schedule).await?)
+        };
+        self.step(format_args!("schedule snapshots: {schedule}"), set).await;
+    }
+
+    /// Waits until the directory of [`Stage::schedule_snapshots`] has `count` snapshots or more.
+    pub async fn expect_scheduled_snapshots(&self, count: usize) {
+        let has_enough = async || {
+            let snapshots = self.observer().snapshots(FileName::new(SCHEDULED).ok());
+            (snapshots.list().await.ok()?.len() >= count).then_some(())
+        };
+        self.step(format_args!("{count} scheduled snapshots"), eventually(has_enough)).await;
+    }
+
+    /// Stores objects that lifecycle rules delete in a month.
+    pub async fn add_expiring_objects(&self) -> ExpiringObjects<'s> {
+        self.step("add objects that expire", ExpiringObjects::start(self.users[1])).await
+    }
+
+    /// Checks that none of the objects has expired.
+    pub async fn expect_nothing_expired(&self, objects: &ExpiringObjects<'s>) {
+        self.step("no object has expired by age", objects.check_age()).await;
+        self.step("no object has expired by date", objects.check_date()).await;
+    }
+
+    /// Checks that the object with a date has expired, but not the one with an age.
+    pub async fn expect_date_passed(&self, objects: &ExpiringObjects<'s>) {
+        let check = async {
+            require(objects.has_date_passed().await?, || "the object still exists".to_owned())
+        };
+        self.step("an object has expired by date", check).await;
+        self.step("no object has expired by age", objects.check_age()).await;
+    }
+}

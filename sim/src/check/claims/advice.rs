@@ -37,15 +37,14 @@ impl Action {
             // These only show something.
             [.., "--help"]
             | ["df" | "doctor" | "du" | "locks" | "nodes" | "quota" | "rebalance" | "settings"]
-            | ["fsck" | "list" | "why", ..]
+            | ["events" | "fsck" | "list" | "why", ..]
             | ["nodes", _]
-            | ["certs", "admit"]
             | ["snapshot", "list"]
             | ["erasure" | "mirror" | "upgrade", "status", ..] => Action::Nothing,
             // These need another machine, another site or a secret. The workloads that have them
             // run these commands themselves.
             ["invite", ..]
-            | ["certs", "renew" | "rotate", ..]
+            | ["certs", "admit" | "renew" | "rotate", ..]
             | ["disks", "replace", _]
             | ["mirror", "confirm" | "resume" | "resync", _]
             | ["s3", "secret", "import", _] => Action::Nothing,

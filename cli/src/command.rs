@@ -1,5 +1,6 @@
 //! Code that the commands share: common arguments, the runtime, the client and exit codes.
 
+pub mod allocator;
 pub mod bandwidth;
 pub mod build;
 pub mod client_file;

@@ -97,7 +97,7 @@ pub use files::source::{FileSource, PipeSource, ReaderSource, Source};
 pub use files::transfer::download::{
     DownloadRequest, FileReader, FileRevision, IfUnreadable, LostRange, ReadCache, SpanKind,
 };
-pub use files::transfer::memory::TransferMemory;
+pub use files::transfer::memory::{MemoryPool, TransferMemory};
 pub use files::transfer::progress::{AlreadyStored, Progress};
 pub use files::transfer::upload::{Resume, StageRequest, UploadRequest};
 pub use files::tree::Tree;

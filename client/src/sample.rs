@@ -31,6 +31,7 @@ pub fn file_info(name: &str, size: u64) -> FileInfo {
         links: 1,
         blob: Some(BlobNumber(12)),
         extents: 0,
+        merges: 0,
         data_bytes: size,
         stored_bytes: size,
         extended: ExtendedAttributes::default(),

@@ -23,6 +23,10 @@ use std::ops::RangeInclusive;
 pub const CHUNKS_PER_GROUP: u32 = 16;
 /// Size in bytes of a block, the part of a chunk that has its own checksum.
 pub const BLOCK_BYTES: u32 = 64 * 1024;
+/// Size in bytes of a leaf, the smallest part of a block that a reader can verify.
+pub const LEAF_BYTES: u32 = 4 * 1024;
+/// Maximum number of reads in one request to a storage node.
+pub const READS_PER_REQUEST_MAX: usize = 256;
 /// Minimum chunk size of a file, in bytes.
 pub const CHUNK_BYTES_MIN: u32 = 64 * 1024;
 /// Default chunk size of a file, in bytes.
@@ -81,10 +85,14 @@ pub const MULTIPART_EXTENTS_MAX: usize = COMMIT_EXTENTS_MAX - 2 * 10_000;
 pub const COMMIT_RANGES_MAX: usize = 8 * 1024;
 /// Maximum number of extents in one page of the extents of a file.
 pub const EXTENTS_PAGE_MAX: usize = 1024;
-/// Number of cached extents of one revision at which a client clears that cache.
-pub const REVISION_EXTENTS_MAX: usize = 16 * 1024;
+/// Maximum number of extents and holes that a client caches for all files: about 28 MiB.
+pub const CACHED_EXTENTS_MAX: usize = 256 * 1024;
 /// Defragmenting a file (a merge) combines extents that are smaller than this many bytes.
 pub const JOINED_EXTENT_BYTES_MAX: u64 = 256 * 1024;
+/// A crowded range is defragmented only if that uploads at most this many bytes for each extent.
+///
+/// Scattered writes of 4 KiB reach this once they have replaced half of the range.
+pub const JOINED_BYTES_PER_EXTENT_MAX: u64 = 5632;
 /// Defragmenting a file (a merge) preserves all holes of at least this many bytes.
 pub const KEPT_HOLE_BYTES_MIN: u64 = 4096;
 /// Bytes that a file's blobs may occupy beyond twice the size of its data.
@@ -178,8 +186,10 @@ pub const BACKUPS_KEPT: usize = 3;
 /// Maximum number of histories whose backups a storage node reports. The newest come first.
 pub const HELD_BACKUPS_MAX: usize = 64;
 
-/// Maximum number of orders to copy or check a chunk in one heartbeat reply.
-pub const ORDERS_PER_HEARTBEAT_MAX: usize = 256;
+/// Maximum number of chunks in all orders of one heartbeat reply.
+///
+/// A chunk that the node must compute counts as four, because its task lists a whole stripe.
+pub const TASKS_PER_HEARTBEAT_MAX: usize = 1024;
 /// Maximum number of freed blobs in one heartbeat reply. The node deletes their chunks.
 pub const FREED_BLOBS_PER_HEARTBEAT_MAX: usize = 4096;
 /// Maximum number of chunks that a storage node checks against the metadata at once.
@@ -472,7 +482,13 @@ pub const EAGER_CHUNK_BYTES_MAX: u32 = 32 * 1024;
 /// If the write needs this replica for its quorum, the client's time limit applies instead.
 pub const FORWARD_STALL_MS: u64 = 250;
 /// Time that a primary waits for the remaining replicas after reaching the write quorum.
+///
+/// For a small chunk, most of this wait follows the reply to the client.
 pub const STRAGGLER_WAIT_MS: u64 = 200;
+/// Maximum number of acknowledged small chunks whose replicas a primary awaits in extra slots.
+///
+/// Further ones keep their place among the [`PRIMARY_WRITES_MAX`], and so slow down the clients.
+pub const LATE_WRITES_MAX: usize = 64;
 /// Interval at which a node reports that it is still working on a request.
 ///
 /// The node may be waiting for a free slot, its disk or other nodes.
@@ -629,7 +645,7 @@ pub const HELLO_MS: u64 = 2_000;
 
 // These assertions check how the limits relate.
 const _: () = {
-    assert!(CHUNK_BYTES_MIN.is_multiple_of(BLOCK_BYTES));
+    assert!(CHUNK_BYTES_MIN.is_multiple_of(BLOCK_BYTES) && BLOCK_BYTES.is_multiple_of(LEAF_BYTES));
     assert!(CHUNK_BYTES_MIN <= CHUNK_BYTES_DEFAULT && CHUNK_BYTES_DEFAULT <= CHUNK_BYTES_MAX);
     assert!(CHUNKS_PER_GROUP <= 16, "masks are sixteen bits wide");
 
@@ -677,10 +693,11 @@ const _: () = {
         "an entry full of reports fits the log"
     );
     assert!(
-        2 * REPAIR_COPIES_PER_NODE_MAX <= ORDERS_PER_HEARTBEAT_MAX,
+        2 * REPAIR_COPIES_PER_NODE_MAX <= TASKS_PER_HEARTBEAT_MAX,
         "copies to send and copies to check"
     );
-    assert!(ORDERS_PER_HEARTBEAT_MAX < COPIES_QUEUED_MAX);
+    assert!(TASKS_PER_HEARTBEAT_MAX < COPIES_QUEUED_MAX);
+    assert!(ORDER_CHUNKS_MAX <= REPORTS_PER_HEARTBEAT_MAX, "an order's receipts fit one entry");
     assert!(COPIES_AT_ONCE_MAX < REPLICA_WRITES_MAX, "copies leave capacity for writes of clients");
 
     assert!(2 * INVENTORY_PAGES_AT_ONCE_MAX < METADATA_SCANS_MAX, "clients keep most scans");
@@ -740,6 +757,8 @@ const _: () = {
         RANGE_BYTES / KEPT_HOLE_BYTES_MIN + 4 * RANGE_BYTES / JOINED_EXTENT_BYTES_MAX
             < RANGE_EXTENTS_MAX
     );
+    // A full range is always worth merging.
+    assert!(RANGE_BYTES <= RANGE_EXTENTS_MAX * JOINED_BYTES_PER_EXTENT_MAX);
     assert!(LIST_PAGE_BYTES_MAX + NAME_BYTES_MAX < MESSAGE_BYTES_MAX);
     assert!(LOCATE_PAGE_MAX * CHUNKS_PER_GROUP as usize * 64 < MESSAGE_BYTES_MAX);
 };

@@ -6,7 +6,8 @@
 //! has to wait.
 //! [`ScanSchedule`] selects the groups of chunks to check, [`RepairBacklog`] contains the groups
 //! that need repair, and [`OrderOutbox`] stores orders until the next heartbeat of the node that
-//! executes them.
+//! executes them. Chunks are planned and leased one by one, and the outbox packs those for the same
+//! pair of disks into one order. [`HostThrottle`] limits the work on hosts that serve clients.
 //!
 //! A replica is *live* if its node is not dead and still has the data directory (*store*) that
 //! holds it. Repair neither reads from nor writes to a suspect node, but its replicas stay live. So
@@ -41,6 +42,7 @@ pub mod disk_errors;
 pub mod disk_scan;
 mod explanation;
 mod fill;
+mod late_replicas;
 mod move_search;
 mod order_lease;
 mod outbox;
@@ -55,6 +57,7 @@ mod spread;
 mod stripe;
 mod stripe_plan;
 mod temporary_replica;
+mod throttle;
 mod timeline;
 mod working_space;
 
@@ -68,6 +71,7 @@ pub use conversion_estimate::ConversionEstimate;
 pub use converter::{CodingProgress, Converter};
 pub use deletion_history::{DeletionHistory, DeletionPermit};
 pub use explanation::explain;
+pub use late_replicas::LateReplicas;
 pub use order_lease::OrderLeases;
 pub use outbox::OrderOutbox;
 pub use pace::{HeartbeatPace, RepairPace, RoundCost};
@@ -76,6 +80,7 @@ pub use scan_schedule::{GroupScan, RecordedNeed, ScanRange, ScanSchedule};
 pub use search::SearchPage;
 pub use spread::SPREAD_PACE;
 pub use stripe::{ChunkRedundancy, CodingFacts, ParityFacts, StripeFacts, needs_six_hosts};
+pub use throttle::{HostThrottle, Throttle};
 
 use crate::placement::capacity::{NodeSpace, StorageLoad};
 use crate::placement::erasure::CodingStage;
@@ -125,6 +130,8 @@ pub struct NodeFacts {
     pub chunk_bytes: u64,
     /// The failure domains of the node.
     pub domains: Domains,
+    /// How much routine work the node may get, as set by [`HostThrottle::apply`].
+    pub throttle: Throttle,
 }
 
 impl NodeFacts {

@@ -44,10 +44,10 @@ pub struct ClusterSettings {
     pub delete_grace_ms: u64,
     /// Time in which each storage node reads all its chunks once to find damage, in milliseconds.
     pub scrub_period_ms: u64,
-    /// The percentage of time that a storage node spends on repair while clients use it.
+    /// The percentage of time that a host spends on repair while clients use any of its disks.
     ///
-    /// The node pauses after each copy to stay within this share. Chunks with a single replica are
-    /// copied without pauses.
+    /// The leader pauses between the host's orders to stay within this share. Chunks with a single
+    /// replica are copied without pauses.
     pub repair_share: u64,
     /// MiB per second that each disk sends or receives to balance nodes and failure domains; 0
     /// moves nothing.

@@ -16,7 +16,8 @@
 //! disk work. The *write worker* writes each writer's payload into its region. Sealing passes the
 //! record's last piece to the *flush worker*. That worker writes the last pieces of all waiting
 //! records, makes them durable with one fdatasync per segment, adds the records to the index, and
-//! then reports success to the writers.
+//! then reports success to the writers. While such syncs are small, the write worker writes zeros
+//! ahead of the last region, so that a sync need not commit the file system's journal.
 //!
 //! **Failures.** A write that fails for lack of space affects only the records in it. After an IO
 //! error of a write, or a failed fdatasync or index write, the store accepts no more work
@@ -63,12 +64,13 @@ mod tail;
 pub(crate) mod tests;
 mod write_claims;
 mod writer;
+mod zero_fill;
 
 pub use allocator::release_for_index;
 pub use deletion::{ClaimedRecords, DeletionCounts};
 pub use identity::{Identity, StoreMembership};
 pub use index::{forget_index_damage, is_index_damaged};
-pub use maintenance::{CheckCounts, ChunkCheck, StoredChunk};
+pub use maintenance::{CheckCounts, ChunkCheck, PageCache, StoredChunk};
 pub use reader::ChunkReader;
 pub use record::{Position, RecordKey};
 pub use segment::{DIRECTORY, path as segment_path};
@@ -79,6 +81,7 @@ use crate::disk::Disk;
 use crate::disk::kind::DiskKind;
 use crate::key_value::KeyValue;
 use crate::report_outbox::ReportOutbox;
+use bytes::Bytes;
 use dfs_core::limit::{CHUNK_BYTES_MAX, DISK_PIECE_BYTES};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::StoreKey;
@@ -100,6 +103,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
+use write_claims::WriteClaim;
 
 /// Default maximum size of a segment file, in bytes.
 pub const SEGMENT_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;
@@ -386,21 +390,7 @@ impl ChunkStore {
         epoch: Epoch,
         length: u32,
     ) -> Result<BeginWrite, StoreError> {
-        self.stored.health.check()?;
-        if self.stored.health.is_hanging() {
-            return Err(StoreError::Hangs);
-        }
-        // A copy of the stopped disk must not lack chunks unless the leader knows of a new process.
-        if self.stored.clean_stop.lock().is_some() {
-            return Err(StoreError::Stopping);
-        }
-        if !(1..=CHUNK_BYTES_MAX).contains(&length) {
-            return Err(StoreError::WrongLength);
-        }
-
-        // Lock the chunk against other writers.
-        let key = RecordKey { chunk, epoch };
-        let claim = self.stored.claims.claim(key).ok_or(StoreError::WriteInProgress)?;
+        let claim = self.claim_write(RecordKey { chunk, epoch }, length)?;
         let workers = self.workers.clone();
         let now = Instant::now();
 
@@ -417,6 +407,50 @@ impl ChunkStore {
         }
     }
 
+    /// Starts to write the chunks of a repair order, each given with its length in bytes.
+    ///
+    /// Their records are adjacent, so that one write and one sync can store them if they are sealed
+    /// together. Each chunk can fail on its own, as in [`ChunkStore::begin_write_for`].
+    ///
+    /// # Errors
+    /// [`StoreError::Hangs`], [`StoreError::Stopping`].
+    pub async fn begin_ordered_writes(
+        &self,
+        chunks: Vec<(RecordKey, u32)>,
+    ) -> Result<Vec<Result<BeginWrite, StoreError>>, StoreError> {
+        let claims: Vec<_> = chunks
+            .into_iter()
+            .map(|(key, length)| (self.claim_write(key, length), length))
+            .collect();
+        let workers = self.workers.clone();
+        let now = Instant::now();
+
+        let begin_all = scope_blocking(&self.stored.scope, move || {
+            let writes = claims.into_iter().map(|(claim, length)| {
+                ChunkWriter::begin(&workers, claim?, length, WritePurpose::Order, now)
+            });
+            Ok(writes.collect())
+        });
+        self.stored.health.unless_hanging(begin_all).await?
+    }
+
+    /// Checks that the store accepts a chunk of `length` bytes, and locks it against other writers.
+    fn claim_write(&self, key: RecordKey, length: u32) -> Result<WriteClaim, StoreError> {
+        self.stored.health.check()?;
+        if self.stored.health.is_hanging() {
+            return Err(StoreError::Hangs);
+        }
+        // A copy of the stopped disk must not lack chunks unless the leader knows of a new process.
+        if self.stored.clean_stop.lock().is_some() {
+            return Err(StoreError::Stopping);
+        }
+        if !(1..=CHUNK_BYTES_MAX).contains(&length) {
+            return Err(StoreError::WrongLength);
+        }
+
+        self.stored.claims.claim(key).ok_or(StoreError::WriteInProgress)
+    }
+
     /// Opens a chunk for reading. `epoch` must be the epoch in which the chunk was written.
     ///
     /// # Errors
@@ -428,9 +462,10 @@ impl ChunkStore {
         }
     }
 
-    /// Opens a chunk of which the caller will read the bytes in `range`.
+    /// Opens a chunk and reads the first piece of `range`, with at most one trip to another thread.
     ///
-    /// On an HDD, this waits for a turn if the range is long, and saves the seek to the trailer.
+    /// The range must begin at a block. On an HDD, this waits for a turn if the range is long, and
+    /// saves the seek to the trailer.
     ///
     /// # Errors
     /// [`StoreError::Missing`], [`StoreError::Damaged`], [`StoreError::Unreadable`].
@@ -438,20 +473,33 @@ impl ChunkStore {
         &self,
         key: RecordKey,
         range: Range<u32>,
-    ) -> Result<ChunkReader, StoreError> {
+    ) -> Result<(ChunkReader, Bytes), StoreError> {
+        let Range { start, end } = range;
         let turn = match &self.stored.long_reads {
-            Some(long_reads) if range.len() > DISK_PIECE_BYTES => long_reads.turn().await,
-            _ => return self.read(key.chunk, key.epoch).await,
+            Some(long_reads) if range.len() > DISK_PIECE_BYTES => Some(long_reads.turn().await),
+            _ => None,
         };
         if self.stored.health.closed.load(Ordering::Acquire) {
             return Err(StoreError::Stopping);
         }
 
-        // The job owns the turn, which therefore lasts even if the caller stops waiting.
+        let scope = &self.stored.scope;
         let stored = self.stored.clone();
-        let open = move || Ok((ChunkReader::open_ahead(stored, key, range, &turn)?, turn));
-        let (reader, _turn) = scope_blocking(&self.stored.scope, open).await?;
-        Ok(reader)
+        let reader = if let Some(turn) = turn {
+            // The job owns the turn, which therefore lasts even if the caller stops waiting.
+            let open = move || Ok((ChunkReader::open_ahead(stored, key, range, &turn)?, turn));
+            scope_blocking(scope, open).await?.0
+        } else if let Some(reader) = ChunkReader::open_cached(&stored, key) {
+            reader
+        } else {
+            let open_and_read = move || {
+                let reader = ChunkReader::open(stored, key)?;
+                reader.read_blocking(range).map(|piece| (reader, piece))
+            };
+            return scope_blocking(scope, open_and_read).await;
+        };
+
+        reader.read(start, end).await.map(|piece| (reader, piece))
     }
 
     /// Returns the kind of disk for which the store arranges its reads.

@@ -76,6 +76,13 @@ pub trait Disk: Send + Sync + 'static {
         DiskKind::Ssd
     }
 
+    /// Returns true if the file system never overwrites a block in place, like Btrfs and ZFS.
+    ///
+    /// Preparing blocks for later writes is useless there. Does not block.
+    fn is_copy_on_write(&self) -> bool {
+        false
+    }
+
     /// Locks the data directory for this process until the returned value is dropped.
     ///
     /// # Errors

@@ -102,6 +102,10 @@ impl Disk for Faulty<dyn Disk> {
         self.real.file_system()
     }
 
+    fn is_copy_on_write(&self) -> bool {
+        self.real.is_copy_on_write()
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.real.rename(from, to)
     }

@@ -37,3 +37,4 @@ pub use gateway::{GatewayError, GatewayNode};
 pub use node::{InitialiseCluster, Node, StartError, start};
 pub use process::usage as process_usage;
 pub use recovery::{check_backup, find_backup, list_backups, recover};
+pub use resources::usable_memory;

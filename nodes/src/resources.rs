@@ -18,8 +18,13 @@ const OPEN_TABLES_MAX: u64 = 32 * 1024;
 
 /// Returns the cache size for a node of this machine whose settings name none.
 pub(crate) fn default_cache(role: Role) -> ByteCount {
-    let memory = memory_limit(|path| std::fs::read_to_string(path).ok());
-    ByteCount(memory.map_or(BASE_CACHE_BYTES, |memory| cache_bytes(role, memory)))
+    ByteCount(usable_memory().map_or(BASE_CACHE_BYTES, |memory| cache_bytes(role, memory)))
+}
+
+/// Returns the bytes of memory that the machine and this process's cgroups allow, if that is known.
+#[must_use]
+pub fn usable_memory() -> Option<u64> {
+    memory_limit(|path| std::fs::read_to_string(path).ok())
 }
 
 fn cache_bytes(role: Role, memory_bytes: u64) -> u64 {

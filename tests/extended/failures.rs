@@ -8,7 +8,9 @@ use dfs_core::types::checksum::ChunkSums;
 use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, NodeId, Role};
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::chunk::{CopyPermit, WriteAnswer, WriteChunk, WriteReplica};
+use dfs_core::wire::chunk::{
+    CopyChunks, CopyPermit, OfferedChunk, WriteAnswer, WriteChunk, WriteReplica,
+};
 use dfs_core::wire::metadata::GroupPlacement;
 use dfs_tests::chunk_writer::ChunkWriter;
 use dfs_tests::cluster::{Cluster, bytes, wait_until};
@@ -137,7 +139,8 @@ async fn a_client_can_only_use_the_chunks_that_metadata_has_assigned_to_it() {
     assert_eq!(outcome, Err(CallError::Refused(Refusal::TokenInvalid)));
 
     // Each client can still use its own placement.
-    assert_eq!(owner.begin_read(&read_request).await.unwrap().1.sums, ChunkSums::of(&content));
+    let (_, answer) = owner.begin_read(&read_request).await.unwrap();
+    assert_eq!(answer.digests, Some(ChunkSums::of(&content).digests));
     stranger.write(0, &content, ChunkSums::of(&content)).await.unwrap();
 
     // Chunk 16 belongs to the next group, which the placement does not cover.
@@ -192,10 +195,11 @@ async fn a_client_cannot_act_as_a_storage_node() {
     let storage = destination(&cluster, "storage-1");
     let chunk =
         ChunkId { blob: BlobId { number: BlobNumber(1_000_001), random: 1 }, index: ChunkIndex(0) };
-    // The permit's contents do not matter, because the sender has the wrong role.
+    // The token's contents do not matter, because the sender has the wrong role.
     let token = Token { expires: ClusterTime(u64::MAX), mac: [0; 16] };
-    let permit = CopyPermit::Order { checksum: ChunkSums::of(&[0; 10]).checksum(), token };
-    let request = WriteReplica { chunk, epoch: Epoch::FIRST, length: 10, permit };
+    let checksum = ChunkSums::of(&[0; 10]).checksum();
+    let offer = OfferedChunk { chunk, epoch: Epoch::FIRST, length: 10, checksum, token };
+    let request = CopyChunks { chunks: vec![offer] };
 
     let mut exchange =
         peer.peers.open(&storage, ConnectionClass::Bulk, &request, deadline()).await.unwrap();
@@ -214,7 +218,7 @@ async fn a_stolen_storage_node_cannot_write_to_others() {
     let chunk = writer.write_request(0, 10).chunk();
     let placement = writer.placement.clone();
     let upload_permit =
-        |name: &str| CopyPermit::Upload { client: name.to_owned(), placement: placement.clone() };
+        |name: &str| CopyPermit { client: name.to_owned(), placement: placement.clone() };
     let checksum = ChunkSums::of(&[0; 10]).checksum();
     let token = placement.tokens[0];
 
@@ -223,8 +227,6 @@ async fn a_stolen_storage_node_cannot_write_to_others() {
         (upload_permit("a79-robbed"), Refusal::Malformed),
         // The placement was signed for another client.
         (upload_permit("somebody"), Refusal::TokenInvalid),
-        // An upload's token does not authorise a repair order.
-        (CopyPermit::Order { checksum, token }, Refusal::TokenInvalid),
     ] {
         let request = WriteReplica { chunk, epoch: placement.epoch, length: 10, permit };
         let exchange =
@@ -232,6 +234,14 @@ async fn a_stolen_storage_node_cannot_write_to_others() {
         let answer: Result<WriteAnswer, _> = exchange.unwrap().receive_message().await;
         assert_eq!(answer, Err(CallError::Refused(expected)));
     }
+
+    // An upload's token does not authorise a repair order.
+    let offer = OfferedChunk { chunk, epoch: placement.epoch, length: 10, checksum, token };
+    let request = CopyChunks { chunks: vec![offer] };
+    let exchange =
+        thief.peers.open(&writer.storage, ConnectionClass::Bulk, &request, deadline()).await;
+    let answer: Result<WriteAnswer, _> = exchange.unwrap().receive_message().await;
+    assert_eq!(answer, Err(CallError::Refused(Refusal::TokenInvalid)));
 
     assert_eq!(writer.held(0).await, None);
 }

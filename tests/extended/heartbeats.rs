@@ -60,7 +60,7 @@ async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> Registr
         deleted_before: 0,
         is_deleting: false,
         working_bytes: 0,
-        copying: Vec::new(),
+        repair: Default::default(),
         backup: None,
         held_backups: None,
     };

@@ -4,7 +4,7 @@
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::types::id::{BootId, Incarnation, Role, StoreId};
-use dfs_core::wire::chunk::ReadChunk;
+use dfs_core::wire::chunk::ReadChunks;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
     Abandon, AddMetadataNode, AddUser, AdmitKey, ChangeMirror, ChangeSettings, ChangeUser,
@@ -98,7 +98,7 @@ fn permitted_roles(service: Service, method: u8) -> &'static [Role] {
         Service::Membership | Service::Replicas => &[Role::Storage],
         Service::Raft | Service::Backups => &[Role::Metadata],
         // Storage nodes read the shards of stripes, so they use this service too.
-        Service::Chunks if method == ReadChunk::METHOD || CHUNKS.requirement(method).is_none() => {
+        Service::Chunks if method == ReadChunks::METHOD || CHUNKS.requirement(method).is_none() => {
             &[Role::Client, Role::Admin, Role::Storage]
         }
         Service::Chunks => &[Role::Client, Role::Admin],
@@ -286,7 +286,7 @@ async fn a_storage_node_can_only_speak_for_itself() {
         deleted_before: 0,
         is_deleting: false,
         working_bytes: 0,
-        copying: Vec::new(),
+        repair: Default::default(),
         backup: None,
         held_backups: None,
     };

@@ -119,10 +119,7 @@ async fn a_stopping_storage_node_finishes_running_transfers() {
         received_bytes.extend_from_slice(&piece);
     }
     assert!(received_bytes == old_content);
-    assert_eq!(
-        read_exchange.receive_message::<ReadTrailer>().await.unwrap().length,
-        u32::try_from(old_content.len()).unwrap()
-    );
+    assert_eq!(read_exchange.receive_message::<ReadTrailer>().await.unwrap().siblings, []);
 
     let output = tokio::task::spawn_blocking(|| node.wait()).await.unwrap();
     assert_success(&output);

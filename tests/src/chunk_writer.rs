@@ -9,8 +9,8 @@ use dfs_core::types::id::{BlobNumber, ChunkIndex, GroupIndex, NodeId, Role, Uplo
 use dfs_core::types::name::FileName;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::chunk::{
-    ChunkWritten, FoundBytes, HeldChunk, HeldChunks, ReadAnswer, ReadChunk, WriteAnswer,
-    WriteChunk, WriteReply, WriteTrailer,
+    ChunkRead, ChunkWritten, FoundBytes, HeldChunk, HeldChunks, ReadAnswer, ReadChunks,
+    WriteAnswer, WriteChunk, WriteReply, WriteTrailer,
 };
 use dfs_core::wire::metadata::{
     AllocateGroup, ChunkReport, CreateBlob, FinishedUpload, GroupPlacement, GroupReport,
@@ -154,7 +154,7 @@ impl ChunkWriter {
     }
 
     /// Writes and commits a file of one chunk. Returns the request to read the chunk.
-    pub async fn store(&self, content: &[u8]) -> ReadChunk {
+    pub async fn store(&self, content: &[u8]) -> ReadChunks {
         let written = self.write(0, content, ChunkSums::of(content)).await.expect("it is stored");
 
         // Report the chunk to the leader, and commit the file.
@@ -186,13 +186,14 @@ impl ChunkWriter {
         // This request is built only to get the chunk's id.
         let chunk = self.write_request(0, 1).chunk();
         let epoch = self.placement.epoch;
-        ReadChunk { chunk, epoch, offset: 0, length: u32::MAX, token: page.tokens[0] }
+        let token = page.tokens[0];
+        ChunkRead { chunk, epoch, offset: 0, length: u32::MAX, token, needs_digests: true }.into()
     }
 
     /// Sends a request to read a chunk. The data can then be received from the returned exchange.
     pub async fn begin_read(
         &self,
-        request: &ReadChunk,
+        request: &ReadChunks,
     ) -> Result<(Exchange, FoundBytes), CallError> {
         let mut exchange = self
             .peer

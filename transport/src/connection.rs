@@ -136,7 +136,8 @@ impl PeerConnection {
         self.0.progress.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn record_progress(&self) {
+    /// Records that a transfer has advanced. The next keep-alive tells the peer.
+    pub fn record_progress(&self) {
         self.0.progress.fetch_add(1, Ordering::Relaxed);
     }
 

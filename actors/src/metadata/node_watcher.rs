@@ -31,8 +31,8 @@ use dfs_core::model::HealthChange;
 use dfs_core::placement::PlacementCandidate;
 use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::placement::location::Domains;
-use dfs_core::repair::NodeFacts;
 use dfs_core::repair::disk_errors::{DiskErrors, FailingDisk};
+use dfs_core::repair::{NodeFacts, Throttle};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{Incarnation, NodeId, NodeName, OperationId, RequestId};
 use dfs_core::types::task::TaskName;
@@ -316,6 +316,7 @@ impl WatcherState {
                 takes_chunks: !load.refuses_chunks,
                 disk_hangs: load.disk_hangs,
                 is_reachable: tracker.unreachable(record.node, now).is_none(),
+                throttle: Throttle::Off,
             };
             (record.node, facts)
         };

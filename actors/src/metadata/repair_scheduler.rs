@@ -10,7 +10,7 @@
 //! an order, its heartbeat contains a receipt, which is stored in the Raft log and then passed to
 //! this actor. Groups are read in rounds, one task at a time. A round reads at most four times
 //! [`REPAIR_PAGE_MAX`](dfs_core::limit::REPAIR_PAGE_MAX) groups. A heartbeat's reply has at most
-//! [`ORDERS_PER_HEARTBEAT_MAX`](dfs_core::limit::ORDERS_PER_HEARTBEAT_MAX) orders. In the
+//! [`TASKS_PER_HEARTBEAT_MAX`](dfs_core::limit::TASKS_PER_HEARTBEAT_MAX) chunks. In the
 //! supervision tree of a metadata node, the actor starts before the `NodeWatcher`.
 //!
 //! The decisions are made in `dfs_core::repair`. It plans new replicas, its [`Balancer`] chooses
@@ -32,15 +32,15 @@ use dfs_core::meta::StorageNodes;
 use dfs_core::model::ScanKind;
 use dfs_core::repair::{
     Balancer, ClusterView, Converter, DegradedBlobs, DeletionHistory, DeletionPermit, GroupFacts,
-    HeartbeatPace, KnownNodes, NodeFacts, OrderLeases, OrderOutbox, RepairBacklog, RepairPace,
-    ScanSchedule, assess_audited, explain, needs_six_hosts,
+    HeartbeatPace, HostThrottle, KnownNodes, LateReplicas, NodeFacts, OrderLeases, OrderOutbox,
+    RepairBacklog, RepairPace, ScanSchedule, assess_audited, explain, needs_six_hosts,
 };
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::checksum::Digest;
-use dfs_core::types::id::{ChunkId, GroupId, NodeId};
+use dfs_core::types::id::{GroupId, NodeId};
 use dfs_core::types::task::TaskName;
 use dfs_core::wire::membership::{
-    CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt,
+    CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt, RepairActivity,
 };
 use dfs_core::wire::metadata::{ChunkExplanation, Health, NodeMode, RepairSummary};
 use dfs_core::wire::problem::Problem;
@@ -112,8 +112,8 @@ pub enum RepairMessage {
         /// False if the position may not be in the log.
         is_stored: bool,
     },
-    /// A storage node reported the replicas that it is sending. Reply with its orders.
-    Heartbeat(NodeId, Vec<(ChunkId, NodeId)>, RpcReplyPort<NodeOrders>),
+    /// A storage node reported its work on orders. Reply with its next orders.
+    Heartbeat(NodeId, RepairActivity, RpcReplyPort<NodeOrders>),
     /// Correct these repair results before they are logged, so that none replaces a healthy
     /// replica.
     Judge(Vec<Receipt>, RpcReplyPort<Vec<Receipt>>),
@@ -148,6 +148,8 @@ pub struct RepairHandle {
     pub slot: ActorSlot<RepairMessage>,
     /// The progress of the leader's paced scans.
     pub scans: ScanStatuses,
+    /// The small blobs whose last replicas are on their way.
+    pub late: Arc<Mutex<LateReplicas>>,
     /// The last time at which repair was known not to be copying any chunks.
     no_copies_at: Arc<Mutex<Option<Instant>>>,
     /// True if some chunks had no usable replica at the last observation.
@@ -194,17 +196,17 @@ impl RepairHandle {
 
     /// Returns the orders for a storage node's heartbeat reply, and marks them as sent.
     ///
-    /// Also renews the leases of the transfers in `copying`, each given as chunk and target node.
+    /// Also renews the leases of the running transfers in `activity`.
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
     pub async fn orders(
         &self,
         node: NodeId,
-        copying: Vec<(ChunkId, NodeId)>,
+        activity: RepairActivity,
         deadline: Instant,
     ) -> Result<NodeOrders, AskError> {
-        self.slot.ask(|port| RepairMessage::Heartbeat(node, copying, port), deadline).await
+        self.slot.ask(|port| RepairMessage::Heartbeat(node, activity, port), deadline).await
     }
 
     /// Corrects receipts (results of repair orders) before they are written to the Raft log.
@@ -327,6 +329,7 @@ struct RepairProgress {
     round_started_at: Duration,
     demand: RoundDemand,
     pace: RepairPace,
+    throttle: HostThrottle,
     deletions: DeletionHistory,
     /// True once the balancer and the converter have their stored positions.
     has_resumed: bool,
@@ -364,6 +367,13 @@ impl RepairProgress {
             if let Some(record) = registry.get(*node) {
                 facts.drops = record.drops;
             }
+        }
+    }
+
+    /// Decides how much routine work each node may get now.
+    fn update_throttle(&mut self, now: Duration) {
+        if let Some(Observation { nodes, settings, .. }) = &mut self.observation {
+            self.throttle.apply(nodes, &self.leases, settings, now);
         }
     }
 
@@ -467,10 +477,14 @@ impl RepairState {
         let handle = &self.arguments.handle;
         progress.pace.observe(handle.client_requests.swap(0, Ordering::Relaxed));
         progress.pace.note_orders(progress.unfinished_orders(), now);
+        if progress.backlog.is_busy() {
+            progress.pace.note_waiting(now);
+        }
         *handle.heartbeat_pace.lock() =
             progress.pace.heartbeats(observation.nodes.len(), &observation.settings, now);
         progress.deletions.expire(now);
         progress.observation = Some(observation);
+        progress.update_throttle(now);
 
         self.update_searches(me);
         self.announce();
@@ -540,12 +554,11 @@ impl RepairState {
 
     /// Replies with a storage node's repair orders, unless the caller has stopped waiting.
     ///
-    /// Also renews the leases of the node's running transfers: `copying` lists chunks and their
-    /// targets.
+    /// Also renews the leases of the node's running transfers, and charges its work to its host.
     fn hand_out(
         &mut self,
         node: NodeId,
-        copying: &[(ChunkId, NodeId)],
+        activity: &RepairActivity,
         port: RpcReplyPort<NodeOrders>,
     ) {
         if port.is_closed() {
@@ -553,8 +566,12 @@ impl RepairState {
         }
 
         let now = self.now();
-        let RepairProgress { outbox, leases, balancer, .. } = &mut self.progress;
-        leases.renew(node, copying, now);
+        let RepairProgress { observation, outbox, leases, balancer, throttle, .. } =
+            &mut self.progress;
+        leases.renew(node, &activity.copying, now);
+        if let Some(Observation { nodes, settings, .. }) = observation {
+            throttle.handle_heartbeat(node, activity, nodes, settings, now);
+        }
 
         let orders = outbox.hand_out(node, leases, now);
         let surplus = balancer.hand_out(node);
@@ -660,7 +677,11 @@ impl RepairState {
         let Some(observation) = &progress.observation else { return };
         progress.unindexed_groups += page.unindexed.len() as u64;
 
+        let time = self.arguments.raft.cluster_time();
         for group in &page.groups {
+            if self.arguments.handle.late.lock().awaits(group, &observation.nodes, time) {
+                continue;
+            }
             if observation.listened {
                 progress.converter.review(group, &observation.nodes);
             }
@@ -813,7 +834,7 @@ impl Actor for RepairScheduler {
         match message {
             RepairMessage::Observed(observation) => state.observed(observation, &me),
             RepairMessage::Read(round) => state.plan(*round, &me),
-            RepairMessage::Heartbeat(node, copying, port) => state.hand_out(node, &copying, port),
+            RepairMessage::Heartbeat(node, activity, port) => state.hand_out(node, &activity, port),
             RepairMessage::Judge(receipts, port) => drop(port.send(state.judge(receipts))),
             RepairMessage::Alive(node, records, port) => {
                 drop(port.send(state.alive_without_copies_to(node, records.as_deref())))

@@ -11,7 +11,7 @@
 use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::meter::Meter;
 use crate::storage::storage_node::StorageNode;
-use crate::storage::transfer::{check, held, primary_write, read, replica_write};
+use crate::storage::transfer::{check, held, ordered_write, primary_write, read, replica_write};
 use dfs_core::limit::{
     COPY_CHECKS_MAX, COPY_CHECKS_PER_CLIENT_MAX, PRIMARY_WRITES_MAX, PRIMARY_WRITES_PER_CLIENT_MAX,
     REPLICA_WRITES_MAX, STORE_READS_MAX, STORE_READS_PER_CLIENT_MAX,
@@ -19,7 +19,9 @@ use dfs_core::limit::{
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
 use dfs_core::types::task::TaskName;
-use dfs_core::wire::chunk::{CheckCopies, HeldChunks, ReadChunk, WriteChunk, WriteReplica};
+use dfs_core::wire::chunk::{
+    CheckCopies, CopyChunks, HeldChunks, ReadChunks, WriteChunk, WriteReplica,
+};
 use dfs_core::wire::request::{CHUNKS, REPLICAS};
 use dfs_core::wire::{Request, Service};
 use dfs_supervision::slot::ActorSlot;
@@ -116,15 +118,18 @@ impl ChunkStoreState {
         admitted.serve(&self.node.scope, move |inbound| async move {
             let peer = inbound.peer.clone();
             let is_client_transfer = inbound.service == Service::Chunks
-                && [ReadChunk::METHOD, WriteChunk::METHOD].contains(&inbound.method)
+                && [ReadChunks::METHOD, WriteChunk::METHOD].contains(&inbound.method)
                 && peer.role != Role::Storage;
+            let is_forwarded_write =
+                (inbound.service, inbound.method) == (Service::Replicas, WriteReplica::METHOD);
             // Count the transfer as client activity, which throttles repair.
-            let _transfer = if is_client_transfer { Some(node.clients.begin()) } else { None };
+            let _transfer =
+                (is_client_transfer || is_forwarded_write).then(|| node.clients.begin());
 
             // Box each handler. Otherwise every request's future would be as large as the largest
             // one.
             match (inbound.service, inbound.method) {
-                (Service::Chunks, ReadChunk::METHOD) => {
+                (Service::Chunks, ReadChunks::METHOD) => {
                     Box::pin(read::serve(node, reads.permit(&peer), inbound)).await
                 }
                 (Service::Chunks, HeldChunks::METHOD) => {
@@ -139,6 +144,10 @@ impl ChunkStoreState {
                 }
                 (Service::Replicas, WriteReplica::METHOD) => {
                     Box::pin(replica_write::serve(node, replica_writes.permit(&peer), inbound))
+                        .await;
+                }
+                (Service::Replicas, CopyChunks::METHOD) => {
+                    Box::pin(ordered_write::serve(node, replica_writes.permit(&peer), inbound))
                         .await;
                 }
                 _ => drop(inbound.exchange.refuse(Refusal::UnknownMethod).await),

@@ -518,7 +518,7 @@ impl HeartbeatArguments {
             leaving,
             slow: latencies.slow(),
             unreached: probes.unreached(),
-            copying: replicator.copying(),
+            repair: replicator.take_activity(&self.node.clients),
             deleted_before: deletion.deleted_before(),
             is_deleting: deletion.is_running(),
             working_bytes: store.working_bytes(),
@@ -543,7 +543,6 @@ impl HeartbeatArguments {
         self.remote_metrics.store(reply.settings.has_remote_metrics(), Ordering::Relaxed);
         self.scrub.follow_discards(reply.discarded_before);
         self.scrub.delete_surplus(reply.surplus);
-        self.node.replicator.change_settings(&reply.settings);
 
         leader.set_members(reply.members);
         self.node.time.advance(reply.cluster_time);

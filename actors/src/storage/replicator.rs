@@ -4,135 +4,101 @@
 //! metadata leader's orders. The actor queues the work (`queue`) and sends the chunks to their
 //! targets. It is part of the storage node's supervision tree. At most
 //! [`COPIES_QUEUED_MAX`](dfs_core::limit::COPIES_QUEUED_MAX) copies are queued, and
-//! [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) run at the same time.
+//! [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) jobs run at the same time. The actor
+//! never pauses for clients: it reports its work time, and the leader throttles the orders.
 //!
 //! The queue is in memory only. If the process crashes, the metadata leader finds the missing
 //! replicas and orders them again.
 
 mod queue;
 
-use crate::storage::replicator::queue::CopyResult;
-use crate::storage::storage_node::StorageNode;
-use crate::storage::transfer::copy::{CopyError, CopyJob, copy_to, send_computed};
-use crate::storage::transfer::read_back::read_back_from_disk;
-use crate::storage::transfer::rebuild::{encode, rebuild};
+use crate::storage::storage_node::{ClientActivity, StorageNode};
+use crate::storage::transfer::copy::{CopyError, CopyJob, copy_to};
+use crate::storage::transfer::ordered_copy;
 use dfs_core::limit::backoff::Backoff;
 use dfs_core::limit::{ORDER_WITHIN_MS, PENDING_COPY_WITHIN_MS};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::token::CopyProof;
-use dfs_core::settings::ClusterSettings;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{ChunkId, NodeId};
 use dfs_core::types::task::TaskName;
-use dfs_core::wire::NodeAddress;
-use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten};
-use dfs_core::wire::membership::{LateReport, Order, OrderOutcome, OrderTask, Receipt, Report};
-use dfs_engine::chunk_store::RecordKey;
+use dfs_core::wire::chunk::ReplicaWritten;
+use dfs_core::wire::membership::{
+    LateReport, Order, OrderOutcome, OrderTask, Receipt, RepairActivity, Report,
+};
 use dfs_supervision::slot::ActorSlot;
 use dfs_transport::exchange::CallError;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::OwnedTask;
-use queue::{CopyKey, CopyOrigin, CopyQueue, CopyWork, QueuedCopy};
+use queue::{CopyKey, CopyQueue, CopyResult, CopyTask, Priority, QueuedCopy};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// How long one attempt to verify a chunk may take.
-const VERIFY_WITHIN: Duration = Duration::from_secs(60);
 /// The pauses after failed copies to the same node: 0.5 s at first, and up to 30 s after more
 /// failures.
 const TARGET_BACKOFF: Backoff = Backoff::new(500, 30_000);
 
 /// A message to the [`ReplicatorActor`].
 pub enum ReplicatorMessage {
-    /// Add this copy or verification to the queue.
+    /// Add this job to the queue.
     Add(QueuedCopy),
-    /// An attempt to copy or verify a chunk ended.
+    /// An attempt at a job ended.
     Ended {
-        /// The copy or verification that was attempted.
+        /// The job that was attempted.
         copy: QueuedCopy,
-        /// How long the attempt took.
-        duration: Duration,
-        /// The replica's confirmation, or the reason for the failure.
-        outcome: Result<ReplicaWritten, CopyError>,
+        /// For each of its tasks, the replica's confirmation or the reason for the failure.
+        outcomes: Vec<Result<ReplicaWritten, CopyError>>,
     },
-    /// A target's backoff or the throttling of repair is over, so more copies may start.
+    /// A target's backoff is over, so more jobs may start.
     Due,
 }
 
 /// A handle to the [`ReplicatorActor`], which stays valid when the actor restarts.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ReplicatorHandle {
     /// The reference through which messages reach the actor.
     pub slot: ActorSlot<ReplicatorMessage>,
     /// The number of replicas that this node still has to create for finished uploads.
     pending: Arc<AtomicU64>,
-    /// The running transfers that the leader ordered, each as chunk and target node.
-    copying: Arc<Mutex<Vec<(ChunkId, NodeId)>>>,
-    /// The setting [`ClusterSettings::repair_share`], in percent.
-    repair_share: Arc<AtomicU64>,
+    work: Arc<Mutex<OrderWork>>,
 }
 
-impl Default for ReplicatorHandle {
-    fn default() -> ReplicatorHandle {
-        let repair_share = Arc::new(ClusterSettings::default().repair_share.into());
-        ReplicatorHandle {
-            slot: ActorSlot::default(),
-            pending: Arc::default(),
-            copying: Arc::default(),
-            repair_share,
-        }
-    }
+/// The work on the leader's orders, for the next heartbeat.
+#[derive(Debug, Default)]
+struct OrderWork {
+    /// The running transfers, each as chunk and target node.
+    copying: BTreeSet<(ChunkId, NodeId)>,
+    /// The work time that is not reported yet.
+    time: Duration,
+    /// Work before this time is already counted.
+    counted_until: Option<Instant>,
 }
 
 impl ReplicatorHandle {
     /// Queues the creation of a replica that an upload did not wait for.
     ///
     /// `length` is the size of the chunk in bytes.
-    pub fn catch_up(&self, copy: CopyJob, length: u32, checksum: Digest) {
-        let deadline = Instant::now() + Duration::from_millis(PENDING_COPY_WITHIN_MS);
-        let CopyJob { chunk, epoch, target, permit } = copy;
-
+    pub fn catch_up(&self, job: CopyJob, length: u32, checksum: Digest) {
         self.add(QueuedCopy {
-            chunk,
-            epoch,
-            checksum,
-            target: Some(target),
-            permit: Some(permit),
-            deadline,
-            origin: CopyOrigin::Upload { length },
-            work: CopyWork::Stored,
+            target: Some(job.target),
+            priority: Priority::Upload,
+            deadline: Instant::now() + Duration::from_millis(PENDING_COPY_WITHIN_MS),
+            tasks: vec![CopyTask::Upload { job, length, checksum }],
         });
     }
 
-    /// Queues a copy or a verification that the metadata leader has ordered.
-    pub fn order(&self, Order { mark, task, token }: Order) {
-        let deadline = Instant::now() + Duration::from_millis(ORDER_WITHIN_MS);
-        let (chunk, epoch, copy) = task.key();
-
-        // Verifications and encodings have no target address, and are never urgent.
-        let (checksum, address, is_urgent, work) = match task {
-            OrderTask::Copy { checksum, address, is_urgent, .. } => {
-                (checksum, Some(address), is_urgent, CopyWork::Stored)
-            }
-            OrderTask::Verify { checksum, .. } => (checksum, None, false, CopyWork::Stored),
-            OrderTask::Rebuild { checksum, address, is_urgent, sources, .. } => {
-                (checksum, Some(address), is_urgent, CopyWork::Rebuild(sources.into()))
-            }
-            // The digest is a placeholder: the checksums of the parity are not known yet.
-            OrderTask::Encode { stripes, .. } => {
-                (Digest([0; 32]), None, false, CopyWork::Encode(stripes))
-            }
-        };
-
-        let target =
-            copy.zip(address).map(|(copy, address)| NodeAddress { node: copy.target, address });
-        let permit = token.map(|token| CopyPermit::Order { checksum, token });
-        let origin = CopyOrigin::Order { mark, copy, is_urgent };
-        self.add(QueuedCopy { chunk, epoch, checksum, target, permit, deadline, origin, work });
+    /// Queues an order of the metadata leader.
+    pub fn order(&self, Order { mark, tasks }: Order) {
+        let Some(first_task) = tasks.first() else { return };
+        self.add(QueuedCopy {
+            target: first_task.target(),
+            priority: if first_task.is_urgent() { Priority::Urgent } else { Priority::Ordered },
+            deadline: Instant::now() + Duration::from_millis(ORDER_WITHIN_MS),
+            tasks: tasks.into_iter().map(|task| CopyTask::Ordered { mark, task }).collect(),
+        });
     }
 
     fn add(&self, copy: QueuedCopy) {
@@ -149,23 +115,24 @@ impl ReplicatorHandle {
         self.pending.load(Ordering::Relaxed)
     }
 
-    /// Returns the running transfers that the leader ordered, each as chunk and target node.
+    /// Counts the time since `start` as work on an order. Concurrent work counts once.
+    pub fn record_work(&self, start: Instant) {
+        let mut work = self.work.lock();
+        let now = Instant::now();
+        let counted_until = work.counted_until.replace(now).unwrap_or(start);
+        work.time += now - start.max(counted_until);
+    }
+
+    /// Returns the node's work on orders for a heartbeat, and resets the work time.
     #[must_use]
-    pub fn copying(&self) -> Vec<(ChunkId, NodeId)> {
-        self.copying.lock().clone()
-    }
-
-    /// Applies the current cluster settings.
-    pub fn change_settings(&self, settings: &ClusterSettings) {
-        self.repair_share.store(settings.repair_share, Ordering::Relaxed);
-    }
-
-    /// Returns how long repair must pause after it worked for `work_time`.
-    ///
-    /// The pause limits repair to the share of time that [`ClusterSettings::repair_share`] allows.
-    fn repair_pause(&self, work_time: Duration) -> Duration {
-        let share = self.repair_share.load(Ordering::Relaxed).clamp(1, 100) as f64 / 100.0;
-        work_time.mul_f64(1.0 / share - 1.0)
+    pub fn take_activity(&self, clients: &ClientActivity) -> RepairActivity {
+        let has_clients = clients.are_active();
+        let mut work = self.work.lock();
+        RepairActivity {
+            copying: work.copying.iter().copied().collect(),
+            work_time: std::mem::take(&mut work.time),
+            has_clients,
+        }
     }
 }
 
@@ -176,6 +143,7 @@ pub struct ReplicatorActor;
 pub struct ReplicatorState {
     node: StorageNode,
     queue: CopyQueue,
+    /// The running jobs, by the key of their first task.
     running: BTreeMap<CopyKey, OwnedTask<()>>,
     /// Sends [`ReplicatorMessage::Due`] when the next pause ends.
     #[allow(dead_code, reason = "held: the timer ends with the actor")]
@@ -188,16 +156,14 @@ impl ReplicatorState {
         let now = Instant::now();
 
         while let Some(copy) = self.queue.start_next(now) {
-            let key = copy.key();
+            let key = copy.first_key();
+            self.node.replicator.work.lock().copying.extend(copy.ordered_transfers());
+
             let node = self.node.clone();
             let me = me.clone();
             let work = async move {
-                let outcome = execute(&node, &copy).await;
-                let _ = me.send_message(ReplicatorMessage::Ended {
-                    copy,
-                    duration: now.elapsed(),
-                    outcome,
-                });
+                let outcomes = execute(&node, &copy).await;
+                let _ = me.send_message(ReplicatorMessage::Ended { copy, outcomes });
             };
             self.running
                 .insert(key, self.node.scope.spawn_transient(TaskName::Replication, work).owned());
@@ -213,82 +179,61 @@ impl ReplicatorState {
         });
     }
 
-    /// Handles the end of an attempt: queues the copy for a retry, or reports its outcome.
+    /// Handles the end of an attempt: reports each task's outcome, or queues the task for a retry.
     fn handle_ended(
         &mut self,
-        copy: QueuedCopy,
-        duration: Duration,
-        outcome: Result<ReplicaWritten, CopyError>,
+        mut copy: QueuedCopy,
+        outcomes: Vec<Result<ReplicaWritten, CopyError>>,
     ) {
-        self.running.remove(&copy.key());
-
-        // Throttle non-urgent repair while clients are using this node.
-        let is_routine_repair = matches!(copy.origin, CopyOrigin::Order { is_urgent: false, .. });
-        if is_routine_repair && outcome.is_ok() && self.node.clients.are_active() {
-            self.queue.throttle(Instant::now(), self.node.replicator.repair_pause(duration));
+        assert_eq!(copy.tasks.len(), outcomes.len(), "each task has an outcome");
+        self.running.remove(&copy.first_key());
+        for transfer in copy.ordered_transfers() {
+            self.node.replicator.work.lock().copying.remove(&transfer);
         }
 
-        let chunk = copy.chunk;
-        let epoch = copy.epoch;
         let target = copy.target.map(|target| target.node);
-        match outcome {
-            Err(CopyError::Target(error)) if error.is_retryable() => {
-                tracing::debug!(
-                    %chunk,
-                    %epoch,
-                    ?target,
-                    %error,
-                    "a copy failed and will be retried"
-                );
-                let pause = |failures| TARGET_BACKOFF.after(failures, self.node.entropy.number());
-                let abandoned_copies = self.queue.retry(copy, Instant::now(), pause);
+        let chunks = outcomes.iter().flatten().count();
+        if chunks > 0 {
+            let first_chunk = copy.first_key().chunk;
+            let priority = copy.priority;
+            tracing::info!(chunks, %first_chunk, ?target, ?priority, "copied or verified chunks");
+        }
 
-                for copy in abandoned_copies {
-                    tracing::warn!(
-                        chunk = %copy.chunk,
-                        ?target,
-                        "the target did not accept a requested copy"
-                    );
-                    self.report(&copy, Err(CopyError::Target(CallError::TimedOut)));
+        for (task, outcome) in std::mem::take(&mut copy.tasks).into_iter().zip(outcomes) {
+            let CopyKey { chunk, epoch, .. } = task.key();
+            match &outcome {
+                Err(CopyError::Target(error)) if error.is_retryable() => {
+                    tracing::debug!(%chunk, ?target, %error, "a copy failed and will be retried");
+                    copy.tasks.push(task);
+                    continue;
                 }
+                Err(error) => tracing::warn!(%chunk, %epoch, ?target, %error, "abandoned a copy"),
+                Ok(_) => {}
             }
-            // The copy succeeded, or failed in a way that a retry cannot fix.
-            outcome => {
-                match &outcome {
-                    Ok(_) if matches!(copy.work, CopyWork::Encode(_)) => {
-                        tracing::info!(%chunk, "parity is computed")
-                    }
-                    Ok(_) => {
-                        tracing::info!(
-                            %chunk,
-                            %epoch,
-                            ?target,
-                            origin = ?copy.origin,
-                            "a copy is durable"
-                        )
-                    }
-                    Err(error) => {
-                        tracing::warn!(%chunk, %epoch, ?target, %error, "abandoned a copy")
-                    }
-                }
 
-                let result =
-                    if outcome.is_ok() { CopyResult::Succeeded } else { CopyResult::Failed };
-                self.queue.finish(&copy, result);
-                self.report(&copy, outcome);
+            self.queue.release(&task);
+            self.report(&task, outcome);
+        }
+
+        // Back off only if the target took no chunk, so that one chunk does not delay other orders.
+        let result = if chunks > 0 { CopyResult::Succeeded } else { CopyResult::Failed };
+        let pause = |failures| TARGET_BACKOFF.after(failures, self.node.entropy.number());
+        for abandoned_copy in self.queue.finish(copy, result, Instant::now(), pause) {
+            let chunk = abandoned_copy.first_key().chunk;
+            tracing::warn!(%chunk, ?target, "the target did not accept a requested copy");
+            for task in &abandoned_copy.tasks {
+                self.report(task, Err(CopyError::Target(CallError::TimedOut)));
             }
         }
     }
 
-    /// Adds the result of a copy to the reports for the metadata leader.
-    fn report(&self, copy: &QueuedCopy, outcome: Result<ReplicaWritten, CopyError>) {
-        let QueuedCopy { chunk, epoch, checksum, target, .. } = *copy;
-
-        match copy.origin {
-            CopyOrigin::Upload { length } => {
+    /// Adds the result of a task to the reports for the metadata leader.
+    fn report(&self, task: &CopyTask, outcome: Result<ReplicaWritten, CopyError>) {
+        match *task {
+            CopyTask::Upload { job: CopyJob { chunk, epoch, target, .. }, length, checksum } => {
                 // Report only a success, with both nodes' signatures. After a failure, repair makes
                 // the replica.
-                if let (Ok(written), Some(target)) = (outcome, target) {
+                if let Ok(written) = outcome {
                     let holders = vec![target.node, self.node.id];
                     let proofs =
                         vec![written.proof, self.node.prove(chunk, epoch, checksum, length)];
@@ -297,10 +242,11 @@ impl ReplicatorState {
                 }
             }
 
-            // `execute` has already reported the parity checksums.
-            CopyOrigin::Order { .. } if matches!(copy.work, CopyWork::Encode(_)) => {}
+            // An encoding has already reported the parity checksums.
+            CopyTask::Ordered { task: OrderTask::Encode { .. }, .. } => {}
 
-            CopyOrigin::Order { mark, copy, .. } => {
+            CopyTask::Ordered { mark, ref task } => {
+                let (chunk, epoch, copy) = task.key();
                 let proof = outcome.as_ref().map(|written| written.proof).unwrap_or_default();
                 if let Some(outcome) = order_outcome(outcome) {
                     let receipt = Receipt { mark, chunk, epoch, copy, outcome };
@@ -309,57 +255,28 @@ impl ReplicatorState {
             }
         }
     }
-
-    /// Updates the values that the [`ReplicatorHandle`] exposes to other actors.
-    fn publish_progress(&self) {
-        self.node.replicator.pending.store(self.queue.pending() as u64, Ordering::Relaxed);
-
-        let running_orders = self.running.keys().filter(|key| key.is_ordered);
-        let copies = running_orders.filter_map(|key| Some((key.chunk, key.target?))).collect();
-        *self.node.replicator.copying.lock() = copies;
-    }
 }
 
-/// Runs one queued job: encodes stripes, verifies a local replica, or sends a chunk.
-///
-/// Returns the confirmation of the node that stores the replica.
-async fn execute(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten, CopyError> {
-    let QueuedCopy { chunk, epoch, checksum, .. } = *copy;
-
-    if let CopyWork::Encode(stripes) = &copy.work {
-        let group = (chunk.blob.number, chunk.index.group().data());
-        let parity_checksums = Box::pin(encode(node, chunk.blob, stripes)).await;
-        // An empty list of checksums tells the leader that the encoding failed.
-        node.reports.add(Report::Encoded {
-            group,
-            checksums: parity_checksums.as_ref().cloned().unwrap_or_default(),
-        });
-        return parity_checksums.map(|_| ReplicaWritten { checksum, proof: CopyProof::default() });
-    }
-
-    // A job without a target verifies the local replica.
-    let Some(target) = copy.target else {
-        let verification = read_back_from_disk(node, RecordKey { chunk, epoch }, checksum);
-        let outcome = node
-            .scope
-            .timeout(VERIFY_WITHIN, verification)
-            .await
-            .unwrap_or(Err(Refusal::ChunkUnreadable));
-        let checksum = outcome.map_err(CopyError::Source)?;
-        // The leader needs no proof when a node reports on its own replica.
-        return Ok(ReplicaWritten { checksum, proof: CopyProof::default() });
-    };
-
-    let permit =
-        copy.permit.clone().ok_or(CopyError::Target(CallError::Refused(Refusal::TokenInvalid)))?;
-    let job = CopyJob { chunk, epoch, target, permit };
-    match &copy.work {
-        CopyWork::Rebuild(sources) => {
-            let shard = Box::pin(rebuild(node, chunk, checksum, sources)).await?;
-            send_computed(node, job, &shard).await
+/// Runs one queued job. Returns for each task the confirmation of the node that stores the replica.
+async fn execute(node: &StorageNode, copy: &QueuedCopy) -> Vec<Result<ReplicaWritten, CopyError>> {
+    let mut ordered_tasks = Vec::new();
+    for task in &copy.tasks {
+        match task {
+            CopyTask::Ordered { task, .. } => ordered_tasks.push(task),
+            CopyTask::Upload { job, .. } => {
+                let job = CopyJob { target: copy.target.unwrap_or(job.target), ..job.clone() };
+                return vec![copy_to(node, job, None).await];
+            }
         }
-        CopyWork::Stored | CopyWork::Encode(_) => copy_to(node, job, None).await,
     }
+
+    let start = Instant::now();
+    let outcomes = ordered_copy::execute(node, &ordered_tasks, copy.target).await;
+    // The wait for a dead target or a hung disk takes nothing from the clients.
+    if outcomes.iter().any(Result::is_ok) {
+        node.replicator.record_work(start);
+    }
+    outcomes
 }
 
 /// Converts the result of an order for the report to the metadata leader.
@@ -400,7 +317,7 @@ impl Actor for ReplicatorActor {
         // The handle survives a restart of the actor but the queue does not, so reset the published
         // progress.
         node.replicator.pending.store(0, Ordering::Relaxed);
-        node.replicator.copying.lock().clear();
+        node.replicator.work.lock().copying.clear();
 
         Ok(ReplicatorState {
             node,
@@ -418,7 +335,7 @@ impl Actor for ReplicatorActor {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             ReplicatorMessage::Add(copy) => {
-                let chunk = copy.chunk;
+                let chunk = copy.first_key().chunk;
                 let target = copy.target.map(|target| target.node);
                 if !state.queue.add(copy) {
                     tracing::warn!(
@@ -428,15 +345,13 @@ impl Actor for ReplicatorActor {
                     );
                 }
             }
-            ReplicatorMessage::Ended { copy, duration, outcome } => {
-                state.handle_ended(copy, duration, outcome)
-            }
+            ReplicatorMessage::Ended { copy, outcomes } => state.handle_ended(copy, outcomes),
             // This message only triggers `start_copies` below.
             ReplicatorMessage::Due => {}
         }
 
         state.start_copies(&me);
-        state.publish_progress();
+        state.node.replicator.pending.store(state.queue.pending() as u64, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -445,15 +360,19 @@ impl Actor for ReplicatorActor {
 mod tests {
     use super::*;
 
-    #[test]
-    fn repair_gets_its_share_of_the_time() {
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_work_counts_once_and_is_reported_once() {
         let handle = ReplicatorHandle::default();
-        let work_time = Duration::from_millis(100);
+        let second = Duration::from_secs(1);
+        let work_time = || handle.take_activity(&ClientActivity::default()).work_time;
 
-        // With a share of 10%, for example, 100 ms of work is followed by a pause of 900 ms.
-        for (repair_share, pause_ms) in [(100, 0), (50, 100), (10, 900), (1, 9900)] {
-            handle.change_settings(&ClusterSettings { repair_share, ..ClusterSettings::default() });
-            assert_eq!(handle.repair_pause(work_time).as_millis(), pause_ms, "{repair_share} %");
+        // Two jobs start together, and take one and two seconds.
+        let start = Instant::now();
+        for _ in 0..2 {
+            tokio::time::advance(second).await;
+            handle.record_work(start);
         }
+
+        assert_eq!([work_time(), work_time()], [2 * second, Duration::ZERO]);
     }
 }

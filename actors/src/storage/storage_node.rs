@@ -1,7 +1,8 @@
 //! The data and connections that all actors and transfers of one storage node share.
 
 use crate::storage::replicator::ReplicatorHandle;
-use dfs_core::health::slowness::ReplicaLatencies;
+use dfs_core::health::slowness::{ReplicaLatencies, StragglerAllowance};
+use dfs_core::limit::LATE_WRITES_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::{CopyProof, Permission, Token};
 use dfs_core::repair::recent_writes::RecentWrites;
@@ -19,6 +20,7 @@ use dfs_transport::world::{Entropy, Scope};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// The state that all actors and transfers of a storage node share. Clones share it too.
@@ -118,7 +120,9 @@ impl StorageNode {
 }
 
 /// Clients count as active for this long after a transfer, because another one often follows.
-const CLIENT_PAUSE: Duration = Duration::from_millis(100);
+///
+/// Heartbeats only sample the activity, and one without clients ends a host's pause in repair.
+const CLIENT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Tracks whether clients are using this storage node. Clones share the state.
 #[derive(Clone, Debug, Default)]
@@ -158,17 +162,27 @@ impl Drop for ClientTransfer {
     }
 }
 
-/// The write latencies of other storage nodes, as this node measures them. Clones share them.
+/// The write latencies of other storage nodes, and the limits on waiting for slow ones.
+///
+/// Clones share them.
 #[derive(Clone, Debug)]
 pub struct MeasuredLatencies {
     /// The time from which the timestamps of the measurements count.
     started: Instant,
     measurements: Arc<Mutex<ReplicaLatencies>>,
+    allowance: Arc<Mutex<StragglerAllowance>>,
+    /// One permit for each acknowledged write that may wait for its replicas outside the pool.
+    pub late_writes: Arc<Semaphore>,
 }
 
 impl Default for MeasuredLatencies {
     fn default() -> MeasuredLatencies {
-        MeasuredLatencies { started: Instant::now(), measurements: Arc::default() }
+        MeasuredLatencies {
+            started: Instant::now(),
+            measurements: Arc::default(),
+            allowance: Arc::default(),
+            late_writes: Arc::new(Semaphore::new(LATE_WRITES_MAX)),
+        }
     }
 }
 
@@ -177,6 +191,17 @@ impl MeasuredLatencies {
     #[must_use]
     pub fn slow(&self) -> Vec<SlowPeer> {
         self.measurements.lock().slow(self.started.elapsed())
+    }
+
+    /// Returns what is left of the [`StragglerAllowance`].
+    #[must_use]
+    pub fn allowance(&self) -> Duration {
+        self.allowance.lock().available(self.started.elapsed())
+    }
+
+    /// Subtracts a wait from the [`StragglerAllowance`].
+    pub fn spend_allowance(&self, wait: Duration) {
+        self.allowance.lock().spend(wait, self.started.elapsed());
     }
 }
 

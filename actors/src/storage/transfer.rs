@@ -5,8 +5,10 @@
 //!
 //! - [`primary_write`]: stores a chunk from a client and forwards the chunk to the other replicas.
 //! - [`forward`]: sends the chunk from the first storage node (the primary) to one of the others.
-//! - [`replica_write`]: stores a chunk that another storage node sends.
-//! - [`copy`]: sends a stored chunk to another storage node.
+//! - [`replica_write`]: stores a chunk that a primary sends.
+//! - [`copy`]: sends a stored chunk to a replica that missed its upload.
+//! - [`ordered_copy`]: sends the chunks of a repair order to another storage node.
+//! - [`ordered_write`]: stores the chunks of a repair order.
 //! - [`read`]: sends the bytes of a stored chunk to a client.
 //! - [`read_back`]: verifies the checksum of a stored chunk.
 //! - [`rebuild`]: computes shards of a stripe from others.
@@ -20,6 +22,8 @@ pub mod check;
 pub mod copy;
 pub mod forward;
 pub mod held;
+pub mod ordered_copy;
+pub mod ordered_write;
 pub mod primary_write;
 pub mod read;
 pub mod read_back;

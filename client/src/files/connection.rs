@@ -1,5 +1,7 @@
 //! The connections and the knowledge about nodes that all operations of a client share.
 
+pub(crate) mod digest_cache;
+pub(crate) mod extents;
 pub(crate) mod flow;
 pub(crate) mod hedging;
 pub(crate) mod leader;
@@ -27,6 +29,8 @@ use dfs_transport::endpoint::Endpoint;
 use dfs_transport::lock::Mutex;
 use dfs_transport::peers::Peers;
 use dfs_transport::world::World;
+use digest_cache::DigestCache;
+use extents::SharedExtents;
 use flow::TransferWindow;
 use hedging::HedgePolicy;
 use leader::LeaderClient;
@@ -58,10 +62,12 @@ pub(crate) struct ClientContext {
     pub(crate) leader: LeaderClient,
     pub(crate) peer_health: Arc<PeerHealth>,
     pub(crate) hedging: Arc<HedgePolicy>,
+    pub(crate) digests: Arc<DigestCache>,
     pub(crate) sending: Arc<TransferWindow>,
     pub(crate) receiving: Arc<TransferWindow>,
     pub(crate) threads: Arc<TransferThreads>,
     pub(crate) prepared: Arc<PreparedStock>,
+    pub(crate) extents: Arc<SharedExtents>,
     pub(crate) endpoint: Endpoint,
     /// The progress of a long search for chunks at risk, until it is shown.
     pub(crate) assessment_progress: Arc<Mutex<Option<AssessmentProgress>>>,
@@ -91,6 +97,7 @@ impl ClientContext {
             peers: endpoint.peers(),
             peer_health: Arc::new(PeerHealth::new()),
             hedging: Arc::default(),
+            digests: Arc::default(),
             known_space: Arc::default(),
             sessions: Arc::default(),
             snapshot_pins: None,
@@ -98,6 +105,7 @@ impl ClientContext {
             receiving: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
             threads: Arc::new(TransferThreads::new(world, settings.threads)),
             prepared: Arc::default(),
+            extents: Arc::new(SharedExtents::new()),
             world: world.clone(),
             settings,
             endpoint,

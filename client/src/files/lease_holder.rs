@@ -15,7 +15,7 @@ use crate::files::holder_state::{HolderState, RecallHook};
 use crate::files::tree::Tree;
 use dfs_core::lease::read_lease::{CacheMiss, KernelLease, KernelLeaseId, LeaseCache};
 use dfs_core::limit::KERNEL_LEASE_PAUSE;
-use dfs_core::types::id::{HolderId, InodeId};
+use dfs_core::types::id::{HolderId, InodeId, Revision};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
     DirectoryName, EntryPage, FileInfo, FilePath, FileTarget, FoundEntry, GroupPage, LeaseAnswer,
@@ -155,6 +155,12 @@ impl LeaseHolder {
     pub fn cached(&self, id: InodeId) -> Option<FoundEntry> {
         let prediction = self.state.queue.read_overlay(|overlay| overlay.find(id));
         prediction.or_else(|| self.state.read_cache(|cache, now| cache.find(id, now).ok()))
+    }
+
+    /// Returns true if a lease shows a file at `revision`, apart from our own running change.
+    #[must_use]
+    pub fn is_changing_alone(&self, revision: Revision) -> bool {
+        self.state.read_cache(|cache, now| cache.is_changing_alone(revision, now))
     }
 
     /// Looks up a name if a valid lease covers it. A miss does not count towards a listing.

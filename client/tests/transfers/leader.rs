@@ -62,6 +62,8 @@ impl StateReader for Rows {
     }
 }
 
+type LocationEdit = Box<dyn Fn(&mut GroupLocations) + Send>;
+
 pub struct Leader {
     rows: Rows,
     now: ClusterTime,
@@ -73,6 +75,8 @@ pub struct Leader {
     pub uploads_opened: u64,
     /// The number of uploads that another run of the client took over.
     pub uploads_resumed: u64,
+    /// Changes the locations of each group before they are sent.
+    pub edit_locations: LocationEdit,
 }
 
 impl Leader {
@@ -85,6 +89,7 @@ impl Leader {
             next_small_blob: BlobNumber(0),
             uploads_opened: 0,
             uploads_resumed: 0,
+            edit_locations: Box::new(|_| {}),
         };
 
         leader.maintain(Initialise {
@@ -295,7 +300,8 @@ impl Leader {
     }
 
     /// Adds the nodes' addresses and tokens to the locations of some groups.
-    fn page(&self, groups: Vec<GroupLocations>) -> GroupPage {
+    fn page(&self, mut groups: Vec<GroupLocations>) -> GroupPage {
+        groups.iter_mut().for_each(&self.edit_locations);
         if groups.is_empty() {
             return GroupPage::default();
         }

@@ -38,6 +38,7 @@ struct State {
     /// How many more pages of the trash, other than first pages, are served before one is refused.
     trash_pages_until_refusal: Option<u32>,
     time_requests: u32,
+    location_requests: u32,
 }
 
 enum CommitFault {
@@ -56,6 +57,7 @@ impl Metadata {
             commit_faults: VecDeque::new(),
             trash_pages_until_refusal: None,
             time_requests: 0,
+            location_requests: 0,
         };
         Metadata { members, state: Mutex::new(state) }
     }
@@ -88,6 +90,11 @@ impl Metadata {
         self.state.lock().trash_pages_until_refusal = Some(count);
     }
 
+    /// Makes the leader change the locations of each group before it sends them.
+    pub fn edit_locations(&self, edit: impl Fn(&mut GroupLocations) + Send + 'static) {
+        self.state.lock().leader.edit_locations = Box::new(edit);
+    }
+
     /// Advances cluster time, and removes everything that expires meanwhile.
     pub fn pass_time(&self, time: Duration) {
         self.state.lock().leader.pass_time(time);
@@ -96,6 +103,11 @@ impl Metadata {
     /// Returns the commits that have arrived since the last call.
     pub fn take_commits(&self) -> Vec<Once<Commit>> {
         std::mem::take(&mut self.state.lock().commits)
+    }
+
+    /// Returns the number of requests for chunk locations since the last call.
+    pub fn take_location_requests(&self) -> u32 {
+        std::mem::take(&mut self.state.lock().location_requests)
     }
 
     pub fn time_requests(&self) -> u32 {
@@ -232,8 +244,12 @@ impl Dispatch for Member {
                 Once<Commit> => state.commit(request),
 
                 OpenEntry => state.leader.open(&request.target),
-                LocateBlobs => state.leader.locate_blobs(&request),
+                LocateBlobs => {
+                    state.location_requests += 1;
+                    state.leader.locate_blobs(&request)
+                },
                 LocateGroups => {
+                    state.location_requests += 1;
                     let request = LocateGroups { limit: request.limit.min(PAGE_MAX), ..request };
                     state.leader.locate(&request)
                 },

@@ -3,14 +3,14 @@
 use crate::fake::PATIENCE;
 use crate::leader::store_key;
 use bytes::{Bytes, BytesMut};
-use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::limit::{BLOCK_BYTES, LEAF_BYTES};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::checksum::ChunkSums;
+use dfs_core::types::checksum::{ChunkSums, leaf_digests};
 use dfs_core::types::id::{ChunkId, ChunkIndex, Epoch, NodeId};
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
-    ChunkWritten, FoundBytes, HeldChunk, HeldChunkList, HeldChunks, ReadAnswer, ReadChunk,
-    ReadTrailer, WriteAnswer, WriteChunk, WriteReply, WriteTrailer,
+    ChunkRead, ChunkWritten, FoundBytes, HeldChunk, HeldChunkList, HeldChunks, ReadAnswer,
+    ReadChunks, ReadTrailer, WriteAnswer, WriteChunk, WriteReply, WriteTrailer,
 };
 use dfs_transport::endpoint::{Dispatch, InboundRequest};
 use dfs_transport::exchange::{CallError, Exchange};
@@ -56,6 +56,29 @@ pub enum Fault {
     Rotten,
     /// The node returns corrupted bytes with checksums that match them.
     Lying,
+    /// The node falsifies its reply to each read.
+    Forges(Forgery),
+}
+
+/// How a node falsifies the reply to a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forgery {
+    /// The last byte of the data is changed.
+    Leaf,
+    /// The digest of a sibling is changed.
+    Sibling,
+    /// The digest of the last sibling is missing.
+    MissingSibling,
+    /// The data is that of the first leaves of the block, and the siblings are the other leaves.
+    OtherLeaf,
+    /// The data and the siblings are those of a block in which every leaf is changed.
+    LeafAndSiblings,
+    /// The data, the siblings and the block digests are those of another chunk.
+    Tree,
+    /// As [`Forgery::Tree`], but the block digests are never sent.
+    TreeWithoutDigests,
+    /// As [`Forgery::Tree`], but the block digests are sent even if the client has them.
+    TreeWithUnwantedDigests,
 }
 
 /// Interval at which a busy node sends keep-alive messages.
@@ -73,7 +96,7 @@ pub struct Storage {
 struct State {
     fault: Fault,
     chunks: BTreeMap<(ChunkId, Epoch), (Bytes, ChunkSums)>,
-    reads: Vec<ReadChunk>,
+    reads: Vec<ReadChunks>,
     /// Number of reads whose bytes the node has sent completely.
     finished_reads: u32,
     /// Number of bytes that clients have sent to this node.
@@ -122,6 +145,17 @@ impl Storage {
         self.state.lock().chunks.keys().map(|(chunk, epoch)| (chunk.index, *epoch)).collect()
     }
 
+    /// Returns the id and the epoch of each chunk, in ascending order.
+    pub fn keys(&self) -> Vec<(ChunkId, Epoch)> {
+        self.state.lock().chunks.keys().copied().collect()
+    }
+
+    /// Stores a chunk without a write request.
+    pub fn insert(&self, chunk: ChunkId, epoch: Epoch, bytes: &[u8]) {
+        let replica = (Bytes::copy_from_slice(bytes), ChunkSums::of(bytes));
+        self.state.lock().chunks.insert((chunk, epoch), replica);
+    }
+
     /// Returns the number of read requests since the last call of [`Storage::take_reads`].
     pub fn reads(&self) -> u32 {
         u32::try_from(self.state.lock().reads.len()).unwrap()
@@ -132,9 +166,15 @@ impl Storage {
         self.state.lock().finished_reads
     }
 
-    /// Returns the read requests that arrived since the last call.
-    pub fn take_reads(&self) -> Vec<ReadChunk> {
-        std::mem::take(&mut self.state.lock().reads)
+    /// Returns the reads of all requests that arrived since the last call.
+    pub fn take_reads(&self) -> Vec<ChunkRead> {
+        let requests = std::mem::take(&mut self.state.lock().reads);
+        requests.into_iter().flat_map(|request| request.reads).collect()
+    }
+
+    /// Loses the last chunk of the newest blob.
+    pub fn forget_newest_chunk(&self) {
+        self.state.lock().chunks.pop_last();
     }
 
     pub fn stored_bytes(&self) -> u64 {
@@ -202,7 +242,7 @@ impl Dispatch for RequestHandler {
                     storage.writing.send_modify(|writing| *writing -= 1);
                     outcome
                 }
-                ReadChunk::METHOD => read(&storage, inbound).await,
+                ReadChunks::METHOD => read(&storage, inbound).await,
                 HeldChunks::METHOD => list_chunks(&storage, inbound).await,
                 _ => inbound.into_exchange().refuse(Refusal::UnknownMethod).await,
             };
@@ -326,35 +366,17 @@ async fn list_chunks(storage: &Storage, inbound: InboundRequest) -> Result<(), C
     inbound.into_exchange().reply(&HeldChunkList { proofs, chunks }).await
 }
 
-/// Serves a read. The node's fault can corrupt, delay or interrupt the reply.
+/// Serves a list of reads. The node's fault can corrupt, delay or interrupt the reply.
 async fn read(storage: &Storage, inbound: InboundRequest) -> Result<(), CallError> {
-    let request: ReadChunk = inbound.decode()?;
+    let request: ReadChunks = inbound.decode()?;
     let mut exchange = inbound.into_exchange();
+    storage.state.lock().reads.push(request.clone());
 
-    let replica = {
-        let mut state = storage.state.lock();
-        state.reads.push(request.clone());
-        state.chunks.get(&(request.chunk, request.epoch)).cloned()
-    };
-    let Some((mut bytes, mut sums)) = replica else {
+    let replica =
+        |read: &ChunkRead| storage.state.lock().chunks.get(&(read.chunk, read.epoch)).cloned();
+    if matches!(&request.reads[..], [read] if replica(read).is_none()) {
         return exchange.refuse(Refusal::ChunkMissing).await;
-    };
-
-    if matches!(storage.fault(), Fault::Rotten | Fault::Lying) {
-        let mut corrupted_bytes = bytes.to_vec();
-        let middle = corrupted_bytes.len() / 2;
-        corrupted_bytes[middle] ^= 1;
-        bytes = corrupted_bytes.into();
     }
-    if storage.fault() == Fault::Lying {
-        sums = ChunkSums::of(&bytes);
-    }
-
-    // Widen the range to whole blocks, because each checksum covers one block.
-    let end = (request.offset + request.length).next_multiple_of(BLOCK_BYTES).min(sums.length);
-    let offset = request.offset / BLOCK_BYTES * BLOCK_BYTES;
-    let length = end - offset;
-    let mut bytes = bytes.slice(offset as usize..end as usize);
 
     if let Fault::Late(delay) = storage.fault() {
         tokio::time::sleep(delay).await;
@@ -367,18 +389,83 @@ async fn read(storage: &Storage, inbound: InboundRequest) -> Result<(), CallErro
         }
     }
 
-    exchange.send_message(&ReadAnswer::Found(FoundBytes { sums, offset, length })).await?;
-    if storage.fault() == Fault::BreaksOff {
-        let half = bytes.slice(..bytes.len() / 2);
-        return exchange.send_payload(half).await;
-    }
-    if let Fault::Trickles(pause) = storage.fault() {
-        while bytes.len() > TRICKLE_BYTES {
-            exchange.send_payload(bytes.split_to(TRICKLE_BYTES)).await?;
-            tokio::time::sleep(pause).await;
+    let mut listed_chunk = None;
+    for read in &request.reads {
+        let Some((chunk, sums)) = replica(read) else {
+            exchange.send_message(&ReadAnswer::Refused(Refusal::ChunkMissing)).await?;
+            continue;
+        };
+
+        // Consecutive reads of one chunk get its digests only once.
+        let needs_digests =
+            read.needs_digests && listed_chunk.replace(read.chunk) != Some(read.chunk);
+        let read = ChunkRead { needs_digests, ..*read };
+        let (answer, mut bytes, trailer) = reply_to(read, chunk, sums, storage.fault());
+
+        exchange.send_message(&ReadAnswer::Found(answer)).await?;
+        if storage.fault() == Fault::BreaksOff {
+            let half = bytes.slice(..bytes.len() / 2);
+            return exchange.send_payload(half).await;
         }
+        if let Fault::Trickles(pause) = storage.fault() {
+            while bytes.len() > TRICKLE_BYTES {
+                exchange.send_payload(bytes.split_to(TRICKLE_BYTES)).await?;
+                tokio::time::sleep(pause).await;
+            }
+        }
+        exchange.send_payload(bytes).await?;
+        storage.state.lock().finished_reads += 1;
+        exchange.send_message(&trailer).await?;
     }
-    exchange.send_payload(bytes).await?;
-    storage.state.lock().finished_reads += 1;
-    exchange.reply(&ReadTrailer { length }).await
+    exchange.finish().await
+}
+
+/// Returns the answer, the data and the trailer that a node with this `fault` sends for `read`.
+fn reply_to(
+    read: ChunkRead,
+    chunk: Bytes,
+    mut sums: ChunkSums,
+    fault: Fault,
+) -> (FoundBytes, Bytes, ReadTrailer) {
+    use Forgery::*;
+
+    let offset = read.offset / LEAF_BYTES * LEAF_BYTES;
+    let end = (read.offset + read.length).next_multiple_of(LEAF_BYTES).min(sums.length);
+    let length = end - offset;
+    let blocks_start = (offset / BLOCK_BYTES * BLOCK_BYTES) as usize;
+    let blocks_end = end.next_multiple_of(BLOCK_BYTES).min(sums.length) as usize;
+
+    let mut chunk = Vec::from(chunk);
+    match fault {
+        Fault::Rotten | Fault::Lying => chunk[sums.length as usize / 2] ^= 1,
+        Fault::Forges(Leaf) => chunk[end as usize - 1] ^= 1,
+        Fault::Forges(LeafAndSiblings | Tree | TreeWithoutDigests | TreeWithUnwantedDigests) => {
+            chunk.iter_mut().for_each(|byte| *byte ^= 1);
+        }
+        _ => {}
+    }
+    if matches!(fault, Fault::Lying | Fault::Forges(Tree | TreeWithUnwantedDigests)) {
+        sums = ChunkSums::of(&chunk);
+    }
+
+    let start = if fault == Fault::Forges(OtherLeaf) { blocks_start } else { offset as usize };
+    let (before, rest) = chunk[blocks_start..blocks_end].split_at(start - blocks_start);
+    let (bytes, after) = rest.split_at(length as usize);
+    let mut siblings: Vec<_> = leaf_digests(before).chain(leaf_digests(after)).collect();
+
+    let mut sends_digests = read.needs_digests;
+    match fault {
+        Fault::Forges(Sibling) => siblings.iter_mut().take(1).for_each(|digest| digest.0[0] ^= 1),
+        Fault::Forges(MissingSibling) => siblings.truncate(siblings.len().saturating_sub(1)),
+        Fault::Forges(TreeWithoutDigests) => sends_digests = false,
+        Fault::Forges(TreeWithUnwantedDigests) => sends_digests = true,
+        _ => {}
+    }
+
+    let digests = sends_digests.then_some(sums.digests);
+    (
+        FoundBytes { digests, offset, length },
+        Bytes::copy_from_slice(bytes),
+        ReadTrailer { siblings },
+    )
 }

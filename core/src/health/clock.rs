@@ -10,14 +10,24 @@ const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the latest time that a majority of `voter_count` clocks has reached.
 ///
-/// `times` are the known clocks of the voters. Returns `None` if they are not a majority. Returns
-/// `own_time` if it agrees with the result, so that times do not vary with the network's delays.
+/// `times` are the known clocks of the voters. Returns `None` if they are not a majority. Each other
+/// voter counts with `logged_time`: the time of the last log entry, plus what has passed since. So
+/// one slow clock in a bare majority cannot set the time back.
+///
+/// Returns `own_time` if it agrees with the result, so that times do not vary with the network's
+/// delays.
 #[must_use]
 pub fn majority_time(
     own_time: WallTime,
+    logged_time: WallTime,
     mut times: Vec<WallTime>,
     voter_count: usize,
 ) -> Option<WallTime> {
+    if times.len() <= voter_count / 2 {
+        return None;
+    }
+
+    times.resize(voter_count, logged_time);
     times.sort_unstable();
     let time = *times.iter().rev().nth(voter_count / 2)?;
     Some(if time.distance(own_time) <= CLOCK_DIFFERENCE_MAX { own_time } else { time })
@@ -39,8 +49,27 @@ mod tests {
 
     /// Returns the majority's time in hours. The first clock is the leader's.
     fn majority_hour(hours: &[u64], voter_count: usize) -> Option<u64> {
-        let times: Vec<_> = hours.iter().map(|hour| WallTime(hour * 3_600_000)).collect();
-        majority_time(times[0], times, voter_count).map(|time| time.0 / 3_600_000)
+        majority_hour_after(5, hours, voter_count)
+    }
+
+    /// Like [`majority_hour`], if the log has reached `logged_hour`.
+    fn majority_hour_after(logged_hour: u64, hours: &[u64], voter_count: usize) -> Option<u64> {
+        let time = |hour: u64| WallTime(hour * 3_600_000);
+        let times: Vec<_> = hours.iter().copied().map(time).collect();
+        majority_time(times[0], time(logged_hour), times, voter_count)
+            .map(|time| time.0 / 3_600_000)
+    }
+
+    #[test]
+    fn one_clock_of_a_bare_majority_cannot_set_the_time_back() {
+        assert_eq!(majority_hour(&[1, 5], 3), Some(5));
+        assert_eq!(majority_hour(&[5, 1], 3), Some(5));
+        assert_eq!(majority_hour(&[1, 5, 5], 5), Some(5));
+
+        // Clocks that agree overrule the log, after an outage or a correction.
+        assert_eq!(majority_hour_after(1, &[5, 5], 3), Some(5));
+        assert_eq!(majority_hour_after(9, &[5, 5], 3), Some(5));
+        assert_eq!(majority_hour_after(9, &[5, 5, 5], 5), Some(5));
     }
 
     #[test]

@@ -9,7 +9,7 @@
 //! This finds nodes that are slow but send their heartbeats in time: *fail-slow* hardware (Gunawi
 //! et al., "Fail-Slow at Scale", FAST 2018). Times are durations since any fixed moment.
 
-use crate::limit::SLOW_PEERS_REPORTED_MAX;
+use crate::limit::{SLOW_PEERS_REPORTED_MAX, STRAGGLER_WAIT_MS};
 use crate::types::id::NodeId;
 use crate::wire::membership::{PeerTimes, SlowPeer};
 use std::collections::BTreeMap;
@@ -30,6 +30,12 @@ const SMOOTHING: u32 = 4;
 const REPORTERS_MIN: usize = 2;
 /// The leader believes that a node is slow only if at least 1/n of the other nodes report it.
 const REPORTERS_SHARE: usize = 3;
+/// A client avoids a primary that is this much slower than the quickest one, beyond the factor.
+const SLOW_PRIMARY_DIFFERENCE: Duration = Duration::from_millis(5);
+/// A [`StragglerAllowance`] grows by 1/n of the time that passes.
+const ALLOWANCE_DIVISOR: u32 = 100;
+/// The size of a full [`StragglerAllowance`].
+const ALLOWANCE_MAX: Duration = Duration::from_millis(STRAGGLER_WAIT_MS);
 
 /// Recent latencies of each node for one kind of work, such as reads.
 #[derive(Clone, Debug, Default)]
@@ -65,6 +71,44 @@ impl PeerLatencies {
             .iter()
             .filter(|(_, entry)| entry.samples >= SAMPLES_MIN && now < entry.last + REMEMBERED);
         entries.map(|(peer, entry)| (*peer, entry.average)).collect()
+    }
+
+    /// Returns the nodes that take far longer than the quickest one to acknowledge small writes.
+    ///
+    /// A mistake only changes which replica is the primary, so a small difference is enough.
+    #[must_use]
+    pub fn slow_primaries(&self, now: Duration) -> Vec<NodeId> {
+        let latencies = self.recent(now);
+        let quickest = latencies.values().min().copied().unwrap_or_default();
+        let limit = quickest * SLOW_FACTOR + SLOW_PRIMARY_DIFFERENCE;
+
+        let slow_nodes = latencies.into_iter().filter(|(_, latency)| *latency > limit);
+        slow_nodes.map(|(node, _)| node).take(SLOW_PEERS_REPORTED_MAX).collect()
+    }
+}
+
+/// The extra time for which a primary may keep its clients waiting for the last replicas of small
+/// chunks: a token bucket.
+///
+/// It absorbs a rare hiccup, which is cheaper to wait for than to record later. A disk that stays
+/// slow empties it, and then delays the primary's writes for only a hundredth of the time.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StragglerAllowance {
+    /// When the bucket will be full again.
+    full_at: Duration,
+}
+
+impl StragglerAllowance {
+    /// Returns the time that is left, at most [`STRAGGLER_WAIT_MS`].
+    #[must_use]
+    pub fn available(&self, now: Duration) -> Duration {
+        ALLOWANCE_MAX.saturating_sub(self.full_at.saturating_sub(now) / ALLOWANCE_DIVISOR)
+    }
+
+    /// Subtracts a wait. Concurrent waits can empty the bucket, but leave no debt.
+    pub fn spend(&mut self, wait: Duration, now: Duration) {
+        let remaining = self.available(now).saturating_sub(wait);
+        self.full_at = now + ALLOWANCE_MAX.saturating_sub(remaining) * ALLOWANCE_DIVISOR;
     }
 }
 
@@ -230,6 +274,27 @@ mod tests {
         let reports = latencies(&[(1, 10, 1), (2, 300, 4)]).slow(START);
         assert_eq!(reports[0].times, PeerTimes { copy_ms: 300, round_trip_ms: 4 });
         assert_eq!(reports[0].usual, PeerTimes { copy_ms: 10, round_trip_ms: 1 });
+    }
+
+    #[test]
+    fn a_client_avoids_a_primary_that_is_a_few_times_slower() {
+        let slow = |times: &[(u64, u64, u64)]| latencies(times).copies.slow_primaries(START);
+
+        assert_eq!(slow(&[(1, 1, 0), (2, 20, 0), (3, 6, 0)]), [NodeId(2)]);
+        assert!(slow(&[(1, 20, 0), (2, 60, 0)]).is_empty());
+        assert!(slow(&[(1, 900, 0)]).is_empty());
+    }
+
+    #[test]
+    fn the_allowance_for_stragglers_is_a_hundredth_of_the_time() {
+        let mut allowance = StragglerAllowance::default();
+        allowance.spend(millis(50), START);
+        assert_eq!(allowance.available(START), millis(150));
+
+        allowance.spend(millis(5000), START);
+        assert_eq!(allowance.available(START), millis(0));
+        assert_eq!(allowance.available(START + millis(1000)), millis(10));
+        assert_eq!(allowance.available(START + millis(100_000)), millis(200));
     }
 
     /// A peer counts as slow only after enough samples, and samples expire.

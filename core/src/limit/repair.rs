@@ -47,10 +47,17 @@ pub const ASSESSED_GROUPS_MAX: usize = 2048;
 
 /// Maximum number of replicas that repair creates at once in the whole cluster.
 pub const REPAIR_COPIES_MAX: usize = 4096;
-/// Maximum number of unfinished repair orders per node.
+/// Maximum number of chunks in one order.
+pub const ORDER_CHUNKS_MAX: usize = 256;
+/// Maximum total size of the chunks in one order, in bytes. A larger chunk gets its own order.
+pub const ORDER_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Maximum number of chunks in one node's unfinished repair orders.
 ///
-/// The limit applies separately to sending, receiving and verifying replicas.
-pub const REPAIR_COPIES_PER_NODE_MAX: usize = 128;
+/// The limit applies separately to sending, receiving and verifying replicas. With two full orders,
+/// a node can work on one while the receipt of the other is logged.
+pub const REPAIR_COPIES_PER_NODE_MAX: usize = 2 * ORDER_CHUNKS_MAX;
+/// A host with clients gets no routine work while its unfinished orders have this many chunks.
+pub const REPAIR_COPIES_PER_THROTTLED_HOST_MAX: usize = 2 * ORDER_CHUNKS_MAX;
 /// Maximum total size of one node's unfinished repair orders, in bytes.
 ///
 /// The limit applies separately to sending, receiving and verifying replicas. One transfer and a
@@ -83,6 +90,14 @@ pub const SALVAGES_TRACKED_MAX: usize = REPAIR_BACKLOG_MAX * super::CHUNKS_PER_G
 
 /// Time that a new chunk's primary gets to create missing replicas before repair does.
 pub const PENDING_COPY_LEASE_MS: u64 = 30_000;
+/// Time after a small blob's commit for which a late replica does not count as missing.
+///
+/// It covers two heartbeats at the default interval.
+pub const LATE_REPLICA_WAIT_MS: u64 = 8_000;
+/// Maximum number of blobs whose late replicas the leader awaits.
+pub const AWAITED_BLOBS_MAX: usize = 65_536;
+/// Maximum number of reports of late replicas that the leader keeps until their commits arrive.
+pub const EARLY_REPORTS_MAX: usize = 4096;
 /// Time that repair waits for a host before creating a temporary replica, in milliseconds.
 ///
 /// A temporary replica shares a host with another. The delay is longer than a reboot.
@@ -104,7 +119,7 @@ pub const COMMIT_PAUSE_MS: u64 = 2_000;
 ///
 /// Repair later finds the replicas that did not fit.
 pub const COPIES_QUEUED_MAX: usize = 65_536;
-/// Maximum number of queued replicas that a storage node sends or verifies at once.
+/// Maximum number of orders and queued replicas of uploads that a storage node works on at once.
 ///
 /// Forwarding during a client's write does not count.
 pub const COPIES_AT_ONCE_MAX: usize = 4;

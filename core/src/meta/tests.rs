@@ -21,6 +21,7 @@ mod early_freeing;
 mod edit;
 mod event;
 mod extent;
+mod extent_cache;
 mod extent_limit;
 mod extent_map;
 mod facts;
@@ -292,7 +293,8 @@ impl Machine {
 
         // A refused entry must change no more than a `Tick`, which only advances the time.
         if change.outcome.is_err() {
-            let tick = Entry::new(entry.time, self.leadership, Caller::Cluster, Tick);
+            let mut tick = Entry::new(entry.time, self.leadership, Caller::Cluster, Tick);
+            tick.wall_time = entry.wall_time;
             assert_eq!(
                 change.changes,
                 apply(&self.state, &tick).unwrap().changes,

@@ -77,6 +77,7 @@ pub struct MoveName {
 
 /// The result of moving a file or directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "most moves are of files")]
 pub enum MovedName {
     /// A file was moved. This is the metadata of the file with its new name.
     File(FileInfo),

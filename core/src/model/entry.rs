@@ -39,6 +39,8 @@ pub struct FileInfo {
     ///
     /// A file with neither a blob nor extents reads as zeros.
     pub extents: u32,
+    /// The number of merges of this version. A merge changes the extents, but not the revision.
+    pub merges: u32,
     /// The number of bytes outside of holes.
     pub data_bytes: u64,
     /// The total size of the blobs that the file uses, including their overwritten parts.

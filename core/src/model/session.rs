@@ -42,6 +42,10 @@ pub struct Lock {
 impl Lock {
     /// The range of a lock of the whole file, however long it becomes.
     pub const WHOLE_FILE: Range<u64> = 0..1 << 63;
+    /// The end of the name of SQLite's WAL index, on which only one session at a time has locks.
+    ///
+    /// Source: <https://sqlite.org/walformat.html>.
+    pub const WAL_INDEX_SUFFIX: &[u8] = b"-shm";
 
     /// Returns true if this lock contains `other`, in the same family and at least as strong.
     #[must_use]

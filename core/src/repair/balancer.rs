@@ -9,9 +9,10 @@
 
 use super::fill::{Fill, size_on_disk};
 use super::move_search::{MoveSearch, is_well_placed};
-use super::plan::{Destination, choose_source, has_capacity, order_copy};
+use super::plan::{Destination, choose_source, order_copy};
 use super::stripe::{StripeFacts, in_service, least_limit, strictest_limit};
 use super::stripe_plan::is_newly_coded;
+use super::throttle::{Pacing, Throttle};
 use super::{ChunkFacts, ClusterView, FileStatus, GroupFacts, KnownNodes, OrderLeases, SearchPage};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_COPIES_MAX};
 use crate::model::WaitReason;
@@ -381,21 +382,22 @@ impl Balancer {
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
-        // Count the target's workload twice, to reserve half of its limit for repair.
+        // Reserve half of the target's limit for repair.
+        let throttle = view.nodes[&to].throttle.max(Throttle::Halved);
         let workload = leases.busy(to);
-        let is_below_limit =
-            has_capacity(2 * workload.takes, 2 * workload.incoming_bytes, chunk.length);
+        let is_below_limit = throttle.allows(workload.takes, workload.incoming_bytes, chunk.length);
         if !is_below_limit || !self.has_budget(to) {
             return Err(WaitReason::TargetsBusy);
         }
 
         // Check that some node can send the chunk at all. Then choose among the holders that have
         // budget left.
-        choose_source(chunk, view, leases)?;
+        choose_source(chunk, Pacing::Throttled, view, leases)?;
         let copies =
             chunk.copies.iter().copied().filter(|copy| self.has_budget(copy.node)).collect();
-        let sender = choose_source(&ChunkFacts { copies, ..*chunk }, view, leases)
-            .map_err(|_| WaitReason::SourcesBusy)?;
+        let sender =
+            choose_source(&ChunkFacts { copies, ..*chunk }, Pacing::Throttled, view, leases)
+                .map_err(|_| WaitReason::SourcesBusy)?;
         let destination = Destination { target: to, replaces: None, reason };
         let order = order_copy(chunk, chunk.live(view.nodes), sender, destination, view, leases)?;
 

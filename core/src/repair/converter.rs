@@ -17,7 +17,7 @@ use super::timeline::ParityTimeline;
 use super::working_space::{ConversionBudget, can_begin, can_finish, has_nodes_for_stripe};
 use super::{
     Balancer, ClusterView, CodingFacts, FileStatus, GroupFacts, KnownNodes, OrderLeases,
-    ParityFacts,
+    ParityFacts, Throttle,
 };
 use crate::limit::{
     CODING_STEPS_MAX, CONVERSION_STALL_S, ENCODING_BYTES_PER_NODE_MAX, ENCODINGS_PER_NODE_MAX,
@@ -624,6 +624,7 @@ fn order_encoding(
         workload.encodings < ENCODINGS_PER_NODE_MAX
             && workload.encoded_bytes < ENCODING_BYTES_PER_NODE_MAX
             && balancer.has_budget(node)
+            && view.nodes[&node].throttle != Throttle::Paused
     };
     let mut candidates: Vec<NodeId> = chunk_counts
         .into_iter()

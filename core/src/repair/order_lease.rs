@@ -17,7 +17,7 @@ use crate::limit::{ENCODING_LEASE_MS, ORDER_AVOID_MS, ORDER_LEASE_MS, REPAIR_COP
 use crate::placement::erasure::DATA_SHARDS;
 use crate::repair::{GroupFacts, KnownNodes, NodeFacts};
 use crate::types::id::{ChunkId, Epoch, GroupId, Incarnation, NodeId};
-use crate::wire::membership::{CopyOrder, OrderMark, OrderOutcome, OrderTask, Receipt};
+use crate::wire::membership::{CopyOrder, OrderMark, OrderOutcome, OrderSize, OrderTask, Receipt};
 use crate::wire::metadata::Health;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,6 +36,8 @@ pub struct OrderLeases {
     encodings: BTreeMap<GroupId, EncodingLease>,
     /// The repair work in progress on each node.
     busy: BTreeMap<NodeId, NodeWorkload>,
+    /// The copies that each source has sent to each target since they last filled an order.
+    open_pairs: BTreeMap<(NodeId, NodeId), OrderSize>,
     /// Nodes that failed with a chunk. A node is not used for this chunk until the given time.
     avoided: BTreeMap<(ChunkId, NodeId), Duration>,
     /// Senders of copies that did not arrive, by chunk. Other senders are preferred for this chunk
@@ -201,6 +203,13 @@ impl OrderLeases {
         receivers.chain(failures.map(|((_, node), _)| *node))
     }
 
+    /// Returns the targets to which `source` has sent so little that `length` more bytes could
+    /// share an order.
+    pub(super) fn open_targets(&self, source: NodeId, length: u32) -> impl Iterator<Item = NodeId> {
+        let pairs = self.open_pairs.range((source, NodeId(0))..=(source, NodeId(u64::MAX)));
+        pairs.filter(move |(_, size)| size.has_space(length.into())).map(|((_, target), _)| *target)
+    }
+
     /// Returns true if the node is verifying its replica of the chunk.
     #[must_use]
     pub fn is_verifying(&self, chunk: ChunkId, node: NodeId) -> bool {
@@ -266,6 +275,12 @@ impl OrderLeases {
         receiver.incoming_bytes += bytes;
 
         self.copies.insert((chunk, target), lease);
+
+        // Close the pair once it has no space for another chunk like this one.
+        let size = self.open_pairs.entry((source.node, target)).or_default();
+        if !(size.try_add(bytes) && size.has_space(bytes)) {
+            self.open_pairs.remove(&(source.node, target));
+        }
     }
 
     /// Grants a lease for an order in which `source` rebuilds a shard from the rest of its stripe.
@@ -463,6 +478,9 @@ impl OrderLeases {
         self.avoided.retain(|_, until| now < *until);
         self.doubted.retain(|_, until| now < *until);
         self.salvages.expire(now);
+        if !self.copies_may_run(now) {
+            self.open_pairs.clear();
+        }
 
         // If a copy timed out, add its sender to `doubted`, so that the retry prefers another one.
         let timeouts = self.copies.iter().filter(|(_, lease)| !lease.settled && now >= lease.until);

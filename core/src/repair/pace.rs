@@ -75,6 +75,11 @@ impl RepairPace {
         }
     }
 
+    /// Records that chunks wait for busy or throttled nodes, which will soon get further orders.
+    pub fn note_waiting(&mut self, now: Duration) {
+        self.note_orders(BULK_ITEMS_MIN, now);
+    }
+
     /// Returns true while many orders are in progress.
     #[must_use]
     pub fn is_bulk(&self, now: Duration) -> bool {

@@ -5,12 +5,12 @@ use super::salvage::{self, SalvageNeed};
 use super::spread::CONFINED_LIKE_LIVE;
 use super::stripe_plan::{StripeNeed, order_rebuild, verify_stripes};
 use super::temporary_replica::{TemporaryReplicaRule, leaves_space_for_uploads};
+use super::throttle::{Pacing, Throttle};
 use super::{
     BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, KnownNodes, NodeFacts, OrderLeases,
 };
 use crate::limit::{
-    PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_MAX,
-    REPAIR_COPIES_PER_NODE_MAX, REPAIR_VERIFIES_PER_NODE_MIN, TEMPORARY_FILL_PERCENT,
+    PENDING_COPY_LEASE_MS, REPAIR_COPIES_MAX, REPAIR_VERIFIES_PER_NODE_MIN, TEMPORARY_FILL_PERCENT,
     TEMPORARY_FILL_PERCENT_MAX, UPLOAD_QUIET_MS,
 };
 use crate::model::WaitReason;
@@ -42,7 +42,7 @@ pub struct ClusterView<'s> {
 /// The result of repair planning: new orders, and the chunks that have to wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RepairPlan {
-    /// The new orders, most urgent first. Each has the id of the node that executes it.
+    /// The tasks for new orders, most urgent first. Each has the id of the node that executes it.
     pub orders: Vec<(NodeId, OrderTask)>,
     /// The chunks that still have to wait for missing replicas.
     pub held_back: Vec<WaitingChunk>,
@@ -63,10 +63,7 @@ impl RepairPlan {
     /// Returns true if an order is for a chunk that one more disk failure would destroy.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
-        self.orders.iter().any(|(_, task)| match task {
-            OrderTask::Copy { is_urgent, .. } | OrderTask::Rebuild { is_urgent, .. } => *is_urgent,
-            OrderTask::Verify { .. } | OrderTask::Encode { .. } => false,
-        })
+        self.orders.iter().any(|(_, task)| task.is_urgent())
     }
 
     /// Returns for each group why it waits, and the number of its waiting chunks.
@@ -388,12 +385,13 @@ fn next_copy(
     }
 
     // A chunk needs no source if it is rebuilt from its stripe, or salvaged.
-    let source = match choose_source(chunk, view, leases) {
+    let pacing = Pacing::of(live);
+    let source = match choose_source(chunk, pacing, view, leases) {
         Err(WaitReason::NoSource) if stripe.is_some() || live == 0 => None,
         source => Some(source?),
     };
 
-    let target = choose_target(chunk, temporary_replicas, view, leases)?;
+    let target = choose_target(chunk, source, pacing, temporary_replicas, view, leases)?;
     // A replica that only adds a second host replaces none. The balancer deletes the surplus later.
     let (replaces, reason) = if temporary_replicas.only_needs_second_host {
         (None, CopyReason::Misplaced)
@@ -445,10 +443,12 @@ pub(super) fn order_copy(
     leases.grant_copy(chunk.chunk, chunk.epoch, process, &copy, u64::from(chunk.length), view.now);
 
     let is_urgent = live_replicas < 2 && !reason.is_move();
-    let ChunkFacts { chunk, epoch, checksum, .. } = *chunk;
+    let ChunkFacts { chunk, epoch, checksum, length, .. } = *chunk;
+    let address = receiver.address;
+    let token = None;
     Ok((
         source,
-        OrderTask::Copy { chunk, epoch, checksum, address: receiver.address, copy, is_urgent },
+        OrderTask::Copy { chunk, epoch, checksum, address, copy, is_urgent, length, token },
     ))
 }
 
@@ -458,6 +458,7 @@ pub(super) fn order_copy(
 /// arrive, is used only if there is no other.
 pub(super) fn choose_source(
     chunk: &ChunkFacts,
+    pacing: Pacing,
     view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Result<NodeId, WaitReason> {
@@ -468,24 +469,17 @@ pub(super) fn choose_source(
 
     let is_doubted = |copy: &CopyFacts| leases.is_doubted(chunk.chunk, copy.node, view.now);
     let all_doubted = candidates.iter().all(|copy| is_doubted(copy));
-    let can_send =
-        |workload: NodeWorkload| has_capacity(workload.sends, workload.sent_bytes, chunk.length);
+    let can_send = |node: NodeId| {
+        let workload = leases.busy(node);
+        pacing.on(&view.nodes[&node]).allows(workload.sends, workload.sent_bytes, chunk.length)
+    };
 
     candidates
         .into_iter()
-        .filter(|copy| (all_doubted || !is_doubted(copy)) && can_send(leases.busy(copy.node)))
+        .filter(|copy| (all_doubted || !is_doubted(copy)) && can_send(copy.node))
         .min_by_key(|copy| (!copy.verified, leases.busy(copy.node).sends, copy.node))
         .map(|copy| copy.node)
         .ok_or(WaitReason::SourcesBusy)
-}
-
-/// Returns true if a node's repair limits allow another order of `length` bytes.
-///
-/// The node already works on `orders` orders with a total of `bytes` bytes. A single order is
-/// always allowed, whatever its size.
-pub(super) fn has_capacity(orders: usize, bytes: u64, length: u32) -> bool {
-    let bytes_fit = bytes.saturating_add(u64::from(length)) <= REPAIR_BYTES_PER_NODE_MAX;
-    orders == 0 || (orders < REPAIR_COPIES_PER_NODE_MAX && bytes_fit)
 }
 
 /// Returns the replicas of a chunk that can be read now.
@@ -513,8 +507,11 @@ fn can_read(
 /// The node is in the best failure domain, even if all nodes there are busy and the chunk has to
 /// wait. Only a chunk with a single replica accepts a worse domain instead. The choice is weighted
 /// by free space and seeded by the chunk id, so that a new leader tends to choose the same node.
+/// Further chunks from the same `source` follow that choice until they fill an order.
 fn choose_target(
     chunk: &ChunkFacts,
+    source: Option<NodeId>,
+    pacing: Pacing,
     temporary_replicas: TemporaryReplicaRule,
     view: &ClusterView<'_>,
     leases: &OrderLeases,
@@ -573,7 +570,8 @@ fn choose_target(
             continue;
         }
 
-        let is_busy = !has_capacity(workload.takes, workload.incoming_bytes, chunk.length);
+        let is_busy =
+            !pacing.on(facts).allows(workload.takes, workload.incoming_bytes, chunk.length);
         let rank = (!facts.is_reachable, is_temporary_replica, is_urgent && is_busy, overlap);
         if best_rank.is_none_or(|best| rank < best) {
             best_rank = Some(rank);
@@ -587,7 +585,13 @@ fn choose_target(
     if best_rank.is_none() {
         return Err(wait_reason);
     }
-    placement::choose_one(&candidates, seed(chunk)).ok_or(WaitReason::TargetsBusy)
+
+    let mut open_targets =
+        source.into_iter().flat_map(|node| leases.open_targets(node, chunk.length));
+    open_targets
+        .find(|target| candidates.iter().any(|candidate| candidate.node == *target))
+        .or_else(|| placement::choose_one(&candidates, seed(chunk)))
+        .ok_or(WaitReason::TargetsBusy)
 }
 
 /// Returns true if a node accepts replicas, and has free space for another `length` bytes.
@@ -689,10 +693,15 @@ pub(super) fn verify(
         }
         let Some(facts) = view.nodes.get(&node) else { continue };
 
-        // A node may always run a few verifications, whatever their size.
+        // The last hope for a chunk is not throttled. Unless it is paused, a node may always run a
+        // few verifications, whatever their size.
+        let throttle = if copy.counts { facts.throttle } else { Throttle::Off };
         let workload = leases.busy(node);
-        let is_below_limit = workload.verifies < REPAIR_VERIFIES_PER_NODE_MIN
-            || has_capacity(workload.verifies, workload.verified_bytes, chunk.length);
+        let bytes = match workload.verifies {
+            ..REPAIR_VERIFIES_PER_NODE_MIN => 0,
+            _ => workload.verified_bytes,
+        };
+        let is_below_limit = throttle.allows(workload.verifies, bytes, chunk.length);
         if is_below_limit && !leases.is_verifying(chunk.chunk, node) {
             leases.grant_verify(
                 chunk.chunk,
@@ -701,8 +710,8 @@ pub(super) fn verify(
                 u64::from(chunk.length),
                 view.now,
             );
-            let ChunkFacts { chunk, epoch, checksum, .. } = *chunk;
-            orders.push((node, OrderTask::Verify { chunk, epoch, checksum }));
+            let ChunkFacts { chunk, epoch, checksum, length, .. } = *chunk;
+            orders.push((node, OrderTask::Verify { chunk, epoch, checksum, length }));
         }
     }
 }

@@ -7,12 +7,13 @@
 
 use super::order_lease::{NodeProcess, NodeWorkload};
 use super::plan::{
-    Destination, can_store, choose_source, has_capacity, order_copy, placement_candidate,
-    readable_replicas, replica_to_replace, seed, verify,
+    Destination, can_store, choose_source, order_copy, placement_candidate, readable_replicas,
+    replica_to_replace, seed, verify,
 };
 use super::salvage::{self, SalvageNeed};
 use super::stripe::{StripeFacts, in_service, least_limit, live, needs_six_hosts, strictest_limit};
 use super::temporary_replica::leaves_space_for_uploads;
+use super::throttle::Pacing;
 use super::working_space::conversion_bytes;
 use super::{
     ChunkFacts, ClusterView, CopyFacts, GroupFacts, NodeFacts, OrderLeases, RepairPlan,
@@ -294,13 +295,14 @@ impl StripeNeed<'_> {
             .map(|(node, facts, _)| rank(*node, facts))
             .min()
             .ok_or(WaitReason::HostsTooFull)?;
-        let can_receive = |workload: NodeWorkload| {
-            has_capacity(workload.takes, workload.incoming_bytes, shard.length)
+        let pacing = Pacing::of(self.stripe.min_equivalent_replicas(view.nodes));
+        let can_receive = |facts: &NodeFacts, workload: NodeWorkload| {
+            pacing.on(facts).allows(workload.takes, workload.incoming_bytes, shard.length)
         };
         let best_candidates: Vec<_> = candidates
             .into_iter()
             .filter(|(node, facts, workload)| {
-                rank(*node, facts) == best_rank && can_receive(*workload)
+                rank(*node, facts) == best_rank && can_receive(facts, *workload)
             })
             .map(|(node, facts, workload)| placement_candidate(node, facts, workload))
             .collect();
@@ -342,15 +344,11 @@ impl StripeNeed<'_> {
         }
 
         let may_copy = is_confirmed(shard, &self.coding);
-        match choose_source(shard, view, leases) {
-            Ok(source) if may_copy => order_copy(
-                shard,
-                self.stripe.min_equivalent_replicas(view.nodes),
-                source,
-                destination,
-                view,
-                leases,
-            ),
+        let live_replicas = self.stripe.min_equivalent_replicas(view.nodes);
+        match choose_source(shard, Pacing::of(live_replicas), view, leases) {
+            Ok(source) if may_copy => {
+                order_copy(shard, live_replicas, source, destination, view, leases)
+            }
             // Wait for a busy holder, because a copy is cheaper than a rebuild.
             Err(WaitReason::SourcesBusy) if may_copy => Err(WaitReason::SourcesBusy),
             _ => order_rebuild(self.stripe, &self.coding, shard, destination, view, leases),
@@ -418,7 +416,8 @@ impl RebuildJob<'_> {
     ) -> Result<(NodeId, OrderTask), WaitReason> {
         let RebuildJob { shard, sources, encoder, is_urgent } = self;
         let Destination { target, replaces, reason } = destination;
-        let rebuilder = choose_rebuilder(shard, encoder, target, &sources, view, leases)?;
+        let pacing = if is_urgent { Pacing::FullSpeed } else { Pacing::Throttled };
+        let rebuilder = choose_rebuilder(shard, encoder, target, &sources, pacing, view, leases)?;
 
         let receiver = view.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
         // The new replica counts only if the target's `incarnation` and its counter of deletion
@@ -441,6 +440,7 @@ impl RebuildJob<'_> {
             copy,
             is_urgent,
             sources,
+            token: None,
         };
         Ok((rebuilder.node, task))
     }
@@ -452,6 +452,7 @@ fn choose_rebuilder(
     encoder: Option<NodeId>,
     target: NodeId,
     sources: &StripeSources,
+    pacing: Pacing,
     view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Result<NodeProcess, WaitReason> {
@@ -477,11 +478,13 @@ fn choose_rebuilder(
     let candidates: Vec<_> = eligible_nodes.map(|(node, _)| (*node, rank(*node))).collect();
     let best_rank = candidates.iter().map(|(_, rank)| *rank).min().ok_or(WaitReason::NoSource)?;
 
-    let can_send =
-        |workload: NodeWorkload| has_capacity(workload.sends, workload.sent_bytes, shard.length);
+    let can_send = |node: NodeId| {
+        let workload = leases.busy(node);
+        pacing.on(&view.nodes[&node]).allows(workload.sends, workload.sent_bytes, shard.length)
+    };
     let (node, _) = candidates
         .into_iter()
-        .filter(|(node, rank)| *rank == best_rank && can_send(leases.busy(*node)))
+        .filter(|(node, rank)| *rank == best_rank && can_send(*node))
         .min_by_key(|(node, _)| leases.busy(*node).sends)
         .ok_or(WaitReason::SourcesBusy)?;
     Ok(NodeProcess { node, incarnation: view.nodes[&node].incarnation })

@@ -3,6 +3,7 @@
 mod audit;
 mod backlog;
 mod balancer;
+mod late_replicas;
 mod order_lease;
 mod outbox;
 mod pace;
@@ -12,6 +13,7 @@ mod salvage;
 mod scan_schedule;
 mod spread;
 mod temporary_replica;
+mod throttle;
 
 use super::*;
 use crate::model::{BalanceLeft, BalanceState, WaitReason};
@@ -41,6 +43,7 @@ fn alive() -> NodeFacts {
         writes: 0,
         takes_chunks: true,
         working_bytes: 0,
+        throttle: Default::default(),
     }
 }
 

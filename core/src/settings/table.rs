@@ -195,8 +195,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 1,
         max: 100,
         relation: None,
-        about: "how much repair a storage node does while clients use it, in percent; 100 for no \
-                pauses",
+        about: "how much repair a host does while clients use it, in percent; 100 for no pauses",
     },
     ClusterSetting {
         key: SettingKey::RebalanceMibPerS,

@@ -5,7 +5,8 @@
 //! page, so each commit is small and the work can stop at any point.
 
 use crate::limit::{
-    JOINED_EXTENT_BYTES_MAX, KEPT_HOLE_BYTES_MIN, RANGE_BYTES, SWEPT_BLOBS_MAX, WASTED_BYTES_MAX,
+    JOINED_BYTES_PER_EXTENT_MAX, JOINED_EXTENT_BYTES_MAX, KEPT_HOLE_BYTES_MIN, RANGE_BYTES,
+    RANGE_EXTENTS_CROWDED, SWEPT_BLOBS_MAX, WASTED_BYTES_MAX,
 };
 use crate::types::id::BlobNumber;
 use crate::types::range::FileSpan;
@@ -76,6 +77,36 @@ pub fn plan_join(page: &ExtentList) -> MergeStep {
     MergeStep::new(runs, page.end)
 }
 
+/// What it would cost to join the small extents of a range.
+#[derive(Debug, Default)]
+pub struct JoinCost {
+    extents: u64,
+    /// The bytes that the join would upload.
+    bytes: u64,
+}
+
+impl JoinCost {
+    /// Adds one page of the range's extents.
+    pub fn add(&mut self, page: &ExtentList) {
+        self.extents += page.extents.len() as u64;
+        self.bytes += plan_join(page).spans.iter().map(|span| span.length).sum::<u64>();
+    }
+
+    /// Returns false if the range has few extents, as after another client's merge.
+    #[must_use]
+    pub fn is_fragmented(&self) -> bool {
+        self.extents >= RANGE_EXTENTS_CROWDED / 2
+    }
+
+    /// Returns true if the range is still fragmented, and a join uploads little for each extent.
+    ///
+    /// An earlier join would upload several times the bytes that programs write (ADR 0130).
+    #[must_use]
+    pub fn is_worthwhile(&self) -> bool {
+        self.is_fragmented() && self.bytes <= self.extents * JOINED_BYTES_PER_EXTENT_MAX
+    }
+}
+
 /// How much of each of its blobs a file uses.
 #[derive(Debug, Default)]
 pub struct BlobUsage {
@@ -115,7 +146,9 @@ impl BlobUsage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limit::EXTENTS_PAGE_MAX;
     use crate::types::unit::ChunkSize;
+    use std::collections::BTreeSet;
     use std::ops::Range;
 
     const END: u64 = 1 << 50;
@@ -171,6 +204,116 @@ mod tests {
             [with_rest(699), with_rest(700)],
             [step(&[(0, 300), (400, 699)], END), step(&[], END)]
         );
+    }
+
+    #[test]
+    fn a_log_of_small_records_is_joined_as_soon_as_it_is_crowded() {
+        let records = (0..RANGE_EXTENTS_CROWDED).map(|n| (n * PAGE..(n + 1) * PAGE, PAGE));
+        let mut cost = JoinCost::default();
+        cost.add(&page(&records.collect::<Vec<_>>()));
+        assert!(cost.is_worthwhile());
+    }
+
+    /// The size of a write to an [`Image`].
+    const PAGE: u64 = 4096;
+
+    /// A model of a file that is written in whole pages, and merged after each commit.
+    #[derive(Default)]
+    struct Image {
+        /// For each page, its blob and its offset in that blob.
+        pages: Vec<(usize, u64)>,
+        blob_sizes: Vec<u64>,
+        merged_bytes: u64,
+    }
+
+    impl Image {
+        /// Uploads these pages as one blob.
+        fn write(&mut self, pages: impl IntoIterator<Item = u64>) {
+            let mut size = 0;
+            for page in pages {
+                self.pages[page as usize] = (self.blob_sizes.len(), size);
+                size += PAGE;
+            }
+            self.blob_sizes.push(size);
+        }
+
+        /// Returns up to `count` extents of a range.
+        fn list(&self, range: Range<u64>, count: usize) -> ExtentList {
+            let pages = &self.pages[(range.start / PAGE) as usize..(range.end / PAGE) as usize];
+            let mut list = ExtentList { extents: Vec::new(), end: range.start };
+
+            for run in pages.chunk_by(|page, next| (page.0, page.1 + PAGE) == *next).take(count) {
+                let (blob, from) = run[0];
+                let length = run.len() as u64 * PAGE;
+                list.extents.push(Extent {
+                    offset: list.end,
+                    blob: BlobNumber(blob as u64),
+                    blob_size: self.blob_sizes[blob],
+                    chunk_size: ChunkSize::default(),
+                    from,
+                    length,
+                });
+                list.end += length;
+            }
+            list
+        }
+
+        fn merge(&mut self, mut range: Range<u64>, plan: impl Fn(&ExtentList) -> MergeStep) {
+            while !range.is_empty() {
+                let MergeStep { spans, end } = plan(&self.list(range.clone(), EXTENTS_PAGE_MAX));
+                self.merged_bytes += spans.iter().map(|span| span.length).sum::<u64>();
+                self.write(spans.iter().flat_map(|span| span.offset / PAGE..span.end() / PAGE));
+                range.start = end;
+            }
+        }
+
+        /// Does what a client does after a commit.
+        fn merge_if_needed(&mut self) {
+            let size = self.pages.len() as u64 * PAGE;
+            for start in (0..size).step_by(RANGE_BYTES as usize) {
+                let list = self.list(start..start + RANGE_BYTES, usize::MAX);
+                let mut cost = JoinCost::default();
+                cost.add(&list);
+                if list.extents.len() as u64 >= RANGE_EXTENTS_CROWDED && cost.is_worthwhile() {
+                    self.merge(start..start + RANGE_BYTES, plan_join);
+                }
+            }
+
+            let mut usage = BlobUsage::default();
+            usage.add(&self.list(0..size, usize::MAX));
+            let stored_bytes: u64 = usage.used.keys().map(|n| self.blob_sizes[n.0 as usize]).sum();
+            if stored_bytes > 2 * size + WASTED_BYTES_MAX {
+                self.merge(0..size, |page| usage.plan_rewrite(page));
+            }
+        }
+    }
+
+    /// Writes four times the size of a file in random pages, with few or many in each commit.
+    #[test]
+    fn merges_upload_less_than_twice_what_random_writes_do() {
+        const PAGES: u64 = 2 * RANGE_BYTES / PAGE;
+        const PAGES_PER_ROUND: u64 = 2048;
+
+        for pages_per_commit in [1, 16, PAGES_PER_ROUND] {
+            let mut image = Image { pages: vec![(0, 0); PAGES as usize], ..Image::default() };
+            image.write(0..PAGES);
+            let mut state = 1_u64;
+            let mut random_page = || {
+                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                (state >> 33) % PAGES
+            };
+
+            for _ in 0..4 * PAGES / PAGES_PER_ROUND {
+                for _ in 0..PAGES_PER_ROUND / pages_per_commit {
+                    let pages = (0..pages_per_commit).map(|_| random_page());
+                    image.write(pages.collect::<BTreeSet<_>>());
+                }
+                image.merge_if_needed();
+            }
+
+            let ratio = image.merged_bytes as f64 / (4 * PAGES * PAGE) as f64;
+            assert!((0.5..2.0).contains(&ratio), "{ratio} with commits of {pages_per_commit}");
+        }
     }
 
     #[test]

@@ -1,31 +1,45 @@
 //! The checksum tree of a chunk.
 //!
-//! A chunk consists of blocks of 64 KiB; the last may be shorter. Each block has a SHA-256 and a
-//! CRC32C (Castagnoli, RFC 3720 appendix B.4). The checksum of the chunk is the SHA-256 over the
-//! SHA-256s of its blocks.
+//! A chunk consists of blocks of 64 KiB, and a block of leaves of 4 KiB; the last ones may be
+//! shorter. The tree has three levels (ADR 0129):
+//!
+//! - the digest of a leaf is the SHA-256 of its bytes;
+//! - the digest of a block is the SHA-256 over the digests of its leaves;
+//! - the checksum of the chunk is the SHA-256 over the digests of its blocks.
+//!
+//! Every chunk has all three levels, even if it is one byte long. So a verifier knows the level of
+//! each input, and a list of digests cannot pass for data. The levels need no tags.
+//!
+//! Each block also has a CRC32C (Castagnoli, RFC 3720 appendix B.4). Leaf digests are not stored.
 //!
 //! The writing client and the primary (the node that receives a chunk from the client) compute the
 //! whole tree. Every replica checks the CRCs, and so does every read from disk. The reading client
 //! checks the tree against the checksum in the metadata.
 
-use crate::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX};
-use dfs_sha256::{Kernel, LANES_MAX};
+use crate::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX, LEAF_BYTES};
+use dfs_sha256::Kernel;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A multiple of [`batch_bytes`] on every processor.
-pub const BATCH_BYTES_MAX: usize = LANES_MAX * BLOCK_BYTES as usize;
-
-/// Returns the size of a batch: the blocks that this processor hashes side by side.
-#[must_use]
-pub fn batch_bytes() -> usize {
-    Kernel::fastest().lanes() * BLOCK_BYTES as usize
+/// Returns the digest of each leaf of `bytes`, which must begin at a leaf.
+pub fn leaf_digests(bytes: &[u8]) -> impl Iterator<Item = Digest> + use<> {
+    hash_each(bytes, LEAF_BYTES as usize)
 }
 
-/// Returns the SHA-256 of each block of `bytes`. The last block may be shorter.
-fn block_digests(kernel: Kernel, bytes: &[u8]) -> impl Iterator<Item = Digest> + use<> {
-    let blocks: Vec<&[u8]> = bytes.chunks(BLOCK_BYTES as usize).collect();
-    kernel.digests(&blocks).into_iter().map(Digest)
+/// Returns the digests of the blocks whose leaves have these digests.
+fn block_digests(leaves: &[Digest]) -> impl Iterator<Item = Digest> + use<> {
+    const LIST_BYTES: usize = (BLOCK_BYTES / LEAF_BYTES) as usize * size_of::<Digest>();
+    hash_each(concatenate(leaves).as_flattened(), LIST_BYTES)
+}
+
+/// Splits `bytes` into messages of `message_bytes`, and hashes them side by side.
+fn hash_each(bytes: &[u8], message_bytes: usize) -> impl Iterator<Item = Digest> + use<> {
+    let messages: Vec<&[u8]> = bytes.chunks(message_bytes).collect();
+    Kernel::fastest().digests(&messages).into_iter().map(Digest)
+}
+
+fn concatenate(digests: &[Digest]) -> Vec<[u8; 32]> {
+    digests.iter().map(|digest| digest.0).collect()
 }
 
 /// A SHA-256 digest (FIPS 180-4).
@@ -73,7 +87,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// The checksums of one chunk: a CRC32C and a SHA-256 for each 64 KiB block.
+/// The checksums of one chunk: a CRC32C and a digest for each 64 KiB block.
 ///
 /// They are sent and stored together with the data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +96,7 @@ pub struct ChunkSums {
     pub length: u32,
     /// The CRC32C of each 64 KiB block, in order.
     pub crcs: Vec<u32>,
-    /// The SHA-256 of each 64 KiB block, in order.
+    /// The digest of each 64 KiB block, in order.
     pub digests: Vec<Digest>,
 }
 
@@ -109,6 +123,15 @@ impl ChunkSums {
         ChunkHasher::new().finish_with(chunk)
     }
 
+    /// Returns the checksums for a reader, if the block `digests` match the chunk's `checksum`.
+    ///
+    /// `length` and `checksum` must come from the metadata. The result has no CRCs.
+    #[must_use]
+    pub fn verified(length: u32, checksum: Digest, digests: Vec<Digest>) -> Option<ChunkSums> {
+        let sums = ChunkSums { length, crcs: Vec::new(), digests };
+        (sums.digests.len() == block_count(length) && sums.checksum() == checksum).then_some(sums)
+    }
+
     /// Checks that the length is valid for a chunk and matches the number of checksums.
     ///
     /// Call this before using checksums from another node.
@@ -126,52 +149,52 @@ impl ChunkSums {
         }
     }
 
-    /// Returns the checksum of the chunk: the SHA-256 over the SHA-256s of its blocks.
+    /// Returns the checksum of the chunk: the SHA-256 over the digests of its blocks.
     #[must_use]
     pub fn checksum(&self) -> Digest {
-        let digests: Vec<[u8; 32]> = self.digests.iter().map(|digest| digest.0).collect();
-        Digest::of(digests.as_flattened())
+        Digest::of(concatenate(&self.digests).as_flattened())
     }
 
-    /// Returns true if `bytes` are whole blocks that match the chunk's SHA-256s at `offset`.
-    ///
-    /// To check these SHA-256s themselves, compare [`ChunkSums::checksum`] with the checksum in the
-    /// metadata. Multiples of [`BATCH_BYTES_MAX`] are fastest.
+    /// Returns true if `bytes` are the chunk's whole blocks at `offset`.
     #[must_use]
     pub fn are_blocks_at(&self, offset: u32, bytes: &[u8]) -> bool {
-        let Some(end) =
-            u32::try_from(bytes.len()).ok().and_then(|length| offset.checked_add(length))
-        else {
-            return false;
-        };
+        self.are_leaves_at(offset, bytes, &[])
+    }
 
-        let are_whole_blocks = offset.is_multiple_of(BLOCK_BYTES)
-            && (end.is_multiple_of(BLOCK_BYTES) || end == self.length);
-        let expected_digests =
-            self.digests.get((offset / BLOCK_BYTES) as usize..block_count(end)).unwrap_or(&[]);
+    /// Returns true if `bytes` are the chunk's whole leaves at `offset`.
+    ///
+    /// `siblings` are the digests of the other leaves in the same blocks, in order. They need not
+    /// be trusted, but the block digests must be: see [`ChunkSums::verified`].
+    #[must_use]
+    pub fn are_leaves_at(&self, offset: u32, bytes: &[u8], siblings: &[Digest]) -> bool {
+        // Only the offset decides where the leaves go, so a leaf cannot pass for its neighbour.
+        let leaves_before = (offset % BLOCK_BYTES / LEAF_BYTES) as usize;
+        let Some((before, after)) = siblings.split_at_checked(leaves_before) else { return false };
 
-        are_whole_blocks
-            && block_digests(Kernel::fastest(), bytes).eq(expected_digests.iter().copied())
+        let mut leaves = before.to_vec();
+        leaves.extend(leaf_digests(bytes));
+        leaves.extend(after);
+
+        let first_block = (offset / BLOCK_BYTES) as usize;
+        let end_block = (offset as usize + bytes.len()).div_ceil(BLOCK_BYTES as usize);
+        let expected_digests = self.digests.get(first_block..end_block);
+
+        offset.is_multiple_of(LEAF_BYTES)
+            && expected_digests
+                .is_some_and(|expected| block_digests(&leaves).eq(expected.iter().copied()))
     }
 }
 
 /// Computes the checksums of a chunk whose bytes arrive in pieces of any size.
 ///
-/// It collects small pieces until it has a whole batch, so it holds up to [`batch_bytes`].
-#[derive(Clone, Debug)]
+/// It collects small pieces until it has a whole block, whose leaves are hashed side by side.
+#[derive(Clone, Debug, Default)]
 pub struct ChunkHasher {
-    kernel: Kernel,
     crcs: BlockCrcs,
-    /// The bytes of the incomplete batch.
-    batch: Vec<u8>,
-    /// The block digests of the complete batches.
-    digests: Vec<Digest>,
-}
-
-impl Default for ChunkHasher {
-    fn default() -> ChunkHasher {
-        ChunkHasher::with_kernel(Kernel::fastest())
-    }
+    /// The bytes of the incomplete block.
+    block: Vec<u8>,
+    /// The leaf digests of the complete blocks.
+    leaves: Vec<Digest>,
 }
 
 impl ChunkHasher {
@@ -181,40 +204,35 @@ impl ChunkHasher {
         ChunkHasher::default()
     }
 
-    fn with_kernel(kernel: Kernel) -> ChunkHasher {
-        ChunkHasher { kernel, crcs: BlockCrcs::new(), batch: Vec::new(), digests: Vec::new() }
-    }
-
     /// Adds the next bytes of the chunk.
     ///
-    /// The total must not exceed [`CHUNK_BYTES_MAX`]. Whole batches are hashed without a copy.
+    /// The total must not exceed [`CHUNK_BYTES_MAX`]. Whole blocks are hashed without a copy.
     pub fn update(&mut self, bytes: &[u8]) {
-        let rest = self.hash_batches(bytes);
+        let rest = self.hash_blocks(bytes);
         self.crcs.update(rest);
-        self.batch.extend_from_slice(rest);
+        self.block.extend_from_slice(rest);
     }
 
-    /// Hashes each batch that `bytes` complete, and returns the remaining bytes.
-    fn hash_batches<'b>(&mut self, mut bytes: &'b [u8]) -> &'b [u8] {
-        let batch_bytes = self.kernel.lanes() * BLOCK_BYTES as usize;
-        while let Some((head, rest)) = bytes.split_at_checked(batch_bytes - self.batch.len()) {
-            self.end_batch(head);
+    /// Hashes each block that `bytes` complete, and returns the remaining bytes.
+    fn hash_blocks<'b>(&mut self, mut bytes: &'b [u8]) -> &'b [u8] {
+        while let Some((head, rest)) = bytes.split_at_checked(self.crcs.space_in_block()) {
+            self.end_block(head);
             bytes = rest;
         }
         bytes
     }
 
-    /// Hashes the current batch, which ends with `bytes`.
-    fn end_batch(&mut self, bytes: &[u8]) {
+    /// Hashes the current block, which ends with `bytes`.
+    fn end_block(&mut self, bytes: &[u8]) {
         self.crcs.update(bytes);
 
-        if self.batch.is_empty() {
-            self.digests.extend(block_digests(self.kernel, bytes));
+        if self.block.is_empty() {
+            self.leaves.extend(leaf_digests(bytes));
         } else {
-            self.batch.reserve_exact(bytes.len());
-            self.batch.extend_from_slice(bytes);
-            self.digests.extend(block_digests(self.kernel, &self.batch));
-            self.batch.clear();
+            self.block.reserve_exact(bytes.len());
+            self.block.extend_from_slice(bytes);
+            self.leaves.extend(leaf_digests(&self.block));
+            self.block.clear();
         }
     }
 
@@ -230,13 +248,13 @@ impl ChunkHasher {
         self.finish_with(&[])
     }
 
-    /// Adds the chunk's last bytes, and returns the checksums. This saves a copy of the last batch.
+    /// Adds the chunk's last bytes, and returns the checksums. This saves a copy of the last block.
     fn finish_with(mut self, bytes: &[u8]) -> ChunkSums {
-        let rest = self.hash_batches(bytes);
-        self.end_batch(rest);
+        let rest = self.hash_blocks(bytes);
+        self.end_block(rest);
 
         let (length, crcs) = self.crcs.finish();
-        ChunkSums { length, crcs, digests: self.digests }
+        ChunkSums { length, crcs, digests: block_digests(&self.leaves).collect() }
     }
 }
 
@@ -307,10 +325,14 @@ mod tests {
     /// The reference implementation: computes the checksums one block at a time.
     fn naive(chunk: &[u8]) -> ChunkSums {
         let blocks = chunk.chunks(BLOCK_BYTES as usize);
+        let block_digest = |block: &[u8]| {
+            let leaves: Vec<u8> = block.chunks(4096).flat_map(Sha256::digest).collect();
+            Digest(Sha256::digest(leaves).into())
+        };
         ChunkSums {
             length: u32::try_from(chunk.len()).unwrap(),
             crcs: blocks.clone().map(crc32c).collect(),
-            digests: blocks.map(|block| Digest(Sha256::digest(block).into())).collect(),
+            digests: blocks.map(block_digest).collect(),
         }
     }
 
@@ -327,10 +349,12 @@ mod tests {
     fn known_bytes_have_the_published_checksums() {
         let sums = ChunkSums::of(b"abc");
         // "abc" is an example of FIPS 180-4; RFC 3720 B.4 has the CRC of 32 zero bytes.
+        let leaf = leaf_digests(b"abc").next().unwrap();
         assert_eq!(
-            sums.digests[0].to_string(),
+            leaf.to_string(),
             "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
         );
+        assert_eq!(sums.digests, [Digest::of(&leaf.0)]);
         assert_eq!(sums.checksum(), Digest::of(&sums.digests[0].0));
         assert_eq!(ChunkSums::of(&[0; 32]).crcs, [0x8a91_36aa]);
     }
@@ -357,24 +381,73 @@ mod tests {
     }
 
     #[test]
-    fn each_kernel_gets_whole_batches_and_computes_the_same_checksums() {
-        let length = 2 * BATCH_BYTES_MAX + 200_000;
-        let chunk: Vec<u8> = (0..length).map(|i| (i * 31 % 251) as u8).collect();
+    fn a_hasher_holds_less_than_a_block() {
+        let chunk: Vec<u8> = (0..1_248_576).map(|i| (i * 31 % 251) as u8).collect();
         let expected_sums = naive(&chunk);
         assert_eq!(ChunkSums::of(&chunk), expected_sums);
         assert!(expected_sums.are_blocks_at(0, &chunk));
 
-        for kernel in Kernel::available() {
-            for piece_bytes in [1_400, BLOCK_BYTES as usize, BATCH_BYTES_MAX, BATCH_BYTES_MAX + 1] {
-                let mut hasher = ChunkHasher::with_kernel(kernel);
-                for piece in chunk.chunks(piece_bytes) {
-                    hasher.update(piece);
-                    assert!(hasher.digests.len().is_multiple_of(kernel.lanes()));
-                    assert!(hasher.batch.len() < BATCH_BYTES_MAX);
-                }
-                assert_eq!(hasher.finish(), expected_sums, "{}, {piece_bytes}", kernel.name());
+        for piece_bytes in [1_400, BLOCK_BYTES as usize, 8 * BLOCK_BYTES as usize + 1] {
+            let mut hasher = ChunkHasher::new();
+            for piece in chunk.chunks(piece_bytes) {
+                hasher.update(piece);
+                assert!(hasher.block.len() < BLOCK_BYTES as usize);
+            }
+            assert_eq!(hasher.finish(), expected_sums, "{piece_bytes}");
+        }
+    }
+
+    #[test]
+    fn leaves_match_only_at_their_own_offset_and_with_their_own_siblings() {
+        // The last block has three leaves, and the last of them is short.
+        let chunk: Vec<u8> = (0..140_000_u32).map(|i| (i * 31 % 251) as u8).collect();
+        let sums = ChunkSums::of(&chunk);
+        let leaves: Vec<&[u8]> = chunk.chunks(LEAF_BYTES as usize).collect();
+        let digests: Vec<Digest> = leaf_digests(&chunk).collect();
+
+        for (first, end) in [(0, 1), (5, 6), (15, 17), (3, 33), (33, 34), (34, 35), (16, 35)] {
+            let offset = u32::try_from(first).unwrap() * LEAF_BYTES;
+            let bytes = leaves[first..end].concat();
+            let blocks_end = end.next_multiple_of(16).min(leaves.len());
+            let siblings = [&digests[first / 16 * 16..first], &digests[end..blocks_end]].concat();
+            assert!(sums.are_leaves_at(offset, &bytes, &siblings), "{first}..{end}");
+
+            // Another offset, too few or too many bytes, and a changed byte.
+            for wrong_offset in [offset + 1, offset + LEAF_BYTES, offset + BLOCK_BYTES] {
+                assert!(!sums.are_leaves_at(wrong_offset, &bytes, &siblings));
+            }
+            let mut changed_bytes = bytes.clone();
+            changed_bytes[0] ^= 1;
+            for wrong_bytes in [&bytes[1..], &[&bytes[..], &[0]].concat(), &changed_bytes] {
+                assert!(!sums.are_leaves_at(offset, wrong_bytes, &siblings));
+            }
+
+            // An additional, a missing and a changed sibling.
+            assert!(!sums.are_leaves_at(offset, &bytes, &[&siblings[..], &digests[..1]].concat()));
+            for index in 0..siblings.len() {
+                let mut changed_siblings = siblings.clone();
+                changed_siblings[index].0[0] ^= 1;
+                assert!(!sums.are_leaves_at(offset, &bytes, &changed_siblings));
+                assert!(!sums.are_leaves_at(offset, &bytes, &siblings[..index]));
             }
         }
+    }
+
+    #[test]
+    fn a_list_of_digests_does_not_pass_for_data_or_for_another_level() {
+        let chunk = vec![7; BLOCK_BYTES as usize];
+        let sums = ChunkSums::of(&chunk);
+        let leaves: Vec<Digest> = leaf_digests(&chunk).collect();
+
+        for list in [concatenate(&leaves), concatenate(&sums.digests)] {
+            assert!(!sums.are_blocks_at(0, list.as_flattened()));
+            assert_ne!(ChunkSums::of(list.as_flattened()).checksum(), sums.checksum());
+        }
+
+        let verified = |length, digests| ChunkSums::verified(length, sums.checksum(), digests);
+        assert!(verified(BLOCK_BYTES, sums.digests.clone()).is_some());
+        assert!(verified(BLOCK_BYTES + 1, sums.digests.clone()).is_none());
+        assert!(verified(16 * BLOCK_BYTES, leaves).is_none());
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //!
 //! Not supported: several ranges in one request.
 
-use crate::limit::BLOCK_BYTES;
+use crate::limit::{BLOCK_BYTES, LEAF_BYTES};
 use crate::types::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -181,12 +181,21 @@ impl FileSpan {
 impl ChunkSpan {
     /// Extends the span to whole blocks of 64 KiB.
     ///
-    /// Bytes can only be verified as whole blocks, because each block has its own checksum.
     /// `chunk_length` is the length of the chunk in bytes; the last block of a chunk may be short.
     #[must_use]
     pub fn blocks(self, chunk_length: u32) -> ChunkSpan {
-        let offset = self.offset / BLOCK_BYTES * BLOCK_BYTES;
-        let end = (self.offset + self.length).next_multiple_of(BLOCK_BYTES).min(chunk_length);
+        self.aligned(BLOCK_BYTES, chunk_length)
+    }
+
+    /// Extends the span to whole leaves of 4 KiB, the smallest parts that a reader can verify.
+    #[must_use]
+    pub fn leaves(self, chunk_length: u32) -> ChunkSpan {
+        self.aligned(LEAF_BYTES, chunk_length)
+    }
+
+    fn aligned(self, unit_bytes: u32, chunk_length: u32) -> ChunkSpan {
+        let offset = self.offset / unit_bytes * unit_bytes;
+        let end = (self.offset + self.length).next_multiple_of(unit_bytes).min(chunk_length);
         ChunkSpan { index: self.index, offset, length: end - offset }
     }
 }

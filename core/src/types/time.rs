@@ -80,6 +80,12 @@ impl ClusterTime {
 pub struct WallTime(pub u64);
 
 impl WallTime {
+    /// Returns the time that is `duration` later.
+    #[must_use]
+    pub fn plus(self, duration: Duration) -> WallTime {
+        WallTime(self.0.saturating_add(whole_milliseconds(duration)))
+    }
+
     /// Returns the time that has passed since `earlier`, or zero if `earlier` is in the future.
     #[must_use]
     pub fn since(self, earlier: WallTime) -> Duration {

@@ -5,8 +5,12 @@
 //! a [`WriteTrailer`], and receives the reply to its request. If a stream ends before its trailer,
 //! the write has failed and no data is kept.
 //!
-//! **A read** is one stream. The storage node answers [`ReadChunk`] with a [`ReadAnswer`], the data
-//! and a [`ReadTrailer`]. If a stream ends before its trailer, the read has failed.
+//! **A read** is one stream. The storage node answers each read of a [`ReadChunks`] in order, with
+//! a [`ReadAnswer`], the data and a [`ReadTrailer`]. If a stream ends before a read's trailer, that
+//! read has failed.
+//!
+//! **An ordered copy** is one stream for all chunks of an order. The target answers [`CopyChunks`]
+//! with [`WantedChunks`], receives the data of those chunks, and replies with [`CopiedChunks`].
 //!
 //! **A check** ([`CheckCopies`]) transfers no data: the storage node reads its replicas itself.
 //!
@@ -15,6 +19,7 @@
 //! can distinguish a slow node from a dead one.
 
 use super::metadata::GroupPlacement;
+use crate::model::refusal::Refusal;
 use crate::model::token::{CopyProof, Token};
 use crate::types::checksum::{ChunkSums, Digest};
 use crate::types::id::{BlobId, ChunkId, ChunkIndex, Epoch, NodeId};
@@ -42,7 +47,7 @@ impl WriteChunk {
     }
 }
 
-/// Sends a replica of a chunk from one storage node to another.
+/// Sends a replica of an uploaded chunk from its primary to another storage node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteReplica {
     /// The id of the chunk to write.
@@ -56,40 +61,51 @@ pub struct WriteReplica {
     pub permit: CopyPermit,
 }
 
-/// Proves that a storage node may send a replica to another node.
+/// Proves that the sender is a chunk's primary, and that both nodes are assigned to its group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CopyPermit {
-    /// The chunk belongs to an upload. Both nodes are assigned to its group, and the sender is the
-    /// primary of the chunk.
-    Upload {
-        /// The name in the certificate of the client that uploads the chunk.
-        client: String,
-        /// The storage nodes of the chunk's group, as signed by the metadata leader.
-        placement: GroupPlacement,
-    },
-    /// The metadata leader ordered the transfer, for repair.
-    Order {
-        /// The chunk's checksum in the metadata.
-        ///
-        /// The receiver checks the data against it, then reads its replica back and checks it
-        /// again.
-        checksum: Digest,
-        /// The token from the order.
-        token: Token,
-    },
+pub struct CopyPermit {
+    /// The name in the certificate of the client that uploads the chunk.
+    pub client: String,
+    /// The storage nodes of the chunk's group, as signed by the metadata leader.
+    pub placement: GroupPlacement,
 }
 
-impl CopyPermit {
-    /// Returns the checksum that a repair order expects.
+/// Sends the chunks of one repair order from one storage node to another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyChunks {
+    /// The chunks. They must fit one [order](super::membership::OrderSize).
+    pub chunks: Vec<OfferedChunk>,
+}
+
+/// A chunk that a storage node copies on the leader's order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OfferedChunk {
+    /// The id of the chunk.
+    pub chunk: ChunkId,
+    /// The epoch in which the chunk was written.
+    pub epoch: Epoch,
+    /// The length of the chunk in bytes.
+    pub length: u32,
+    /// The chunk's checksum in the metadata.
     ///
-    /// Returns `None` for an upload, whose data the sender checks itself.
-    #[must_use]
-    pub fn expected(&self) -> Option<Digest> {
-        match self {
-            CopyPermit::Upload { .. } => None,
-            CopyPermit::Order { checksum, .. } => Some(*checksum),
-        }
-    }
+    /// The target checks the data against it, then reads its replica back and checks it again.
+    pub checksum: Digest,
+    /// The token from the order.
+    pub token: Token,
+}
+
+/// The first response to [`CopyChunks`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WantedChunks {
+    /// For each offered chunk, true if its data must follow.
+    pub is_wanted: Vec<bool>,
+}
+
+/// The last response to [`CopyChunks`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopiedChunks {
+    /// For each offered chunk, the proof that it is durable and was read back, or why it is not.
+    pub outcomes: Vec<Result<CopyProof, Refusal>>,
 }
 
 /// The first response of a storage node to a write.
@@ -144,40 +160,62 @@ pub struct ReplicaWritten {
     pub proof: CopyProof,
 }
 
-/// Reads a part of a chunk from a storage node.
+/// Reads parts of chunks from a storage node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReadChunk {
+pub struct ReadChunks {
+    /// One to [`READS_PER_REQUEST_MAX`](crate::limit::READS_PER_REQUEST_MAX) reads.
+    ///
+    /// Reads of the same chunk should be adjacent. One invalid token refuses the whole request.
+    pub reads: Vec<ChunkRead>,
+}
+
+impl From<ChunkRead> for ReadChunks {
+    fn from(read: ChunkRead) -> ReadChunks {
+        ReadChunks { reads: vec![read] }
+    }
+}
+
+/// The read of one part of a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChunkRead {
     /// The id of the chunk to read.
     pub chunk: ChunkId,
     /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
     /// epoch.
     pub epoch: Epoch,
     /// Offset in the chunk of the first byte to read. The node rounds it down to the start of a
-    /// 64 KiB block.
+    /// 4 KiB leaf.
     pub offset: u32,
-    /// Number of bytes to read. The node rounds the end up to the end of a 64 KiB block, or of the
+    /// Number of bytes to read. The node rounds the end up to the end of a 4 KiB leaf, or of the
     /// chunk.
     pub length: u32,
     /// The read token for this node, issued by the metadata leader.
     pub token: Token,
+    /// True if the reader does not have the chunk's block digests.
+    pub needs_digests: bool,
 }
 
-/// The first response of a storage node to a read.
+/// The first response of a storage node to each read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadAnswer {
     /// The node has the chunk. The data and then the trailer follow.
     Found(FoundBytes),
     /// The request is queued behind other reads. Another response follows.
     Waiting,
+    /// The chunk is missing, damaged or unreadable. The next read's answer follows.
+    ///
+    /// If a request has only one read, the node refuses the request instead.
+    Refused(Refusal),
 }
 
 /// The message before the data of a read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundBytes {
-    /// The checksums of the whole chunk, as stored on disk.
-    pub sums: ChunkSums,
-    /// Offset in the chunk of the first data byte that follows. This is the start of a 64 KiB
-    /// block.
+    /// The block digests of the whole chunk, if the read needs them.
+    ///
+    /// Consecutive reads of one chunk get them only once.
+    pub digests: Option<Vec<Digest>>,
+    /// Offset in the chunk of the first data byte that follows. This is the start of a leaf.
     pub offset: u32,
     /// Number of data bytes that follow this message.
     pub length: u32,
@@ -187,8 +225,10 @@ pub struct FoundBytes {
 /// node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadTrailer {
-    /// Number of data bytes that were sent.
-    pub length: u32,
+    /// The digests of the leaves that share a block with the data but were not sent, in order.
+    ///
+    /// A read of whole blocks has none.
+    pub siblings: Vec<Digest>,
 }
 
 /// Asks a storage node which chunks of a group it has stored durably.

@@ -7,6 +7,7 @@ pub use crate::model::replica::*;
 
 use super::NodeAddress;
 use crate::format::FormatLevel;
+use crate::limit::{ORDER_BYTES_MAX, ORDER_CHUNKS_MAX};
 use crate::model::Revoked;
 use crate::model::token::{CopyProof, SignedPosition, StoreKey, Token};
 use crate::placement::capacity::StorageLoad;
@@ -83,10 +84,8 @@ pub struct Heartbeat {
     pub slow: Vec<SlowPeer>,
     /// The nodes from [`HeartbeatReply::probed`] that this node cannot reach.
     pub unreached: Vec<NodeId>,
-    /// The chunk and target of each copy order that the node is executing.
-    ///
-    /// There are at most [`crate::limit::COPIES_AT_ONCE_MAX`].
-    pub copying: Vec<(ChunkId, NodeId)>,
+    /// The node's work on the leader's orders.
+    pub repair: RepairActivity,
     /// The node's position in the list of freed blobs. It has deleted all blobs before this
     /// position.
     pub deleted_before: u64,
@@ -102,6 +101,21 @@ pub struct Heartbeat {
     pub held_backups: Option<Vec<BackupId>>,
     /// Free bytes of the disk's reserve that conversions to erasure coding may use.
     pub working_bytes: u64,
+}
+
+/// What a storage node does for repair, and whether that competes with clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepairActivity {
+    /// The chunk and target of each copy that the node is sending.
+    ///
+    /// They belong to at most [`crate::limit::COPIES_AT_ONCE_MAX`] orders.
+    pub copying: Vec<(ChunkId, NodeId)>,
+    /// How long the node worked on the orders that it has completed since its last heartbeat.
+    ///
+    /// This includes the orders for which it was the target.
+    pub work_time: Duration,
+    /// True if clients are reading or writing chunks on the node.
+    pub has_clients: bool,
 }
 
 /// A change that the leader has to record in the metadata.
@@ -351,15 +365,40 @@ pub struct DroppedCopies {
 pub struct Order {
     /// The order's fencing token. Storage nodes refuse orders with an outdated one.
     pub mark: OrderMark,
-    /// The work that the storage node has to do.
-    pub task: OrderTask,
-    /// The token that allows the node to write the replica to its target.
+    /// One task for each chunk, within the limits of [`OrderSize`].
     ///
-    /// Absent if the order transfers no chunk, and until the order is sent.
-    pub token: Option<Token>,
+    /// Several tasks are either all copies of the same urgency to one target, or all verifications.
+    /// Each task succeeds or fails on its own.
+    pub tasks: Vec<OrderTask>,
 }
 
-/// The work that a storage node has to do for an order.
+/// The number and total size of the chunks in an order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OrderSize {
+    chunks: usize,
+    bytes: u64,
+}
+
+impl OrderSize {
+    /// Returns true if the order can take another chunk of `bytes`. An empty one takes any chunk.
+    #[must_use]
+    pub fn has_space(self, bytes: u64) -> bool {
+        self.chunks == 0
+            || (self.chunks < ORDER_CHUNKS_MAX && self.bytes + bytes <= ORDER_BYTES_MAX)
+    }
+
+    /// Adds a chunk of `bytes` if it fits. Returns false if it does not.
+    pub fn try_add(&mut self, bytes: u64) -> bool {
+        let fits = self.has_space(bytes);
+        if fits {
+            self.chunks += 1;
+            self.bytes += bytes;
+        }
+        fits
+    }
+}
+
+/// The work that a storage node has to do for one chunk of an order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OrderTask {
     /// Copy a chunk from this storage node to another one.
@@ -375,9 +414,12 @@ pub enum OrderTask {
         address: SocketAddr,
         /// The node that receives the replica, and the reason for the order.
         copy: CopyOrder,
-        /// True if the chunk has only one replica left. The copy is then not throttled in favour of
-        /// clients.
+        /// True if the chunk has only one replica left. The copy then starts before others.
         is_urgent: bool,
+        /// The length of the chunk in bytes.
+        length: u32,
+        /// Allows the node to write the replica to its target. Absent until the order is sent.
+        token: Option<Token>,
     },
     /// Read this node's own replica of a chunk from disk, and check it.
     Verify {
@@ -388,6 +430,8 @@ pub enum OrderTask {
         epoch: Epoch,
         /// The expected checksum of the chunk.
         checksum: Digest,
+        /// The length of the chunk in bytes.
+        length: u32,
     },
     /// Rebuild a shard from the rest of its stripe, and send it to another storage node.
     ///
@@ -408,6 +452,8 @@ pub enum OrderTask {
         is_urgent: bool,
         /// Where to read the other shards.
         sources: StripeSources,
+        /// Allows the node to write the replica to its target. Absent until the order is sent.
+        token: Option<Token>,
     },
     /// Compute the parity of a group, and report only its checksums.
     Encode {
@@ -443,6 +489,26 @@ pub struct ShardSource {
 }
 
 impl OrderTask {
+    /// Returns the node that receives the chunk, if there is one.
+    #[must_use]
+    pub fn target(&self) -> Option<NodeAddress> {
+        match *self {
+            OrderTask::Copy { address, copy, .. } | OrderTask::Rebuild { address, copy, .. } => {
+                Some(NodeAddress { node: copy.target, address })
+            }
+            OrderTask::Verify { .. } | OrderTask::Encode { .. } => None,
+        }
+    }
+
+    /// Returns true if the task is for a chunk that one more disk failure would destroy.
+    #[must_use]
+    pub fn is_urgent(&self) -> bool {
+        match *self {
+            OrderTask::Copy { is_urgent, .. } | OrderTask::Rebuild { is_urgent, .. } => is_urgent,
+            OrderTask::Verify { .. } | OrderTask::Encode { .. } => false,
+        }
+    }
+
     /// Returns a key that identifies the work: the chunk, its epoch, and the copy to make, if any.
     ///
     /// The key stays the same when an order becomes urgent.

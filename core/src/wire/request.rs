@@ -247,7 +247,7 @@ crate::requests! {
     /// Requests to read, write, list and check chunks. Storage nodes serve them.
     pub CHUNKS: Chunks {
         1  write_chunk     WriteChunk     => WriteReply        [Client, Gateway] Token;
-        2  read_chunk      ReadChunk      => ReadAnswer        [Client, Gateway, Storage] Token;
+        2  read_chunk      ReadChunks     => ReadAnswer        [Client, Gateway, Storage] Token;
         3  held_chunks     HeldChunks     => HeldChunkList     [Client] Token;
         4  check_copies    CheckCopies    => CheckedCopies     [Client] Token;
     }
@@ -255,6 +255,7 @@ crate::requests! {
     /// Requests to store replicas of chunks. Storage nodes serve them for other storage nodes.
     pub REPLICAS: Replicas {
         1  write_replica   WriteReplica   => ReplicaWritten    [Storage] Token;
+        2  copy_chunks     CopyChunks     => CopiedChunks      [Storage] Token;
     }
 
     /// Requests for the backups of the metadata. Storage nodes serve them for a recovery.
@@ -435,7 +436,7 @@ mod tests {
     #[test]
     fn an_unknown_request_is_permitted_to_the_users_of_its_service_and_has_no_name_of_its_own() {
         // No request has the number 250. Metadata nodes do not use the chunk service.
-        assert_eq!((CHUNKS.name(ReadChunk::METHOD), CHUNKS.name(250)), ("read_chunk", "other"));
+        assert_eq!((CHUNKS.name(ReadChunks::METHOD), CHUNKS.name(250)), ("read_chunk", "other"));
         assert_eq!(
             [Role::Client, Role::Storage, Role::Metadata].map(|role| CHUNKS.permits(role, 250)),
             [true, true, false]

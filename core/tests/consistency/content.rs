@@ -86,7 +86,7 @@ fn check_extents(tables: &StateTables, version: StoredVersion<'_>) -> Result<(),
 
     // Recompute the sums: the totals, the extent count per range of the file, and the bytes used of
     // each blob (`shares`).
-    let mut totals = ExtentTotals::default();
+    let mut totals = ExtentTotals { merges: record.totals().merges, ..ExtentTotals::default() };
     let mut end = 0;
     let mut ranges = BTreeMap::<_, u64>::new();
     let mut shares = BTreeMap::<_, BlobShare>::new();

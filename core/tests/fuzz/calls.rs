@@ -13,7 +13,7 @@ calls! {
     Once<SetQuota>, ShowUsage, ListUsage, ListQuotas, ShowSpace, AbortUpload, CheckUsage,
     Once<RevokeKey>, ListRevocations, FetchRevocations, ReturnRevocations,
     ListReferences, ListKeptBlobs, LocateOpenBlob, FindReferences, Once<SetReferenceCopies>, Once<Abandon>,
-    WriteChunk, ReadChunk, HeldChunks, CheckCopies, WriteReplica, DescribeNode, ListDegradedFiles,
+    WriteChunk, ReadChunks, HeldChunks, CheckCopies, WriteReplica, CopyChunks, DescribeNode, ListDegradedFiles,
     Once<AddUser>, Once<RemoveUser>, Once<SetMembership>, Once<ChangeGrant>, WhoAmI, ShowUser, ListUsers, ListGrants,
     ShowGrants, CheckWrites,
     ServeSigned, Once<CreateAccessKey>, Once<RevokeAccessKey>, ListAccessKeys, FetchAccessKey, ExportKeySecret,

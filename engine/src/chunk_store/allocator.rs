@@ -57,9 +57,9 @@ impl Allocator {
         space.refresh(now, &*disk, preallocated_bytes);
 
         Allocator {
+            tail: Mutex::new(Tail::new(next_segment, disk.is_copy_on_write())),
             disk,
             segment_bytes: settings.segment_bytes,
-            tail: Mutex::new(Tail::new(next_segment)),
             space,
             spare_bytes: AtomicU64::new(0),
             space_checks: Gauge::default(),

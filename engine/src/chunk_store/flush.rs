@@ -46,6 +46,8 @@ pub struct WriteWorkers {
     pub next_sequence: AtomicU64,
     /// Counts the running calls of `ChunkWriter::begin`, for the hang detector.
     pub starting_writes: Gauge,
+    /// Bytes that small syncs have made durable since the last large sync or zero fill.
+    pub small_sync_bytes: AtomicU64,
 }
 
 /// A record that is written except for its last piece, and not durable yet.
@@ -81,6 +83,7 @@ impl WriteWorkers {
             sealed: Batcher::new(&stored.scope, BatchWaits::BACK_TO_BACK),
             next_sequence: AtomicU64::new(first_sequence),
             starting_writes: Gauge::default(),
+            small_sync_bytes: AtomicU64::new(0),
             stored,
         }
     }
@@ -109,9 +112,15 @@ impl WriteWorkers {
     /// Queues a record for the next group commit, which reports the outcome to the record's writer.
     pub fn enqueue(self: &Arc<Self>, sealed: Sealed) {
         let workers = self.clone();
-        self.sealed.add(sealed, async move |batch| {
+        self.sealed.add(sealed, async move |batch: Vec<Sealed>| {
+            let bytes = batch.iter().map(|sealed| sealed.region.length).sum();
+            let workers_for_job = workers.clone();
             let outcomes =
-                workers.flushes.clone().run(move || workers.write_and_flush(batch)).await;
+                workers.flushes.run(move || workers_for_job.write_and_flush(batch)).await;
+
+            // A fill starts now, while a lone writer is busy with its commit.
+            workers.count_sync(bytes);
+
             // If the worker was killed, there are no outcomes, and the writers see their channels
             // close.
             for (sealed, outcome) in outcomes.into_iter().flatten() {
@@ -273,6 +282,7 @@ impl Region {
     pub fn new(workers: Arc<WriteWorkers>, segment: Arc<Segment>, header: &Header) -> Region {
         let offset = header.position.offset;
         let length = header.layout.record_length;
+        workers.stored.allocator.space.region_bytes.fetch_add(length, Ordering::Relaxed);
         Region { workers, segment, offset, length, is_abandoned: true }
     }
 
@@ -285,6 +295,7 @@ impl Region {
 impl Drop for Region {
     /// Frees the disk space that was reserved for a record, if its write was abandoned.
     fn drop(&mut self) {
+        self.workers.stored.allocator.space.region_bytes.fetch_sub(self.length, Ordering::Relaxed);
         if !self.is_abandoned {
             return;
         }

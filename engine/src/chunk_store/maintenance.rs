@@ -61,22 +61,50 @@ pub struct ChunkCheck {
     pub has_intact_header: bool,
 }
 
+/// Whether a read may get its bytes from the page cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PageCache {
+    /// Cached bytes are used.
+    Use,
+    /// Cached bytes are evicted first, so that the read tests the disk.
+    Evict,
+}
+
 impl ChunkStore {
-    /// Opens a chunk like [`ChunkStore::read_cold`], and also checks the header of its record.
+    /// Opens chunks like [`ChunkStore::read_cold`], and also checks the headers of their records.
+    ///
+    /// One blocking job opens them all. Each chunk can fail on its own, with
+    /// [`StoreError::Missing`], [`StoreError::Damaged`] or [`StoreError::Unreadable`].
     ///
     /// # Errors
-    /// [`StoreError::Missing`], [`StoreError::Damaged`], [`StoreError::Unreadable`].
-    pub async fn begin_check(&self, key: RecordKey) -> Result<ChunkCheck, StoreError> {
+    /// [`StoreError::Stopping`].
+    pub async fn begin_checks(
+        &self,
+        keys: Vec<RecordKey>,
+        cache: PageCache,
+    ) -> Result<Vec<Result<ChunkCheck, StoreError>>, StoreError> {
         if self.stored.health.closed.load(Ordering::Acquire) {
             return Err(StoreError::Stopping);
         }
 
         let stored = self.stored.clone();
-        let open = move || {
-            let reader = ChunkReader::open(stored, key)?;
-            Ok(ChunkCheck { has_intact_header: reader.has_intact_header(), reader })
+        let open_all = move || {
+            // Evict all records before the first read, which may then fetch its neighbours too.
+            for key in keys.iter().filter(|_| cache == PageCache::Evict) {
+                if let Ok(Some(Location { position, layout, .. })) = stored.index.get(key)
+                    && let Ok(segment) = stored.segments.get(position.segment)
+                {
+                    segment.file.drop_cached(position.offset, layout.record_length);
+                }
+            }
+
+            let open = |key| {
+                let reader = ChunkReader::open(stored.clone(), key)?;
+                Ok(ChunkCheck { has_intact_header: reader.has_intact_header(), reader })
+            };
+            Ok(keys.into_iter().map(open).collect())
         };
-        scope_blocking(&self.stored.scope, open).await
+        scope_blocking(&self.stored.scope, open_all).await
     }
 
     /// Copies an open chunk into a new record, and frees the old one once the copy is durable.
@@ -253,22 +281,6 @@ impl ChunkStore {
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn last(&self) -> Result<Option<RecordKey>, StoreError> {
         self.look_up(|stored| stored.index.last()).await
-    }
-
-    /// Evicts a chunk from the page cache, so that the next read comes from the disk.
-    ///
-    /// # Errors
-    /// [`StoreError::Stopping`], [`StoreError::Failed`].
-    pub async fn drop_cached(&self, key: RecordKey) -> Result<(), StoreError> {
-        self.look_up(move |stored| {
-            if let Some(Location { position, layout, .. }) = stored.index.get(&key)?
-                && let Ok(segment) = stored.segments.get(position.segment)
-            {
-                segment.file.drop_cached(position.offset, layout.record_length);
-            }
-            Ok(())
-        })
-        .await
     }
 
     /// Returns true if the disk can still read the store's identity file.

@@ -188,9 +188,7 @@ impl ChunkReader {
     /// [`StoreError::Damaged`] if the disk returns other bytes than were written.
     /// [`StoreError::Unreadable`] if the disk returns an error.
     pub async fn read(&self, from: u32, end: u32) -> Result<Bytes, StoreError> {
-        let length = self.record.sums.length;
-        let end = end.min(length).next_multiple_of(BLOCK_BYTES).min(length);
-        let read_length = (end.saturating_sub(from) as usize).min(DISK_PIECE_BYTES);
+        let read_length = self.record.piece_length(from..end);
         if read_length == 0 {
             return Ok(Bytes::new());
         }
@@ -200,6 +198,7 @@ impl ChunkReader {
             return Ok(payload.clone());
         }
 
+        let end = self.record.block_end(end);
         if let Some(piece) = self.read_ahead(from..end, read_length).await {
             return Ok(piece);
         }
@@ -213,15 +212,17 @@ impl ChunkReader {
 
         let record = self.record.clone();
         let stored = self.stored.clone();
-        let read = move || {
-            let mut buffer = DiskBuffer::new(read_length);
-            let result =
-                record.read(&stored, from, &mut buffer).map(|()| Bytes::from_owner(buffer));
-            result.inspect_err(|error| {
-                stored.remember_if_damaged(*error, record.key, &record.location)
-            })
-        };
+        let read = move || record.read_piece(&stored, from, read_length);
         self.stored.scope.blocking(read).await.map_err(|_| StoreError::Stopping)?
+    }
+
+    /// Reads like [`read`](Self::read), but on this thread, which it blocks.
+    pub(super) fn read_blocking(&self, range: Range<u32>) -> Result<Bytes, StoreError> {
+        match (self.record.piece_length(range.clone()), &self.record.small_payload) {
+            (0, _) => Ok(Bytes::new()),
+            (_, Some(payload)) => Ok(payload.clone()),
+            (length, None) => self.record.read_piece(&self.stored, range.start, length),
+        }
     }
 
     /// Returns the first `length` bytes of `range` from a long read, if they are intact.
@@ -229,13 +230,16 @@ impl ChunkReader {
         let long_reads = self.stored.long_reads.as_ref()?;
         let from = range.start;
 
-        // Each early return leaves the reader with pieces.
+        // A failure leaves the reader with pieces.
         let mode = std::mem::replace(&mut *self.mode.lock(), ReadMode::Pieces);
         let ReadMode::Long(ahead) = mode else { return None };
 
         let ahead = match ahead.filter(|ahead| ahead.get(from, length).is_some()) {
             Some(ahead) => ahead,
-            None if range.len() <= DISK_PIECE_BYTES => return None,
+            None if range.len() <= DISK_PIECE_BYTES => {
+                *self.mode.lock() = ReadMode::Long(None);
+                return None;
+            }
             None => {
                 let turn = long_reads.turn().await;
                 let record = self.record.clone();
@@ -345,6 +349,28 @@ impl Record {
             None => Record::open(stored, key, location).ok()?,
         };
         Some((record, ahead))
+    }
+
+    /// Rounds an offset up to the end of a block or of the chunk.
+    fn block_end(&self, offset: u32) -> u32 {
+        offset.min(self.sums.length).next_multiple_of(BLOCK_BYTES).min(self.sums.length)
+    }
+
+    /// Returns the length in bytes of the first piece of `range`, which begins at a block.
+    fn piece_length(&self, range: Range<u32>) -> usize {
+        (range.start..self.block_end(range.end)).len().min(DISK_PIECE_BYTES)
+    }
+
+    /// Reads and checks a piece, and remembers any damage. Blocks the thread.
+    fn read_piece(
+        &self,
+        stored: &StoredRecords,
+        from: u32,
+        length: usize,
+    ) -> Result<Bytes, StoreError> {
+        let mut buffer = DiskBuffer::new(length);
+        let result = self.read(stored, from, &mut buffer).map(|()| Bytes::from_owner(buffer));
+        result.inspect_err(|error| stored.remember_if_damaged(*error, self.key, &self.location))
     }
 
     /// Returns true if `blocks`, which begin at the offset `from` of the chunk, match their CRCs.

@@ -16,7 +16,7 @@
 //! | random part of the blob id | 56..64 | | sequence | 40..48 |
 //! | chunk index | 64..68 | | chunk checksum | 48..80 |
 //! | epoch | 68..72 | | CRC32C of each block | 80.. |
-//! | payload length | 72..76 | | SHA-256 of each block | |
+//! | payload length | 72..76 | | digest of each block | |
 //! | payload offset | 76..80 | | CRC32C of all before | last 4 |
 //! | record length | 80..88 | | | |
 //! | segment, offset | 88..104 | | | |

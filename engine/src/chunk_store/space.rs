@@ -3,6 +3,9 @@
 //!
 //! The file system is queried at most once a second. Between queries, the size of each new record
 //! is subtracted. Space that a segment has allocated but does not use yet counts as free.
+//!
+//! On a copy-on-write file system, segments allocate nothing in advance. There, the regions that
+//! writers have reserved are subtracted instead, until their writes end.
 
 use crate::disk::{Disk, DiskSpace};
 use dfs_transport::lock::Mutex;
@@ -18,7 +21,7 @@ const RESERVE_PART: u64 = 20;
 pub const INDEX_SPACE_BYTES: u64 = 4 * 1024 * 1024;
 /// Compaction leaves this many bytes free, or half of the reserve if that is less.
 ///
-/// A segment can grow by 64 MiB at once, and the index needs as much.
+/// That leaves space for the index, whose files can grow by 64 MiB at once.
 const COMPACTION_HEADROOM_BYTES: u64 = 256 * 1024 * 1024;
 /// Minimum time between two queries of the file system for its free space.
 const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -42,6 +45,8 @@ pub struct Space {
     /// Bytes that the file `SPARE`, which sets aside disk space for emergencies, still has to grow.
     /// New chunks must leave them free.
     spare_shortfall: AtomicU64,
+    /// The total length in bytes of the regions whose writes have not ended.
+    pub(super) region_bytes: AtomicU64,
     reading: Mutex<Reading>,
 }
 
@@ -62,7 +67,12 @@ impl Space {
     /// system, whichever is larger.
     #[must_use]
     pub fn new(reserve_bytes: Option<u64>) -> Space {
-        Space { reserve_bytes, spare_shortfall: AtomicU64::new(0), reading: Mutex::default() }
+        Space {
+            reserve_bytes,
+            spare_shortfall: AtomicU64::new(0),
+            region_bytes: AtomicU64::new(0),
+            reading: Mutex::default(),
+        }
     }
 
     /// Keeps another `bytes` free, so that the emergency space file `SPARE` can grow to its full
@@ -86,9 +96,15 @@ impl Space {
             return;
         }
 
+        // Read this before the query, so that a write which ends meanwhile is not missed.
+        let region_bytes = self.region_bytes.load(Ordering::Relaxed);
         match disk.space() {
             Ok(space) => {
-                let free = space.available_bytes.saturating_add(unused_bytes);
+                let free = if disk.is_copy_on_write() {
+                    space.available_bytes.saturating_sub(region_bytes)
+                } else {
+                    space.available_bytes.saturating_add(unused_bytes)
+                };
                 *self.reading.lock() =
                     Reading { at: Some(now), capacity: space.capacity_bytes, free };
             }

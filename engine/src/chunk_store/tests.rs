@@ -10,6 +10,7 @@ pub(crate) mod machine;
 mod many_segments;
 mod power;
 mod sectors;
+mod zero_fill;
 
 use super::conformance::{self, InitialData, Place, chunk, content, get, put, try_open};
 use super::{BeginWrite, StoreError, segment};

@@ -10,20 +10,19 @@
 use super::flush::{Region, Sealed, WriteWorkers};
 use super::index::Location;
 use super::piece::Piece;
-use super::record::{Header, Layout, State, Trailer};
+use super::record::{Header, Layout, PAGE_BYTES, State, Trailer};
 use super::tail::Tail;
 use super::write_claims::WriteClaim;
 use super::{BeginWrite, StoreError, WritePurpose};
 use bytes::Bytes;
-use dfs_core::types::checksum::{BATCH_BYTES_MAX, ChunkSums, batch_bytes};
+use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::types::checksum::ChunkSums;
 use dfs_transport::lock::MutexGuard;
 use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-
-const _: () = assert!(dfs_core::limit::DISK_PIECE_BYTES.is_multiple_of(BATCH_BYTES_MAX));
 
 /// Writes one chunk to the chunk store. Dropping the writer before [`ChunkWriter::seal`] abandons
 /// the write.
@@ -145,9 +144,19 @@ impl ChunkWriter {
             return Err(StoreError::Full);
         }
 
+        // Preallocate only half of the space that uploads have left, and so none of the reserve.
+        let allocator = &stored.allocator;
+        let ahead_bytes_max = allocator.space.for_chunks().available_bytes / 2;
+        let ahead_bytes_max = ahead_bytes_max - ahead_bytes_max % PAGE_BYTES;
+
         // Claim the region before unlocking the tail, so that no checkpoint can move past it.
         let (segment, position) = tail
-            .reserve(&stored.segments, stored.allocator.segment_bytes, layout.record_length)
+            .reserve(
+                &stored.segments,
+                allocator.segment_bytes,
+                layout.record_length,
+                ahead_bytes_max,
+            )
             .map_err(|error| StoreError::of_write(&error))?;
         claim.add_region(position);
         drop(tail);
@@ -180,7 +189,7 @@ impl ChunkWriter {
 
     /// Appends `bytes` to the chunk, and passes the payload to `inspect` in order, for hashing.
     ///
-    /// `inspect` gets [`batch_bytes`] at a time, which a hasher does not need to copy.
+    /// `inspect` gets one block at a time, which a hasher does not need to copy.
     ///
     /// # Errors
     /// [`StoreError::WrongLength`] if the chunk gets more bytes than were announced, or a disk
@@ -196,18 +205,18 @@ impl ChunkWriter {
             return Err(self.fail(StoreError::WrongLength));
         }
 
-        let batch_bytes = batch_bytes();
+        let block_bytes = BLOCK_BYTES as usize;
         while !bytes.is_empty() {
-            // Copy bytes up to the end of the current batch of blocks.
+            // Copy bytes up to the end of the current block.
             let piece = self.piece.get_or_insert_with(|| Piece::new(&self.header, self.received));
-            let offset_in_batch = self.received as usize % batch_bytes;
-            let (part, rest) = bytes.split_at(bytes.len().min(batch_bytes - offset_in_batch));
-            let batch_start = piece.filled - offset_in_batch;
+            let offset_in_block = self.received as usize % block_bytes;
+            let (part, rest) = bytes.split_at(bytes.len().min(block_bytes - offset_in_block));
+            let block_start = piece.filled - offset_in_block;
             piece.add(part);
             self.received += part.len() as u32;
 
-            if piece.filled - batch_start == batch_bytes || self.received == length {
-                inspect(&piece.buffer[batch_start..piece.filled]);
+            if piece.filled - block_start == block_bytes || self.received == length {
+                inspect(&piece.buffer[block_start..piece.filled]);
             }
 
             if let Some(full_piece) = self.piece.take_if(|piece| piece.filled == piece.buffer.len())

@@ -6,13 +6,13 @@
 //!
 //! Large writes of whole pages from a [`DiskBuffer`](super::buffer::DiskBuffer) bypass the page
 //! cache (direct IO) where the file system supports it, which takes much less CPU time. Large reads
-//! of bytes that are needed only once also use direct IO.
+//! of bytes that are needed only once also use direct IO. Copy-on-write file systems get none.
 
 use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
 use super::kind::DiskKind;
 use super::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing, is_unreadable, read_full};
 use dfs_core::types::checksum::Digest;
-use rustix::fs::{Advice, FallocateFlags, FlockOperation, Mode, OFlags};
+use rustix::fs::{Advice, FallocateFlags, FlockOperation, Mode, OFlags, StatVfs};
 use rustix::io::{Errno, ReadWriteFlags};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
@@ -27,6 +27,8 @@ pub(super) const LOCK_PATH: &str = "LOCK";
 const FREE_INODES_MIN: u64 = 32;
 /// Maximum number of buffers that one write system call accepts (IOV_MAX of Linux).
 const PIECES_MAX: usize = 1024;
+/// The types that statfs(2) reports for Btrfs and ZFS.
+const COPY_ON_WRITE_TYPES: [u32; 2] = [0x9123_683E, 0x2FC1_2FC1];
 
 /// A data directory in the file system of the operating system.
 #[derive(Debug)]
@@ -37,6 +39,7 @@ pub struct DirectoryDisk {
     /// After an unmount, the path would lead to the system disk instead.
     root_handle: File,
     file_system: Option<u64>,
+    is_copy_on_write: bool,
 }
 
 impl DirectoryDisk {
@@ -46,10 +49,14 @@ impl DirectoryDisk {
     /// The errors of the operating system.
     pub fn open(path: &Path) -> io::Result<DirectoryDisk> {
         make_directory(path)?;
+        // The field's width depends on the platform, but all types have 32 bits.
+        let file_system_type = rustix::fs::statfs(path)?.f_type as u32;
+
         Ok(DirectoryDisk {
             root: path.to_owned(),
             root_handle: File::open(path)?,
             file_system: file_system(path),
+            is_copy_on_write: COPY_ON_WRITE_TYPES.contains(&file_system_type),
         })
     }
 
@@ -90,6 +97,19 @@ fn file_system(path: &Path) -> Option<u64> {
     digest.0.first_chunk().copied().map(u64::from_le_bytes)
 }
 
+/// Returns the size and the free space of a file system with these statistics.
+fn disk_space(statistics: &StatVfs) -> DiskSpace {
+    // Report no free space if the file system is almost out of inodes. `f_files`, the total number
+    // of inodes, is zero on file systems that have no such limit.
+    let lacks_inodes = statistics.f_files > 0 && statistics.f_favail < FREE_INODES_MIN;
+    let free_blocks = if lacks_inodes { 0 } else { statistics.f_bavail };
+
+    DiskSpace {
+        capacity_bytes: statistics.f_blocks.saturating_mul(statistics.f_frsize),
+        available_bytes: free_blocks.saturating_mul(statistics.f_frsize),
+    }
+}
+
 fn make_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
@@ -111,7 +131,13 @@ impl Disk for DirectoryDisk {
         } else {
             OpenOptions::new().read(true).write(true).open(full_path)?
         };
-        Ok(Arc::new(DirectoryFile::new(file)))
+
+        // Btrfs does not compress what is written with direct IO.
+        let file = DirectoryFile::new(file);
+        if self.is_copy_on_write {
+            file.direct.get_or_init(|| None);
+        }
+        Ok(Arc::new(file))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -139,19 +165,7 @@ impl Disk for DirectoryDisk {
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
-        let space = rustix::fs::statvfs(&self.root)?;
-
-        // Report no free space if the file system is almost out of inodes. `f_files`, the total
-        // number of inodes, is zero on file systems that have no such limit.
-        let lacks_inodes = space.f_files > 0 && space.f_favail < FREE_INODES_MIN;
-        Ok(DiskSpace {
-            capacity_bytes: space.f_blocks.saturating_mul(space.f_frsize),
-            available_bytes: if lacks_inodes {
-                0
-            } else {
-                space.f_bavail.saturating_mul(space.f_frsize)
-            },
-        })
+        Ok(disk_space(&rustix::fs::statvfs(&self.root)?))
     }
 
     fn file_system(&self) -> Option<u64> {
@@ -160,6 +174,10 @@ impl Disk for DirectoryDisk {
 
     fn kind(&self) -> DiskKind {
         DiskKind::detect(&self.root)
+    }
+
+    fn is_copy_on_write(&self) -> bool {
+        self.is_copy_on_write
     }
 
     fn lock(&self) -> io::Result<DiskLock> {
@@ -264,9 +282,8 @@ impl DiskFile for DirectoryFile {
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
         // Do not attempt what cannot fit. ext4 would take all free blocks, fail, and keep them.
         let end = offset.saturating_add(length);
-        let statistics = rustix::fs::fstatvfs(&self.file)?;
-        let available_bytes = statistics.f_bavail.saturating_mul(statistics.f_frsize);
-        if end.saturating_sub(self.length()?) > available_bytes {
+        let space = disk_space(&rustix::fs::fstatvfs(&self.file)?);
+        if end.saturating_sub(self.length()?) > space.available_bytes {
             return Err(Errno::NOSPC.into());
         }
 

@@ -98,16 +98,29 @@ impl KnownFiles {
     }
 
     /// Renames the file `from`, or removes it if `to` is `None`.
+    ///
+    /// After a failure, both files are still expected, unless the file to remove was already gone.
     pub fn change(&self, disk: &dyn Disk, from: &str, to: Option<&str>) -> io::Result<()> {
         // Forget the names first, so that a concurrent check does not report them.
         let _change = self.changes.enter();
         let known = self.files.lock().remove(from);
-        let Some(to) = to else { return disk.remove(from) };
-        self.files.lock().remove(to);
+        let replaced = to.and_then(|to| self.files.lock().remove_entry(to));
 
-        disk.rename(from, to)?;
-        self.files.lock().insert(to.to_owned(), known.unwrap_or_default());
-        Ok(())
+        let result = to.map_or_else(|| disk.remove(from), |to| disk.rename(from, to));
+
+        let mut files = self.files.lock();
+        match (&result, to) {
+            (Ok(()), Some(to)) => {
+                files.insert(to.to_owned(), known.unwrap_or_default());
+            }
+            (Ok(()), None) => {}
+            (Err(error), None) if error.kind() == ErrorKind::NotFound => {}
+            (Err(_), _) => {
+                files.extend(known.map(|known| (from.to_owned(), known)));
+                files.extend(replaced);
+            }
+        }
+        result
     }
 
     /// Checks all open files, and the part of the closed files whose turn it is in `round`.

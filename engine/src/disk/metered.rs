@@ -88,6 +88,10 @@ impl Disk for MeteredDisk {
         self.disk.kind()
     }
 
+    fn is_copy_on_write(&self) -> bool {
+        self.disk.is_copy_on_write()
+    }
+
     fn lock(&self) -> io::Result<DiskLock> {
         // Keep the lock's file open, so that even an idle node notices a replaced directory.
         let lock = self.disk.lock()?;

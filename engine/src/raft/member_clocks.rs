@@ -5,7 +5,7 @@
 use super::types::{MemberId, StoredMembership};
 use super::wire::Timed;
 use dfs_core::health;
-use dfs_core::types::time::{WallTime, whole_milliseconds};
+use dfs_core::types::time::WallTime;
 use dfs_transport::exchange::CallError;
 use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{CertificateFault, UnreachableReason};
@@ -72,7 +72,7 @@ impl MemberClocks {
 
         let (time, received_at) = *self.readings.lock().get(&member)?;
         let age = received_at.elapsed();
-        (age < READING_VALID).then(|| WallTime(time.0.saturating_add(whole_milliseconds(age))))
+        (age < READING_VALID).then(|| time.plus(age))
     }
 
     /// Returns the time that a majority of the voters has reached, if enough of them answered.
@@ -82,11 +82,12 @@ impl MemberClocks {
         &self,
         membership: &StoredMembership,
         own_id: MemberId,
+        logged_time: WallTime,
     ) -> Option<WallTime> {
         let own_time = self.own.now();
         let majority_times = membership.get_joint_config().iter().map(|voters| {
             let times = voters.iter().filter_map(|voter| self.time_of(*voter, own_id));
-            health::majority_time(own_time, times.collect(), voters.len())
+            health::majority_time(own_time, logged_time, times.collect(), voters.len())
         });
         // `None` is less than any time.
         majority_times.min()?

@@ -8,7 +8,7 @@ use super::types::{MemberId, StoredMembership, TypeConfig};
 use dfs_core::format::FormatLevel;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::ClusterIdentity;
-use dfs_core::types::time::ClusterTime;
+use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_core::wire::NodeAddress;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
@@ -33,6 +33,8 @@ pub struct RaftState {
     pub applied: u64,
     /// The last cluster time (replicated clock) that this metadata node has applied.
     pub cluster_time: ClusterTime,
+    /// The wall-clock time of the last log entry that this metadata node has applied.
+    pub wall_time: WallTime,
     /// The identity of the cluster, or `None` if the cluster is not initialised.
     pub cluster: Option<ClusterIdentity>,
     /// The last applied cluster-wide settings, or `None` if the cluster is not initialised.
@@ -85,6 +87,7 @@ impl RaftState {
             members: nodes_of(membership),
             applied: summary.applied.unwrap_or(0),
             cluster_time: summary.time,
+            wall_time: summary.wall_time,
             cluster: summary.cluster,
             settings: summary.settings,
             level: summary.level,
@@ -240,6 +243,7 @@ mod tests {
             members: Vec::new(),
             applied: 0,
             cluster_time: ClusterTime(0),
+            wall_time: WallTime(0),
             cluster: None,
             settings: None,
             level: FormatLevel::default(),

@@ -56,7 +56,7 @@ use dfs_core::model::ScanStatus;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::ClusterIdentity;
-use dfs_core::types::time::ClusterTime;
+use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Scope, Worker};
 use futures_util::{Stream, TryStreamExt};
@@ -98,6 +98,8 @@ pub(super) struct StateSummary {
     pub digest: u64,
     /// The cluster time, a replicated clock.
     pub time: ClusterTime,
+    /// The wall-clock time of the last applied log entry.
+    pub wall_time: WallTime,
     /// The current position in the metadata's history.
     pub history: HistoryProgress,
     /// The identity of the cluster, or `None` if the cluster is not initialised.
@@ -551,6 +553,7 @@ fn summarise(
 
     Ok(StateSummary {
         time: counters.time,
+        wall_time: counters.wall_time,
         history: counters.history,
         revocations: counters.revocations,
         level: meta::format_level(view)?,

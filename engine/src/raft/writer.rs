@@ -2,6 +2,7 @@
 
 use super::local_member::LocalMember;
 use super::pending_write::{PendingWrite, PendingWrites, QueuedWrite, propose};
+use super::state::RaftState;
 use super::types::{Applied, TypeConfig};
 use crate::audit::{self, AuditedChange};
 use crate::batcher::{BatchWaits, Batcher};
@@ -60,9 +61,21 @@ impl LogWriter {
 
     /// Returns the wall-clock time that a majority of the voters has reached.
     pub(super) fn wall_time(&self) -> Result<WallTime, Refusal> {
+        self.wall_time_after(&self.local.states.borrow())
+    }
+
+    /// Like [`Self::wall_time`], for a caller that has borrowed the state.
+    fn wall_time_after(&self, state: &RaftState) -> Result<WallTime, Refusal> {
+        let now = state
+            .leading_term()
+            .map_or(state.cluster_time, |term| self.local.clock.read(term, state.cluster_time));
+        let logged_time = state.wall_time.plus(now.since(state.cluster_time));
+
         let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
-        let time = self.local.network.clocks.majority_time(&membership, self.local.member());
-        time.ok_or(Refusal::Unavailable)
+        let clocks = &self.local.network.clocks;
+        clocks
+            .majority_time(&membership, self.local.member(), logged_time)
+            .ok_or(Refusal::Unavailable)
     }
 
     /// Stamps a command with the cluster time, this leader's id and the wall clock time.
@@ -77,7 +90,7 @@ impl LogWriter {
 
         let time = self.local.clock.read(state.term, state.cluster_time);
         let mut entry = Entry::new(time, self.local.clock.leadership(state.term), caller, command);
-        entry.set_wall_time(self.wall_time()?);
+        entry.set_wall_time(self.wall_time_after(&state)?);
         entry.mount = mount;
 
         // Refuse an entry above the cluster's format level, which members with an older build

@@ -26,7 +26,7 @@ const READER_ONLY: [i32; 2] = [2, 3];
 /// The access mode that Kubernetes calls `ReadWriteOncePod`.
 const SINGLE_NODE_SINGLE_WRITER: i32 = 6;
 /// The mount options that are passed on to `dfs-cli mount`.
-const FORWARDED_OPTIONS: [&str; 9] = [
+const FORWARDED_OPTIONS: [&str; 10] = [
     "noexec",
     "32bit",
     "write_back",
@@ -34,6 +34,7 @@ const FORWARDED_OPTIONS: [&str; 9] = [
     "dirsync",
     "no_leases",
     "inode_cache",
+    "buffer_size",
     "timeout",
     "bwlimit",
 ];

@@ -486,7 +486,8 @@ impl Mounter {
         let mut command = tokio::process::Command::new(&self.program);
         command
             .args(["mount", "--detach", "--allow-other", "--source-name", &staging.source])
-            .arg("--reserve-snapshots-name")
+            // All mounts of a node share this container's memory, so each takes less of it.
+            .args(["--reserve-snapshots-name", "--memory-part=32"])
             .arg(&staging.path);
         command.arg(format!("--prefix={}", String::from_utf8_lossy(id.directory.as_bytes())));
         command.arg("--cluster").arg(&client_file).arg("--log").arg(self.mount_log());

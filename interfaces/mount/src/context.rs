@@ -6,7 +6,7 @@ mod reserved_ids;
 mod session;
 mod transfer_memory;
 
-pub use transfer_memory::UploadMemory;
+pub use transfer_memory::{BufferMemory, DirtyMemory};
 
 use crate::error::errno;
 use crate::limit::LOCATION_CACHE_BYTES;
@@ -24,7 +24,6 @@ use reserved_ids::ReservedIds;
 use rustix::io::Errno;
 use session::MountSession;
 use std::sync::Arc;
-use transfer_memory::TransferMemory;
 
 /// Whether a mount still accepts changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +49,7 @@ pub struct Context {
     pub session: MountSession,
     pub reserved_ids: ReservedIds,
     pub read_cache: Arc<ReadCache>,
-    pub memory: TransferMemory,
+    pub memory: Arc<BufferMemory>,
     phase: Mutex<Phase>,
 }
 
@@ -66,13 +65,13 @@ impl Context {
             world: world.clone(),
             queue: leases.change_queue(settings.delegations),
             read_cache: ReadCache::new(settings.block_cache_bytes, LOCATION_CACHE_BYTES),
+            memory: Arc::new(BufferMemory::new(settings.buffer_bytes)),
             ownership: Ownership::of_process(settings.is_personal, None),
             settings,
             client,
             leases,
             session: MountSession::default(),
             reserved_ids: ReservedIds::default(),
-            memory: TransferMemory::new(),
             phase: Mutex::new(Phase::Running),
         }
     }

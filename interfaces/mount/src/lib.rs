@@ -58,7 +58,7 @@ pub use interface::{
     AttributeRequest, Attributes, Caller, Entry, FileKind, HandleNumber, InodeNumber, KernelCache,
     LockRequest, NewTime, Opened, ProcessTree, SpaceUse, WriteOrigin,
 };
-pub use limit::{BLOCK_CACHE_BYTES, CACHE_TIME, INODE_CACHE_BYTES};
+pub use limit::{BLOCK_CACHE_BYTES, BUFFER_BYTES, CACHE_TIME, INODE_CACHE_BYTES};
 pub use rustix::io::Errno;
 pub use settings::{MountSettings, NumberWidth};
 pub use writing::WrittenBytes;

@@ -4,12 +4,13 @@
 //! |---|---:|
 //! | cached metadata, by default | 56 |
 //! | cached blocks and locations | 32 |
+//! | cached extents of edited files | 28 |
 //! | deferred changes | 16 |
-//! | reads and read-ahead | 52 |
-//! | writes, dirty bytes and uploads | 108 |
 //! | merges after scattered writes | 64 |
+//! | file data in transit | the setting `buffer_bytes` |
 //!
-//! With full caches, a mount stays below 256 MiB unless the last four are all used at once.
+//! Read requests and write-backs each have an eighth of `buffer_bytes`, and at least 8 MiB. The
+//! rest is one pool. Streams divide half of it, and dirty bytes may take a third.
 
 use dfs_core::limit::backoff::Backoff;
 use dfs_core::limit::{DEFERRED_BYTES_MAX, DEFERRED_CHANGES_MAX};
@@ -23,16 +24,12 @@ const MIB: usize = 1024 * 1024;
 pub const CACHE_TIME: Duration = Duration::from_secs(1);
 /// Maximum size of a read or write request from the kernel, in bytes.
 pub const REQUEST_BYTES_MAX: usize = MIB;
-/// Maximum total size of the reads in flight, in bytes.
-///
-/// Writes have a separate budget of the same size. Writes beyond it wait in temporary files.
-pub const REQUESTS_BYTES_MAX: usize = 8 * MIB;
+/// Valid sizes of the memory for file data in transit. One stream needs 64 MiB for its full speed.
+pub const BUFFER_BYTES: RangeInclusive<u64> = 32 << 20..=64 << 30;
 /// Maximum total size of one file's reads in flight, in bytes.
 ///
 /// This keeps an unavailable file from using up the memory for all reads.
-pub const FILE_READS_BYTES_MAX: usize = REQUESTS_BYTES_MAX / 2;
-/// Maximum number of dirty bytes in memory. Further writes go to temporary files.
-pub const DIRTY_BYTES_MAX: usize = 24 * MIB;
+pub const FILE_READS_BYTES_MAX: usize = 4 * MIB;
 /// Estimated memory for the bookkeeping of one write, in bytes.
 pub const WRITE_OVERHEAD_BYTES: usize = 256;
 /// Maximum number of dirty ranges in all files. Beyond it, files are stored early.
@@ -52,21 +49,9 @@ pub const COPIED_BYTES_MAX: u32 = (4096 - 64) * MIB as u32;
 pub const SPARSE_COPY_BYTES_MAX: u64 = 64 * MIB as u64;
 /// Maximum number of bytes that such a call reads and writes at once.
 pub const SPARSE_READ_BYTES: u64 = MIB as u64;
-/// Number of chunks that one transfer has in flight.
-pub const PARALLEL: usize = 3;
-/// Chunks in flight for a sequential transfer. It uses the first value that fits in memory.
-pub const PARALLEL_IN_ORDER: [usize; 2] = [PARALLEL + 1, PARALLEL];
-/// Maximum number of chunks in memory for all streaming uploads.
-pub const STREAM_CHUNKS_MAX: usize =
-    chunks_in_memory(PARALLEL_IN_ORDER[0]) + chunks_in_memory(PARALLEL_IN_ORDER[1]);
-/// Maximum memory for all non-streaming uploads, in bytes.
-///
-/// If one upload stalls, the remaining memory lets another send one chunk at a time.
-pub const STORING_BYTES_MAX: usize = (chunks_in_memory(PARALLEL) + chunks_in_memory(1))
-    * dfs_core::limit::CHUNK_BYTES_DEFAULT as usize;
-/// Maximum memory for the read-ahead of all files, in bytes.
-pub const READ_AHEAD_BYTES_MAX: usize = 44 * MIB;
-/// Valid totals of the `MetadataMemory`. The mount's memory bound assumes 56 MiB here.
+/// Number of chunks that one transfer has in flight, if its share of the memory allows that.
+pub const PARALLEL: usize = 4;
+/// Valid totals of the `MetadataMemory`.
 pub const INODE_CACHE_BYTES: RangeInclusive<usize> = MIB / 16..=2048 * MIB;
 /// Estimated memory of an inode, excluding its names and extended attributes.
 pub const INODE_OVERHEAD_BYTES: usize = 1024;
@@ -134,8 +119,6 @@ pub const PREFETCH_WINDOW_FILES: usize = 64;
 pub const READ_DIRECTORIES_MAX: usize = 256;
 /// Each open file adds this much to the pause between two rounds of a background loop.
 pub const ROUND_PAUSE_PER_FILE: Duration = Duration::from_micros(100);
-/// Maximum number of cached extents for all open files.
-pub const CACHED_EXTENTS_MAX: usize = 64 * 1024;
 /// Maximum number of concurrent extent merges. Each has up to eight chunks in memory.
 pub const MERGES_MAX: usize = 2;
 /// Maximum number of queued merges. A file that does not fit waits for its next commit.
@@ -226,9 +209,4 @@ impl MetadataMemory {
         let inode_bytes = (total_bytes - lease_bytes - page_record_bytes).max(total_bytes.min(MIB));
         MetadataMemory { lease_bytes, page_record_bytes, inode_bytes }
     }
-}
-
-/// Returns how many chunks a transfer keeps in memory if `parallel` are in flight.
-pub const fn chunks_in_memory(parallel: usize) -> usize {
-    parallel + 2
 }

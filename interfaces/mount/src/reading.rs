@@ -13,7 +13,6 @@ use crate::context::Context;
 use crate::inode::Inode;
 use crate::interface::Caller;
 use crate::kernel::{Kernel, OpenFile};
-use crate::limit::CACHED_EXTENTS_MAX;
 use crate::names::Names;
 use crate::state::{Author, Validity};
 use crate::writing::Writing;
@@ -118,17 +117,13 @@ impl Reading {
         if validity == Validity::Gone { Err(Errno::STALE) } else { Ok(()) }
     }
 
-    /// Stops idle read-ahead and limits the cached extents.
+    /// Stops idle read-ahead.
     pub fn trim_files(&self) {
-        let mut extents = 0;
-        for file in self.kernel.open_files() {
-            file.stop_idle_reader();
+        let is_link_busy =
+            self.kernel.open_files().iter().any(|file| file.read_ahead.try_lock().is_err());
 
-            let mut state = file.inode.state.lock();
-            extents += state.file().map_or(0, |file| file.listed_extents());
-            if extents > CACHED_EXTENTS_MAX {
-                state.forget_extents();
-            }
+        for file in self.kernel.open_files() {
+            file.stop_idle_reader(is_link_busy);
         }
     }
 }

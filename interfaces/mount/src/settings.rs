@@ -40,6 +40,8 @@ pub struct MountSettings {
     pub temporary_directory: PathBuf,
     /// The memory for cached names and attributes, in bytes.
     pub inode_cache_bytes: usize,
+    /// The memory for file data in transit, in bytes. It must be in [`crate::BUFFER_BYTES`].
+    pub buffer_bytes: usize,
     /// The memory for cached blocks of files, in bytes.
     pub block_cache_bytes: usize,
     /// If true, the mount caches metadata under read leases, as far as the cluster grants them.

@@ -346,17 +346,8 @@ impl InodeState {
     pub fn handle_merged(&mut self, info: FileInfo) {
         let Some(file) = self.file() else { return };
 
-        let layout = |info: &FileInfo| (info.blob, info.extents, info.stored_bytes);
-        if file.info.revision() == info.revision() && layout(&file.info) != layout(&info) {
+        if file.info.revision() == info.revision() && file.info.merges != info.merges {
             self.lifecycle.handle_content(FileRevision::new(info));
-        }
-    }
-
-    /// Frees the memory of the list of extents. The next read requests it again.
-    pub fn forget_extents(&mut self) {
-        if let Some(file) = self.file() {
-            // A new `FileRevision` of the same content starts without cached extents.
-            self.lifecycle.handle_content(FileRevision::new(file.info.clone()));
         }
     }
 }

@@ -18,8 +18,8 @@ use dfs_core::types::time::{ClusterTime, FileTime};
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
-    ChunkWritten, HeldChunks, ReadAnswer, ReadChunk, ReadTrailer, WriteAnswer, WriteChunk,
-    WriteReply, WriteTrailer,
+    ChunkRead, ChunkWritten, HeldChunks, ReadAnswer, ReadChunks, ReadTrailer, WriteAnswer,
+    WriteChunk, WriteReply, WriteTrailer,
 };
 use dfs_core::wire::membership::Register;
 use dfs_core::wire::metadata::{
@@ -266,25 +266,56 @@ async fn a_chunk_is_written_to_three_nodes_and_read_from_each() {
     for (holder, token) in locations.addresses.iter().zip(locations.tokens) {
         let from =
             Destination { address: holder.address, role: Role::Storage, node: Some(holder.node) };
-        let read = ReadChunk { chunk, epoch, offset: 70_000, length: 70_000, token };
-        let mut exchange =
-            client.peers.open(&from, ConnectionClass::Bulk, &read, deadline()).await.unwrap();
-        let ReadAnswer::Found(answer) = exchange.receive_message().await.unwrap() else {
-            panic!("there is no queue")
+        let read =
+            ChunkRead { chunk, epoch, offset: 70_000, length: 70_000, token, needs_digests: true };
+        let missing_read = ChunkRead { epoch: dfs_core::types::id::Epoch(epoch.0 + 1), ..read };
+        let last_byte = u32::try_from(content.len() - 1).unwrap();
+        let reads = vec![missing_read, read, ChunkRead { offset: last_byte, ..read }];
+        let open = async |reads| {
+            let request = ReadChunks { reads };
+            client.peers.open(&from, ConnectionClass::Bulk, &request, deadline()).await.unwrap()
         };
-        assert_eq!(
-            (answer.offset, answer.length),
-            (65_536, 131_072),
-            "whole blocks around what was asked for"
-        );
 
-        exchange.expect_payload(u64::from(answer.length));
-        let mut payload = Vec::new();
-        while let Some(piece) = exchange.receive_payload(1 << 20).await.unwrap() {
-            payload.extend_from_slice(&piece);
+        // A missing chunk fails only its own read. The others get their leaves, and the first one
+        // also gets the block digests.
+        let mut exchange = open(reads).await;
+        assert_eq!(
+            exchange.receive_message().await,
+            Ok(ReadAnswer::Refused(Refusal::ChunkMissing))
+        );
+        let sums = ChunkSums::of(&content);
+        for (leaves, digests) in [
+            (69_632..143_360, Some(sums.digests.clone())),
+            (last_byte / 4096 * 4096..last_byte + 1, None),
+        ] {
+            let ReadAnswer::Found(answer) = exchange.receive_message().await.unwrap() else {
+                panic!("there is no queue")
+            };
+            assert_eq!(answer.offset..answer.offset + answer.length, leaves);
+            assert_eq!(answer.digests, digests);
+
+            exchange.expect_payload(u64::from(answer.length));
+            let mut payload = Vec::new();
+            while let Some(piece) = exchange.receive_payload(1 << 20).await.unwrap() {
+                payload.extend_from_slice(&piece);
+            }
+            let ReadTrailer { siblings } = exchange.receive_message().await.unwrap();
+            assert!(sums.are_leaves_at(leaves.start, &payload, &siblings));
         }
-        assert_eq!(exchange.receive_message::<ReadTrailer>().await.unwrap().length, answer.length);
-        assert!(payload == content[65_536..196_608]);
+
+        // The list is bounded, and each read needs a token for its own blob.
+        let mut foreign_read = read;
+        foreign_read.chunk.blob.random ^= 1;
+        for (reads, refusal) in [
+            (vec![], Refusal::Malformed),
+            (vec![read; dfs_core::limit::READS_PER_REQUEST_MAX + 1], Refusal::Malformed),
+            (vec![read, foreign_read], Refusal::TokenInvalid),
+        ] {
+            assert_eq!(
+                open(reads).await.receive_message::<ReadAnswer>().await,
+                Err(refusal.into())
+            );
+        }
     }
 
     let leadership = client.call(&WhoLeads {}).await.unwrap();
@@ -394,7 +425,8 @@ async fn a_read_beyond_the_share_of_its_client_gets_keep_alives_while_it_waits()
     let chunk = request.chunk();
     let epoch = request.placement.epoch;
     let token = locations.tokens[primary_index];
-    let read = ReadChunk { chunk, epoch, offset: 0, length: u32::MAX, token };
+    let read = ChunkRead { chunk, epoch, offset: 0, length: u32::MAX, token, needs_digests: true };
+    let read = ReadChunks::from(read);
     let end = Instant::now() + PATIENCE;
     let open = async |client: &TestClient| {
         client.peers.open(&to, ConnectionClass::Control, &read, end).await.unwrap()

@@ -374,6 +374,7 @@ mod tests {
             replication: 3,
             attributes: attempt.attributes(),
             extents: 0,
+            merges: 0,
         }
     }
 

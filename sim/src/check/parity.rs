@@ -51,7 +51,7 @@ pub fn parity_by_formula(bytes: &[u8], chunk_bytes: usize) -> BTreeMap<ChunkInde
         for row in 0..2_u8 {
             // A parity chunk ends with the digest of each 64 KiB block of the stripe's data.
             let mut parity = parity_shard(stripe, chunk_bytes, row);
-            parity.extend(stripe.chunks(64 << 10).flat_map(|block| Digest::of(block).0));
+            parity.extend(ChunkSums::of(stripe).digests.iter().flat_map(|digest| digest.0));
 
             // Parity indexes start at 2³¹. Each group of 16 indexes holds the parity of four
             // stripes.

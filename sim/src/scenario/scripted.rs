@@ -18,6 +18,7 @@ mod crowds;
 mod delegations;
 mod disks;
 mod downloads;
+mod flushes;
 mod guards;
 mod health;
 mod history;
@@ -44,6 +45,7 @@ mod random_writes;
 mod recoveries;
 mod references;
 mod repair;
+mod repair_cost;
 mod retirements;
 mod salvage;
 mod settings;
@@ -171,6 +173,7 @@ impl ScriptedScenario {
             health::all(),
             settings::all(),
             disks::all(),
+            flushes::all(),
             stores::all(),
             large_disks::all(),
             space::all(),
@@ -181,6 +184,7 @@ impl ScriptedScenario {
             problems::all(),
             stopping::all(),
             repair::all(),
+            repair_cost::all(),
             salvage::all(),
             guards::all(),
             node_panics::all(),

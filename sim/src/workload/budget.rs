@@ -9,7 +9,10 @@ mod crowd;
 mod git;
 mod meter;
 mod program;
+mod scattered;
 mod sqlite;
+mod stream;
+mod synced;
 mod tree;
 mod writer;
 
@@ -17,7 +20,7 @@ use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::User;
 use crate::cluster::test_cluster::TestCluster;
 use crate::workload::checked_user::CheckedUser;
-use crate::workload::mount::{Kernel, mount_settings};
+use crate::workload::mount::{Access, Kernel, mount_settings};
 use crate::world::offload::WorkDelays;
 use bytes::Bytes;
 use dfs_client::{Client, ClientError, ClientSettings, FileName, StageRequest};
@@ -290,6 +293,35 @@ impl<'c> BudgetTest<'c> {
             self.meter.expect_at_most(&cost, cost.bytes, baseline.bytes * 5 / 4, "bytes");
         }
         Ok(())
+    }
+
+    /// Reads one page in each 64 KiB block of a file, and counts the bytes that arrive.
+    pub async fn read_scattered_pages(&self) -> Verdict {
+        const READS: u64 = 64;
+        /// A page, fifteen digests, headers, and a share of the locations and block digests.
+        const BYTES_PER_READ_MAX: u64 = 5500;
+
+        let mut tree = FileTree::default();
+        tree.add(LARGE_FILE, READS * 16 * BLOCK_BYTES);
+        tree.upload(self.user.client(), HOME).await?;
+        let mount = self.mount(default_settings()?).await?;
+        let thread = mount.thread(MAIN_THREAD);
+        let file = thread.open(LARGE_FILE, Access::READ).await?;
+
+        let work = async {
+            for number in (0..READS).rev() {
+                let offset = (16 * number + 1 + number % 15) * BLOCK_BYTES;
+                let bytes = file.read(offset..offset + BLOCK_BYTES).await?;
+                let expected = &tree.files[LARGE_FILE][offset as usize..][..BLOCK_BYTES as usize];
+                ensure(bytes[..] == *expected, || format!("wrong content at {offset}"))?;
+            }
+            Ok(())
+        };
+        let cost = self.meter.measure("scattered pages", work.boxed_local()).await?;
+        self.meter.expect_at_most(&cost, cost.bytes, READS * BYTES_PER_READ_MAX, "bytes");
+
+        file.close().await?;
+        Ok(mount.files().stop().await?)
     }
 
     /// Compares the client and S3 with leases switched off and on, while nobody holds any.

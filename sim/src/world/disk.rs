@@ -5,6 +5,8 @@
 //! unsynced page, and keeps only the first few unsynced name changes of each directory. A process
 //! crash loses nothing. After either kind of crash, all operations on older handles fail.
 //!
+//! A sync counts as one flush if it only overwrites blocks, and otherwise as two (see [`meter`]).
+//!
 //! Tests can also make operations fail or return too little data (`fault`), flip stored bits
 //! (`rot`), make pages unreadable (`defect`), and give the disk a seek time (`head`).
 
@@ -22,6 +24,7 @@ mod rot;
 
 pub use durable::{DurableDisk, DurableFile, JournalPosition};
 
+use crate::world::meter::{self, SyncKind};
 use crate::world::random::{Random, Seed};
 use dfs_engine::disk::kind::DiskKind;
 use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
@@ -63,6 +66,8 @@ struct DiskState {
     exempt_prefixes: &'static [&'static str],
     /// True if the file system cannot punch holes. It then keeps the space of deallocated ranges.
     keeps_holes: bool,
+    /// True if the file system claims never to overwrite a block, so each sync needs its journal.
+    is_copy_on_write: bool,
     /// Present if the disk is an HDD.
     head: Option<Head>,
     faults: FaultInjector,
@@ -84,6 +89,7 @@ impl SimDisk {
             foreign_bytes: 0,
             exempt_prefixes: &[],
             keeps_holes: false,
+            is_copy_on_write: false,
             head: None,
             faults,
             names,
@@ -118,6 +124,11 @@ impl SimDisk {
     /// Disables hole punching, which some network file systems do not support.
     pub fn keep_holes(&self) {
         self.state().keeps_holes = true;
+    }
+
+    /// Makes the file system copy-on-write. A node detects that at its next start.
+    pub fn make_copy_on_write(&self) {
+        self.state().is_copy_on_write = true;
     }
 
     /// Returns true if hole punching is disabled.
@@ -230,6 +241,7 @@ impl Disk for Mount {
     }
 
     fn sync_directory(&self, path: &str) -> io::Result<()> {
+        meter::count_sync(SyncKind::Journal);
         self.alive()?.names.sync(path)
     }
 
@@ -243,6 +255,10 @@ impl Disk for Mount {
 
     fn kind(&self) -> DiskKind {
         if self.disk.state().head.is_some() { DiskKind::Hdd } else { DiskKind::Ssd }
+    }
+
+    fn is_copy_on_write(&self) -> bool {
+        self.disk.state().is_copy_on_write
     }
 
     fn lock(&self) -> io::Result<DiskLock> {

@@ -237,12 +237,14 @@ impl KeyValue for OpenStore {
         table.alive()?.commit(batch);
         if durability == Durability::Synced {
             table.persist();
+            meter::count_sync(meter::SyncKind::Journal);
         }
         Ok(())
     }
 
     fn persist(&self) -> Result<(), KeyValueError> {
         self.table.lock().alive()?.persist();
+        meter::count_sync(meter::SyncKind::Journal);
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-//! Counts the rows that each task reads, and the bytes that it writes to files, on all machines.
+//! Counts the rows that each task reads, the bytes that it writes to files, and the disk flushes
+//! that it causes, on all machines.
 
 use dfs_core::types::task::TaskName;
 use dfs_transport::world::Scope;
@@ -10,6 +11,19 @@ use std::collections::BTreeMap;
 pub struct Work {
     pub rows_read: u64,
     pub bytes_written: u64,
+    /// How often a disk had to flush its write cache.
+    pub flushes: u64,
+    /// How often a file was synced. Directories and key-value stores do not count.
+    pub file_syncs: u64,
+}
+
+/// What a sync must make durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncKind {
+    /// Only blocks that were overwritten in place. That takes one flush.
+    Overwrite,
+    /// Also new blocks, a length or a name. The file system's journal takes a second flush.
+    Journal,
 }
 
 /// The work of each task. `None` stands for requests, and for the start of a node.
@@ -40,6 +54,16 @@ pub fn count_rows_read(rows: usize) {
 /// Counts bytes that the current task has written to a file.
 pub fn count_bytes_written(bytes: u64) {
     count(|work| work.bytes_written += bytes);
+}
+
+/// Counts the disk flushes of a sync that the current task has made.
+pub fn count_sync(kind: SyncKind) {
+    count(|work| work.flushes += if kind == SyncKind::Journal { 2 } else { 1 });
+}
+
+/// Counts a sync of a file by the current task.
+pub fn count_file_sync() {
+    count(|work| work.file_syncs += 1);
 }
 
 fn count(add: impl FnOnce(&mut Work)) {

@@ -136,6 +136,23 @@ fn a_warm_tree_needs_no_request_even_if_its_inodes_are_evicted() {
 }
 
 #[test]
+fn an_sqlite_transaction_in_wal_mode_costs_one_log_entry() {
+    const TRANSACTIONS: u64 = 200;
+    /// Creating and removing the files, and the locks before they are cached.
+    const FIXED_ENTRIES: u64 = 100;
+
+    needs!("sqlite3");
+    let script = format!(
+        "(echo 'pragma journal_mode=wal; create table t(n);'
+          seq -f 'insert into t values (%g);' {TRANSACTIONS}) | sqlite3 -bail db"
+    );
+    meet_budgets(&[], |mount| {
+        let work = cost(mount, || mount.run(&script));
+        work.check("entries", work.entries, TRANSACTIONS + FIXED_ENTRIES)
+    });
+}
+
+#[test]
 fn small_files_are_created_read_listed_and_removed_with_few_requests() {
     needs!();
     for options in [&[][..], &["--no-leases"]] {
@@ -294,7 +311,7 @@ fn nothing_in_use_is_dropped_when_more_directories_are_listed_than_fit_in_memory
 }
 
 #[test]
-fn scattered_reads_fetch_each_block_once_and_do_not_ask_the_leader() {
+fn scattered_reads_fetch_a_leaf_and_then_its_block_and_do_not_ask_the_leader() {
     use std::os::unix::fs::FileExt;
 
     needs!();
@@ -313,6 +330,6 @@ fn scattered_reads_fetch_each_block_once_and_do_not_ask_the_leader() {
                 }
             }
         });
-        cost.check("requests", cost.requests, 61)
+        cost.check("requests", cost.requests, 121)
     });
 }

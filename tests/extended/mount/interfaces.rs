@@ -247,7 +247,7 @@ fn a_full_temporary_directory_fails_the_write_and_the_old_content_can_be_restore
     // The mount's log must then suggest `undelete`.
     mounted.run(
         r#"echo old > f; cd $LOCAL; mkdir small m; mount -t tmpfs -o size=1m none small; trap 'cd /; $DFS umount $LOCAL/m; umount -l $LOCAL/small' EXIT
-        $DFS mount -d m --prefix $PREFIX --temp-dir small --log small.log
+        $DFS mount -d m --prefix $PREFIX --buffer-size 64MiB --temp-dir small --log small.log
         fails 'No space left' python3 "$TESTS/extended/mount/interfaces/write_backwards.py"
         grep -q 'undelete --overwrite' small.log; $DFS undelete --overwrite $PREFIX/f; is old $DFS cat $PREFIX/f"#,
     );

@@ -64,6 +64,13 @@ fn only_one_mount_at_a_time_uses_an_sqlite_database_in_wal_mode() {
     );
 }
 
+#[test]
+fn mapped_pages_reach_the_next_holder_if_a_file_only_looks_like_a_wal_index() {
+    needs!("python3");
+    let first = Mounted::new(Cluster::start(1, 1), &[]);
+    first.run_python(&first.mount_again(&[]), "extended/mount/locks/wal_name.py");
+}
+
 /// Without a busy timeout, SQLite fails at the first conflict with the other mount's cached claim.
 #[test]
 pub fn two_mounts_count_in_one_sqlite_database() {

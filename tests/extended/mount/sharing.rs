@@ -86,8 +86,9 @@ pub fn two_mounts_that_append_lose_nothing() {
 #[test]
 fn a_new_file_is_uploaded_while_it_is_written_and_memory_is_bounded() {
     needs!();
-    let mount = Mounted::new(Cluster::start(1, 1), &[]);
+    let mount = Mounted::new(Cluster::start(1, 1), &["--buffer-size", "64MiB"]);
     let content = bytes(50 * MIB, 1);
+    mount.run("fails 'between 32 MiB and' $DFS mount $LOCAL --buffer-size 1MiB");
 
     // Seven processes write 50 MiB each. Chunks must reach the cluster before they close their
     // files.
@@ -103,9 +104,9 @@ fn a_new_file_is_uploaded_while_it_is_written_and_memory_is_bounded() {
     mount.run("ls | xargs -P 7 -n 1 cmp 0");
     assert!(mount.stored("6") == content);
 
-    // The mount's peak memory is below 256 MiB.
+    // The mount's peak memory is below 192 MiB.
     mount.run(&format!(
-        "read -r _ peak _ < <(grep VmHWM /proc/{}/status); is 1 expr $peak '<' 262144",
+        "read -r _ peak _ < <(grep VmHWM /proc/{}/status); is 1 expr $peak '<' 196608",
         mount.process.id()
     ));
 }

@@ -81,14 +81,14 @@ fn a_full_cluster_is_reported_and_writes_work_again_when_there_is_space() {
 #[test]
 fn stalled_writes_do_not_hold_up_other_files() {
     needs!("perl");
-    let mount = Mounted::new(Cluster::start(1, 1), &[]);
+    let mount = Mounted::new(Cluster::start(1, 1), &["--buffer-size", "32MiB"]);
     mount.cluster.launcher(&["kill", "storage-1"]);
 
     // The forked child closes the file when it exits, which starts a write-back. That blocks
     // without a storage node, and the large write waits behind it.
     let stall = r#"perl -e 'open F, ">", $ARGV[0]; syswrite F, "a"; fork or exit; sleep 1; syswrite F, "b" x 1e6; close F or die'"#;
     let stalled_writers =
-        mount.shell(&format!("seq 12 | xargs -P 12 -n 1 {stall}")).spawn().unwrap();
+        mount.shell(&format!("seq 20 | xargs -P 20 -n 1 {stall}")).spawn().unwrap();
 
     // Wait until the mount has an unlinked temporary file open, and then use other files.
     let descriptors = format!("/proc/{}/fd", mount.process.id());
@@ -102,7 +102,7 @@ fn stalled_writes_do_not_hold_up_other_files() {
     wait_for_exit(stalled_writers).succeeds();
     wait_for_exit(other_writer).succeeds();
     mount.mount_again(&[]).run(
-        "for name in {1..12}; do cmp $name <(printf a; head -c 1000000 /dev/zero | tr '\\0' b); \
+        "for name in {1..20}; do cmp $name <(printf a; head -c 1000000 /dev/zero | tr '\\0' b); \
          done",
     );
 }

@@ -16,7 +16,7 @@ use dfs_core::types::id::{
 use dfs_core::types::name::FileName;
 use dfs_core::types::time::{ClusterTime, FileTime};
 use dfs_core::types::unit::ChunkSize;
-use dfs_core::wire::chunk::{CheckCopies, HeldChunks, ReadChunk, WriteChunk};
+use dfs_core::wire::chunk::{CheckCopies, ChunkRead, HeldChunks, ReadChunks, WriteChunk};
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::{BACKUPS, CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, RequestRow, Requirement, Service};
@@ -360,6 +360,7 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
                     replication: None,
                     size: 1,
                     spares: 2,
+                    slow_primaries: Vec::new(),
                 },
             ),
             case(
@@ -524,7 +525,17 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
             By::Id,
             WriteChunk { placement, index: ChunkIndex(0), length: 1 << 20, patience_ms: 1000 },
         ),
-        case(By::Id, ReadChunk { chunk, epoch, offset: 0, length: 1, token }),
+        case(
+            By::Id,
+            ReadChunks::from(ChunkRead {
+                chunk,
+                epoch,
+                offset: 0,
+                length: 1,
+                token,
+                needs_digests: true,
+            }),
+        ),
         case(By::Id, CheckCopies { blob: chunk.blob, copies: vec![], token }),
         case(By::Id, OpenInSnapshot { start: snapshot_root, name: Some(name("secret-file")) }),
         case(By::Id, ListInSnapshot { directory: snapshot_root, after: None, limit: 9 }),

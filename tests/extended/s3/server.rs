@@ -3,6 +3,7 @@
 
 use dfs_core::types::id::Role;
 use dfs_tests::cluster::{CommandResult, build, bytes, executable, wait_until};
+use dfs_tests::metrics::metrics;
 use dfs_tests::s3::gateway::GatewayProcess;
 use dfs_tests::s3::{Connection, S3};
 use dfs_transport::authority::Authority;
@@ -414,6 +415,59 @@ fn slow_transfers_hold_little_memory_and_arrive_intact() {
         }
         assert!(download.rest() == video);
     });
+}
+
+/// A connection that holds a whole chunk has a slice of the read. A copy is much smaller.
+#[test]
+fn a_download_is_copied_only_while_its_user_has_slow_clients() {
+    const CHUNK: f64 = 4_194_304.0;
+    let gateway = GatewayProcess::start(&S3::shared(), &[]);
+    let s3 = &gateway.s3;
+    let content = bytes(16 << 20, 6);
+    s3.bucket("sliced");
+    s3.put("/sliced/a").body(&content).send().succeeds();
+
+    let pause_download = || {
+        let mut connection = s3.connect();
+        connection.write(&s3.get("/sliced/a").unsigned_header("connection", "close").bytes());
+        connection.response_head().succeeds();
+        connection
+    };
+    let reserved = || gateway.metric("reserved_memory_bytes");
+
+    let first = pause_download();
+    wait_until("the first download keeps one chunk", || reserved() == CHUNK);
+    let second = pause_download();
+    wait_until("the second keeps only copies", || reserved() < 1.25 * CHUNK);
+
+    assert!(first.rest() == content && second.rest() == content);
+    wait_until("the memory is free", || reserved() == 0.0);
+}
+
+#[test]
+fn a_get_of_a_mebibyte_asks_the_leader_once_and_one_storage_node_once() {
+    const GETS: u64 = 20;
+    let s3 = S3::start(1, 1, 1);
+    let content = bytes(1 << 20, 7);
+    s3.bucket("counted");
+    s3.put("/counted/a").body(&content).send().succeeds();
+
+    let requests = |node: &str, label: &str| -> u64 {
+        let page = metrics(&s3.cluster.address(node));
+        let lines = page.lines().filter(|line| line.starts_with("dfs_requests_total"));
+        let counts = lines.filter(|line| line.contains(label));
+        counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+    };
+    let earlier_calls = requests("metadata-1", "\"namespace");
+    for _ in 0..GETS {
+        assert!(s3.get("/counted/a").send().body == content);
+    }
+
+    // A node counts a request after its reply. The gateway also refreshes its bucket and its key.
+    wait_until("the reads are counted", || requests("storage-1", "\"read") >= GETS);
+    let calls = requests("metadata-1", "\"namespace") - earlier_calls;
+    let reads = requests("storage-1", "\"read");
+    assert!(calls < 2 * GETS - 2 && reads <= GETS + 2, "{calls} calls, {reads} reads");
 }
 
 #[test]

@@ -46,6 +46,7 @@ fn nodes() -> KnownNodes {
         writes: 0,
         takes_chunks: true,
         working_bytes: 0,
+        throttle: Default::default(),
     };
 
     (1..=NODES).map(|node| (NodeId(node), facts(node))).collect()

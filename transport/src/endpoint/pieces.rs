@@ -100,11 +100,14 @@ struct Piece<'a> {
 
 impl Piece<'_> {
     /// Parses a datagram that carries one piece of a large packet. Returns `None` if it is
-    /// malformed.
+    /// malformed or no piece.
     fn decode(datagram: &[u8]) -> Option<Piece<'_>> {
         // The header: marker, piece index, datagram size, packet size and packet id.
-        let (&[_, index, d0, d1, p0, p1, id @ ..], content) =
-            datagram.split_first_chunk::<HEADER_BYTES>()?;
+        let (&[MARKER, index, d0, d1, p0, p1, id @ ..], content) =
+            datagram.split_first_chunk::<HEADER_BYTES>()?
+        else {
+            return None;
+        };
         let datagrams = DatagramSize::new(u16::from_be_bytes([d0, d1]))?;
         let bytes = u16::from_be_bytes([p0, p1]);
 
@@ -118,6 +121,42 @@ impl Piece<'_> {
 
         Some(Piece { label: PacketLabel { id, bytes, datagrams }, index: index.into(), content })
     }
+}
+
+/// Joins a buffer of datagrams in place, if it has only whole packets with their pieces in order.
+///
+/// That is usual if the kernel delivers one send as one buffer, and saves the copy into a
+/// [`Joiner`]. Returns the datagram size, and the metadata of the packets, which now begin the
+/// buffer. Any other buffer stays unchanged.
+pub(super) fn join_in_place(
+    datagrams: &mut [u8],
+    arrival: &RecvMeta,
+) -> Option<(DatagramSize, RecvMeta)> {
+    let stride = arrival.stride.max(1);
+    let mut pieces = datagrams.chunks(stride).map(Piece::decode).peekable();
+    let first = pieces.peek()?.as_ref()?.label;
+
+    while let Some(piece) = pieces.next() {
+        let Piece { label, index: 0, .. } = piece? else { return None };
+        for index in 1..label.datagrams.pieces(label.bytes) {
+            pieces.next()?.filter(|piece| piece.label == label && piece.index == index)?;
+        }
+
+        // quinn needs packets of equal size. Only the last may be shorter.
+        let has_right_size =
+            label.bytes == first.bytes || (label.bytes < first.bytes && pieces.peek().is_none());
+        if !has_right_size || label.datagrams != first.datagrams {
+            return None;
+        }
+    }
+
+    let mut len = 0;
+    for start in (0..datagrams.len()).step_by(stride) {
+        let content = start + HEADER_BYTES..datagrams.len().min(start + stride);
+        datagrams.copy_within(content.clone(), len);
+        len += content.len();
+    }
+    Some((first.datagrams, RecvMeta { len, stride: first.bytes.into(), ..*arrival }))
 }
 
 /// A packet that is partly or fully reassembled.

@@ -12,7 +12,7 @@
 //! packets for a minute.
 
 use super::EndpointSettings;
-use super::pieces::{DatagramSize, Joiner};
+use super::pieces::{DatagramSize, Joiner, join_in_place};
 use crate::exchange::Traffic;
 use crate::lock::Mutex;
 use quinn::udp::{RecvMeta, Transmit};
@@ -163,8 +163,12 @@ impl PacketSocket {
         datagrams_sent: &mut usize,
     ) -> io::Result<()> {
         let datagram_bytes = usize::from(size.bytes());
-        let pieces_per_call =
-            (SEND_BYTES_MAX / datagram_bytes).min(self.socket.max_transmit_segments());
+        let pieces_max = (SEND_BYTES_MAX / datagram_bytes).min(self.socket.max_transmit_segments());
+
+        // Send whole packets in each call if one fits, so that the peer can join them in place.
+        let pieces_per_packet = size.pieces(packet_bytes as u16).min(pieces_max);
+        let pieces_per_call = pieces_max - pieces_max % pieces_per_packet;
+
         let mut pieces = transmit
             .contents
             .chunks(packet_bytes)
@@ -244,12 +248,22 @@ impl AsyncUdpSocket for PacketSocket {
             count = ready!(self.socket.poll_recv(cx, buffers, arrivals))?;
         }
 
-        // Move the pieces into `joiner`, which reassembles them. Ordinary datagrams stay in their
-        // buffers.
         for (buffer, arrival) in buffers.iter_mut().zip(&mut arrivals[..count]) {
             self.traffic.received.fetch_add(arrival.len as u64, Ordering::Relaxed);
+            let datagrams = &mut buffer[..arrival.len];
+
             if let Some(joiner) = &mut joiner {
-                arrival.len = joiner.take_pieces(&mut buffer[..arrival.len], arrival);
+                // Packets that are joined in place must not overtake those in `joiner`.
+                if joiner.complete.is_empty()
+                    && let Some((size, packets)) = join_in_place(datagrams, arrival)
+                {
+                    *arrival = RecvMeta { addr: quic_address(packets.addr, Some(size)), ..packets };
+                    self.large_traffic.received.fetch_add(packets.len as u64, Ordering::Relaxed);
+                    continue;
+                }
+
+                // Move the pieces into `joiner`. Ordinary datagrams stay in their buffer.
+                arrival.len = joiner.take_pieces(datagrams, arrival);
             }
             arrival.addr = quic_address(arrival.addr, None);
         }
@@ -420,18 +434,113 @@ pub(super) mod tests {
     /// bytes, datagram size) of each call.
     #[test]
     fn pieces_leave_in_few_calls_of_which_only_the_last_datagram_is_short() {
-        // One call holds 44 datagrams, each with a 10-byte header and 1,462 bytes of a packet.
+        // One call could hold 44 datagrams, each with a 10-byte header and 1,462 bytes of a packet.
+        // It takes only whole packets.
         let size = Some(1472);
-        let full = (44 * 1472, Some(1472));
+        let full = (40 * 1472, Some(1472));
 
         // Nine packets of ten pieces each, and one of 30 bytes.
         assert_eq!(
             sends(9 * 14_620 + 30, Some(14_620), Some(1472)),
-            [full, full, (2 * 1472 + 40, size)]
+            [full, full, (10 * 1472 + 40, size)]
         );
 
         // Each of these packets ends in a short piece, so each needs its own call.
         assert_eq!(sends(2 * 2000, Some(2000), Some(1472)), [(2020, size); 2]);
         assert_eq!(sends(30, None, Some(1472)), [(40, None)]);
+    }
+
+    /// A socket that delivers each send to itself as one buffer, as the kernel does on one host.
+    #[derive(Debug, Default)]
+    struct Loopback(Mutex<VecDeque<(Vec<u8>, RecvMeta)>>);
+
+    impl AsyncUdpSocket for Loopback {
+        fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+            unreachable!("the tests do not wait")
+        }
+
+        fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+            let len = transmit.contents.len();
+            let stride = transmit.segment_size.unwrap_or(len);
+            let arrival =
+                RecvMeta { addr: transmit.destination, len, stride, ..RecvMeta::default() };
+            self.0.lock().push_back((transmit.contents.to_vec(), arrival));
+            Ok(())
+        }
+
+        fn poll_recv(
+            &self,
+            _: &mut Context<'_>,
+            buffers: &mut [IoSliceMut<'_>],
+            arrivals: &mut [RecvMeta],
+        ) -> Poll<io::Result<usize>> {
+            let mut queue = self.0.lock();
+            let count = queue.len().min(buffers.len());
+            for (index, (bytes, arrival)) in queue.drain(..count).enumerate() {
+                buffers[index][..bytes.len()].copy_from_slice(&bytes);
+                arrivals[index] = arrival;
+            }
+            if count == 0 { Poll::Pending } else { Poll::Ready(Ok(count)) }
+        }
+
+        fn local_addr(&self) -> io::Result<SocketAddr> {
+            Ok((Ipv4Addr::LOCALHOST, 1).into())
+        }
+
+        fn max_transmit_segments(&self) -> usize {
+            64
+        }
+    }
+
+    /// Sends ten large packets through a [`Loopback`], whose queue `disturb` may change.
+    ///
+    /// Checks that they arrive in order, and returns the number of packets in each buffer.
+    fn packets_per_buffer(disturb: impl FnOnce(&mut VecDeque<(Vec<u8>, RecvMeta)>)) -> Vec<usize> {
+        let network = Arc::new(Loopback::default());
+        let socket = PacketSocket::new(network.clone(), &EndpointSettings::default()).unwrap();
+        let destination = quic_address((Ipv4Addr::LOCALHOST, 2).into(), DatagramSize::new(1472));
+        let contents: &Vec<u8> = &(0..9 * 14_620 + 30).map(|index| (index % 251) as u8).collect();
+        let segment_size = Some(14_620);
+        let transmit = Transmit { destination, ecn: None, contents, segment_size, src_ip: None };
+        socket.try_send(&transmit).unwrap();
+        disturb(&mut network.0.lock());
+
+        let mut memory = vec![0; 4 * 80_000];
+        let mut buffers: Vec<_> = memory.chunks_mut(80_000).map(IoSliceMut::new).collect();
+        let mut arrivals = [RecvMeta::default(); 4];
+        let mut context = Context::from_waker(std::task::Waker::noop());
+
+        let mut packets = Vec::new();
+        let mut counts = Vec::new();
+        while let Poll::Ready(count) = socket.poll_recv(&mut context, &mut buffers, &mut arrivals) {
+            for (buffer, arrival) in buffers.iter().zip(&arrivals[..count.unwrap()]) {
+                assert_eq!(arrival.addr, destination);
+                packets.extend(buffer[..arrival.len].chunks(arrival.stride).map(<[u8]>::to_vec));
+                counts.push(arrival.len.div_ceil(arrival.stride));
+            }
+        }
+
+        assert!(packets.iter().eq(contents.chunks(14_620)));
+        assert_eq!(socket.large_traffic.bytes(), (contents.len() as u64, contents.len() as u64));
+        counts
+    }
+
+    /// A packet that was copied through the joiner would arrive in a buffer of its own.
+    #[test]
+    fn the_packets_of_a_send_are_joined_without_leaving_their_buffer() {
+        assert_eq!(packets_per_buffer(|_| {}), [4, 4, 2]);
+    }
+
+    #[test]
+    fn packets_stay_in_order_if_the_kernel_divides_a_send() {
+        let counts = packets_per_buffer(|queue| {
+            let (mut head, arrival) = queue.pop_front().unwrap();
+            let tail = head.split_off(15 * 1472);
+            for part in [tail, head] {
+                let arrival = RecvMeta { len: part.len(), ..arrival };
+                queue.push_front((part, arrival));
+            }
+        });
+        assert_eq!(counts, [1; 10]);
     }
 }

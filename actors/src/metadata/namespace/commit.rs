@@ -49,6 +49,10 @@ impl NamespaceServer {
         let upload = match commit.upload.take() {
             Some(UploadedBytes::Small(small) | UploadedBytes::Ahead(small)) => {
                 let blob = self.confirm(*small, client).await?;
+                if blob.chunk.holders.len() < blob.nodes.len() {
+                    let now = self.raft.cluster_time();
+                    self.repair.late.lock().handle_commit(blob.blob.number, blob.until, now);
+                }
                 if is_prepared_ahead {
                     let commit = key.of(commit.clone().with_upload(None));
                     spare = Some(SpareBlobUse { commit, replication: blob.replication });

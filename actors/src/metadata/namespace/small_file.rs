@@ -2,7 +2,7 @@
 
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
-use dfs_core::limit::SMALL_FILE_MS;
+use dfs_core::limit::{SLOW_PEERS_REPORTED_MAX, SMALL_FILE_MS};
 use dfs_core::meta::prepared::PreparedBlobs;
 use dfs_core::meta::{
     self, Access, Caller, CheckedCommit, MetadataError, ReserveIds, ReservedIds, SmallBlob,
@@ -86,6 +86,8 @@ impl NamespaceServer {
         deadline: Instant,
     ) -> Result<Vec<PreparedBlob>, Refusal> {
         let PrepareBlob { chunk_size, size, spares, .. } = request;
+        let slow_primaries: Vec<_> =
+            request.slow_primaries.iter().copied().take(SLOW_PEERS_REPORTED_MAX).collect();
         let caller = client.clone();
         let (replication, write_quorum) = self
             .read_on_leader(move |view| Access::of(view, &caller)?.preparation_state(&request))
@@ -95,8 +97,15 @@ impl NamespaceServer {
         let spares_max = self.ids.prepared.lock().space_ahead(&accounting_name(client));
         let mut blobs = Vec::new();
         for _ in 0..=spares_max.min(spares.into()) {
-            let nodes =
+            let mut nodes =
                 self.choose(replication, write_quorum, &[], Some(size.into()), deadline).await?;
+            // Every write waits for its primary, which is the first node.
+            if let [primary, second, ..] = &mut nodes[..]
+                && slow_primaries.contains(primary)
+            {
+                std::mem::swap(primary, second);
+            }
+
             let number = self.ids.draw(&self.raft, self.entropy.number()).await?;
             self.ids.prepared.lock().handle_prepared(
                 self.raft.cluster_time(),

@@ -10,7 +10,7 @@ use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::health::liveness::NodeStatus;
 use dfs_core::limit::{
     CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, HELD_BACKUPS_MAX,
-    INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX,
+    INVENTORY_PAGE_MAX, ORDER_CHUNKS_MAX, REPORTS_PER_HEARTBEAT_MAX,
 };
 use dfs_core::meta::backup::age_limit_for_lag_ms;
 use dfs_core::meta::{
@@ -429,7 +429,7 @@ impl WatcherArguments {
             backup,
             held_backups,
             working_bytes,
-            mut copying,
+            mut repair,
             ..
         } = heartbeat;
 
@@ -454,9 +454,9 @@ impl WatcherArguments {
         }
 
         // Collect the node's work: repair orders, and blobs to delete.
-        copying.truncate(COPIES_AT_ONCE_MAX);
+        repair.copying.truncate(COPIES_AT_ONCE_MAX * ORDER_CHUNKS_MAX);
         let NodeOrders { orders, surplus } =
-            self.repair.orders(node, copying, inbound.deadline).await?;
+            self.repair.orders(node, repair, inbound.deadline).await?;
         let orders = self.add_tokens(node, orders)?;
         let backed_up = self.backups.coverage().for_freeing;
         let released_before =
@@ -559,16 +559,16 @@ impl WatcherArguments {
         let issuer = TokenIssuer::new(&self.raft)?;
         let read_issuer = issuer.for_reads();
 
-        for order in &mut orders {
-            if let OrderTask::Copy { chunk, epoch, checksum, copy, .. }
-            | OrderTask::Rebuild { chunk, epoch, checksum, copy, .. } = order.task
+        for task in orders.iter_mut().flat_map(|order| &mut order.tasks) {
+            if let OrderTask::Copy { chunk, epoch, checksum, copy, ref mut token, .. }
+            | OrderTask::Rebuild { chunk, epoch, checksum, copy, ref mut token, .. } = *task
             {
-                order.token =
+                *token =
                     issuer.issue(copy.target, &Permission::Copy { source, chunk, epoch, checksum });
             }
 
             // Add a read token for each node that holds a shard of the order's stripes.
-            let (chunk, stripes) = match &mut order.task {
+            let (chunk, stripes) = match task {
                 OrderTask::Rebuild { chunk, sources, .. } => {
                     (*chunk, std::slice::from_mut(sources))
                 }
@@ -629,13 +629,22 @@ impl WatcherArguments {
                 self.raft.read_local(move |view| meta::unrecorded_chunks(view, writes)).await?;
             copies.splice(..0, unrecorded_writes);
         }
+        let now = self.raft.cluster_time();
+        self.repair.late.lock().take_committed(reporter, &mut copies, now);
         if copies.is_empty() && receipts.is_empty() {
             return Ok(report_count);
         }
 
         // Keep only the reports with valid signatures, and write those to the log.
+        let mut early_reports = copies.clone();
         let (copies, receipts) =
             self.raft.read_local(move |view| confirm(view, reporter, copies, receipts)).await?;
+
+        // A small file has no metadata until its commit, which a report can overtake.
+        let confirmed_chunks: BTreeSet<_> = copies.iter().map(|report| report.chunk).collect();
+        early_reports.retain(|(report, _)| !confirmed_chunks.contains(&report.chunk));
+        self.repair.late.lock().keep_early(reporter, early_reports);
+
         if !copies.is_empty() {
             self.raft.write(RecordCopies { reporter, incarnation, reports: copies }).await?;
         }

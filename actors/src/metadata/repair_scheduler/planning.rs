@@ -10,7 +10,6 @@ use dfs_core::meta::RecordScan;
 use dfs_core::repair::{ClusterView, GroupFacts, RepairPlan, RoundCost, assess, plan};
 use dfs_core::types::id::GroupId;
 use dfs_core::types::task::TaskName;
-use dfs_core::wire::membership::Order;
 use ractor::ActorRef;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -125,13 +124,14 @@ impl RepairState {
         let progress = &mut self.progress;
         progress.round = None;
         progress.update_drops(&self.arguments.raft.storage_nodes());
+        progress.update_throttle(now);
 
         // Stop if this node no longer leads, or if the read failed.
         let (Some(observation), Some(contents)) = (progress.observation.clone(), round.found)
         else {
             return;
         };
-        let FoundGroups { groups, next, scan_time, movable, convertible, positions, coding } =
+        let FoundGroups { mut groups, next, scan_time, movable, convertible, positions, coding } =
             contents;
         if let Some(positions) = positions {
             let wall_time = self.arguments.scans.wall_clock.now();
@@ -160,6 +160,7 @@ impl RepairState {
             ClusterView { nodes: &observation.nodes, listened: observation.listened, now, time };
         let orders_before = progress.unfinished_orders();
         let mut group_count = groups.len();
+        groups.retain(|group| !self.arguments.handle.late.lock().awaits(group, view.nodes, time));
         let mut plan = progress.plan_repairs(groups, &view);
         if let Some(page) = &movable {
             group_count += page.groups.len();
@@ -173,7 +174,7 @@ impl RepairState {
 
         let is_urgent = plan.is_urgent();
         for (node, task) in plan.orders {
-            progress.outbox.put(node, Order { mark: round.mark, task, token: None }, now);
+            progress.outbox.put(node, round.mark, task, now);
         }
         let orders_after = progress.unfinished_orders();
         let orders = orders_after.saturating_sub(orders_before);

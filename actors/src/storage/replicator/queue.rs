@@ -8,22 +8,20 @@
 //! 3. Replicas that uploads did not wait for. The next one goes to the target with the fewest
 //!    copies in progress.
 //!
-//! While clients use the node, the second class is *throttled*: its copies start after a pause. The
-//! other classes keep running.
+//! A job is one order with all its chunks, or one replica of an upload. A target that is receiving
+//! an urgent order gets no other jobs.
 //!
 //! A failing target does not delay other targets. It gets one copy at a time, with growing pauses,
 //! until a copy succeeds. After `ORDERED_TRIES_MAX` consecutive failures, the queue abandons the
 //! leader's orders for this target, so that the leader can choose another one. A copy that has not
 //! started by its deadline is dropped, and the leader orders it again later.
 
-use dfs_core::limit::{
-    COPIES_AT_ONCE_MAX, COPIES_QUEUED_MAX, ORDER_WITHIN_MS, ORDERS_PER_HEARTBEAT_MAX,
-};
+use crate::storage::transfer::copy::CopyJob;
+use dfs_core::limit::{COPIES_AT_ONCE_MAX, COPIES_QUEUED_MAX, TASKS_PER_HEARTBEAT_MAX};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{ChunkId, Epoch, NodeId};
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::chunk::CopyPermit;
-use dfs_core::wire::membership::{CopyOrder, OrderMark, StripeSources};
+use dfs_core::wire::membership::{OrderMark, OrderTask};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -33,61 +31,41 @@ use tokio::time::Instant;
 /// The leader can then choose another target.
 const ORDERED_TRIES_MAX: u32 = 4;
 
-/// The longest throttling pause. An order that arrives during it can still meet its deadline.
-const THROTTLE_MAX: Duration = Duration::from_millis(ORDER_WITHIN_MS / 4);
-
-/// A chunk to copy to another node, or a local replica to verify.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A job: chunks to copy to one other node, or local replicas to verify.
+#[derive(Clone, Debug)]
 pub struct QueuedCopy {
-    /// The chunk to copy or verify.
-    pub chunk: ChunkId,
-    /// The number of the placement (the choice of storage nodes) for which the chunk was written.
-    pub epoch: Epoch,
-    /// The checksum that the chunk should have.
-    pub checksum: Digest,
-    /// The node that receives the chunk. `None` for the verification of a local replica.
+    /// The node that receives the chunks. `None` for work on this node alone.
     pub target: Option<NodeAddress>,
-    /// Authorizes the write on the target. `None` for the verification of a local replica.
-    pub permit: Option<CopyPermit>,
-    /// The copy is dropped if it is still waiting at this time.
+    /// Which jobs this one overtakes.
+    pub priority: Priority,
+    /// The job is dropped if it is still waiting at this time.
     pub deadline: Instant,
-    /// Whether an upload or the metadata leader requested this copy.
-    pub origin: CopyOrigin,
-    /// Where the bytes come from.
-    pub work: CopyWork,
+    /// The unfinished tasks of one order, or the single task of an upload.
+    pub tasks: Vec<CopyTask>,
 }
 
-/// Where the bytes of a copy come from.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CopyWork {
-    /// Read the chunk from this node's disk.
-    Stored,
-    /// Compute the chunk from these other shards of its stripe.
-    Rebuild(Box<StripeSources>),
-    /// Compute the parity of these stripes, and report only its checksums.
-    Encode(Vec<StripeSources>),
-}
-
-/// Who requested a copy, with the details that are needed to report its outcome.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CopyOrigin {
+/// The work for one chunk, with the details that are needed to report its outcome.
+#[derive(Clone, Debug)]
+pub enum CopyTask {
     /// An upload finished without waiting for this copy.
     Upload {
+        /// The chunk and its target.
+        job: CopyJob,
         /// The length of the chunk in bytes.
         length: u32,
+        /// The checksum of the chunk.
+        checksum: Digest,
     },
-    /// The metadata leader ordered this job. Each node involved verifies its whole replica.
-    Order {
-        /// The term and log index of the leader's order. The report about the order repeats them.
+    /// The metadata leader ordered this task. Each node involved verifies its whole replica.
+    Ordered {
+        /// The term and log index of the leader's order. The report about the task repeats them.
         mark: OrderMark,
-        /// The leader's details about the new replica. `None` for an order to verify a replica.
-        copy: Option<CopyOrder>,
-        /// True if the chunk had only one replica left when the leader planned the order.
-        is_urgent: bool,
+        /// The work.
+        task: OrderTask,
     },
 }
 
-/// Identifies a queued copy.
+/// Identifies a queued task.
 ///
 /// The same chunk and target can be queued twice: once for an upload and once for an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,9 +82,12 @@ pub struct CopyKey {
 
 /// The priority classes of copies. Earlier variants start first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Priority {
+pub enum Priority {
+    /// An order for chunks that had only one replica left when the leader planned it.
     Urgent,
+    /// Any other order.
     Ordered,
+    /// A replica that an upload did not wait for.
     Upload,
 }
 
@@ -120,38 +101,45 @@ struct Rank {
     waiting_since: u64,
 }
 
-impl QueuedCopy {
-    fn priority(&self) -> Priority {
-        match self.origin {
-            CopyOrigin::Order { is_urgent: true, .. } => Priority::Urgent,
-            CopyOrigin::Order { .. } => Priority::Ordered,
-            CopyOrigin::Upload { .. } => Priority::Upload,
-        }
-    }
-
-    /// Returns the key that identifies this copy in the queue.
+impl CopyTask {
+    /// Returns the key that identifies this task in the queue.
     #[must_use]
     pub fn key(&self) -> CopyKey {
-        CopyKey {
-            chunk: self.chunk,
-            epoch: self.epoch,
-            target: self.target_node(),
-            is_ordered: self.is_ordered(),
+        match *self {
+            CopyTask::Upload { job: CopyJob { chunk, epoch, target, .. }, .. } => {
+                CopyKey { chunk, epoch, target: Some(target.node), is_ordered: false }
+            }
+            CopyTask::Ordered { ref task, .. } => {
+                let (chunk, epoch, copy) = task.key();
+                CopyKey { chunk, epoch, target: copy.map(|copy| copy.target), is_ordered: true }
+            }
         }
+    }
+}
+
+impl QueuedCopy {
+    /// Returns the key of the first task. A waiting or running job always has one.
+    #[must_use]
+    pub fn first_key(&self) -> CopyKey {
+        self.tasks[0].key()
+    }
+
+    /// Returns the chunk and target of each transfer that the leader has ordered.
+    pub fn ordered_transfers(&self) -> impl Iterator<Item = (ChunkId, NodeId)> {
+        let keys = self.tasks.iter().map(CopyTask::key).filter(|key| key.is_ordered);
+        keys.filter_map(|key| Some((key.chunk, key.target?)))
     }
 
     fn target_node(&self) -> Option<NodeId> {
         self.target.map(|target| target.node)
     }
 
-    /// Returns true if the metadata leader ordered this copy.
-    #[must_use]
-    pub fn is_ordered(&self) -> bool {
-        matches!(self.origin, CopyOrigin::Order { .. })
+    fn is_ordered(&self) -> bool {
+        self.priority != Priority::Upload
     }
 }
 
-/// How a copy ended.
+/// Whether any task of a job has succeeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopyResult {
     Succeeded,
@@ -163,15 +151,13 @@ pub(super) enum CopyResult {
 pub struct CopyQueue {
     /// One queue for each target node. Jobs without a target are under `None`.
     targets: BTreeMap<Option<NodeId>, TargetQueue>,
-    /// The keys of all waiting and running copies.
+    /// The keys of all waiting and running tasks.
     keys: BTreeSet<CopyKey>,
     /// The number of waiting and running copies that come from uploads.
     pending: usize,
     running: usize,
     /// A logical clock, which ticks whenever a copy is queued or started.
     clock: u64,
-    /// Non-urgent orders do not start before this time.
-    throttled_until: Option<Instant>,
 }
 
 /// A copy that waits for its turn.
@@ -190,6 +176,8 @@ struct TargetQueue {
     /// The copies to make, sorted by priority and then by age.
     waiting: VecDeque<WaitingCopy>,
     running: usize,
+    /// How many of the running jobs are urgent.
+    running_urgent: usize,
     /// The value of `CopyQueue::clock` when the last copy to this target started.
     last_start: u64,
     /// The number of failures since the last successful copy to this target.
@@ -203,27 +191,15 @@ struct TargetQueue {
 impl TargetQueue {
     /// Returns true if a copy may start now. A failing target gets only one copy at a time.
     fn is_ready(&self, now: Instant) -> bool {
+        let Some(next) = self.waiting.front() else { return false };
+        let is_its_turn = self.running_urgent == 0 || next.copy.priority == Priority::Urgent;
         let is_backoff_over = self.due.is_none_or(|due| due <= now);
-        is_backoff_over && (self.failures == 0 || self.running == 0)
-    }
-
-    /// Returns the index in `waiting` of the next copy to start, if there is one.
-    fn next_index(&self, is_throttled: bool) -> Option<usize> {
-        let top_priority = self.waiting.front()?.copy.priority();
-
-        // While repair is throttled, skip past the leader's non-urgent orders, to the first copy
-        // for an upload.
-        let index = if top_priority == Priority::Ordered && is_throttled {
-            self.waiting_orders()
-        } else {
-            0
-        };
-        if index < self.waiting.len() { Some(index) } else { None }
+        is_its_turn && is_backoff_over && (self.failures == 0 || self.running == 0)
     }
 
     /// Queues `copy` behind all copies of the same or a higher priority.
     fn insert(&mut self, queued_at: u64, copy: QueuedCopy) {
-        let index = self.waiting.partition_point(|entry| entry.copy.priority() <= copy.priority());
+        let index = self.waiting.partition_point(|entry| entry.copy.priority <= copy.priority);
         self.waiting.insert(index, WaitingCopy { queued_at, copy });
     }
 
@@ -232,14 +208,14 @@ impl TargetQueue {
         self.waiting.partition_point(|entry| entry.copy.is_ordered())
     }
 
-    /// Ranks the copy at `index` against the next copies of other targets.
+    /// Ranks the first waiting copy against the next copies of other targets.
     ///
     /// Among orders of equal priority, the oldest wins. Among copies for uploads, the least busy
     /// target wins.
-    fn rank(&self, index: usize) -> Rank {
-        let WaitingCopy { queued_at, copy } = &self.waiting[index];
+    fn rank(&self) -> Rank {
+        let WaitingCopy { queued_at, copy } = &self.waiting[0];
         if copy.is_ordered() {
-            Rank { priority: copy.priority(), load: 0, waiting_since: *queued_at }
+            Rank { priority: copy.priority, load: 0, waiting_since: *queued_at }
         } else {
             Rank { priority: Priority::Upload, load: self.running, waiting_since: self.last_start }
         }
@@ -253,21 +229,21 @@ impl CopyQueue {
         self.pending
     }
 
-    /// Adds a copy, unless the queue already contains it. Returns false if the queue is full.
+    /// Adds a job, without the tasks that are already queued. Returns false if the queue is full.
     ///
     /// Part of the queue's capacity is reserved for the leader's orders. Copies for uploads cannot
     /// use it.
-    pub fn add(&mut self, copy: QueuedCopy) -> bool {
-        if self.keys.contains(&copy.key()) {
+    pub fn add(&mut self, mut copy: QueuedCopy) -> bool {
+        let reserve = if copy.is_ordered() { 0 } else { TASKS_PER_HEARTBEAT_MAX };
+        copy.tasks.retain(|task| !self.keys.contains(&task.key()));
+        if copy.tasks.is_empty() {
             return true;
         }
-
-        let reserve = if copy.is_ordered() { 0 } else { ORDERS_PER_HEARTBEAT_MAX };
-        if self.keys.len() + reserve >= COPIES_QUEUED_MAX {
+        if self.keys.len() + copy.tasks.len() + reserve > COPIES_QUEUED_MAX {
             return false;
         }
 
-        self.keys.insert(copy.key());
+        copy.tasks.retain(|task| self.keys.insert(task.key()));
         self.pending += usize::from(!copy.is_ordered());
 
         let target = self.targets.entry(copy.target_node()).or_default();
@@ -287,17 +263,13 @@ impl CopyQueue {
     /// Removes and returns the next copy to start.
     ///
     /// Returns `None` if too many copies are running, or if no waiting copy may start now. When the
-    /// copy ends, the caller must call [`CopyQueue::finish`] or [`CopyQueue::retry`].
+    /// copy ends, the caller must call [`CopyQueue::finish`].
     pub fn start_next(&mut self, now: Instant) -> Option<QueuedCopy> {
-        let is_throttled = self.throttled_until.is_some_and(|until| now < until);
-
         while self.running < COPIES_AT_ONCE_MAX {
             let ready_targets = self.targets.values_mut().filter(|target| target.is_ready(now));
-            let candidates =
-                ready_targets.filter_map(|target| Some((target.next_index(is_throttled)?, target)));
-            let (index, target) = candidates.min_by_key(|(index, target)| target.rank(*index))?;
+            let target = ready_targets.min_by_key(|target| target.rank())?;
 
-            let mut copy = target.waiting.remove(index)?.copy;
+            let mut copy = target.waiting.pop_front()?.copy;
             // Drop a copy that has waited past its deadline. The leader will order it again.
             if copy.deadline <= now {
                 self.forget(&copy);
@@ -310,6 +282,7 @@ impl CopyQueue {
             self.clock += 1;
             self.running += 1;
             target.running += 1;
+            target.running_urgent += usize::from(copy.priority == Priority::Urgent);
             target.last_start = self.clock;
             return Some(copy);
         }
@@ -317,76 +290,53 @@ impl CopyQueue {
         None
     }
 
-    /// Returns the next time at which a target's backoff or the throttling ends.
-    ///
-    /// Returns `None` if neither delays a waiting copy.
+    /// Returns the next time at which a target's backoff ends, if it delays a waiting copy.
     #[must_use]
     pub fn next_due(&self, now: Instant) -> Option<Instant> {
         let targets_with_work = self.targets.values().filter(|target| !target.waiting.is_empty());
-        let backoff_ends = targets_with_work.filter_map(|target| target.due);
-        let throttle_end = if self.waiting_orders() > 0 { self.throttled_until } else { None };
-
-        backoff_ends.chain(throttle_end).filter(|due| *due > now).min()
+        targets_with_work.filter_map(|target| target.due).filter(|due| *due > now).min()
     }
 
-    /// Delays non-urgent orders by `pause`, in addition to any pause that is in effect.
+    /// Forgets a task that was taken out of its job, because it needs no retry.
+    pub fn release(&mut self, task: &CopyTask) {
+        let key = task.key();
+        self.keys.remove(&key);
+        self.pending -= usize::from(!key.is_ordered);
+    }
+
+    /// Ends an attempt at a job. The tasks that it still has go back into the queue.
     ///
-    /// The pause is shortened if many orders wait or a deadline is near, so that all orders start
-    /// in time.
-    pub fn throttle(&mut self, now: Instant, pause: Duration) {
-        // All pauses together may use up half of the time until the nearest deadline.
-        let mut budget = THROTTLE_MAX;
-        let mut order_count: u32 = 0;
-        for target in self.targets.values() {
-            for order in target.waiting.iter().take(target.waiting_orders()) {
-                budget = budget.min(order.copy.deadline.saturating_duration_since(now) / 2);
-                order_count += 1;
-            }
-        }
-
-        // Divide the budget evenly among the waiting orders.
-        let pause = pause.min(budget / order_count.max(1));
-        let pause_start = self.throttled_until.map_or(now, |until| until.max(now));
-        self.throttled_until = Some((pause_start + pause).min(now + budget));
-    }
-
-    /// Returns the number of waiting copies that the leader ordered.
-    fn waiting_orders(&self) -> usize {
-        self.targets.values().map(TargetQueue::waiting_orders).sum()
-    }
-
-    /// Removes a copy that ended. A success also ends the target's backoff.
-    pub fn finish(&mut self, copy: &QueuedCopy, result: CopyResult) {
-        let Some(target) = self.targets.get_mut(&copy.target_node()) else { return };
+    /// A success ends the target's backoff. A retry after a failure pauses the copies to the
+    /// target: `pause` maps the number of consecutive failures to the length of the pause. After too
+    /// many failures, the leader's orders for this target are abandoned and returned.
+    pub fn finish(
+        &mut self,
+        copy: QueuedCopy,
+        result: CopyResult,
+        now: Instant,
+        pause: impl FnOnce(u32) -> Duration,
+    ) -> Vec<QueuedCopy> {
+        let Some(target) = self.targets.get_mut(&copy.target_node()) else { return Vec::new() };
         target.running -= 1;
+        target.running_urgent -= usize::from(copy.priority == Priority::Urgent);
         self.running -= 1;
 
         if result == CopyResult::Succeeded {
             target.failures = 0;
             target.due = None;
         }
-
-        self.forget(copy);
-    }
-
-    /// Puts a failed copy back into the queue, and pauses copies to the same target.
-    ///
-    /// `pause` maps the number of consecutive failures to the length of the pause. After too many
-    /// failures, the leader's orders for this target are abandoned and returned.
-    pub fn retry(
-        &mut self,
-        copy: QueuedCopy,
-        now: Instant,
-        pause: impl FnOnce(u32) -> Duration,
-    ) -> Vec<QueuedCopy> {
-        let Some(target) = self.targets.get_mut(&copy.target_node()) else { return Vec::new() };
-        target.running -= 1;
-        self.running -= 1;
+        if copy.tasks.is_empty() {
+            self.forget(&copy);
+            return Vec::new();
+        }
 
         // Queue the copy behind the others, because the chunk rather than the target may have
         // caused the failure.
         self.clock += 1;
         target.insert(self.clock, copy);
+        if result == CopyResult::Succeeded {
+            return Vec::new();
+        }
 
         // Copies that ran at the same time usually fail for the same reason, so they count as one
         // failure.
@@ -409,8 +359,9 @@ impl CopyQueue {
 
     /// Forgets a copy that is neither waiting nor running, and its target if that is now idle.
     fn forget(&mut self, copy: &QueuedCopy) {
-        self.keys.remove(&copy.key());
-        self.pending -= usize::from(!copy.is_ordered());
+        for task in &copy.tasks {
+            self.release(task);
+        }
 
         let is_idle = |target: &TargetQueue| target.waiting.is_empty() && target.running == 0;
         if self.targets.get(&copy.target_node()).is_some_and(is_idle) {

@@ -14,7 +14,9 @@
 //! 3. The replicas receive the checksums only after the primary has compared its own with those of
 //!    the client.
 //! 4. Once a quorum is safely on disk, the primary waits [`STRAGGLER_WAIT_MS`] for the others. The
-//!    `ReplicatorActor` creates the replicas that are still missing.
+//!    `ReplicatorActor` creates the replicas that are still missing. The client of a small chunk
+//!    waits only about as long again as the quorum took. The primary waits on alone, and reports
+//!    these *late* replicas in a heartbeat (ADR 0134).
 //! 5. The next heartbeat reports the chunk, so that drains and repair find it before the client has
 //!    reported it.
 //!
@@ -56,6 +58,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
+/// The longest wait for the remaining replicas, before the reply or after it.
+const STRAGGLER_WAIT: Duration = Duration::from_millis(STRAGGLER_WAIT_MS);
+
 /// Serves one [`WriteChunk`] request, with which a client uploads a chunk.
 ///
 /// Waits for `permit` first, and holds it until the transfer ends. Refuses the request if its
@@ -79,37 +84,29 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
     let (mut send, mut receive) = exchange.into_split();
 
     let permit = timeout_at(deadline, permit);
-    let Ok(_permit) = send.send_while(&WriteAnswer::Waiting, permit).await else {
+    let Ok(permit) = send.send_while(&WriteAnswer::Waiting, permit).await else {
         let _ = send.refuse(Refusal::Overloaded).await;
         return;
     };
 
-    let outcome = write(&node, &request, &mut send, &mut receive).await;
+    let client = receive.connection().clone();
+    let outcome = write(&node, &request, &client, &mut send, &mut receive).await;
     // Remember even a failed write, so that its chunk is deleted if no file uses it.
     node.record_write(request.chunk, request.epoch);
 
     match outcome {
-        Ok(CompletedWrite { confirmation, length }) => {
-            node.traffic.lock().writes.record(length, start.elapsed());
+        Ok(mut write) => {
+            node.traffic.lock().writes.record(write.length, start.elapsed());
+            let mut needs_report = reply(send, write.confirmation.clone()).await.is_err();
+            drop(receive);
 
-            let report = LateReport {
-                chunk: request.chunk,
-                epoch: request.epoch,
-                length,
-                checksum: confirmation.checksum,
-                holders: confirmation.holders.clone(),
-            };
-            let proofs = confirmation.proofs.clone();
-
-            if reply(send, confirmation).await.is_err() {
-                // The client disconnected, so report the replicas to the metadata leader on its
-                // behalf.
-                node.reports.add(Report::Copies { report, proofs });
-            } else if !request.may_be_small_file() {
-                // Let repair learn of the chunk before the client reports it. A small file is
-                // skipped, because it has no metadata until its commit.
-                node.reports.add(Report::Written { report, proofs });
+            if let Some(replication) = write.late.take() {
+                // Make way for the next write, unless too many are waiting like this one.
+                let slot = node.latencies.late_writes.try_acquire();
+                let _permit = slot.is_err().then_some(permit);
+                needs_report |= replication.await_late(&mut write.confirmation).await;
             }
+            write.hand_over(&node, &request, needs_report);
         }
         Err(TransferError::Refused(refusal)) => {
             tracing::info!(
@@ -138,11 +135,37 @@ async fn reply(mut send: SendHalf, confirmation: ChunkWritten) -> Result<(), Cal
 }
 
 /// The result of a write that reached its quorum.
-struct CompletedWrite {
+struct CompletedWrite<'a> {
     /// The reply for the client.
     confirmation: ChunkWritten,
     /// The length of the stored chunk in bytes.
     length: u32,
+    /// The transfers of a small chunk that continue after the reply.
+    late: Option<Replication<'a>>,
+}
+
+impl CompletedWrite<'_> {
+    /// Queues the missing replicas for the `ReplicatorActor`, and reports the durable ones.
+    ///
+    /// `needs_report` is true if the client does not know them all, because it has disconnected or
+    /// a replica was late.
+    fn hand_over(self, node: &StorageNode, request: &AcceptedWrite, needs_report: bool) {
+        let ChunkWritten { checksum, holders, proofs } = self.confirmation;
+        let length = self.length;
+        for replica in request.replicas.iter().filter(|replica| !holders.contains(&replica.node)) {
+            node.replicator.catch_up(request.copy_job(*replica), length, checksum);
+        }
+
+        let AcceptedWrite { chunk, epoch, .. } = *request;
+        let report = LateReport { chunk, epoch, length, checksum, holders };
+        if needs_report {
+            node.reports.add(Report::Copies { report, proofs });
+        } else if !request.may_be_small_file() {
+            // Let repair learn of the chunk before the client reports it. A small file is skipped,
+            // because it has no metadata until its commit.
+            node.reports.add(Report::Written { report, proofs });
+        }
+    }
 }
 
 /// A client's validated request to write a chunk, with this node as the primary.
@@ -211,7 +234,7 @@ impl AcceptedWrite {
 
     /// Returns the permit that authorizes this write on the other replicas.
     fn permit(&self) -> CopyPermit {
-        CopyPermit::Upload { client: self.client.clone(), placement: self.placement.clone() }
+        CopyPermit { client: self.client.clone(), placement: self.placement.clone() }
     }
 
     /// Returns true if this node, together with the replicas that `holds` selects, forms a write
@@ -247,13 +270,13 @@ impl AcceptedWrite {
 }
 
 /// Stores the chunk on this node and on its replicas, and sends the client keep-alives meanwhile.
-async fn write(
-    node: &StorageNode,
-    request: &AcceptedWrite,
+async fn write<'a>(
+    node: &'a StorageNode,
+    request: &'a AcceptedWrite,
+    client: &'a PeerConnection,
     send: &mut SendHalf,
     receive: &mut ReceiveHalf,
-) -> Result<CompletedWrite, TransferError> {
-    let client = receive.connection().clone();
+) -> Result<CompletedWrite<'a>, TransferError> {
     let begin = on_disk(node, node.store.begin_write(request.chunk, request.epoch, request.length));
 
     match send.send_while(&WriteAnswer::Waiting, begin).await {
@@ -261,15 +284,14 @@ async fn write(
         Ok(BeginWrite::Held { checksum, length }) => {
             send.send_message(&WriteAnswer::Held { checksum }).await?;
 
-            let copying =
-                Box::pin(replicate_stored_chunk(node, request, checksum, length, &client));
+            let copying = Box::pin(replicate_stored_chunk(node, request, checksum, length, client));
             let confirmation = send.send_while(&WriteReply::Waiting, copying).await?;
-            Ok(CompletedWrite { confirmation, length })
+            Ok(CompletedWrite { confirmation, length, late: None })
         }
         Ok(BeginWrite::Write(mut writer)) => {
             // In an eager write, the client sent the data without waiting for `WriteAnswer::Send`.
             let is_eager = request.length <= EAGER_CHUNK_BYTES_MAX && receive.has_more();
-            let mut replication = Replication::open(node, request, is_eager, &client);
+            let mut replication = Replication::open(node, request, is_eager, client);
             if !is_eager {
                 send.send_while(&WriteAnswer::Waiting, replication.await_accepts()).await?;
                 send.send_message(&WriteAnswer::Send).await?;
@@ -277,8 +299,7 @@ async fn write(
 
             let transfer = pin!(async {
                 let sums = replication.stream(receive, &mut writer).await?;
-                let confirmation = replication.make_durable(writer, &sums).await?;
-                Ok(CompletedWrite { confirmation, length: sums.length })
+                replication.make_durable(writer, &sums).await
             });
             if !is_eager {
                 return send.send_while(&WriteReply::Waiting, transfer).await;
@@ -321,7 +342,7 @@ async fn replicate_stored_chunk(
         if straggler_timer.is_terminated()
             && request.has_quorum(|node| holders.iter().any(|(holder, _)| *holder == node))
         {
-            straggler_timer.set(wait_for_stragglers(node).fuse());
+            straggler_timer.set(wait_for_stragglers(node, STRAGGLER_WAIT).fuse());
         }
 
         tokio::select! {
@@ -343,7 +364,7 @@ async fn replicate_stored_chunk(
 
     // Cancel the copies that are still running.
     drop(copies);
-    finish(node, request, length, checksum, holders, &blameless)
+    finish(request, length, checksum, holders, &blameless)
 }
 
 /// Returns true for errors that are not the replica's fault: an outdated token, or a network path
@@ -353,16 +374,15 @@ fn is_blameless(error: &CallError) -> bool {
 }
 
 /// Sleeps for the grace period that slow replicas get once a quorum is durable.
-async fn wait_for_stragglers(node: &StorageNode) {
-    node.scope.stopwatch().reach(Duration::from_millis(STRAGGLER_WAIT_MS)).await;
+async fn wait_for_stragglers(node: &StorageNode, grace_period: Duration) {
+    node.scope.stopwatch().reach(grace_period.min(STRAGGLER_WAIT)).await;
 }
 
-/// Completes a write, and queues the missing replicas for the `ReplicatorActor`.
+/// Builds the confirmation of a write.
 ///
 /// Fails if `holders`, the nodes that stored the chunk, do not form a write quorum. The error
 /// names the other replicas as failed, except for the `blameless` ones.
 fn finish(
-    node: &StorageNode,
     request: &AcceptedWrite,
     length: u32,
     checksum: Digest,
@@ -370,14 +390,11 @@ fn finish(
     blameless: &[NodeId],
 ) -> Result<ChunkWritten, TransferError> {
     let (holders, proofs): (Vec<NodeId>, Vec<CopyProof>) = holders.into_iter().unzip();
-    let missing_replicas =
-        request.replicas.iter().filter(|replica| !holders.contains(&replica.node));
 
     if !request.has_quorum(|node| holders.contains(&node)) {
-        let failed_nodes = missing_replicas
-            .map(|replica| replica.node)
-            .filter(|node| !blameless.contains(node))
-            .collect();
+        let replicas = request.replicas.iter().map(|replica| replica.node);
+        let failed_nodes =
+            replicas.filter(|node| !holders.contains(node) && !blameless.contains(node)).collect();
         return Err(request
             .refusal(|node| holders.contains(&node), holders.len(), failed_nodes)
             .into());
@@ -390,10 +407,6 @@ fn finish(
         ?holders,
         "a chunk is durable"
     );
-    for replica in missing_replicas {
-        node.replicator.catch_up(request.copy_job(*replica), length, checksum);
-    }
-
     Ok(ChunkWritten { checksum, holders, proofs })
 }
 
@@ -413,6 +426,8 @@ struct Replication<'a> {
     /// again.
     blameless: Vec<NodeId>,
     events: mpsc::UnboundedReceiver<(usize, ForwardEvent)>,
+    /// When the last byte arrived from the client. Until then, when the write began.
+    received_at: Instant,
 }
 
 impl<'a> Replication<'a> {
@@ -450,6 +465,7 @@ impl<'a> Replication<'a> {
             durable: Vec::new(),
             blameless: Vec::new(),
             events,
+            received_at: Instant::now(),
         }
     }
 
@@ -620,60 +636,103 @@ impl<'a> Replication<'a> {
         mut self,
         writer: ChunkWriter,
         sums: &ChunkSums,
-    ) -> Result<ChunkWritten, TransferError> {
-        let checksum = sums.checksum();
+    ) -> Result<CompletedWrite<'a>, TransferError> {
         for forward in self.forwards.iter().flatten() {
             forward.complete(sums.clone());
         }
+        self.received_at = Instant::now();
+        self.await_quorum(writer, sums).await?;
 
-        let node = self.node;
+        let is_small = self.request.may_be_small_file();
+        let has_quorum = self.request.has_quorum(|node| self.is_durable(node));
+        if has_quorum && is_small {
+            let quorum_time = self.received_at.elapsed();
+            self.await_stragglers(quorum_time + self.node.latencies.allowance()).await;
+
+            let extra_wait = self.received_at.elapsed().saturating_sub(2 * quorum_time);
+            self.node.latencies.spend_allowance(extra_wait);
+        } else if has_quorum {
+            self.await_stragglers(STRAGGLER_WAIT).await;
+        }
+
+        let continues = has_quorum && is_small && self.is_forwarding();
+        if !continues {
+            self.record_unfinished();
+        }
+
+        let checksum = sums.checksum();
+        let length = sums.length;
+        let own_proof = self.node.prove(self.request.chunk, self.request.epoch, checksum, length);
+        let mut holders = vec![(self.node.id, own_proof)];
+        holders.extend(self.take_durable(checksum));
+        let confirmation = finish(self.request, length, checksum, holders, &self.blameless)?;
+        Ok(CompletedWrite { confirmation, length, late: continues.then_some(self) })
+    }
+
+    /// Seals the local replica, and waits until a quorum is durable or no longer expected.
+    async fn await_quorum(
+        &mut self,
+        writer: ChunkWriter,
+        sums: &ChunkSums,
+    ) -> Result<(), TransferError> {
+        // The replicas' events wait in their channel meanwhile.
+        on_disk(self.node, writer.seal(sums)).await?;
+
+        // Give the replicas as much time as the local disk took, plus the client's stall timeout.
         let client = self.client;
-        let start = Instant::now();
-        // Sealing makes the local replica durable. Both timers stay unarmed until it has finished.
-        let mut seal = pin!(on_disk(node, writer.seal(sums)));
-        let mut is_sealed = false;
-        let mut stall_timer = pin!(Fuse::terminated());
-        let mut straggler_timer = pin!(Fuse::terminated());
-
-        while !is_sealed || self.forwards.iter().any(Option::is_some) {
-            // Start the timer for the remaining replicas once a quorum is durable.
-            if is_sealed
-                && straggler_timer.is_terminated()
-                && self.request.has_quorum(|node| self.is_durable(node))
-            {
-                straggler_timer.set(wait_for_stragglers(node).fuse());
-            }
-
+        let mut stall_timer =
+            pin!(client.stalled(self.received_at.elapsed() + self.request.stall_timeout()));
+        while self.is_forwarding() && !self.request.has_quorum(|node| self.is_durable(node)) {
             tokio::select! {
                 biased;
-                outcome = &mut seal, if !is_sealed => {
-                    outcome?;
-                    is_sealed = true;
-                    // Give the replicas as much time as the local disk took, plus the client's
-                    // stall timeout.
-                    stall_timer.set(client.stalled(start.elapsed() + self.request.stall_timeout()).fuse());
-                }
                 Some((index, event)) = self.events.recv() => self.handle_event(index, event),
-                () = &mut straggler_timer => break,
                 () = &mut stall_timer => break,
             }
         }
+        Ok(())
+    }
 
-        // For each unfinished replica, record the time so far as a lower bound of its latency.
+    /// Waits for the remaining replicas, for at most `grace_period` and [`STRAGGLER_WAIT`].
+    async fn await_stragglers(&mut self, grace_period: Duration) {
+        let mut timer = pin!(wait_for_stragglers(self.node, grace_period));
+        while self.is_forwarding() {
+            tokio::select! {
+                biased;
+                Some((index, event)) = self.events.recv() => self.handle_event(index, event),
+                () = &mut timer => break,
+            }
+        }
+    }
+
+    /// Waits for the replicas that `confirmation` lacks, and adds them. Returns true if any came.
+    async fn await_late(mut self, confirmation: &mut ChunkWritten) -> bool {
+        self.await_stragglers(STRAGGLER_WAIT).await;
+        self.record_unfinished();
+
+        let late_replicas = self.take_durable(confirmation.checksum);
+        for (node, proof) in &late_replicas {
+            confirmation.holders.push(*node);
+            confirmation.proofs.push(*proof);
+        }
+        !late_replicas.is_empty()
+    }
+
+    fn is_forwarding(&self) -> bool {
+        self.forwards.iter().any(Option::is_some)
+    }
+
+    /// Removes the durable replicas, and returns those that have this checksum, with their proofs.
+    fn take_durable(&mut self, checksum: Digest) -> Vec<(NodeId, CopyProof)> {
+        let replicas = self.durable.drain(..).filter(|(_, written)| written.checksum == checksum);
+        replicas.map(|(node, written)| (node, written.proof)).collect()
+    }
+
+    /// Records the time so far as a lower bound of each unfinished replica's latency.
+    fn record_unfinished(&self) {
         for (forward, replica) in self.forwards.iter().zip(&self.request.replicas) {
             if forward.is_some() {
-                self.node.record_latency(*replica, start.elapsed());
+                self.node.record_latency(*replica, self.received_at.elapsed());
             }
         }
-
-        let own_proof =
-            self.node.prove(self.request.chunk, self.request.epoch, checksum, sums.length);
-        let mut holders = vec![(self.node.id, own_proof)];
-        for (replica, confirmation) in &self.durable {
-            if confirmation.checksum == checksum {
-                holders.push((*replica, confirmation.proof));
-            }
-        }
-        finish(self.node, self.request, sums.length, checksum, holders, &self.blameless)
     }
 }

@@ -1,34 +1,43 @@
-//! Sends the bytes of a stored chunk to a client or another reader.
+//! Sends parts of stored chunks to a client or another reader.
 //!
 //! Every block is checked against its CRC when it is read from disk, so no damaged data is sent. If
 //! a later block is damaged, the stream is reset, and the reader gets an error.
+//!
+//! If a reader wants only some leaves of a block, the node hashes the other leaves, and sends their
+//! digests instead of their bytes.
 
 use super::read_back::check_unreadable;
 use super::{LIMITS, TransferError, on_disk};
 use crate::storage::storage_node::StorageNode;
-use dfs_core::limit::BLOCK_BYTES;
+use bytes::Bytes;
+use dfs_core::limit::{BLOCK_BYTES, LEAF_BYTES, READS_PER_REQUEST_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::Permission;
+use dfs_core::types::checksum::{Digest, leaf_digests};
 use dfs_core::types::id::Role;
-use dfs_core::wire::chunk::{FoundBytes, ReadAnswer, ReadChunk, ReadTrailer};
-use dfs_engine::chunk_store::RecordKey;
+use dfs_core::wire::chunk::{ChunkRead, FoundBytes, ReadAnswer, ReadChunks, ReadTrailer};
+use dfs_engine::chunk_store::{ChunkReader, RecordKey};
 use dfs_engine::disk::kind::DiskKind;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, Exchange};
 use dfs_transport::identity::PeerIdentity;
+use std::ops::Range;
 use tokio::time::{Instant, timeout_at};
 
-/// Serves one [`ReadChunk`] request.
+/// A reply lets other tasks run after this many reads, because cached reads never wait.
+const READS_PER_TURN: usize = 16;
+
+/// Serves one [`ReadChunks`] request.
 ///
 /// Waits for `permit` first, and holds it until the transfer ends. Stops waiting at the request's
 /// deadline, or when the reader disconnects.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
     let start = Instant::now();
     let authorized_request = inbound
-        .decode::<ReadChunk>()
+        .decode::<ReadChunks>()
         .and_then(|request| authorize(&node, &inbound.peer, &request).map(|()| request));
-    let request = match authorized_request {
-        Ok(request) => request,
+    let reads = match authorized_request {
+        Ok(request) => request.reads,
         Err(refusal) => {
             let _ = inbound.exchange.refuse(refusal).await;
             return;
@@ -50,129 +59,202 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
         return;
     };
 
-    match read(&node, &request, &mut exchange).await {
-        Ok(trailer) => {
-            drop(permit);
-            node.traffic.lock().reads.record(trailer.length, start.elapsed());
+    let mut reply = Reply { node: &node, exchange, open_chunk: None, listed_chunk: None, bytes: 0 };
+    let outcome = reply.send_all(&reads).await;
+    let Reply { exchange, bytes, .. } = reply;
+    drop(permit);
 
-            let (mut send, _) = exchange.into_split();
-            let is_finished =
-                send.send_message(&trailer).await.and_then(|()| send.finish()).is_ok();
+    match outcome {
+        Ok(()) => {
+            node.traffic.lock().reads.record(bytes, start.elapsed());
 
             // On a slow link, megabytes may still be buffered. Discard them if the reader switches
             // to another replica.
-            if is_finished && trailer.length > BLOCK_BYTES {
+            let (mut send, _) = exchange.into_split();
+            if send.finish().is_ok() && bytes > BLOCK_BYTES {
                 send.discard_if_unwanted().await;
             }
         }
         Err(TransferError::Refused(refusal)) => {
-            if refusal == Refusal::ChunkDamaged {
-                tracing::error!(
-                    chunk = %request.chunk,
-                    epoch = %request.epoch,
-                    "a stored copy is damaged and was not served"
-                );
-            }
-
+            // A rebuild sends one read per request.
             let needs_check = is_for_rebuild && refusal == Refusal::ChunkUnreadable;
             let _ = exchange.refuse(refusal).await;
             if needs_check {
-                let key = RecordKey { chunk: request.chunk, epoch: request.epoch };
-                Box::pin(check_unreadable(&node, key)).await;
+                Box::pin(check_unreadable(&node, key_of(&reads[0]))).await;
             }
         }
         Err(TransferError::Lost(error)) => {
-            tracing::debug!(
-                chunk = %request.chunk,
-                epoch = %request.epoch,
-                %error,
-                "a read ended early"
-            );
+            tracing::debug!(chunk = %reads[0].chunk, %error, "a read ended early");
         }
     }
 }
 
-/// Checks that the request's token lets `peer` read the chunk's blob, or its group.
-fn authorize(node: &StorageNode, peer: &PeerIdentity, request: &ReadChunk) -> Result<(), Refusal> {
-    let token = Some(&request.token);
-    let whole_blob = Permission::Read { client: &peer.client_name(), blob: request.chunk.blob };
+/// Checks the number of reads, and that each token lets `peer` read the chunk's blob or its group.
+fn authorize(node: &StorageNode, peer: &PeerIdentity, request: &ReadChunks) -> Result<(), Refusal> {
+    if !(1..=READS_PER_REQUEST_MAX).contains(&request.reads.len()) {
+        return Err(Refusal::Malformed);
+    }
 
-    match (node.check_token(&whole_blob, token), peer.node()) {
-        (Err(Refusal::TokenInvalid), Some(reader)) if peer.role == Role::Storage => {
-            node.check_token(&Permission::read_group_of(reader, request.chunk), token)
+    let client = &peer.client_name();
+    request.reads.iter().try_for_each(|read| {
+        let token = Some(&read.token);
+        let whole_blob = Permission::Read { client, blob: read.chunk.blob };
+
+        match (node.check_token(&whole_blob, token), peer.node()) {
+            (Err(Refusal::TokenInvalid), Some(reader)) if peer.role == Role::Storage => {
+                node.check_token(&Permission::read_group_of(reader, read.chunk), token)
+            }
+            (outcome, _) => outcome,
         }
-        (outcome, _) => outcome,
+    })
+}
+
+fn key_of(read: &ChunkRead) -> RecordKey {
+    RecordKey { chunk: read.chunk, epoch: read.epoch }
+}
+
+/// The reply to the reads of one request.
+struct Reply<'n> {
+    node: &'n StorageNode,
+    exchange: Exchange,
+    /// The chunk of the previous read, which the next read may use too.
+    open_chunk: Option<(RecordKey, ChunkReader)>,
+    /// The last chunk whose block digests were sent.
+    listed_chunk: Option<RecordKey>,
+    /// Number of data bytes that were sent.
+    bytes: u32,
+}
+
+impl Reply<'_> {
+    /// Answers each read in order. A bad chunk fails only its own read.
+    async fn send_all(&mut self, reads: &[ChunkRead]) -> Result<(), TransferError> {
+        for (number, read) in (1_usize..).zip(reads) {
+            let ChunkRead { chunk, epoch, .. } = *read;
+            let outcome = self.send(read).await;
+            if matches!(outcome, Err(TransferError::Refused(Refusal::ChunkDamaged))) {
+                tracing::error!(%chunk, %epoch, "a stored copy is damaged and was not served");
+            }
+
+            match outcome {
+                Err(TransferError::Refused(
+                    refusal @ (Refusal::ChunkMissing
+                    | Refusal::ChunkDamaged
+                    | Refusal::ChunkUnreadable),
+                )) if reads.len() > 1 => {
+                    self.exchange.send_message(&ReadAnswer::Refused(refusal)).await?;
+                }
+                outcome => outcome?,
+            }
+
+            if number.is_multiple_of(READS_PER_TURN) {
+                tokio::task::yield_now().await;
+            }
+        }
+
+        self.open_chunk = None;
+        Ok(())
+    }
+
+    /// Sends the answer, the leaves and the trailer of one read.
+    async fn send(&mut self, read: &ChunkRead) -> Result<(), TransferError> {
+        let ChunkRead { chunk, epoch, .. } = *read;
+        let key = key_of(read);
+        let offset = read.offset / LEAF_BYTES * LEAF_BYTES;
+        let end = read.offset.saturating_add(read.length);
+
+        // Read the first piece before answering, so that damage there can still be reported as a
+        // refusal. Pieces are whole blocks, because each CRC covers one block.
+        let mut piece_offset = offset / BLOCK_BYTES * BLOCK_BYTES;
+        let (reader, mut piece) = self.open(key, piece_offset..end).await?;
+        let sums = reader.sums();
+        if read.length == 0 || read.offset >= sums.length {
+            return Err(Refusal::Malformed.into());
+        }
+
+        let end = end.min(sums.length).next_multiple_of(LEAF_BYTES).min(sums.length);
+        let length = end - offset;
+        let sends_digests = read.needs_digests && self.listed_chunk.replace(key) != Some(key);
+        let digests = sends_digests.then(|| sums.digests.clone());
+        let answer = ReadAnswer::Found(FoundBytes { digests, offset, length });
+        self.exchange.send_message(&answer).await?;
+
+        let mut siblings = Vec::new();
+        loop {
+            let next_offset = piece_offset + piece.len() as u32;
+            let leaves = offset.saturating_sub(piece_offset)..end - piece_offset;
+            let payload = cut(&piece, leaves, &mut siblings);
+            if next_offset >= end {
+                self.exchange.send_payload(payload).await?;
+                break;
+            }
+
+            // Read the next piece while sending this one.
+            let (send_result, next_piece) = tokio::join!(
+                self.exchange.send_payload(payload),
+                on_disk(self.node, reader.read(next_offset, end))
+            );
+            send_result?;
+            piece = next_piece.map_err(|error| {
+                tracing::error!(
+                    %chunk,
+                    %epoch,
+                    %error,
+                    "a stored copy is damaged and was not sent in full"
+                );
+                // The data has begun, so it is too late for a refusal. Break the stream instead.
+                CallError::Broken
+            })?;
+            piece_offset = next_offset;
+        }
+        self.exchange.send_message(&ReadTrailer { siblings }).await?;
+
+        tracing::debug!(%chunk, %epoch, offset, length, "a chunk was read");
+        self.bytes = self.bytes.saturating_add(length);
+        self.open_chunk = Some((key, reader));
+        Ok(())
+    }
+
+    /// Opens a chunk unless it is open, and reads the first piece of `range`.
+    async fn open(
+        &mut self,
+        key: RecordKey,
+        range: Range<u32>,
+    ) -> Result<(ChunkReader, Bytes), TransferError> {
+        let node = self.node;
+        let open_chunk = self.open_chunk.take().filter(|(open_key, _)| *open_key == key);
+        let read = async {
+            match open_chunk {
+                Some((_, reader)) => {
+                    reader.read(range.start, range.end).await.map(|piece| (reader, piece))
+                }
+                None => node.store.read_range(key, range).await,
+            }
+        };
+
+        // Reads queue at an HDD. Leave the queue if the peer has turned to another replica.
+        let may_queue = node.store.disk_kind() == DiskKind::Hdd;
+        tokio::select! {
+            biased;
+            outcome = on_disk(node, read) => Ok(outcome?),
+            () = self.exchange.send_until_gone(&ReadAnswer::Waiting), if may_queue => {
+                Err(CallError::Broken.into())
+            }
+        }
     }
 }
 
-/// Sends the requested range of a chunk, and returns the trailer that ends the reply.
-async fn read(
-    node: &StorageNode,
-    request: &ReadChunk,
-    exchange: &mut Exchange,
-) -> Result<ReadTrailer, TransferError> {
-    let key = RecordKey { chunk: request.chunk, epoch: request.epoch };
-    let range = request.offset..request.offset.saturating_add(request.length);
+/// Returns the `leaves` of a piece, and adds the digests of its other leaves to `siblings`.
+///
+/// The range counts from the start of the piece, and may end beyond it.
+fn cut(piece: &Bytes, leaves: Range<u32>, siblings: &mut Vec<Digest>) -> Bytes {
+    let start = leaves.start as usize;
+    let end = piece.len().min(leaves.end as usize);
+    siblings.extend(leaf_digests(&piece[..start]).chain(leaf_digests(&piece[end..])));
 
-    // Reads queue at an HDD. Leave the queue if the peer has turned to another replica.
-    let may_queue = node.store.disk_kind() == DiskKind::Hdd;
-    let reader = tokio::select! {
-        biased;
-        reader = on_disk(node, node.store.read_range(key, range)) => reader?,
-        () = exchange.send_until_gone(&ReadAnswer::Waiting), if may_queue => {
-            return Err(CallError::Broken.into());
-        }
-    };
-    let chunk_length = reader.sums().length;
-    if request.length == 0 || request.offset >= chunk_length {
-        return Err(Refusal::Malformed.into());
+    // Copy a small part, which would keep the whole piece in memory until the peer has it.
+    if end - start < piece.len() / 2 {
+        Bytes::copy_from_slice(&piece[start..end])
+    } else {
+        piece.slice(start..end)
     }
-
-    // Widen the range to whole blocks, because each checksum covers one block.
-    let offset = request.offset / BLOCK_BYTES * BLOCK_BYTES;
-    let end = request.offset.saturating_add(request.length).min(chunk_length);
-    let end = end.next_multiple_of(BLOCK_BYTES).min(chunk_length);
-    let length = end - offset;
-
-    // Read the first part before starting the reply, so that damage there can still be reported as
-    // a refusal.
-    let mut payload = on_disk(node, reader.read(offset, end)).await?;
-    exchange
-        .send_message(&ReadAnswer::Found(FoundBytes {
-            sums: reader.sums().clone(),
-            offset,
-            length,
-        }))
-        .await?;
-
-    let mut next_offset = offset + payload.len() as u32;
-    while next_offset < end {
-        // Read the next part while sending this one.
-        let (send_result, next_payload) = tokio::join!(
-            exchange.send_payload(payload),
-            on_disk(node, reader.read(next_offset, end))
-        );
-        send_result?;
-        payload = next_payload.map_err(|error| {
-            tracing::error!(
-                chunk = %request.chunk,
-                epoch = %request.epoch,
-                %error,
-                "a stored copy is damaged and was not sent in full"
-            );
-            // The reply has begun, so it is too late for a refusal. Break the stream instead.
-            TransferError::Lost(CallError::Broken)
-        })?;
-        next_offset += payload.len() as u32;
-    }
-    exchange.send_payload(payload).await?;
-
-    tracing::debug!(
-        chunk = %request.chunk,
-        epoch = %request.epoch,
-        offset,
-        length,
-        "a chunk was read"
-    );
-    Ok(ReadTrailer { length })
 }

@@ -17,7 +17,7 @@ use dfs_core::placement::erasure::{self, DATA_SHARDS, ReadFault, SHARDS, Salvage
 use dfs_core::types::checksum::{ChunkSums, Digest};
 use dfs_core::types::id::{BlobId, ChunkId};
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::chunk::{ReadAnswer, ReadChunk, ReadTrailer};
+use dfs_core::wire::chunk::{ChunkRead, ReadAnswer, ReadChunks, ReadTrailer};
 use dfs_core::wire::membership::{ShardSource, StripeSources};
 use dfs_engine::chunk_store::RecordKey;
 use dfs_transport::exchange::CallError;
@@ -128,11 +128,11 @@ struct ShardReplica<'r> {
     holder: NodeAddress,
 }
 
-/// Whole blocks of a replica.
+/// Whole blocks of a replica, which have not been verified yet.
 struct StoredBlocks {
     bytes: Vec<u8>,
-    /// The checksums of the whole replica.
-    sums: ChunkSums,
+    /// The block digests of the whole replica.
+    digests: Vec<Digest>,
 }
 
 impl StripeReader<'_> {
@@ -168,7 +168,7 @@ impl StripeReader<'_> {
     async fn read_whole_shard(&self, source: &ShardSource) -> Option<ComputedChunk> {
         let length = self.sources.stripe.length(source.shard.into());
         for replica in self.replicas(source) {
-            if let Ok(StoredBlocks { bytes, sums }) = self.read(replica, 0..length).await {
+            if let Ok((bytes, sums)) = self.read(replica, 0..length).await {
                 return Some(ComputedChunk { bytes: bytes.into(), sums });
             }
         }
@@ -193,7 +193,7 @@ impl StripeReader<'_> {
                         .map(|read| self.read(replicas[read.replica], read.span.clone()))
                         .collect();
                     for (read, outcome) in reads.iter().zip(join_all(transfers).await) {
-                        salvage.handle_read(read, outcome.map(|blocks| blocks.bytes));
+                        salvage.handle_read(read, outcome.map(|(bytes, _)| bytes));
                     }
                 }
                 SalvageStep::Recovered(block) => bytes.extend_from_slice(&block),
@@ -219,17 +219,20 @@ impl StripeReader<'_> {
     }
 
     /// Reads whole blocks of a replica, and verifies them against the metadata's checksum.
+    ///
+    /// Also returns the checksums of the whole replica, without CRCs.
     async fn read(
         &self,
         replica: ShardReplica<'_>,
         span: Range<u32>,
-    ) -> Result<StoredBlocks, ReadFault> {
+    ) -> Result<(Vec<u8>, ChunkSums), ReadFault> {
         let ShardSource { shard, epoch, checksum, .. } = *replica.source;
         let holder = replica.holder.node;
         let chunk = ChunkId { blob: self.blob, index: self.sources.stripe.chunk(shard.into()) };
         let token = *self.sources.tokens.get(&holder).ok_or(ReadFault::Replica)?;
-        let request =
-            ReadChunk { chunk, epoch, offset: span.start, length: span.end - span.start, token };
+        let offset = span.start;
+        let length = span.end - offset;
+        let request = ChunkRead { chunk, epoch, offset, length, token, needs_digests: true };
 
         let outcome = if holder == self.node.id {
             read_local(self.node, &request).await
@@ -240,16 +243,16 @@ impl StripeReader<'_> {
         if matches!(outcome, Err(TransferError::Refused(Refusal::ChunkUnreadable))) {
             Box::pin(check_unreadable(self.node, RecordKey { chunk, epoch })).await;
         }
-        let blocks = outcome.map_err(|error| {
+        let StoredBlocks { bytes, digests } = outcome.map_err(|error| {
             tracing::info!(%chunk, %holder, ?span, %error, "cannot read a shard");
             classify_failure(&error)
         })?;
 
+        let shard_length = self.sources.stripe.length(shard.into());
         let verify = move || {
-            let is_intact = blocks.bytes.len() == span.len()
-                && blocks.sums.checksum() == checksum
-                && blocks.sums.are_blocks_at(span.start, &blocks.bytes);
-            is_intact.then_some(blocks)
+            let sums = ChunkSums::verified(shard_length, checksum, digests)?;
+            let is_intact = bytes.len() == span.len() && sums.are_blocks_at(offset, &bytes);
+            is_intact.then_some((bytes, sums))
         };
         let blocks = self.node.scope.blocking(verify).await.map_err(|_| ReadFault::Replica)?;
         blocks.ok_or_else(|| {
@@ -274,7 +277,7 @@ fn classify_failure(error: &TransferError) -> ReadFault {
 /// Reads blocks from this node's disk into memory.
 async fn read_local(
     node: &StorageNode,
-    request: &ReadChunk,
+    request: &ChunkRead,
 ) -> Result<StoredBlocks, TransferError> {
     let reader = on_disk(node, node.store.read_cold(request.chunk, request.epoch)).await?;
     let end = reader.sums().length.min(request.offset + request.length);
@@ -283,26 +286,26 @@ async fn read_local(
     for offset in (request.offset..end).step_by(DISK_PIECE_BYTES) {
         bytes.extend_from_slice(&on_disk(node, reader.read(offset, end)).await?);
     }
-    Ok(StoredBlocks { bytes, sums: reader.sums().clone() })
+    Ok(StoredBlocks { bytes, digests: reader.sums().digests.clone() })
 }
 
 /// Reads blocks from another storage node into memory.
 async fn read_remote(
     node: &StorageNode,
     holder: NodeAddress,
-    request: &ReadChunk,
+    request: &ChunkRead,
 ) -> Result<StoredBlocks, TransferError> {
+    let reads = ReadChunks::from(*request);
     let mut exchange =
-        node.peers.open_transfer(&destination(holder), request, LIMITS, STALL).await?;
+        node.peers.open_transfer(&destination(holder), &reads, LIMITS, STALL).await?;
     exchange.finish().await?;
 
     // Skip keep-alives until the data begins.
-    let sums = loop {
+    let digests = loop {
         if let ReadAnswer::Found(answer) = exchange.receive_message().await? {
-            break answer.sums;
+            break answer.digests.ok_or(Refusal::Malformed)?;
         }
     };
-    sums.check_shape().map_err(|_| Refusal::Malformed)?;
 
     exchange.expect_payload(request.length.into());
     let mut bytes = Vec::with_capacity(request.length as usize);
@@ -311,5 +314,5 @@ async fn read_remote(
     }
 
     exchange.receive_message::<ReadTrailer>().await?;
-    Ok(StoredBlocks { bytes, sums })
+    Ok(StoredBlocks { bytes, digests })
 }

@@ -20,13 +20,17 @@ use dfs_core::limit::backoff::Backoff;
 use dfs_core::types::task::TaskName;
 use dfs_core::types::unit::{ByteCount, InvalidByteCount};
 use dfs_machine::interrupt::Interrupt;
-use dfs_mount::{DelegationMode, INODE_CACHE_BYTES, Mount, MountError, MountSettings, NumberWidth};
+use dfs_mount::{
+    BUFFER_BYTES, DelegationMode, INODE_CACHE_BYTES, Mount, MountError, MountSettings, NumberWidth,
+};
 use dfs_nodes::logging::Repeats;
 use rustix::process::{Resource, Rlimit};
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
+use std::num::NonZeroU64;
+use std::ops::RangeInclusive;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -44,6 +48,8 @@ const LOG_FILTER: &str =
 const START_BACKOFF: Backoff = Backoff::new(1_000, 20_000);
 /// How long a new mount tries to find out whether the cluster allows `--write-back`.
 const WRITE_BACK_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The default buffer size is within this range, unless the memory is too small for that.
+const DEFAULT_BUFFER_BYTES: RangeInclusive<u64> = 64 << 20..=1 << 30;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -128,6 +134,13 @@ pub struct MountArgs {
     /// Memory for cached names and attributes. The default is enough for 100,000 files
     #[arg(long, value_name = "SIZE", default_value = "56MiB", value_parser = parse_cache_size)]
     inode_cache: usize,
+    /// Memory for reading ahead and writing, which all files share [default: 1/8 of the machine's
+    /// or cgroup's memory, at most 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| parse_size(text, BUFFER_BYTES))]
+    buffer_size: Option<usize>,
+    /// The default buffer size is the memory divided by this number
+    #[arg(long, hide = true, default_value = "8")]
+    memory_part: NonZeroU64,
     /// Query the cluster on every lookup. Writers then never wait for this mount
     #[arg(long)]
     no_leases: bool,
@@ -160,14 +173,25 @@ fn parse_task(text: &str) -> Result<TaskName, &'static str> {
 }
 
 fn parse_cache_size(text: &str) -> Result<usize, String> {
+    parse_size(text, *INODE_CACHE_BYTES.start() as u64..=*INODE_CACHE_BYTES.end() as u64)
+}
+
+fn parse_size(text: &str, valid_bytes: RangeInclusive<u64>) -> Result<usize, String> {
     let ByteCount(bytes) = text.parse().map_err(|error: InvalidByteCount| error.to_string())?;
-    let min = ByteCount(*INODE_CACHE_BYTES.start() as u64);
-    let max = ByteCount(*INODE_CACHE_BYTES.end() as u64);
+    let min = ByteCount(*valid_bytes.start());
+    let max = ByteCount(*valid_bytes.end());
 
     match usize::try_from(bytes) {
-        Ok(bytes) if INODE_CACHE_BYTES.contains(&bytes) => Ok(bytes),
+        Ok(size) if valid_bytes.contains(&bytes) => Ok(size),
         _ => Err(format!("the size must be between {min} and {max}")),
     }
+}
+
+/// Returns the default buffer size for a process that may use `memory_bytes`, if that is known.
+fn default_buffer_bytes(memory_bytes: Option<u64>, part: NonZeroU64) -> usize {
+    let (min, max) = DEFAULT_BUFFER_BYTES.into_inner();
+    let bytes = memory_bytes.map_or(min, |memory| (memory / part).clamp(min, max).min(memory / 4));
+    bytes.max(*BUFFER_BYTES.start()) as usize
 }
 
 impl MountArgs {
@@ -456,6 +480,9 @@ impl MountArgs {
             },
             temporary_directory: absolute(&self.temp_dir)?,
             inode_cache_bytes: self.inode_cache,
+            buffer_bytes: self.buffer_size.unwrap_or_else(|| {
+                default_buffer_bytes(dfs_nodes::usable_memory(), self.memory_part)
+            }),
             block_cache_bytes: dfs_mount::BLOCK_CACHE_BYTES,
             uses_leases: !self.no_leases,
             timeout: self.timeout,
@@ -586,5 +613,19 @@ fn start_in_background() -> Result<(), Failure> {
         // The child has already printed its error.
         Some(kind) => Err(Failure::new(kind, "")),
         None => Err(Failure::new(FailureKind::Other, "the mount process was killed")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_buffer_size_follows_the_memory() {
+        let part = NonZeroU64::new(8).unwrap();
+        let buffer_mib = |memory_mib: u64| default_buffer_bytes(Some(memory_mib << 20), part) >> 20;
+
+        assert_eq!([64, 192, 256, 2048, 65_536].map(buffer_mib), [32, 48, 64, 256, 1024]);
+        assert_eq!(default_buffer_bytes(None, part), 64 << 20);
     }
 }

@@ -2,6 +2,7 @@
 
 mod flags;
 
+use crate::command::allocator::keep_buffers_while;
 use crate::command::machine_options::MachineArgs;
 use crate::command::{build, runtime};
 use clap::Args;
@@ -98,6 +99,9 @@ impl NodeArgs {
             build::current(),
             repeated_log_lines,
         );
+        let work = async {
+            if self.role == Role::Storage { keep_buffers_while(work).await } else { work.await }
+        };
 
         runtime::block_on_with(threads, work).map_err(|failure| match &disk {
             // Name the node in the error, because all nodes of a service share one log. Only nodes
@@ -175,7 +179,6 @@ impl NodeArgs {
         if let Some(parent) = self.end_with_parent {
             daemon::end_with(parent)?;
         }
-        runtime::avoid_huge_pages();
         let lock = machine.map(|machine| machine.node_lock(settings.name()));
         let audit_log = None;
         let repeated_log_lines =
@@ -183,7 +186,7 @@ impl NodeArgs {
 
         runtime::run(async |world| {
             let _reporting = report_repeats(&world.scope, repeated_log_lines);
-            gateway::run(&world, &settings, lock).await
+            keep_buffers_while(gateway::run(&world, &settings, lock)).await
         })
     }
 

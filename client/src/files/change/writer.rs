@@ -208,6 +208,7 @@ impl<'a> FileWriter<'a> {
         let mut backoffs = 0;
 
         loop {
+            let history = client.history();
             let mut plan = change.plan().await?;
             // Refresh the cluster time during the upload, so that the commit need not wait for it.
             // The boxes keep this future small.
@@ -217,7 +218,13 @@ impl<'a> FileWriter<'a> {
 
             let commit = plan.with_upload(upload.clone().into_bytes());
             let error = match Box::pin(self.commit(&commit, operation, &position, tries)).await {
-                Ok(committed) => return Ok(committed),
+                // The reply may belong to an earlier attempt, with other ranges or another blob.
+                Ok(committed) if tries.is_undecided() => return Ok(committed),
+                Ok(committed) => {
+                    let blob = upload.as_extent();
+                    client.extents.cache.lock().add_commit(history, &commit, blob, &committed);
+                    return Ok(committed);
+                }
                 Err(error) => error,
             };
 

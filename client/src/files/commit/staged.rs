@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dfs_core::types::id::{BlobNumber, History};
+use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{AbortUpload, Extent, UploadedBytes};
 use std::fmt::Debug;
 
@@ -9,7 +10,7 @@ use std::fmt::Debug;
 ///
 /// At most one commit can use them. The default value is an empty upload.
 #[derive(Clone, Debug, Default)]
-pub struct StagedUpload(pub(crate) Option<UploadedBytes>);
+pub struct StagedUpload(pub(crate) Option<UploadedBytes>, pub(crate) ChunkSize);
 
 impl StagedUpload {
     /// Returns the number of uploaded bytes.
@@ -24,22 +25,17 @@ impl StagedUpload {
         }
     }
 
-    /// Returns all bytes of a small upload as one extent at offset zero.
+    /// Returns all bytes of the upload as one extent at offset zero, unless it is empty.
     pub(crate) fn as_extent(&self) -> Option<Extent> {
-        let (UploadedBytes::Small(upload) | UploadedBytes::Ahead(upload)) = self.0.as_ref()? else {
-            return None;
+        let blob = match self.0.as_ref()? {
+            UploadedBytes::Open(upload) => upload.blob,
+            UploadedBytes::Small(upload) | UploadedBytes::Ahead(upload) => {
+                upload.prepared.placement.blob.number
+            }
         };
 
-        let blob = upload.prepared.placement.blob.number;
         let length = self.size();
-        Some(Extent {
-            offset: 0,
-            blob,
-            blob_size: length,
-            chunk_size: upload.chunk_size,
-            from: 0,
-            length,
-        })
+        Some(Extent { offset: 0, blob, blob_size: length, chunk_size: self.1, from: 0, length })
     }
 
     /// Returns the request that aborts the upload, unless the leader never opened it.

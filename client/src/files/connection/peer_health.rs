@@ -2,7 +2,8 @@
 //!
 //! A client notices a failed storage node seconds before the metadata leader does. Reads try fast
 //! nodes first, then slow nodes, and recently failed nodes last. Writes ask the leader to avoid
-//! failed nodes. All records expire, so nodes that have recovered are used again.
+//! failed nodes, and small writes also avoid slow primaries. All records expire, so nodes that have
+//! recovered are used again.
 
 use super::hedging::ReadTiming;
 use dfs_core::health::slowness::{PeerLatencies, is_slow};
@@ -42,6 +43,8 @@ struct Records {
     reads: BTreeMap<NodeId, TimedRecord>,
     /// The longer timeout for each storage node on which a write timed out.
     patience: BTreeMap<NodeId, TimedRecord>,
+    /// For each primary, the time to store a small file's chunk.
+    small_writes: PeerLatencies,
     first_byte: PeerLatencies,
     /// For each storage node, the time from a request to the end of the first MiB. Short reads are
     /// not included.
@@ -116,6 +119,16 @@ impl PeerHealth {
         let mut records = self.records.lock();
         records.failed.remove(&node);
         records.writes.insert(node, TimedRecord::new(duration));
+    }
+
+    /// Records how long `primary` took to acknowledge a small file's chunk.
+    pub(crate) fn record_small_write(&self, primary: NodeId, duration: Duration) {
+        self.records.lock().small_writes.record(primary, duration, self.started.elapsed());
+    }
+
+    /// Returns the nodes that should not be the primary of a small file.
+    pub(crate) fn slow_primaries(&self) -> Vec<NodeId> {
+        self.records.lock().small_writes.slow_primaries(self.started.elapsed())
     }
 
     /// Records that a write to these nodes timed out after `patience`.

@@ -3,16 +3,19 @@
 //! A download reads that revision even if the file is renamed, changed or merged meanwhile. A
 //! background task reads several chunks at once, ahead of the caller, and checks them. The memory
 //! of the task is bounded, so it waits while the caller reads nothing. For a range, the task
-//! requests only the locations and the 64 KiB blocks that the range needs.
+//! requests only the locations and the bytes that the range needs. It reads an edited file in
+//! [plans](plan) of about one chunk, however many extents they have.
 //!
 //! Deliberately absent: any way for unchecked bytes to reach the caller. A salvage delivers zeros
 //! in their place, and lists them.
 
+mod batch;
 mod cache;
 mod comparison;
 mod fetch;
 mod locations;
 mod loss;
+mod plan;
 mod prefix;
 mod probe;
 mod race;
@@ -39,22 +42,25 @@ use crate::files::connection::flow::Pacer;
 use crate::files::error::ClientError;
 use crate::files::settings::PARALLEL_DEFAULT;
 use crate::files::source::Source;
+use batch::Fetcher;
 use bytes::Bytes;
-use cache::{BlockCache, LocationCache};
+use cache::LocationCache;
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX, CLIENT_IN_FLIGHT_BYTES, COMMIT_RANGES_MAX};
-use dfs_core::types::range::{ByteRange, ChunkSpan, FileSpan};
+use dfs_core::types::range::{ByteRange, FileSpan};
 use dfs_core::types::unit::ChunkSize;
-use dfs_core::wire::metadata::{Extent, FileBlob, FileInfo, GroupPage};
+use dfs_core::wire::metadata::{ExtentList, FileBlob, FileInfo, GroupPage};
 use dfs_transport::world::OwnedTask;
+use futures_util::TryFutureExt;
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use loss::fetch_intact_blocks;
-use segment::{Segment, chunk_index, groups_of, leading, segments, skip};
+use loss::salvage_plan;
+use plan::{FilePart, LocationScope, Planner, ReadPlan};
+use segment::{leading, segments, skip};
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use target::ReadTarget;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::mpsc;
 
@@ -64,8 +70,6 @@ const AHEAD: usize = 2;
 const PIECES_MAX: usize = CLIENT_IN_FLIGHT_BYTES / BLOCK_BYTES as usize;
 /// Memory for the chunk locations of a download without a [`ReadCache`], in bytes.
 const LOCATION_BYTES_MAX: usize = 1024 * 1024;
-/// Number of blocks that a download keeps, so that small extents in one block share a read.
-const SHARED_BLOCKS_MAX: usize = 4;
 
 /// The options of a download.
 #[derive(Clone, Debug, Default)]
@@ -113,42 +117,20 @@ impl DownloadRequest {
     }
 }
 
-/// Limits how far a download reads ahead of its caller.
-struct ReadAhead<'b> {
-    /// Maximum number of concurrent reads.
-    parallel: usize,
-    budget: &'b MemoryBudget,
-    /// Maximum size of one read, in bytes. A whole number of blocks.
-    read_bytes: u32,
-    /// True if the first block must be delivered before any other read begins.
-    starts_early: bool,
-    /// True if the locations outlive the download, so that those beyond its range are useful too.
-    locates_whole_blobs: bool,
-    if_unreadable: &'b IfUnreadable,
-}
-
-/// The next part of a download.
+/// The next bytes of a download: the result of one plan.
 #[derive(Debug)]
 struct Piece {
-    content: PieceContent,
+    parts: Vec<FilePart<Bytes>>,
     memory: MemoryPermit,
     /// The bytes that a salvage replaced with zeros. Offsets count from the start of the piece.
     lost: Vec<LostRange>,
 }
 
-#[derive(Debug)]
-enum PieceContent {
-    /// Checked bytes of a chunk.
-    Data(Bytes),
-    /// This many zeros.
-    Hole(u64),
-}
-
-impl PieceContent {
+impl FilePart<Bytes> {
     fn length(&self) -> u64 {
         match self {
-            PieceContent::Data(bytes) => bytes.len() as u64,
-            PieceContent::Hole(length) => *length,
+            FilePart::Data(bytes) => bytes.len() as u64,
+            FilePart::Hole(length) => *length,
         }
     }
 
@@ -156,9 +138,9 @@ impl PieceContent {
     fn take(&mut self, max: usize) -> Bytes {
         static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
         match self {
-            PieceContent::Data(bytes) if max < bytes.len() => bytes.split_to(max),
-            PieceContent::Data(bytes) => std::mem::take(bytes),
-            PieceContent::Hole(length) => {
+            FilePart::Data(bytes) if max < bytes.len() => bytes.split_to(max),
+            FilePart::Data(bytes) => std::mem::take(bytes),
+            FilePart::Hole(length) => {
                 let count = (*length).min(max.min(ZEROS.len()) as u64);
                 *length -= count;
                 Bytes::from_static(&ZEROS[..count as usize])
@@ -180,8 +162,10 @@ pub struct FileReader {
     end: u64,
     lost: Vec<LostRange>,
     pieces: mpsc::Receiver<Result<Piece, ClientError>>,
-    /// The remaining bytes of a piece that the caller has read only in part.
-    rest: PieceContent,
+    /// The unread bytes of the part that the caller is reading.
+    rest: FilePart<Bytes>,
+    /// The other unread parts of the same piece.
+    later_parts: VecDeque<FilePart<Bytes>>,
     /// Memory reservation of the piece that the caller is using. The next call frees the memory.
     memory: Option<MemoryPermit>,
     _task: OwnedTask<()>,
@@ -220,7 +204,8 @@ impl FileReader {
             end,
             lost: Vec::new(),
             pieces,
-            rest: PieceContent::Hole(0),
+            rest: FilePart::Hole(0),
+            later_parts: VecDeque::new(),
             memory: None,
             _task: task.owned(),
         }
@@ -269,11 +254,8 @@ impl FileReader {
     /// No replica of a chunk can be read, or the revision was purged or has expired.
     pub async fn skip_hole(&mut self) -> Result<u64, ClientError> {
         poll_fn(|cx| self.poll_rest(cx)).await?;
-        let zeros = if let PieceContent::Hole(length) = &mut self.rest {
-            std::mem::take(length)
-        } else {
-            0
-        };
+        let zeros =
+            if let FilePart::Hole(length) = &mut self.rest { std::mem::take(length) } else { 0 };
         self.remaining -= zeros;
         Ok(zeros)
     }
@@ -307,22 +289,28 @@ impl FileReader {
         Poll::Ready(Ok(Some(piece)))
     }
 
-    /// Refills `rest`, the unread part of the current piece, if it is empty and more bytes remain.
+    /// Refills `rest` if it is empty and more bytes remain.
     fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
-        if self.rest.length() == 0 {
+        if self.rest.length() > 0 {
+            return Poll::Ready(Ok(()));
+        }
+
+        if self.later_parts.is_empty() {
             // Free the finished piece's memory first: the download may need it for the next piece.
             self.memory = None;
             if self.remaining > 0 {
-                let Piece { content, memory, lost } =
+                let Piece { parts, memory, lost } =
                     ready!(self.pieces.poll_recv(cx)).unwrap_or(Err(ClientError::Stopped))?;
                 for mut range in lost {
                     range.span.offset += self.end.saturating_sub(self.remaining);
                     range.append_to(&mut self.lost);
                 }
-                self.rest = content;
+                self.later_parts = parts.into();
                 self.memory = Some(memory);
             }
         }
+
+        self.rest = self.later_parts.pop_front().unwrap_or(FilePart::Hole(0));
         Poll::Ready(Ok(()))
     }
 }
@@ -362,13 +350,58 @@ struct Delivery {
 
 impl Delivery {
     async fn send(&mut self, piece: Result<Piece, ClientError>) {
-        self.bytes += piece.as_ref().map_or(0, |piece| piece.content.length());
+        if let Ok(piece) = &piece {
+            self.bytes += piece.parts.iter().map(FilePart::length).sum::<u64>();
+        }
         // Sending fails only if the reader was dropped.
         let _ = self.pieces.send(piece).await;
     }
+
+    /// Waits for the next of `reads` in file order, and delivers its bytes.
+    async fn send_next(
+        &mut self,
+        reads: &mut FuturesOrdered<impl Future<Output = Result<Piece, Interruption>>>,
+    ) -> Result<(), Interruption> {
+        if let Some(read) = reads.next().await {
+            self.send(Ok(read?)).await;
+        }
+        Ok(())
+    }
+
+    /// Waits for `work`, and meanwhile delivers the `reads` that finish.
+    async fn send_during<T>(
+        &mut self,
+        reads: &mut FuturesOrdered<impl Future<Output = Result<Piece, Interruption>>>,
+        work: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, Interruption> {
+        let mut work = pin!(work);
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut work => return Ok(result?),
+                Some(read) = reads.next() => self.send(Ok(read?)).await,
+            }
+        }
+    }
 }
 
-/// Reads `spans` of a revision, one page of extents at a time.
+/// Why a download stopped before its end.
+enum Interruption {
+    /// A blob of this page, which was requested from `offset` on, was not found.
+    BlobNotFound {
+        page: Arc<ExtentList>,
+        offset: u64,
+    },
+    Failed(ClientError),
+}
+
+impl From<ClientError> for Interruption {
+    fn from(error: ClientError) -> Interruption {
+        Interruption::Failed(error)
+    }
+}
+
+/// Reads `spans` of a revision, and delivers them in order.
 ///
 /// If a merge replaces the file's blobs meanwhile, the rest is read from the new blobs.
 async fn read_revision(
@@ -386,207 +419,152 @@ async fn read_revision(
         location_cache.add(client, FileBlob { inode: file.info.inode, blob }, locations)?;
     }
 
-    let mut budget = None::<(ChunkSize, MemoryBudget)>;
-    let mut spans = spans;
-    let mut dropped_bytes = 0;
+    let download = Download { client, file, request, locations: location_cache };
+    let mut budget = MemoryBudget::new(file.info.chunk_size, 1).within(request.memory.as_ref());
 
     loop {
-        // Drop the delivered spans, so that the cost of a page does not depend on their number.
-        while let [span, later_spans @ ..] = spans
-            && dropped_bytes + span.length <= delivery.bytes
-        {
-            dropped_bytes += span.length;
-            spans = later_spans;
-        }
-
-        // Fetch the page of extents that begins with the first undelivered byte.
-        let remaining_spans: Vec<FileSpan> = skip(spans, delivery.bytes - dropped_bytes)
-            .filter(|span| span.length > 0)
-            .take(COMMIT_RANGES_MAX)
-            .collect();
-        let Some(first) = remaining_spans.first() else { return Ok(()) };
-        let last = remaining_spans.last().unwrap_or(first);
-        let page = file.page(client, (first.offset..first.end().max(last.end())).into()).await?;
-
-        let sizes = page.extents.iter().map(|extent| extent.chunk_size);
-        let chunk_size = sizes.max_by_key(|size| size.bytes()).unwrap_or(file.info.chunk_size);
-
-        // For a file of at most one chunk, do not scale the number of parallel reads with the
-        // round-trip time.
-        let fixed_default =
-            if file.info.size <= chunk_size.bytes().into() { Some(PARALLEL_DEFAULT) } else { None };
-        let parallel = client.parallel_chunks(request.parallel.or(fixed_default), chunk_size);
-
-        // Keep the budget from page to page, because earlier pieces may still wait for the caller.
-        // Replace it only for larger chunks.
-        budget.take_if(|(size, _)| size.bytes() < chunk_size.bytes());
-        let (_, budget) = budget.get_or_insert_with(|| {
-            (
-                chunk_size,
-                MemoryBudget::new(chunk_size, parallel + AHEAD).within(request.memory.as_ref()),
-            )
-        });
-
-        let read_ahead = ReadAhead {
-            read_bytes: request.read_bytes(client),
-            parallel,
-            budget,
-            starts_early: request.starts_early && delivery.bytes == 0,
-            locates_whole_blobs: request.cache.is_some(),
-            if_unreadable: &request.if_unreadable,
-        };
-        let page_spans = leading(&remaining_spans, page.end);
-        let result = read_spans(
-            client,
-            &file.info,
-            &page.extents,
-            location_cache,
-            &page_spans,
-            read_ahead,
-            delivery,
-        )
-        .await;
-        match result {
-            // A merge may have replaced a blob. List the extents again, and continue.
-            Err(ClientError::NotFound { .. }) => file.renew(client, &page, first.offset).await?,
-            result => result?,
+        match download.read_rest(spans, &mut budget, delivery).await {
+            Ok(()) => return Ok(()),
+            // A merge may have replaced the blob. List the extents again, and continue.
+            Err(Interruption::BlobNotFound { page, offset }) => {
+                file.renew(client, &page, offset).await?;
+            }
+            Err(Interruption::Failed(error)) => return Err(error),
         }
     }
 }
 
-/// Reads the chunks that contain `spans`, several at once, and delivers them in file order.
-async fn read_spans(
-    client: &ClientContext,
-    info: &FileInfo,
-    extents: &[Extent],
-    locations: &LocationCache,
-    spans: &[FileSpan],
-    read_ahead: ReadAhead<'_>,
-    delivery: &mut Delivery,
-) -> Result<(), ClientError> {
-    let ReadAhead { parallel, budget, read_bytes, mut starts_early, if_unreadable, .. } =
-        read_ahead;
-    let segments: Vec<Segment> = spans.iter().flat_map(|span| segments(extents, *span)).collect();
+/// What all reads of one download share.
+struct Download<'a> {
+    client: &'a ClientContext,
+    file: &'a FileRevision,
+    request: &'a DownloadRequest,
+    locations: &'a LocationCache,
+}
 
-    let shared_blocks = &BlockCache::new(SHARED_BLOCKS_MAX);
-    let mut reads = FuturesOrdered::new();
+impl Download<'_> {
+    /// Reads the undelivered bytes of `spans`, several plans at once, and delivers them in order.
+    async fn read_rest(
+        &self,
+        mut spans: &[FileSpan],
+        budget: &mut MemoryBudget,
+        delivery: &mut Delivery,
+    ) -> Result<(), Interruption> {
+        let Download { client, file, request, .. } = *self;
+        let scope =
+            if request.cache.is_some() { LocationScope::Blob } else { LocationScope::Segment };
+        let mut starts_early = request.starts_early && delivery.bytes == 0;
+        let mut reads = FuturesOrdered::new();
+        // The number of bytes at the start of `spans` that are delivered or being read.
+        let mut planned_bytes = delivery.bytes;
 
-    for segment in segments {
-        let (blob, blob_size, chunk_size, span) = match segment {
-            Segment::Uploaded { blob, blob_size, chunk_size, span } => {
-                (blob, blob_size, chunk_size, span)
+        loop {
+            // Drop the planned spans, so that the cost of a page does not depend on their number.
+            while let [span, later_spans @ ..] = spans
+                && span.length <= planned_bytes
+            {
+                planned_bytes -= span.length;
+                spans = later_spans;
             }
-            Segment::Hole(length) => {
-                // Deliver the earlier reads first, to keep the file order.
-                while !reads.is_empty() {
-                    deliver_next(&mut reads, delivery).await?;
-                }
-                let memory = budget.take(BLOCK_BYTES as usize).await?;
-                let content = PieceContent::Hole(length);
-                delivery.send(Ok(Piece { content, memory, lost: Vec::new() })).await;
-                continue;
-            }
-        };
 
-        // Find the groups now, so that a file with too many chunks fails before the first read.
-        let located_span =
-            if read_ahead.locates_whole_blobs { (0..blob_size).into() } else { span };
-        let groups = groups_of(located_span, chunk_size)?;
+            // Fetch the page of extents that begins with the first unplanned byte.
+            let remaining_spans: Vec<FileSpan> = skip(spans, planned_bytes)
+                .filter(|span| span.length > 0)
+                .take(COMMIT_RANGES_MAX)
+                .collect();
+            let Some(&first) = remaining_spans.first() else { break };
+            let end = remaining_spans.last().map_or(0, |last| last.end()).max(first.end());
+            let listing = file.page(client, (first.offset..end).into());
+            let page = delivery.send_during(&mut reads, listing).await?;
 
-        for part in plan_reads(span, chunk_size, read_bytes, starts_early) {
-            let index = chunk_index(part.index)?;
-            let chunk_length = chunk_size.chunk_length(blob_size, part.index);
-            let target = ReadTarget { inode: info.inode, blob, index, chunk_length, part };
+            // A plan has about one chunk of bytes, so `parallel` bounds the bytes in flight.
+            let sizes = page.extents.iter().map(|extent| extent.chunk_size);
+            let chunk_size = sizes.fold(file.info.chunk_size, |largest, size| {
+                if size.bytes() > largest.bytes() { size } else { largest }
+            });
+            let parallel = self.parallel_plans(chunk_size);
+            let read_bytes = request.read_bytes(client).min(chunk_size.bytes());
+            budget.grow(chunk_size, parallel + AHEAD);
 
-            // Reserve memory in file order. Otherwise a chunk could wait forever for memory that a
-            // later chunk holds.
-            let bytes = target.blocks().length as usize;
-            let memory = loop {
-                if let Some(memory) = budget.try_take(bytes)
-                    && reads.len() < parallel
-                {
-                    break memory;
-                }
-                if reads.is_empty() {
-                    break budget.take(bytes).await?;
-                }
-                deliver_next(&mut reads, delivery).await?;
-            };
+            let page_spans = leading(&remaining_spans, page.end);
+            let segments = page_spans.iter().flat_map(|span| segments(&page.extents, *span));
+            let mut planner = Planner::new(file.info.inode, segments.collect(), scope);
 
-            let groups = groups.clone();
-            let is_part_of_block = bytes <= BLOCK_BYTES as usize && target.blocks() != part;
-
-            // Without the box, the queue would allocate and copy the large future several times.
-            reads.push_back(Box::pin(async move {
-                let fetch = |target| locations.fetch(client, target, groups, budget, if_unreadable);
-                let result = if is_part_of_block {
-                    shared_blocks.read(client.history(), target, fetch).await
-                } else {
-                    fetch(target).await
-                };
-
-                let (bytes, lost) = match (result, if_unreadable) {
-                    (Err(ClientError::ChunkUnreadable { .. }), IfUnreadable::Salvage(_)) => {
-                        Box::pin(fetch_intact_blocks(client, target, budget, if_unreadable)).await?
+            while let Some(plan) =
+                planner.next_plan(if starts_early { BLOCK_BYTES } else { read_bytes })?
+            {
+                // Reserve memory in file order. Otherwise a plan could wait forever for memory that
+                // a later plan holds.
+                let bytes = plan.memory_bytes();
+                let memory = loop {
+                    if reads.len() < parallel
+                        && let Some(memory) = budget.try_take(bytes)
+                    {
+                        break memory;
                     }
-                    (result, _) => (result?, Vec::new()),
+                    if reads.is_empty() {
+                        break budget.take(bytes).await.map_err(ClientError::from)?;
+                    }
+                    delivery.send_next(&mut reads).await?;
                 };
-                Ok(Piece { content: PieceContent::Data(bytes), memory, lost })
-            }));
 
-            // Let the caller take the first block before the other reads begin.
-            if starts_early {
-                starts_early = false;
-                deliver_next(&mut reads, delivery).await?;
-                tokio::task::yield_now().await;
+                planned_bytes += plan.length();
+                let page = Arc::clone(&page);
+                let read = self.read_plan(plan, memory, budget.clone());
+                // Without the box, the queue would allocate and copy the large future several times.
+                reads.push_back(Box::pin(read.map_err(move |error| match error {
+                    ClientError::NotFound { .. } => {
+                        Interruption::BlobNotFound { page, offset: first.offset }
+                    }
+                    error => Interruption::Failed(error),
+                })));
+
+                // Let the caller take the first block before the other reads begin.
+                if std::mem::take(&mut starts_early) {
+                    delivery.send_next(&mut reads).await?;
+                    tokio::task::yield_now().await;
+                }
             }
         }
+
+        while !reads.is_empty() {
+            delivery.send_next(&mut reads).await?;
+        }
+        Ok(())
     }
 
-    while !reads.is_empty() {
-        deliver_next(&mut reads, delivery).await?;
+    /// Returns how many plans are read at the same time.
+    fn parallel_plans(&self, chunk_size: ChunkSize) -> usize {
+        // For a file of at most one chunk, do not scale the number with the round-trip time.
+        let is_one_chunk = self.file.info.size <= chunk_size.bytes().into();
+        let preference = self.request.parallel.or(is_one_chunk.then_some(PARALLEL_DEFAULT));
+        self.client.parallel_chunks(preference, chunk_size)
     }
-    Ok(())
-}
 
-/// Splits a span of a blob into reads of at most `read_bytes`, each within one chunk.
-///
-/// With `starts_early`, the first read ends at the first block boundary.
-fn plan_reads(
-    span: FileSpan,
-    chunk_size: ChunkSize,
-    read_bytes: u32,
-    starts_early: bool,
-) -> impl Iterator<Item = ChunkSpan> {
-    let block_bytes = u64::from(BLOCK_BYTES);
-    let head_length =
-        if starts_early { span.length.min(block_bytes - span.offset % block_bytes) } else { 0 };
-    let head = FileSpan { length: head_length, ..span };
-    let tail = FileSpan { offset: span.offset + head_length, length: span.length - head_length };
+    /// Fetches the bytes of a plan into `memory`. Hedged reads take more memory from `budget`.
+    async fn read_plan(
+        &self,
+        plan: ReadPlan,
+        memory: MemoryPermit,
+        budget: MemoryBudget,
+    ) -> Result<Piece, ClientError> {
+        let Download { client, locations, request, .. } = *self;
+        let if_unreadable = &request.if_unreadable;
+        let fetcher = Fetcher {
+            client,
+            locations,
+            budget: &budget,
+            if_unreadable,
+            blocks: None,
+            neighbours: &Vec::new,
+        };
 
-    [head, tail]
-        .into_iter()
-        .filter(|span| span.length > 0)
-        .flat_map(move |span| span.parts(chunk_size))
-        .flat_map(move |part| split(part, read_bytes))
-}
-
-/// Splits a part of a chunk at each multiple of `bytes`.
-fn split(part: ChunkSpan, bytes: u32) -> impl Iterator<Item = ChunkSpan> {
-    let end = part.offset + part.length;
-    (part.offset / bytes..end.div_ceil(bytes)).map(move |number| {
-        let offset = part.offset.max(number * bytes);
-        ChunkSpan { offset, length: end.min((number + 1) * bytes) - offset, ..part }
-    })
-}
-
-/// Waits for the next read in file order, and delivers its bytes.
-async fn deliver_next(
-    reads: &mut FuturesOrdered<impl Future<Output = Result<Piece, ClientError>>>,
-    delivery: &mut Delivery,
-) -> Result<(), ClientError> {
-    if let Some(read) = reads.next().await {
-        delivery.send(Ok(read?)).await;
+        let (parts, lost) = match (fetcher.fetch_all(&plan.reads).await, if_unreadable) {
+            (Err(ClientError::ChunkUnreadable { .. }), IfUnreadable::Salvage(_)) => {
+                Box::pin(salvage_plan(client, &plan, &budget, if_unreadable)).await?
+            }
+            (fetched, _) => (plan.assemble(&fetched?), Vec::new()),
+        };
+        Ok(Piece { parts, memory, lost })
     }
-    Ok(())
 }

@@ -1,19 +1,63 @@
 //! Limits the memory that uploads and downloads use for chunks.
+//!
+//! A [`TransferMemory`] has reserved bytes that it can always use. If it has joined a
+//! [`MemoryPool`], it borrows more for each chunk, up to its current share. A transfer waits only
+//! for its own chunks, never for the pool, so an idle transfer cannot block another one.
 
 use dfs_core::limit::{BLOCK_BYTES, CLIENT_IN_FLIGHT_BYTES};
 use dfs_core::types::unit::ChunkSize;
+use dfs_transport::lock::Mutex;
 use dfs_transport::world::Killed;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
+/// Memory that is divided evenly among the running streams, and also serves other buffers.
+#[derive(Debug)]
+pub struct MemoryPool {
+    /// One permit for each free byte.
+    free: Arc<Semaphore>,
+    bytes: usize,
+    streams: AtomicUsize,
+}
 
 /// A limit on the memory that several transfers use together.
 ///
 /// The default is 64 MiB. Clones share the same limit.
 #[derive(Clone, Debug)]
-pub struct TransferMemory {
-    free: Arc<Semaphore>,
-    /// The limit, in blocks of 64 KiB.
-    blocks: u32,
+pub struct TransferMemory(Arc<Account>);
+
+/// The state that the clones of a [`TransferMemory`] share.
+#[derive(Debug, Default)]
+struct Account {
+    reserved_bytes: usize,
+    usage: Mutex<Usage>,
+    /// Orders the waiting requests. The first one in line holds the lock.
+    queue: tokio::sync::Mutex<()>,
+    freed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Usage {
+    /// The size of the chunks in memory.
+    bytes: usize,
+    membership: Option<Membership>,
+}
+
+/// Counts one stream of a pool until it is dropped.
+#[derive(Debug)]
+struct Membership {
+    pool: Arc<MemoryPool>,
+    /// The bytes that the stream can always use. They need not come from the pool.
+    reserved: OwnedSemaphorePermit,
+    borrowed: OwnedSemaphorePermit,
+}
+
+/// Bytes that count against a [`TransferMemory`] until they are dropped.
+#[derive(Debug)]
+struct UsedBytes {
+    memory: TransferMemory,
+    bytes: usize,
 }
 
 /// The memory limit of one transfer. Memory is granted first come, first served.
@@ -30,7 +74,56 @@ pub(crate) struct MemoryBudget {
 #[derive(Debug)]
 pub(crate) struct MemoryPermit {
     _own: OwnedSemaphorePermit,
-    _shared: Option<OwnedSemaphorePermit>,
+    _shared: Option<UsedBytes>,
+}
+
+impl MemoryPool {
+    /// Creates a pool of `bytes` bytes.
+    #[must_use]
+    pub fn new(bytes: usize) -> Arc<MemoryPool> {
+        Arc::new(MemoryPool { free: Arc::new(Semaphore::new(bytes)), bytes, streams: 0.into() })
+    }
+
+    /// Reserves `bytes` bytes if they are free now.
+    pub fn try_reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.free).try_acquire_many_owned(bytes.try_into().ok()?).ok()
+    }
+
+    /// Reserves `bytes` bytes if an eighth of the pool stays free for [`MemoryPool::try_reserve`].
+    pub fn try_reserve_spare(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        if self.free.available_permits() < bytes + self.bytes / 8 {
+            return None;
+        }
+        self.try_reserve(bytes)
+    }
+
+    /// Returns the bytes up to which each stream may borrow now.
+    ///
+    /// The streams divide half of the pool, so that a new one need not wait for the others.
+    pub fn share_bytes(&self) -> usize {
+        self.bytes / 2 / self.streams.load(Ordering::Relaxed).max(1)
+    }
+
+    /// Adds a stream, which can always use the `reserved` bytes: one for each permit.
+    ///
+    /// The stream counts until the result and all chunks under it are dropped.
+    ///
+    /// # Panics
+    /// Never, because the pool's semaphore is never closed.
+    pub fn join(self: &Arc<Self>, reserved: OwnedSemaphorePermit) -> TransferMemory {
+        self.streams.fetch_add(1, Ordering::Relaxed);
+        let memory = TransferMemory::new(reserved.num_permits());
+        let borrowed = self.try_reserve(0).expect("the semaphore is never closed");
+        memory.0.usage.lock().membership =
+            Some(Membership { pool: Arc::clone(self), reserved, borrowed });
+        memory
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        self.pool.streams.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Default for TransferMemory {
@@ -43,18 +136,77 @@ impl TransferMemory {
     /// Creates a limit of `bytes` bytes. A chunk that is larger is transferred alone.
     #[must_use]
     pub fn new(bytes: usize) -> TransferMemory {
-        let blocks = blocks(bytes).max(1);
-        TransferMemory { free: Arc::new(Semaphore::new(blocks as usize)), blocks }
+        TransferMemory(Arc::new(Account { reserved_bytes: bytes, ..Account::default() }))
     }
 
-    /// Waits for `bytes` bytes of memory. A request above the limit takes all the memory instead.
-    async fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.free).acquire_many_owned(blocks(bytes).min(self.blocks)).await.ok()
+    /// Returns true if this stream has borrowed memory, and holds more than twice its share.
+    #[must_use]
+    pub fn exceeds_share(&self) -> bool {
+        let usage = self.0.usage.lock();
+        usage.membership.as_ref().is_some_and(|Membership { pool, .. }| {
+            usage.bytes > self.0.reserved_bytes.max(2 * pool.share_bytes())
+        })
     }
 
-    /// Reserves `bytes` bytes if they are free now. A request above the limit needs all the memory.
-    fn try_take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.free).try_acquire_many_owned(blocks(bytes).min(self.blocks)).ok()
+    /// Waits for `bytes` bytes of memory. A request above the limit waits until nothing is in use.
+    async fn take(&self, bytes: usize) -> UsedBytes {
+        let _first_in_line = self.0.queue.lock().await;
+        loop {
+            if let Some(used) = self.admit(bytes) {
+                return used;
+            }
+            self.0.freed.notified().await;
+        }
+    }
+
+    /// Takes `bytes` bytes if they are free now, and no other request waits.
+    fn try_take(&self, bytes: usize) -> Option<UsedBytes> {
+        self.0.queue.try_lock().ok().and_then(|_first_in_line| self.admit(bytes))
+    }
+
+    /// Takes `bytes` bytes if they fit or can be borrowed, or if nothing else is in use.
+    fn admit(&self, bytes: usize) -> Option<UsedBytes> {
+        let bytes = bytes.next_multiple_of(BLOCK_BYTES as usize);
+        let mut usage = self.0.usage.lock();
+        let total = usage.bytes + bytes;
+
+        let fits = bytes == 0
+            || total <= self.0.reserved_bytes
+            || usage.membership.as_mut().is_some_and(|membership| membership.grow(total));
+        if !fits && usage.bytes > 0 {
+            return None;
+        }
+
+        usage.bytes = total;
+        Some(UsedBytes { memory: self.clone(), bytes })
+    }
+}
+
+impl Membership {
+    /// Borrows up to a total of `bytes` bytes. Returns false if the share or the pool is too small.
+    fn grow(&mut self, bytes: usize) -> bool {
+        if bytes > self.pool.share_bytes() {
+            return false;
+        }
+        let held_bytes = self.reserved.num_permits() + self.borrowed.num_permits();
+        let loan = self.pool.try_reserve_spare(bytes - held_bytes);
+        loan.map(|loan| self.borrowed.merge(loan)).is_some()
+    }
+}
+
+impl Drop for UsedBytes {
+    fn drop(&mut self) {
+        let account = &self.memory.0;
+        let mut usage = account.usage.lock();
+        usage.bytes -= self.bytes;
+
+        // Return the borrowed bytes at once. The share may be smaller at the next chunk.
+        let needed_bytes = usage.bytes.saturating_sub(account.reserved_bytes);
+        if let Some(Membership { borrowed, .. }) = &mut usage.membership {
+            drop(borrowed.split(borrowed.num_permits().saturating_sub(needed_bytes)));
+        }
+        drop(usage);
+        account.freed.notify_one();
     }
 }
 
@@ -86,7 +238,7 @@ impl MemoryBudget {
         let own =
             Arc::clone(&self.own).acquire_many_owned(blocks(bytes)).await.map_err(|_| Killed)?;
         let shared = match &self.shared {
-            Some(shared) => Some(shared.take(bytes).await.ok_or(Killed)?),
+            Some(shared) => Some(shared.take(bytes).await),
             None => None,
         };
         Ok(MemoryPermit { _own: own, _shared: shared })
@@ -146,5 +298,62 @@ mod tests {
         // Freeing one chunk's memory lets the third transfer proceed.
         permits.pop();
         assert!(transfers[2].try_take(16 << 20).is_some());
+    }
+
+    const MIB: usize = 1 << 20;
+
+    /// Adds a stream that has reserved 1 MiB.
+    fn join(pool: &Arc<MemoryPool>) -> TransferMemory {
+        pool.join(pool.try_reserve(MIB).unwrap())
+    }
+
+    /// Takes chunks of 1 MiB for as long as the stream gets them.
+    fn fill(stream: &TransferMemory) -> Vec<UsedBytes> {
+        std::iter::from_fn(|| stream.try_take(MIB)).collect()
+    }
+
+    #[test]
+    fn shares_follow_as_streams_come_and_go() {
+        let pool = MemoryPool::new(48 * MIB);
+        let first = join(&pool);
+        let mut chunks = fill(&first);
+        assert_eq!(chunks.len(), 24);
+
+        // Seven more streams can start at once. The first gets nothing until it is below its share.
+        let others: Vec<_> = (0..7).map(|_| join(&pool)).collect();
+        assert!(first.exceeds_share());
+        chunks.truncate(3);
+        assert!(fill(&first).is_empty() && !first.exceeds_share());
+
+        let other_chunks: Vec<_> = others.iter().map(fill).collect();
+        assert!(other_chunks.iter().all(|chunks| chunks.len() == 3));
+
+        drop((others, other_chunks));
+        assert_eq!(fill(&first).len(), 21);
+        drop((first, chunks));
+        assert_eq!(pool.free.available_permits(), 48 * MIB);
+    }
+
+    #[test]
+    fn a_stream_with_a_reservation_from_elsewhere_borrows_too() {
+        let pool = MemoryPool::new(48 * MIB);
+        let stream = pool.join(MemoryPool::new(MIB).try_reserve(MIB).unwrap());
+        assert_eq!(fill(&stream).len(), 24);
+        assert_eq!(pool.free.available_permits(), 48 * MIB);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_of_an_exhausted_pool_waits_only_for_its_own_chunks() {
+        let pool = MemoryPool::new(48 * MIB);
+        let stream = join(&pool);
+        let _rest = pool.try_reserve(47 * MIB).unwrap();
+
+        let chunk = stream.take(MIB).await;
+        assert!(stream.try_take(1).is_none());
+        assert!(stream.try_take(0).is_some());
+
+        // Even a chunk that is larger than the reservation gets its turn.
+        let next = async { tokio::join!(stream.take(2 * MIB), async { drop(chunk) }) };
+        assert!(tokio::time::timeout(std::time::Duration::from_secs(1), next).await.is_ok());
     }
 }

@@ -358,12 +358,8 @@ impl<'a, S: Source> Stager<'a, S> {
         tokio::try_join!(feeding, run.drive(receiver))?;
 
         let reports = run.plan.take_last_reports();
-        Ok(StagedUpload(Some(UploadedBytes::Open(FinishedUpload {
-            blob,
-            nonce,
-            size: feed.bytes_read(),
-            reports,
-        }))))
+        let upload = FinishedUpload { blob, nonce, size: feed.bytes_read(), reports };
+        Ok(StagedUpload(Some(UploadedBytes::Open(upload)), request.chunk_size()))
     }
 }
 

@@ -161,6 +161,7 @@ impl Predictor<'_> {
             links: 1,
             blob: None,
             extents: 0,
+            merges: 0,
             data_bytes: request.size,
             stored_bytes: request.size,
             extended,
@@ -192,6 +193,7 @@ impl Predictor<'_> {
             changed: self.time,
             blob: None,
             extents: 0,
+            merges: 0,
             data_bytes: request.size,
             stored_bytes: request.size,
             ..file.clone()

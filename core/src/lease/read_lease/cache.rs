@@ -13,7 +13,7 @@ pub use kernel::{KernelLease, KernelLeaseId};
 use super::journal::{Journal, JournalMark};
 use super::kind::{Lease, LeaseKind};
 use crate::limit::{INTENT_ITEMS_MAX, KERNEL_LEASE_MAX, READ_LEASE_TERM};
-use crate::types::id::{HolderId, InodeId, RequestId};
+use crate::types::id::{HolderId, InodeId, RequestId, Revision};
 use crate::types::name::{FileName, NameBytes};
 use crate::wire::metadata::{
     CachedItem, DirectoryName, EntryPage, FileInfo, FileTarget, FoundEntry, HolderHeader,
@@ -67,6 +67,8 @@ pub struct LeaseCache {
     journal: Journal<CachedItem>,
     /// The announced items of the running changes, by the numbers of their write intents.
     running_changes: BTreeMap<u64, Vec<CachedItem>>,
+    /// The cached revisions that running changes have dropped, and that nothing else has affected.
+    changing_files: BTreeMap<InodeId, Revision>,
     last_change: u64,
     /// The highest number of a change that failed, or whose outcome is unknown.
     last_abandoned_change: u64,
@@ -82,6 +84,7 @@ impl LeaseCache {
             kernel_leases: KernelLeases::default(),
             journal: Journal::default(),
             running_changes: BTreeMap::new(),
+            changing_files: BTreeMap::new(),
             last_change: 0,
             last_abandoned_change: 0,
         }
@@ -168,6 +171,7 @@ impl LeaseCache {
         let Some(recalls) = self.unseen_recalls(id, recalls) else { return };
         let Some(epoch) = &mut self.epoch else { return };
         let previous = epoch.received;
+        self.changing_files.clear();
 
         match recalls {
             Recalls::Listed { last, recalls } => {
@@ -310,8 +314,26 @@ impl LeaseCache {
         targets: &[FileTarget],
         now: Duration,
     ) -> Option<OwnChange> {
+        let cached_entry = match targets {
+            [FileTarget::Inode(inode)] => self.find(*inode, now).ok(),
+            _ => None,
+        };
         let items = self.intent_items(targets, now);
-        self.begin_batch(request, items, now)
+        let change = self.begin_batch(request, items, now)?;
+
+        if let Some(ListEntry::File(file)) = cached_entry.and_then(|reply| reply.entry) {
+            self.changing_files.insert(file.inode, file.revision());
+        }
+        Some(change)
+    }
+
+    /// Returns true if a file is at `revision`, apart from one running change by this holder.
+    ///
+    /// The leader exempts only that change from recalling the file's lease.
+    #[must_use]
+    pub fn is_changing_alone(&self, revision: Revision, now: Duration) -> bool {
+        self.valid_epoch(now).is_some()
+            && self.changing_files.get(&revision.inode) == Some(&revision)
     }
 
     /// Like [`LeaseCache::begin_change`], for changes whose items are known.
@@ -426,18 +448,29 @@ impl LeaseCache {
     /// Keeps the requests that were sent during a change from caching its items.
     fn outdate_running_reads(&mut self, change: OwnChange) {
         for item in change.intent.items {
-            self.journal.push(item);
+            self.outdate(item);
         }
     }
 
     fn invalidate(&mut self, item: CachedItem) {
         self.content.remove(&item);
+        self.outdate(item);
+    }
+
+    /// Records that a change by this holder affects `item`.
+    fn outdate(&mut self, item: CachedItem) {
+        match &item {
+            CachedItem::Inode(inode) => _ = self.changing_files.remove(inode),
+            // Any file may lose its lease without a recall.
+            CachedItem::Name(..) | CachedItem::Lease(_) => self.changing_files.clear(),
+        }
         self.journal.push(item);
     }
 
     /// Drops all leases, after recall number `previous`.
     fn drop_all(&mut self, previous: u64) {
         self.content.clear();
+        self.changing_files.clear();
         self.journal.invalidate_all();
         self.kernel_leases.recall_all(previous);
     }

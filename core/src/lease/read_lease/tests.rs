@@ -67,6 +67,7 @@ fn file_info(inode: InodeId, text: &str, version: u64) -> FileInfo {
         links: 1,
         blob: None,
         extents: 0,
+        merges: 0,
         data_bytes: 0,
         stored_bytes: 0,
         extended: ExtendedAttributes::default(),

@@ -378,6 +378,7 @@ impl<'c> NewContent<'c> {
         }
 
         let mut editor = ExtentEditor::open(tx, current.id(inode), current, self.number)?;
+        editor.count_merge();
         for extent in &self.added {
             for part in changed_ranges
                 .gaps(&extent.span.range())

@@ -179,7 +179,7 @@ fn of_version(
     redundancy: Redundancy,
     attributes: FileAttributes,
 ) -> FileInfo {
-    let ExtentTotals { count, data_bytes, stored_bytes, .. } = version.totals();
+    let ExtentTotals { count, data_bytes, stored_bytes, merges } = version.totals();
     let (blob, extents) = match version.layout {
         VersionLayout::Whole(blob) => (Some(blob), 0),
         VersionLayout::Extents(_) => (None, u32::try_from(count).unwrap_or(u32::MAX)),
@@ -198,6 +198,7 @@ fn of_version(
         links: 0,
         blob,
         extents,
+        merges,
         data_bytes,
         stored_bytes,
         extended: ExtendedAttributes::default(),

@@ -182,6 +182,11 @@ impl ExtentEditor {
         share.displaced = share.displaced.wrapping_add(extent.span.length);
     }
 
+    /// Counts the commit as a merge, so that clients notice the new layout.
+    pub fn count_merge(&mut self) {
+        self.totals.merges = self.totals.merges.saturating_add(1);
+    }
+
     /// Fails if the commit added extents to a file range that was already at its extent limit.
     pub fn check_ranges(&self, tx: &Transaction<'_>) -> Result<(), MetadataError> {
         for (&range, _) in self.counts.iter().filter(|(_, added)| **added > 0) {

@@ -302,6 +302,7 @@ pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, Stat
     // Every entry records its leader's term, advances time, and expires old request results.
     history::enter(&mut tx, entry.leadership);
     tx.advance(entry.time);
+    tx.counters.wall_time = entry.wall_time;
     request::expire(&mut tx)?;
 
     // A refused command rolls back to this point.

@@ -5,7 +5,7 @@ use crate::placement::erasure::CodingTotals;
 use crate::placement::quorum::Topology;
 use crate::types::id::{BlobNumber, CommitNumber, InodeId, NodeName, SessionId};
 use crate::types::position::LogPosition;
-use crate::types::time::ClusterTime;
+use crate::types::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -14,6 +14,8 @@ use std::ops::Range;
 pub struct Counters {
     /// Cluster time: the highest time of all applied log entries.
     pub time: ClusterTime,
+    /// The wall-clock time of the last applied log entry.
+    pub wall_time: WallTime,
     /// The current position in the metadata history.
     pub history: HistoryProgress,
     /// The number that the next blob gets.
@@ -145,6 +147,7 @@ impl Default for Counters {
     fn default() -> Self {
         Counters {
             time: ClusterTime::default(),
+            wall_time: WallTime::default(),
             history: HistoryProgress::default(),
             next_blob: BlobNumber(1),
             next_inode: InodeId(InodeId::ROOT.0 + 1),

@@ -63,6 +63,8 @@ pub struct ExtentTotals {
     pub data_bytes: u64,
     /// The total size of the blobs that the extents refer to, in bytes.
     pub stored_bytes: u64,
+    /// The number of merges that have replaced extents of the version.
+    pub merges: u32,
 }
 
 /// A version that a newer one replaced. Its bytes never change.
@@ -101,7 +103,7 @@ impl VersionRecord {
     pub fn totals(&self) -> ExtentTotals {
         match self.layout {
             VersionLayout::Whole(_) => {
-                ExtentTotals { count: 1, data_bytes: self.size, stored_bytes: self.size }
+                ExtentTotals { count: 1, data_bytes: self.size, stored_bytes: self.size, merges: 0 }
             }
             VersionLayout::Extents(totals) => totals,
         }

@@ -22,8 +22,6 @@ use crate::wire::metadata::{ClaimInfo, ClaimOutcome, FindConflict, FindUnlinked,
 
 /// The maximum size of an encoded lock, in bytes.
 const LOCK_BYTES_MAX: usize = 32;
-/// The end of a WAL index's name. Source: <https://sqlite.org/walformat.html>.
-const WAL_INDEX_SUFFIX: &[u8] = b"-shm";
 
 /// Sets or releases a session's claim on a file: its locks, or a hold that keeps it readable.
 ///
@@ -280,7 +278,7 @@ pub(super) fn of_others(
 fn is_wal_index(view: &dyn StateReader, inode: InodeId) -> Result<bool, StateError> {
     let record = inodes::get(view, inode)?;
     let link = record.as_ref().and_then(|record| record.first_link());
-    Ok(link.is_some_and(|link| link.component.ends_with(WAL_INDEX_SUFFIX)))
+    Ok(link.is_some_and(|link| link.component.ends_with(Lock::WAL_INDEX_SUFFIX)))
 }
 
 /// Returns the event that explains why `user` gets no lock on a file, if that is a WAL index.

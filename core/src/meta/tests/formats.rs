@@ -286,6 +286,7 @@ fn add_messages(catalog: &mut Catalog) {
     catalog.messages::<WriteAnswer>("stream write answer");
     catalog.message::<WriteTrailer>("stream write trailer");
     catalog.message::<ReadTrailer>("stream read trailer");
+    catalog.message::<WantedChunks>("stream wanted chunks");
     catalog.message::<Digest>("stream checksum");
 
     catalog.messages::<Refusal>("refusal");

@@ -191,6 +191,7 @@ pub fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
             writes: 0,
             takes_chunks: true,
             working_bytes: 0,
+            throttle: Default::default(),
         };
         (node.node, facts)
     };

@@ -24,7 +24,7 @@ fn a_merge_keeps_the_revision_and_the_times() {
     let blob = next_blob(&machine);
 
     let merged_file = machine.send(merge_of(&file, 0..100)).unwrap();
-    assert_eq!(merged_file, FileInfo { extents: 1, stored_bytes: 100, ..file.clone() });
+    assert_eq!(merged_file, FileInfo { extents: 1, merges: 1, stored_bytes: 100, ..file.clone() });
     assert_eq!(machine.extents(file.revision()), Ok(vec![(blob, 0, 100)]));
     assert_eq!((machine.find(&FileTarget::Inode(InodeId::ROOT)), machine.trash()), (root, vec![]));
     assert!(
@@ -73,7 +73,7 @@ fn a_merge_that_comes_too_late_for_all_its_bytes_changes_nothing_and_is_freed() 
     let (mut machine, base) = with_edited_file();
     let merge = machine.stage(merge_of(&base, 10..20));
     let punched = machine.send(punch(&base, 0..50)).unwrap();
-    assert_eq!(machine.once(merge).unwrap().file, punched);
+    assert_eq!(machine.once(merge).unwrap().file, FileInfo { merges: 1, ..punched });
 
     machine.wait(DISPLACED_KEPT_MS);
     machine.reclaim_all();

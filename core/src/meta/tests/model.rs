@@ -171,7 +171,7 @@ pub fn comparable_entry(entry: ListEntry) -> ListEntry {
 fn comparable_file(file: FileInfo) -> FileInfo {
     let chunk_size = ChunkSize::default();
     let changed = FileTime::default();
-    FileInfo { chunk_size, created: changed, changed, blob: None, extents: 0, ..file }
+    FileInfo { chunk_size, created: changed, changed, blob: None, extents: 0, merges: 0, ..file }
 }
 
 /// Resets the fields of a directory that the model does not predict.

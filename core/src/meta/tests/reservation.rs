@@ -115,6 +115,7 @@ fn a_small_file_is_refused_before_its_bytes_are_sent() {
         replication: None,
         size,
         spares: 0,
+        slow_primaries: Vec::new(),
     };
 
     query(preparation_state(&machine.state, &prepare(100))).unwrap();

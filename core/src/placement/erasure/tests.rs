@@ -37,7 +37,9 @@ fn shards_by_formula(bytes: u64) -> (Stripe, Vec<Vec<u8>>) {
 
     // Each parity shard ends with the digests of all data blocks.
     let blocks = shards.iter().flat_map(|data| data.chunks(BLOCK_BYTES as usize));
-    let digests: Vec<u8> = blocks.flat_map(|block| Digest::of(block).0).collect();
+    let leaves =
+        |block: &[u8]| Vec::from_iter(block.chunks(4096).flat_map(|leaf| Digest::of(leaf).0));
+    let digests: Vec<u8> = blocks.flat_map(|block| Digest::of(&leaves(block)).0).collect();
 
     // Parity shard j is the sum of the data shards i, each divided by (4 + j) XOR i in GF(2^8).
     for j in 0..PARITY_SHARDS as u8 {

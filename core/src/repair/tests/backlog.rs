@@ -90,11 +90,11 @@ fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
         group(blob, (0..16).map(|index| chunk(blob, index, copies)).collect()).0
     };
 
-    // Node 1 has the only replica of 96 chunks, which need 192 new replicas. It can have 128 orders
-    // at a time.
+    // Node 1 has the only replica of 384 chunks, which need 768 new replicas. It can send 512 at a
+    // time.
     let mut groups: Vec<GroupFacts> =
-        (1..=6).map(|blob| full_group(blob, &[on(1), on(4), on(5)])).collect();
-    groups.extend((7..=12).map(|blob| full_group(blob, &[on(1), on(2), on(4)])));
+        (1..=24).map(|blob| full_group(blob, &[on(1), on(4), on(5)])).collect();
+    groups.extend((25..=48).map(|blob| full_group(blob, &[on(1), on(2), on(4)])));
 
     let mut backlog = RepairBacklog::default();
     let mut leases = OrderLeases::default();
@@ -105,8 +105,8 @@ fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
         assert!(backlog.note(group, assess(group, &facts), HOUR).is_some());
     }
 
-    // Each round plans the due groups, and checks that node 1 works only on blobs 1 to 6. The less
-    // urgent blobs 7 to 12 can be copied from node 2.
+    // Each round plans the due groups, and checks that node 1 works only on blobs 1 to 24. The less
+    // urgent blobs 25 to 48 can be copied from node 2.
     let mut in_progress = VecDeque::new();
     for _ in 0..32 {
         leases.begin_round();
@@ -123,12 +123,12 @@ fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
 
         let of_node_1 = in_progress.iter().filter(|(source, _)| *source == NodeId(1));
         let is_urgent =
-            |task| receipt(task, OrderOutcome::SourceMissing).chunk.blob.number <= BlobNumber(6);
+            |task| receipt(task, OrderOutcome::SourceMissing).chunk.blob.number <= BlobNumber(24);
         assert!(
             of_node_1.clone().all(|(_, task)| is_urgent(task)),
             "node 1 makes the urgent copies"
         );
-        assert_eq!(of_node_1.count(), 128);
+        assert_eq!(of_node_1.count(), 512);
 
         // The orders at both ends of the queue finish: the most urgent and the least urgent.
         for (node, task) in [in_progress.pop_front().unwrap(), in_progress.pop_back().unwrap()] {

@@ -232,7 +232,7 @@ fn each_source_and_target_has_a_limit() {
                 .collect(),
         )
     };
-    let small: Vec<_> = (1..=10).map(|blob| group_of_length(blob, 1 << 16)).collect();
+    let small: Vec<_> = (1..=40).map(|blob| group_of_length(blob, 1 << 16)).collect();
     let plan = plan_for(&small, &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
     assert_eq!(copies(&plan).len(), REPAIR_COPIES_PER_NODE_MAX);
     let plan = plan_for(
@@ -280,7 +280,7 @@ fn a_node_checks_many_small_copies_or_a_few_large_ones_at_once() {
             length,
             ..chunk(blob, index, &[verified_replica, on(2), on(3)])
         };
-        let groups: Vec<_> = (1..=10)
+        let groups: Vec<_> = (1..=40)
             .map(|blob| group(blob, (0..16).map(|index| sized_chunk(blob, index)).collect()))
             .collect();
         let plan = plan_for(&groups, &nodes, &mut OrderLeases::default());

@@ -162,6 +162,8 @@ pub struct PrepareBlob {
     /// A spare blob can be used for any target with the same replication. The reply has at least
     /// one blob, but may have fewer spares than requested.
     pub spares: u16,
+    /// The nodes that were slow as this client's primaries. They may still store replicas.
+    pub slow_primaries: Vec<NodeId>,
 }
 
 /// One blob of the reply to [`PrepareBlob`].

@@ -40,7 +40,7 @@ fn the_format_is_the_one_of_version_two() {
 
 // An independent program computed these digests from the tables in the module header.
 const HEADER_DIGEST: &str = "438cb99bfbd0a2d4ece93233aab9752e0a36b9ff0bff1c9110a437cdd3fdccf5";
-const TRAILER_DIGEST: &str = "1fc8a86ce19f63d9735a92bc900f6f75d49bd37b8f45e56ffc0884cdd12dd8b1";
+const TRAILER_DIGEST: &str = "30e30005aef48c57b63396980edcf8141e967c16cac6a9c4cc1a706d597c4c82";
 
 #[test]
 fn a_trailer_follows_the_payload_within_the_padded_record() {

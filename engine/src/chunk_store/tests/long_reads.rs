@@ -26,7 +26,7 @@ async fn idle_readers_hold_no_turn_and_long_reads_return_no_damaged_bytes() {
 
     let mut idle_readers = Vec::new();
     for _ in 0..=LONG_READS_MAX {
-        idle_readers.push(store.read_range(key, BLOCK_BYTES + 1..u32::MAX).await.unwrap());
+        idle_readers.push(store.read_range(key, BLOCK_BYTES..u32::MAX).await.unwrap().0);
     }
     assert!(get(&store, key.chunk, key.epoch).await.unwrap() == bytes);
     let piece = idle_readers[0].read(BLOCK_BYTES, u32::MAX).await.unwrap();
@@ -35,8 +35,35 @@ async fn idle_readers_hold_no_turn_and_long_reads_return_no_damaged_bytes() {
     // Damage the second piece. The first stays readable.
     let file = machine.disk().open(&path(0)).unwrap();
     file.write_at(600_000, &[IoSlice::new(b"damage")]).unwrap();
-    let reader = store.read_range(key, 0..u32::MAX).await.unwrap();
+    let (reader, _) = store.read_range(key, 0..u32::MAX).await.unwrap();
     assert!(reader.read(0, u32::MAX).await.unwrap() == bytes[..DISK_PIECE_BYTES]);
     assert_eq!(reader.read(DISK_PIECE_BYTES as u32, u32::MAX).await, Err(StoreError::Damaged));
+    assert!(store.is_damaged(key.chunk, key.epoch));
+}
+
+/// After a restart no index entry is in memory, so one job opens the chunk and reads the piece.
+#[tokio::test]
+async fn the_first_piece_of_a_cold_chunk_is_checked() {
+    let world = World::production("test");
+    let machine = Machine::new();
+    let settings = || StoreSettings { reserve_bytes: Some(0), ..StoreSettings::default() };
+    let key = RecordKey { chunk: chunk(0), epoch: Epoch(1) };
+    let bytes = content(0, 700_001);
+
+    let store = open_with(machine.place(&world), settings()).await.unwrap();
+    put(&store, key.chunk, key.epoch, &bytes).await.unwrap();
+    store.close().await;
+    drop(store);
+    let store = open_with(machine.place(&world), settings()).await.unwrap();
+    let file = machine.disk().open(&path(0)).unwrap();
+    file.write_at(600_000, &[IoSlice::new(b"damage")]).unwrap();
+
+    let read = async |block: u32| {
+        let start = block * BLOCK_BYTES;
+        store.read_range(key, start..start + 1).await.map(|(_, piece)| piece)
+    };
+    assert!(read(10).await.unwrap() == bytes[10 * BLOCK_BYTES as usize..]);
+    assert!(read(11).await.unwrap().is_empty());
+    assert_eq!(read(9).await, Err(StoreError::Damaged));
     assert!(store.is_damaged(key.chunk, key.epoch));
 }

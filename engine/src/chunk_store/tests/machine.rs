@@ -6,6 +6,7 @@
 
 mod defect;
 mod index;
+mod zeros;
 
 use crate::chunk_store::conformance::Place;
 use crate::disk::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
@@ -17,6 +18,7 @@ use index::{MachineIndex, apply};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::sync::Arc;
+use zeros::ZeroWrites;
 
 const SECTOR: usize = 512;
 
@@ -42,6 +44,10 @@ struct State {
     /// True if the file system cannot free parts of a file.
     keeps_holes: bool,
     refuse_deallocations: bool,
+    is_copy_on_write: bool,
+    /// The number of calls that preallocated space.
+    allocations: u64,
+    zero_writes: ZeroWrites,
     capacity: u64,
     bytes_read: u64,
     /// The paths that were opened or listed.
@@ -105,6 +111,9 @@ impl Machine {
             refuse_writes: false,
             keeps_holes: false,
             refuse_deallocations: false,
+            is_copy_on_write: false,
+            allocations: 0,
+            zero_writes: ZeroWrites::default(),
             capacity: 1 << 30,
             bytes_read: 0,
             visited_paths: BTreeSet::new(),
@@ -227,6 +236,23 @@ impl Machine {
     /// Makes the file system unable to free parts of a file.
     pub fn keep_holes(&self) {
         self.0.lock().keeps_holes = true;
+    }
+
+    /// Makes the file system claim to be copy-on-write.
+    pub fn copy_on_write(&self) {
+        self.0.lock().is_copy_on_write = true;
+    }
+
+    /// Returns the number of calls that preallocated space.
+    pub fn allocations(&self) -> u64 {
+        self.0.lock().allocations
+    }
+
+    /// Makes the next crash apply each file's unsynced changes in reverse order.
+    pub fn reverse_unsynced(&self) {
+        for file in &mut self.0.lock().files {
+            file.pending.reverse();
+        }
     }
 
     pub fn set_capacity(&self, capacity: u64) {
@@ -459,6 +485,10 @@ impl Disk for MachineDisk {
         })
     }
 
+    fn is_copy_on_write(&self) -> bool {
+        self.machine.0.lock().is_copy_on_write
+    }
+
     fn lock(&self) -> io::Result<DiskLock> {
         self.machine.with(self.incarnation, |state| {
             if std::mem::replace(&mut state.locked, true) {
@@ -534,6 +564,7 @@ impl DiskFile for MachineFile {
         for piece in pieces {
             data.extend_from_slice(piece);
         }
+        self.machine.before_write(&data)?;
 
         let offset = offset as usize;
         let end = offset + data.len();
@@ -557,6 +588,7 @@ impl DiskFile for MachineFile {
     }
 
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
+        self.machine.0.lock().allocations += 1;
         let end = (offset + length) as usize;
         if (self.length()? as usize) < end {
             self.change(FileChange::Length(end), end)

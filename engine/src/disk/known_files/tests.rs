@@ -101,6 +101,37 @@ fn a_file_is_still_checked_after_the_node_renamed_it() {
 }
 
 #[test]
+fn a_file_is_still_checked_after_a_failed_rename_or_removal() {
+    // The source of a failed rename.
+    let site = Site::new();
+    site.disk.rename(CLOSED, "missing/name").unwrap_err();
+    fs::remove_file(site.path(CLOSED)).unwrap();
+    assert_eq!(site.disk.find_lost_file(0), Some(Missing(CLOSED.into())));
+
+    // The target of a failed rename.
+    let site = Site::new();
+    site.disk.rename("missing", CLOSED).unwrap_err();
+    fs::remove_file(site.path(CLOSED)).unwrap();
+    assert_eq!(site.disk.find_lost_file(0), Some(Missing(CLOSED.into())));
+
+    // The removal fails because the name is a directory for a moment.
+    let site = Site::new();
+    run(&site.path("segments"), "rm closed; mkdir closed");
+    site.disk.remove(CLOSED).unwrap_err();
+    fs::remove_dir(site.path(CLOSED)).unwrap();
+    assert_eq!(site.disk.find_lost_file(0), Some(Missing(CLOSED.into())));
+}
+
+#[test]
+fn a_missing_file_that_the_node_tried_to_remove_is_not_lost() {
+    let site = Site::new();
+    fs::remove_file(site.path(CLOSED)).unwrap();
+
+    site.disk.remove(CLOSED).unwrap_err();
+    assert_eq!(site.disk.find_lost_file(0), None);
+}
+
+#[test]
 #[allow(clippy::disallowed_methods, reason = "the races need real threads")]
 fn concurrent_changes_by_the_node_raise_no_alarm() {
     let Site { root: _root, disk, file } = Site::new();

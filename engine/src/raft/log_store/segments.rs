@@ -53,7 +53,13 @@ impl Segment {
     fn create(disk: &dyn Disk, number: u64, length: u64) -> io::Result<Segment> {
         let file = disk.open_or_create(&temporary_path(number))?;
         file.set_length(0)?;
-        fill_with_zeros(&*file, 0..length)?;
+
+        // A copy-on-write file system would not reuse the blocks of written zeros.
+        if disk.is_copy_on_write() {
+            file.set_length(length)?;
+        } else {
+            fill_with_zeros(&*file, 0..length)?;
+        }
         Ok(Segment { number, file, length })
     }
 }

@@ -321,3 +321,21 @@ async fn the_log_is_kept_by_its_size_on_disk_also_after_a_restart() {
     retention.discard_up_to(49);
     assert_eq!(first_to_keep(), 45, "entries after the snapshot always stay");
 }
+
+#[tokio::test]
+async fn a_log_on_a_copy_on_write_file_system_gets_no_zeros_and_survives_a_power_cut() {
+    let world = World::production("test");
+    let machine = Machine::new();
+    machine.copy_on_write();
+    let new_log_id = 7;
+    let open = || LogStore::open(&world.scope, NODE, machine.disk(), new_log_id, None);
+
+    let mut log = open().await.unwrap();
+    append(&mut log, 1..=3).await;
+    assert_eq!(machine.zero_bytes_written(), 0);
+
+    drop(log);
+    let crash_seed = 1;
+    machine.crash(crash_seed);
+    assert_eq!(indices(&mut open().await.unwrap()).await, [1, 2, 3]);
+}

@@ -2,6 +2,9 @@
 //!
 //! A task reads ahead within a [window](super::window) that follows the client's speed. It runs
 //! apart from the connection, so it frees its memory even while the client takes nothing.
+//!
+//! The connection gets slices of the buffers into which the chunks were read. A slice keeps its
+//! whole buffer in memory, so it gets small copies instead if clients are slow or memory is short.
 
 use super::window::{ClientPace, choose_window, first_window};
 use crate::context::Context;
@@ -31,6 +34,8 @@ const READS_PER_WINDOW: u64 = 4;
 const WINDOWS_PER_READER: u64 = 512;
 /// Chunks are located again after this time, well before their read tokens expire.
 const LOCATIONS_KEPT: Duration = Duration::from_millis(READ_TOKEN_MS / 3);
+/// Maximum size of a slice, in bytes. Larger ones would hide the pace of a client.
+const SLICE_BYTES_MAX: u64 = 1 << 20;
 /// Large pieces are used only while this much memory is free, because a slow client keeps them.
 const LARGE_PIECES_FREE_BYTES_MIN: u64 = 16 << 20;
 
@@ -65,9 +70,33 @@ struct Download {
     unread: FileSpan,
     /// Reads from the start of `unread`. It is created on demand, for the current `window`.
     reader: Option<FileReader>,
+    /// The first bytes of `unread`, if `reader` has delivered them already.
+    buffer: ReadBuffer,
     window: TransferPermit,
     /// Counts this download among its user's slow ones, while its client is slow.
     slow_mark: Option<Arc<()>>,
+}
+
+/// The rest of one read from the cluster.
+#[derive(Default)]
+struct ReadBuffer {
+    bytes: Bytes,
+    /// The memory of the whole read, if the connection may have slices of it.
+    permit: Option<TransferPermit>,
+}
+
+impl ReadBuffer {
+    /// Removes the next piece. If it must be a copy, `reserve` supplies its memory.
+    fn take_piece(&mut self, reserve: impl FnOnce() -> TransferPermit) -> Bytes {
+        let mut take =
+            |bytes_max: u64| self.bytes.split_to(self.bytes.len().min(bytes_max as usize));
+        if let Some(permit) = &self.permit {
+            return permit.attach_to(take(permit.bytes().min(SLICE_BYTES_MAX)));
+        }
+
+        let permit = reserve();
+        permit.attach_to(Bytes::copy_from_slice(&take(permit.bytes())))
+    }
 }
 
 impl Download {
@@ -79,13 +108,18 @@ impl Download {
             located_at: Instant::now(),
             unread: span,
             reader: None,
+            buffer: ReadBuffer::default(),
             window: TransferPermit::UNRESERVED,
             slow_mark: None,
         };
 
-        let slow_downloads = Arc::strong_count(&download.new_slow_mark()) - 1;
-        download.resize_window(first_window(download.free_bytes(), slow_downloads as u64));
+        download.resize_window(first_window(download.free_bytes(), download.slow_downloads()));
         download
+    }
+
+    /// Returns how many downloads of this user have slow clients.
+    fn slow_downloads(&self) -> u64 {
+        Arc::strong_count(&self.new_slow_mark()) as u64 - 1
     }
 
     fn new_slow_mark(&self) -> Arc<()> {
@@ -165,6 +199,7 @@ impl Download {
     /// Discards the bytes that were read ahead, and reserves a window of up to `bytes`.
     fn resize_window(&mut self, bytes: u64) {
         self.reader = None;
+        self.buffer = ReadBuffer::default();
         self.window = TransferPermit::UNRESERVED;
         self.window = self.reserve(bytes);
     }
@@ -184,27 +219,50 @@ impl Download {
         self.context.gateway().memory.free_read_ahead(self.context.user())
     }
 
+    /// Reserves memory for `bytes` that the connection may keep, if plenty is free.
+    fn reserve_large_piece(&self, bytes: u64) -> Option<TransferPermit> {
+        (self.free_bytes() >= LARGE_PIECES_FREE_BYTES_MIN)
+            .then(|| self.reserve(bytes))
+            .filter(|permit| permit.bytes() > UNRESERVED_BYTES_MAX)
+    }
+
     /// Returns the next piece. There must be unread bytes.
     async fn read_piece(&mut self) -> Result<Bytes, ClientError> {
-        let reads_ahead = self.window.bytes() > UNRESERVED_BYTES_MAX;
-        let permit = if reads_ahead && self.free_bytes() >= LARGE_PIECES_FREE_BYTES_MIN {
-            self.reserve(PIECE_BYTES as u64)
-        } else {
-            TransferPermit::UNRESERVED
-        };
+        let mut buffer = std::mem::take(&mut self.buffer);
+        if buffer.bytes.is_empty() {
+            buffer = self.read_buffer().await?;
+        }
 
+        let piece = buffer.take_piece(|| {
+            self.reserve_large_piece(PIECE_BYTES as u64).unwrap_or(TransferPermit::UNRESERVED)
+        });
+        self.unread = (self.unread.offset + piece.len() as u64..self.unread.end()).into();
+        self.buffer = buffer;
+        Ok(piece)
+    }
+
+    /// Waits for the next read, and decides whether the connection may have slices of it.
+    async fn read_buffer(&mut self) -> Result<ReadBuffer, ClientError> {
         if self.reader.as_ref().is_none_or(|reader| reader.remaining() == 0) {
             self.reader = self.start_reader();
         }
-        let piece = match &mut self.reader {
-            Some(reader) => reader.next_up_to(permit.bytes() as usize).await?,
+        let bytes = match &mut self.reader {
+            Some(reader) => reader.next().await?,
             None => None,
         };
-        let piece = piece.ok_or(ClientError::InvalidReply("an object is larger than its file"))?;
-        self.unread = (self.unread.offset + piece.len() as u64..self.unread.end()).into();
+        let bytes = bytes.ok_or(ClientError::InvalidReply("an object is larger than its file"))?;
 
-        // Copy a slice of a larger read, or a slow client would keep all of that in memory.
-        Ok(if reads_ahead { permit.attach_to(Bytes::copy_from_slice(&piece)) } else { piece })
+        // Copy a short part of an edited file, which may be a slice of a much larger read itself.
+        let length = bytes.len() as u64;
+        let window_bytes = self.window.bytes();
+        let permit = if window_bytes <= UNRESERVED_BYTES_MAX {
+            Some(TransferPermit::UNRESERVED)
+        } else if length >= window_bytes.min(SLICE_BYTES_MAX) && self.slow_downloads() == 0 {
+            self.reserve_large_piece(length)
+        } else {
+            None
+        };
+        Ok(ReadBuffer { bytes, permit })
     }
 
     /// Starts to read the next unread bytes within the window.
@@ -252,5 +310,47 @@ impl Stream for ObjectBytes {
 impl ByteStream for ObjectBytes {
     fn remaining_length(&self) -> RemainingLength {
         RemainingLength::new_exact(self.remaining_bytes as usize)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::GatewayMemory;
+
+    const READ_BYTES: usize = 4 << 20;
+
+    /// Divides `bytes` into pieces. Copies get the memory that needs no reservation.
+    fn pieces(bytes: &Bytes, permit: Option<TransferPermit>) -> Vec<Bytes> {
+        let mut buffer = ReadBuffer { bytes: bytes.clone(), permit };
+        let pieces = std::iter::repeat_with(|| buffer.take_piece(|| TransferPermit::UNRESERVED));
+        let pieces: Vec<Bytes> = pieces.take_while(|piece| !piece.is_empty()).collect();
+
+        assert!(pieces.concat() == *bytes);
+        pieces
+    }
+
+    #[test]
+    fn slices_are_not_copied_and_the_last_one_frees_the_whole_read() {
+        let memory = GatewayMemory::new(512 << 20);
+        let bytes = Bytes::from(vec![7; READ_BYTES]);
+        let mut pieces = pieces(&bytes, memory.reserve_read_ahead(None, READ_BYTES as u64));
+
+        let addresses = pieces.iter().map(|piece| piece.as_ptr());
+        assert!(addresses.eq(bytes.chunks(1 << 20).map(<[u8]>::as_ptr)));
+
+        pieces.truncate(1);
+        assert_eq!(memory.used(), READ_BYTES as u64);
+        drop(pieces);
+        assert_eq!(memory.used(), 0);
+    }
+
+    #[test]
+    fn copies_are_small_and_do_not_keep_the_read() {
+        let bytes = Bytes::from(vec![7; READ_BYTES]);
+        let pieces = pieces(&bytes, None);
+
+        assert!(pieces.iter().all(|piece| piece.len() as u64 == UNRESERVED_BYTES_MAX));
+        assert!(bytes.is_unique());
     }
 }

@@ -1,77 +1,71 @@
-//! Bounds the memory of the uploads and downloads in flight. A transfer holds a permit for as long
-//! as it runs.
+//! Divides the mount's budget for file data in transit. [`crate::limit`] lists the parts.
+//!
+//! Streams, write requests and dirty bytes share one pool. Nobody waits for the pool, because only
+//! a program's next call may free it: they fall back to temporary files or to plain reads. Reads
+//! and write-backs must wait instead, so each has a part of its own that frees itself.
 
-use crate::limit::{
-    PARALLEL, PARALLEL_IN_ORDER, READ_AHEAD_BYTES_MAX, REQUESTS_BYTES_MAX, STORING_BYTES_MAX,
-    STREAM_CHUNKS_MAX, chunks_in_memory,
-};
+use crate::limit::{FILE_READS_BYTES_MAX, REQUEST_BYTES_MAX};
+use dfs_client::MemoryPool;
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_DEFAULT};
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The memory budgets for transfers. [`crate::limit`] has their sizes.
-pub struct TransferMemory {
-    stream_chunks: Arc<Semaphore>,
-    upload_bytes: Semaphore,
-    read_bytes: Semaphore,
-    read_ahead_bytes: Arc<Semaphore>,
+/// The memory for file data in transit.
+pub struct BufferMemory {
+    pub pool: Arc<MemoryPool>,
+    /// Limits the dirty bytes in the pool, so that scattered writes leave memory for streams.
+    dirty_bytes: Arc<Semaphore>,
+    upload_bytes: Arc<Semaphore>,
+    read_bytes: Arc<Semaphore>,
 }
 
-/// The memory for one upload.
-pub struct UploadMemory<Permit> {
-    /// The number of chunks that it may send at once.
-    pub parallel: usize,
-    pub permit: Permit,
+/// The memory of a buffered write.
+pub struct DirtyMemory {
+    _limit: OwnedSemaphorePermit,
+    _pool: OwnedSemaphorePermit,
 }
 
-impl TransferMemory {
-    pub fn new() -> TransferMemory {
-        TransferMemory {
-            stream_chunks: Arc::new(Semaphore::new(STREAM_CHUNKS_MAX)),
-            upload_bytes: Semaphore::new(STORING_BYTES_MAX),
-            read_bytes: Semaphore::new(REQUESTS_BYTES_MAX),
-            read_ahead_bytes: Arc::new(Semaphore::new(READ_AHEAD_BYTES_MAX)),
+impl BufferMemory {
+    /// Divides `total_bytes`, which must be in [`crate::limit::BUFFER_BYTES`].
+    pub fn new(total_bytes: usize) -> BufferMemory {
+        // One stalled file must not block the reads or the write-backs of all others.
+        let part_bytes = (total_bytes / 8).max(2 * FILE_READS_BYTES_MAX);
+        let pool_bytes = total_bytes - 2 * part_bytes;
+
+        BufferMemory {
+            pool: MemoryPool::new(pool_bytes),
+            dirty_bytes: Arc::new(Semaphore::new(pool_bytes / 3)),
+            upload_bytes: Arc::new(Semaphore::new(part_bytes)),
+            read_bytes: Arc::new(Semaphore::new(part_bytes)),
         }
     }
 
-    /// Waits for the memory to upload `bytes` bytes.
-    ///
-    /// If memory is short, the upload sends one chunk at a time.
-    pub async fn reserve_upload(&self, bytes: u64) -> UploadMemory<SemaphorePermit<'_>> {
-        // The bytes of memory that the upload needs with `parallel` chunks in flight.
-        let cost = |parallel: usize| {
-            let bytes_max = chunks_in_memory(parallel) as u64 * u64::from(CHUNK_BYTES_DEFAULT);
-            bytes.clamp(BLOCK_BYTES.into(), bytes_max) as u32
-        };
-
-        match self.upload_bytes.try_acquire_many(cost(PARALLEL)) {
-            Ok(permit) => UploadMemory { parallel: PARALLEL, permit },
-            Err(_) => {
-                UploadMemory { parallel: 1, permit: acquire(&self.upload_bytes, cost(1)).await }
-            }
-        }
-    }
-
-    /// Reserves the memory for a stream, with as many chunks in flight as fit.
-    pub fn try_reserve_stream(&self) -> Option<UploadMemory<OwnedSemaphorePermit>> {
-        PARALLEL_IN_ORDER.into_iter().find_map(|parallel| {
-            let chunks = chunks_in_memory(parallel) as u32;
-            let permit = Arc::clone(&self.stream_chunks).try_acquire_many_owned(chunks).ok()?;
-            Some(UploadMemory { parallel, permit })
-        })
+    /// Waits for the memory to upload `bytes` bytes, one chunk at a time.
+    pub async fn reserve_upload(&self, bytes: u64) -> OwnedSemaphorePermit {
+        let bytes = bytes.clamp(BLOCK_BYTES.into(), CHUNK_BYTES_DEFAULT.into());
+        acquire(&self.upload_bytes, bytes as u32).await
     }
 
     /// Waits for the memory for one read request.
-    pub async fn reserve_read(&self, bytes: u32) -> SemaphorePermit<'_> {
+    pub async fn reserve_read(&self, bytes: u32) -> OwnedSemaphorePermit {
         acquire(&self.read_bytes, bytes).await
     }
 
-    /// Reserves memory for reading ahead, if it is free now.
-    pub fn try_reserve_read_ahead(&self, bytes: u32) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.read_ahead_bytes).try_acquire_many_owned(bytes).ok()
+    /// Reserves the memory to buffer a write, if it is free now.
+    pub fn try_reserve_dirty(&self, bytes: usize) -> Option<DirtyMemory> {
+        let limit = Arc::clone(&self.dirty_bytes).try_acquire_many_owned(bytes as u32).ok()?;
+        Some(DirtyMemory { _limit: limit, _pool: self.pool.try_reserve_spare(bytes)? })
+    }
+
+    /// Returns how many bytes a read-ahead should request at once, so that two fit in its share.
+    ///
+    /// The result is a power of two, so it divides the usual chunks evenly.
+    pub fn read_ahead_bytes(&self) -> u32 {
+        let bytes = self.pool.share_bytes() / 2;
+        1 << bytes.clamp(REQUEST_BYTES_MAX, CHUNK_BYTES_DEFAULT as usize).ilog2()
     }
 }
 
-async fn acquire(memory: &Semaphore, bytes: u32) -> SemaphorePermit<'_> {
-    memory.acquire_many(bytes).await.expect("the semaphore is never closed")
+async fn acquire(memory: &Arc<Semaphore>, bytes: u32) -> OwnedSemaphorePermit {
+    Arc::clone(memory).acquire_many_owned(bytes).await.expect("the semaphore is never closed")
 }

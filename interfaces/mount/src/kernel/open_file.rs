@@ -2,14 +2,16 @@
 
 use crate::inode::Inode;
 use crate::limit::{CACHE_TIME, REQUEST_BYTES_MAX};
-use dfs_client::{FileReader, SubqueueId};
+use dfs_client::{FileReader, SubqueueId, TransferMemory};
 use dfs_core::types::id::History;
 use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_RDONLY, O_TRUNC, O_WRONLY};
 use rustix::io::Errno;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
+
+/// How often the idle time after which a handle's read-ahead stops can double.
+const IDLE_DOUBLINGS_MAX: u8 = 4;
 
 /// The state of one file handle.
 pub struct OpenFile {
@@ -104,10 +106,21 @@ impl OpenFile {
     }
 
     /// Cancels an idle read-ahead to free its memory, and shortens the next one.
-    pub fn stop_idle_reader(&self) {
+    ///
+    /// Also cancels one whose program reads too slowly to return memory that other streams need.
+    /// `is_link_busy` is true if a read of any handle is waiting for its read-ahead.
+    pub fn stop_idle_reader(&self, is_link_busy: bool) {
         let Ok(mut read_ahead) = self.read_ahead.try_lock() else { return };
 
-        read_ahead.prefetch.take_if(|prefetch| prefetch.used_at.elapsed() > 2 * CACHE_TIME);
+        // Wait longer on a busy link, and after each stop. A program that reads several files in
+        // turn would otherwise lose every read-ahead before it returns to it.
+        let doublings = if is_link_busy { IDLE_DOUBLINGS_MAX } else { read_ahead.stops };
+        let patience = CACHE_TIME * (2 << doublings.min(IDLE_DOUBLINGS_MAX));
+        let stopped = read_ahead.prefetch.take_if(|prefetch| {
+            prefetch.used_at.elapsed() > patience || prefetch.memory.exceeds_share()
+        });
+        read_ahead.stops = read_ahead.stops.saturating_add(stopped.is_some().into());
+
         if read_ahead.prefetch.is_none() {
             // The read-ahead distance grows with the bytes that were read sequentially, so cap that
             // count.
@@ -132,6 +145,8 @@ pub struct ReadAhead {
     pub sequential_bytes: u64,
     /// The running download, which continues at `position`.
     pub prefetch: Option<Prefetch>,
+    /// How often a read-ahead was stopped to free its memory.
+    stops: u8,
     /// The offsets at which no read-ahead starts, because one has just failed there.
     pub unreadable: std::ops::Range<u64>,
 }
@@ -139,6 +154,8 @@ pub struct ReadAhead {
 /// A download that runs ahead of a program's reads.
 pub struct Prefetch {
     pub reader: FileReader,
-    pub memory: OwnedSemaphorePermit,
+    pub memory: TransferMemory,
+    /// The size of the reader's requests, in bytes.
+    pub read_bytes: u32,
     pub used_at: Instant,
 }

@@ -17,6 +17,7 @@ use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio::sync::futures::Notified;
 use tokio::sync::{MutexGuard, Notify, Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
@@ -67,6 +68,10 @@ pub struct ClaimedFile {
     released: Notify,
     /// Held by the background job that resends the file's locks to the cluster.
     settling: tokio::sync::Mutex<()>,
+    /// True if the file was a WAL index when its latest lock was granted.
+    pub is_wal_index: AtomicBool,
+    /// True if an exclusive lock has ended without a flush of the file's mapped pages.
+    pub has_deferred_flush: AtomicBool,
 }
 
 /// A guard that marks an owner as waiting for a lock that is held in this mount.
@@ -182,6 +187,8 @@ impl Claims {
             request_order: ().into(),
             released: Notify::new(),
             settling: ().into(),
+            is_wal_index: false.into(),
+            has_deferred_flush: false.into(),
         };
 
         Arc::clone(self.files.lock().entry(id).or_insert_with(|| Arc::new(new_file())))

@@ -214,6 +214,13 @@ impl Locks {
         asked_at: Instant,
     ) -> Result<(), Errno> {
         let inode = &file.inode;
+
+        // Use the cluster's name, because the mount's may be outdated, or one of several.
+        let is_wal_index = file_info.as_ref().is_some_and(|info| {
+            info.links == 1 && info.name.as_bytes().ends_with(Lock::WAL_INDEX_SUFFIX)
+        });
+        self.claims.file(inode).is_wal_index.store(is_wal_index, Ordering::Relaxed);
+
         let entry = file_info.map(|info| ListEntry::File(*info));
 
         let validity = inode.state.lock().handle_locked(entry.as_ref(), asked_at, Instant::now());
@@ -330,8 +337,20 @@ impl Locks {
             return Ok(());
         }
 
+        // Any lock on a WAL index excludes other machines, so its mapped pages can wait for the
+        // owner's last unlock. That saves SQLite two commits per transaction.
+        let keeps_lock = mode.is_some()
+            || [0..range.start, range.end..Lock::WHOLE_FILE.end]
+                .iter()
+                .any(|rest| self.strongest_lock(file, owner, rest).is_some());
+        let is_exclusive = strongest_mode == LockMode::Exclusive;
+
         let session = self.context.session.id();
-        if strongest_mode == LockMode::Exclusive {
+        if keeps_lock && claimed_file.is_wal_index.load(Ordering::Relaxed) {
+            claimed_file.has_deferred_flush.fetch_or(is_exclusive, Ordering::Relaxed);
+        } else if claimed_file.has_deferred_flush.swap(false, Ordering::Relaxed) {
+            self.kernel.drop_cache(&file.inode).await;
+        } else if is_exclusive {
             self.kernel.flush_mapping(file).await;
         }
         self.claims.release(&claimed_file, owner, range, mode);

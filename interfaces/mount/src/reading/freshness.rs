@@ -32,6 +32,7 @@ impl Reading {
         loop {
             let step = inode.state.lock().shown().next_refresh_step(&replies, Instant::now());
             match step {
+                RefreshStep::Fetch if self.is_committing_alone(inode) => break,
                 RefreshStep::Fetch => replies.push(self.names.refresh(inode).await?),
                 RefreshStep::CheckName => {
                     self.names.check_new_name(inode).await;
@@ -45,6 +46,18 @@ impl Reading {
         }
 
         self.combine_changes(inode).await
+    }
+
+    /// Returns true if a file lacks only the commit of its pending changes, which reads include.
+    ///
+    /// Direct reads then neither ask the leader nor wait for that commit.
+    fn is_committing_alone(&self, inode: &Inode) -> bool {
+        let revision = {
+            let state = inode.state.lock();
+            let is_committing = state.has_changes() && !state.needs_refresh(Instant::now());
+            state.file().filter(|_| is_committing).map(|file| file.info.revision())
+        };
+        revision.is_some_and(|revision| self.context.leases.is_changing_alone(revision))
     }
 
     /// Brings an inode up to date before a thread's lookup returns it to the kernel.

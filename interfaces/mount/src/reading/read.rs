@@ -4,7 +4,7 @@ use super::Reading;
 use crate::error::stale_errno;
 use crate::inode::Inode;
 use crate::kernel::{OpenFile, Prefetch};
-use crate::limit::{PARALLEL_IN_ORDER, READ_AHEAD_BYTES_MAX, REQUEST_BYTES_MAX, chunks_in_memory};
+use crate::limit::{PARALLEL, REQUEST_BYTES_MAX};
 use crate::state::dirty::DirtyBytes;
 use crate::writing::PartSource;
 use bytes::{Bytes, BytesMut};
@@ -15,7 +15,6 @@ use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::types::range::FileSpan;
 use rustix::io::Errno;
 use std::sync::Arc;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 /// The read-ahead distance, as a multiple of the bytes that were read sequentially.
@@ -63,7 +62,6 @@ impl Reading {
         // The cached revision was overwritten long ago, or was lost in a cluster recovery.
         file.inode.state.lock().freshness.expire(Instant::now());
         self.confirm(&file.inode).await?;
-        file.inode.state.lock().forget_extents();
 
         read().await
     }
@@ -139,33 +137,34 @@ impl Reading {
             if read_ahead.position == span.offset { read_ahead.sequential_bytes } else { 0 };
 
         // Reuse the running prefetch if this read is sequential, and the prefetch covers it in the
-        // same revision.
-        let can_continue = |reader: &FileReader| {
+        // same revision. Replace it if its requests no longer suit its share of the memory.
+        let read_bytes = self.context.memory.read_ahead_bytes();
+        let can_continue = |prefetch: &Prefetch| {
             sequential_bytes > 0
-                && reader.file().revision() == base.info.revision()
-                && reader.remaining() >= span.length
+                && prefetch.reader.file().revision() == base.info.revision()
+                && prefetch.reader.remaining() >= span.length
+                && (read_bytes..=2 * read_bytes).contains(&prefetch.read_bytes)
         };
-        let prefetch = read_ahead.prefetch.take().filter(|prefetch| can_continue(&prefetch.reader));
-        let running_reader = prefetch.map(|prefetch| (prefetch.reader, prefetch.memory));
+        let running_prefetch = read_ahead.prefetch.take().filter(can_continue);
         read_ahead.position = span.end();
         read_ahead.sequential_bytes = sequential_bytes + span.length;
 
         let cache = self.context.cache_for(&file.inode.state.lock());
         let request = DownloadRequest { cache, ..DownloadRequest::default() };
         if !read_ahead.unreadable.contains(&span.offset)
-            && let Some((mut reader, memory)) = running_reader
+            && let Some(mut prefetch) = running_prefetch
                 .or_else(|| self.start_reading_ahead(&base, span, sequential_bytes, &request))
         {
-            match read_exact(&mut reader, span.length).await {
+            match read_exact(&mut prefetch.reader, span.length).await {
                 // The fault may be in another block of the chunk, so read only `span` below.
                 Err(ClientError::ChunkUnreadable { .. }) => {
                     let chunk_bytes = u64::from(base.info.chunk_size.bytes());
                     read_ahead.unreadable = span.offset..span.end() + chunk_bytes;
                 }
                 result => {
-                    if result.is_ok() && reader.remaining() > 0 {
-                        let used_at = Instant::now();
-                        read_ahead.prefetch = Some(Prefetch { reader, memory, used_at });
+                    if result.is_ok() && prefetch.reader.remaining() > 0 {
+                        prefetch.used_at = Instant::now();
+                        read_ahead.prefetch = Some(prefetch);
                     }
                     return result;
                 }
@@ -187,7 +186,7 @@ impl Reading {
         span: FileSpan,
         sequential_bytes: u64,
         request: &DownloadRequest,
-    ) -> Option<(FileReader, OwnedSemaphorePermit)> {
+    ) -> Option<Prefetch> {
         let length = sequential_bytes
             .saturating_mul(AHEAD_FACTOR)
             .min(base.info.size.saturating_sub(span.offset));
@@ -195,27 +194,25 @@ impl Reading {
             return None;
         }
 
-        // Use the highest parallelism for which there is enough memory.
-        PARALLEL_IN_ORDER.into_iter().find_map(|parallel| {
-            let bytes = length
-                .min(chunks_in_memory(parallel) as u64 * u64::from(base.info.chunk_size.bytes()));
-            // Shorten the range if the chunks are so large that those in flight would exceed the
-            // memory for reading ahead.
-            let length = if bytes > READ_AHEAD_BYTES_MAX as u64 {
-                READ_AHEAD_BYTES_MAX as u64 / 2
-            } else {
-                length
-            };
+        // Reserve one request. The reader borrows the memory for further ones.
+        let pool = &self.context.memory.pool;
+        let read_bytes = self.context.memory.read_ahead_bytes();
+        if pool.share_bytes() < read_bytes as usize {
+            return None;
+        }
+        let blocks_length = length.next_multiple_of(BLOCK_BYTES.into()) + u64::from(BLOCK_BYTES);
+        let memory = pool.join(pool.try_reserve(blocks_length.min(read_bytes.into()) as usize)?);
 
-            let memory = self.context.memory.try_reserve_read_ahead(bytes.min(length) as u32)?;
-            let request = DownloadRequest {
-                parallel: Some(parallel),
-                if_unreadable: IfUnreadable::Fail,
-                ..request.clone()
-            };
-            let spans = vec![FileSpan { length, ..span }];
-            Some((self.context.client.read_revision(Arc::clone(base), spans, &request), memory))
-        })
+        let request = DownloadRequest {
+            parallel: Some(PARALLEL),
+            memory: Some(memory.clone()),
+            read_bytes_max: Some(read_bytes),
+            if_unreadable: IfUnreadable::Fail,
+            ..request.clone()
+        };
+        let spans = vec![FileSpan { length, ..span }];
+        let reader = self.context.client.read_revision(Arc::clone(base), spans, &request);
+        Some(Prefetch { reader, memory, read_bytes, used_at: Instant::now() })
     }
 
     /// Reads a range that follows `sequential_bytes` read bytes, and leaves no download running.

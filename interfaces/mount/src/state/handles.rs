@@ -75,7 +75,6 @@ impl InodeState {
         self.end_unused_draft(now);
         if !self.handles.is_open() {
             self.handles.direct_size = None;
-            self.forget_extents();
         }
     }
 }

@@ -107,8 +107,8 @@ impl<'a> CommitPlanner<'a> {
 
     /// Returns the buffered range to upload first, if a write at `offset` should start streaming.
     ///
-    /// Streamed bytes are lost if their upload fails. So only bytes that extend the file or
-    /// continue a stream qualify.
+    /// Streamed bytes are lost if their upload fails. So only bytes that extend the file, fill a
+    /// preallocated one or continue a stream qualify.
     pub fn stream(&self, offset: u64) -> Option<Range<u64>> {
         // The write must continue a long enough run of sequential writes.
         let run = self.pending.dirty().run()?;
@@ -116,8 +116,9 @@ impl<'a> CommitPlanner<'a> {
             return None;
         }
 
-        let is_new_data =
-            run.start >= self.base_size() || self.write_back.continues_stream(run.start);
+        let is_new_data = run.start >= self.base_size()
+            || self.base().is_some_and(|base| base.info.data_bytes == 0)
+            || self.write_back.continues_stream(run.start);
         let can_stream =
             is_new_data && !self.lifecycle.is_unreachable() && self.pending.store_error().is_none();
         can_stream.then_some(run)

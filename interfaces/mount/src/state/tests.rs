@@ -38,6 +38,7 @@ pub(super) fn info(commit: u64, size: u64) -> FileInfo {
         links: 1,
         blob: None,
         extents: 2,
+        merges: 0,
         data_bytes: size,
         stored_bytes: size,
         extended: ExtendedAttributes::default(),
@@ -83,7 +84,7 @@ fn a_creation_whose_call_gets_the_error_loses_nothing() {
 #[test]
 fn nothing_cached_survives_another_revision_or_a_lost_inode() {
     // The cached file is at commit 10 and has 100 bytes. `file` takes a commit and a size.
-    let merged = ListEntry::File(FileInfo { extents: 1, ..info(10, 100) });
+    let merged = ListEntry::File(FileInfo { extents: 1, merges: 1, ..info(10, 100) });
     let replies =
         [Some(file(10, 100)), Some(merged), Some(file(11, 100)), Some(file(9, 100)), None];
 
@@ -334,6 +335,13 @@ fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     let (mut state, now) = stored_file();
     assert!(write(&mut state, 100));
 
+    // A preallocated file has no bytes to overwrite.
+    let (mut preallocated, _) = stored_file();
+    let file = FileInfo { data_bytes: 0, ..info(11, 1 << 30) };
+    let committed = Committed { file, previous: None, crowded: Vec::new(), object: None };
+    preallocated.commits().handle_stored(committed, now);
+    assert!(write(&mut preallocated, 0));
+
     // The file grows to 1 GiB. The next write lies inside it, but continues the earlier stream.
     state.pending.handle_stream_started();
     state.commits().handle_stored(
@@ -453,4 +461,26 @@ fn attributes_from_before_a_remote_change_expire_before_another_thread_gets_a_re
         // The kernel caches the attributes again once the changes have ended.
         assert_eq!(show(&mut state, now + CONTENTION_TIME), cache_time);
     }
+}
+
+/// An idle stream would keep its memory for as long as the draft is open.
+#[test]
+fn a_draft_is_due_only_if_its_stream_is_idle() {
+    let first_due_second = |bytes: DirtyBytes, written_seconds: u32| {
+        let (mut state, now) = stored_file();
+        state.handle_opened(true);
+        state.edit().open_version(FilePath::in_directory(InodeId::ROOT, name()));
+
+        (0..100).find(|second| {
+            if *second < written_seconds {
+                let range = u64::from(*second)..u64::from(*second) + 1;
+                state.edit().handle_write(range, bytes.clone(), WritePosition::Offset, FileTime(2));
+            }
+            state.commits().poll_due(now + Duration::from_secs(1) * *second)
+        })
+    };
+
+    assert_eq!(first_due_second(DirtyBytes::Spilled, 1), None);
+    assert_eq!(first_due_second(DirtyBytes::Streamed, 100), None);
+    assert_eq!(first_due_second(DirtyBytes::Streamed, 1), Some(10));
 }

@@ -186,8 +186,10 @@ impl CommitTracker<'_> {
         }
 
         // A new version that is still being written waits for `close` or `fsync`, unless a failed
-        // write-back needs a retry.
-        if self.is_open_draft() && self.pending.store_error().is_none() {
+        // write-back needs a retry, or an idle stream holds memory.
+        let is_open_draft = self.is_open_draft();
+        let is_streamed = self.pending.dirty().is_streamed();
+        if is_open_draft && !is_streamed && self.pending.store_error().is_none() {
             return false;
         }
 
@@ -204,9 +206,14 @@ impl CommitTracker<'_> {
                 false
             }
             WriteBackSchedule::Waiting { since, due } => {
-                // Postpone the write-back of a fast sequential writer, so as not to interrupt its
-                // stream.
-                let is_fast = std::mem::take(&mut status.written_bytes) >= FAST_BYTES_MIN;
+                // Postpone the write-back of a new version that still grows, and of a fast
+                // sequential writer, so as not to interrupt their streams.
+                let written_bytes = std::mem::take(&mut status.written_bytes);
+                if is_open_draft && written_bytes > 0 {
+                    *due = now + STORE_DELAY;
+                    return false;
+                }
+                let is_fast = written_bytes >= FAST_BYTES_MIN;
                 if is_fast && is_sequential && now < *since + FAST_STEP_MAX {
                     *due = now + STORE_POSTPONEMENT;
                     return false;

@@ -47,8 +47,8 @@ impl BaseReader {
         base: &Arc<FileRevision>,
         parts: &[FilePart],
     ) -> Option<BaseReader> {
-        // Join parts that are less than a block apart, because storage nodes send whole blocks
-        // anyway.
+        // Join parts that are less than a block apart, because storage nodes read and hash whole
+        // blocks anyway.
         let mut spans: Vec<FileSpan> = Vec::new();
         for (span, _) in parts.iter().filter(|(_, bytes)| bytes.is_none()) {
             match spans.last_mut() {

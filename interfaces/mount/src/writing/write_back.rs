@@ -8,13 +8,14 @@ use super::merge::Merges;
 use super::space::Space;
 use super::write_buffer::WriteBuffer;
 use super::{Durability, PartSource};
-use crate::context::{Context, UploadMemory};
+use crate::context::Context;
 use crate::error::{WriteBackError, errno};
 use crate::inode::{Inode, UploadStream, WriteLock};
 use crate::job::Jobs;
+use crate::limit::{PARALLEL, REQUEST_BYTES_MAX};
 use crate::names::Names;
 use crate::state::{BufferStatus, InodeState, StoreStep, WriteBackProgress};
-use dfs_client::{ClientError, CommitTries, StageRequest, StagedUpload};
+use dfs_client::{ClientError, CommitTries, StageRequest, StagedUpload, TransferMemory};
 use dfs_core::limit::CHUNK_BYTES_DEFAULT;
 use dfs_core::placement::erasure::{SHORT_STREAM_BYTES, fitting_chunk_size};
 use dfs_core::transfer::merge::uploaded_bytes;
@@ -29,7 +30,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// The number of writes that can be queued for a streaming upload.
+/// The number of writes that can be queued for a streaming upload, if memory is ample.
 const QUEUED_WRITES_MAX: usize = 4;
 
 /// Stores the files' pending changes, for a call or in the background.
@@ -54,7 +55,8 @@ impl WriteBack {
         merges: &Arc<Merges>,
     ) -> Arc<WriteBack> {
         let worker = context.world.scope.worker(TaskName::Spill);
-        let buffer = WriteBuffer::new(worker, context.settings.temporary_directory.clone());
+        let directory = context.settings.temporary_directory.clone();
+        let buffer = WriteBuffer::new(worker, directory, Arc::clone(&context.memory));
 
         Arc::new(WriteBack {
             context: Arc::clone(context),
@@ -86,8 +88,8 @@ impl WriteBack {
             return;
         }
 
-        // For a version that is still being written, only retry the failed commit. `store` would
-        // also publish the version.
+        // For a version that is still being written, only retry the failed commit or end the idle
+        // stream. `store` would also publish the version.
         let is_open_draft = inode.state.lock().is_open_draft();
         if is_open_draft {
             drop(self.store_early(&inode, lock).await);
@@ -246,13 +248,18 @@ impl WriteBack {
             return Ok(StagedUpload::default());
         }
 
-        let memory = self.context.memory.reserve_upload(bytes).await;
+        // Only an upload of several chunks counts as a stream, and borrows from the pool.
+        let mut reserved = Some(self.context.memory.reserve_upload(bytes).await);
+        let memory = reserved
+            .take_if(|_| bytes > CHUNK_BYTES_DEFAULT.into())
+            .map(|reserved| self.context.memory.pool.join(reserved));
+
         let spans: Vec<FileSpan> =
             ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
         let source = self.source(&inode.state.lock(), &spans);
         // Without an explicit chunk size, the client chooses one.
         let chunk_size = None;
-        self.stage(inode, source, memory.parallel, chunk_size).await
+        self.stage(inode, source, memory, chunk_size).await
     }
 
     /// Starts a streaming upload of the sequential writes that end at `offset`.
@@ -265,11 +272,18 @@ impl WriteBack {
     ) -> Option<UploadStream> {
         let mut state = inode.state.lock();
         let run = state.plan().stream(offset)?;
-        let UploadMemory { parallel, permit } = self.context.memory.try_reserve_stream()?;
+
+        // Reserve the queue and one chunk. The upload borrows the memory for further chunks.
+        let pool = &self.context.memory.pool;
+        let chunk_bytes = CHUNK_BYTES_DEFAULT as usize;
+        let queued_writes = (pool.share_bytes() / chunk_bytes).clamp(1, QUEUED_WRITES_MAX);
+        let mut reserved =
+            pool.try_reserve_spare(chunk_bytes + queued_writes * REQUEST_BYTES_MAX)?;
+        let memory = Some(pool.join(reserved.split(chunk_bytes)?));
 
         // The upload first sends the buffered range `run`, and then the writes that arrive on the
         // channel.
-        let (writes, receiver) = mpsc::channel(QUEUED_WRITES_MAX);
+        let (writes, receiver) = mpsc::channel(queued_writes);
         let is_near_start = run.start < SHORT_STREAM_BYTES / 2;
         let has_small_chunks = Arc::<AtomicBool>::default();
         let source = PartSource { writes: Some(receiver), ..self.source(&state, &[run.into()]) };
@@ -279,17 +293,26 @@ impl WriteBack {
         let inode = Arc::clone(inode);
         let small_chunks_flag = Arc::clone(&has_small_chunks);
         let task = self.context.world.scope.spawn_transient(TaskName::StreamUpload, async move {
-            let _permit = permit;
-            if !is_near_start || !Box::pin(write_back.context.client.is_coding()).await? {
-                return write_back.stage(&inode, source, parallel, None).await;
+            let _queue_memory = reserved;
+            let Context { client, memory: buffers, .. } = &*write_back.context;
+            if !Box::pin(client.is_coding()).await? {
+                return write_back.stage(&inode, source, memory, Some(ChunkSize::default())).await;
             }
 
-            // With erasure coding, start a file of unknown size with small chunks. More of them fit
-            // in the same memory.
-            small_chunks_flag.store(true, Ordering::Relaxed);
-            let chunk_size = fitting_chunk_size(None);
-            let parallel = parallel * (CHUNK_BYTES_DEFAULT / chunk_size.bytes()) as usize;
-            write_back.stage(&inode, source, parallel, Some(chunk_size)).await
+            // With erasure coding, start a file of unknown size with small chunks.
+            if is_near_start {
+                small_chunks_flag.store(true, Ordering::Relaxed);
+                let chunk_size = Some(fitting_chunk_size(None));
+                return write_back.stage(&inode, source, memory, chunk_size).await;
+            }
+
+            // Let the client fit the chunks to a short rest, if there is memory to read that far.
+            let ahead_bytes = SHORT_STREAM_BYTES as usize;
+            let pool = &buffers.pool;
+            let ahead_memory =
+                pool.try_reserve_spare(ahead_bytes).filter(|_| pool.share_bytes() >= ahead_bytes);
+            let chunk_size = ahead_memory.is_none().then(ChunkSize::default);
+            write_back.stage(&inode, source, memory, chunk_size).await
         });
 
         Some(UploadStream { writes, task: task.owned(), has_small_chunks })
@@ -300,12 +323,15 @@ impl WriteBack {
         &self,
         inode: &Inode,
         source: PartSource,
-        parallel: usize,
+        memory: Option<TransferMemory>,
         chunk_size: Option<ChunkSize>,
     ) -> Result<StagedUpload, WriteBackError> {
         let target = inode.state.lock().plan().upload_target();
+        // More small chunks fit in the same memory.
+        let chunks_per_default = CHUNK_BYTES_DEFAULT / chunk_size.unwrap_or_default().bytes();
         let request = StageRequest {
-            parallel: Some(parallel),
+            parallel: Some(PARALLEL * chunks_per_default as usize),
+            memory,
             chunk_size,
             cache: Some(&*self.context.read_cache),
             ..StageRequest::new(target)

@@ -1,8 +1,9 @@
 //! Keeps written bytes until they are stored: in memory up to a limit, and then in temporary files.
 
+use crate::context::{BufferMemory, DirtyMemory};
 use crate::error::errno;
 use crate::inode::Inode;
-use crate::limit::{DIRTY_BYTES_MAX, DIRTY_RANGES_MAX, REQUESTS_BYTES_MAX, WRITE_OVERHEAD_BYTES};
+use crate::limit::{DIRTY_RANGES_MAX, WRITE_OVERHEAD_BYTES};
 use crate::state::InodeState;
 use crate::state::dirty::DirtyBytes;
 use crate::writing::part_source::{BaseReader, PartSource, SpillReader};
@@ -16,17 +17,13 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The memory and the temporary directory that the written bytes of all files share.
 pub struct WriteBuffer {
     /// Reads and writes the temporary files, in order.
     spill_worker: Worker,
     directory: PathBuf,
-    /// The free part of [`DIRTY_BYTES_MAX`].
-    dirty_memory: Arc<Semaphore>,
-    /// The free part of [`REQUESTS_BYTES_MAX`], for writes that wait for their file's lock.
-    request_memory: Arc<Semaphore>,
+    memory: Arc<BufferMemory>,
     /// The number of dirty ranges in all files at the last count.
     dirty_ranges: AtomicUsize,
 }
@@ -34,7 +31,7 @@ pub struct WriteBuffer {
 /// Written bytes that count against the memory limit until they are dropped.
 struct CountedBytes {
     bytes: Vec<u8>,
-    _memory: OwnedSemaphorePermit,
+    _memory: DirtyMemory,
 }
 
 impl AsRef<[u8]> for CountedBytes {
@@ -44,19 +41,13 @@ impl AsRef<[u8]> for CountedBytes {
 }
 
 impl WriteBuffer {
-    pub fn new(spill_worker: Worker, directory: PathBuf) -> WriteBuffer {
-        WriteBuffer {
-            spill_worker,
-            directory,
-            dirty_memory: Arc::new(Semaphore::new(DIRTY_BYTES_MAX)),
-            request_memory: Arc::new(Semaphore::new(REQUESTS_BYTES_MAX)),
-            dirty_ranges: AtomicUsize::new(0),
-        }
+    pub fn new(spill_worker: Worker, directory: PathBuf, memory: Arc<BufferMemory>) -> WriteBuffer {
+        WriteBuffer { spill_worker, directory, memory, dirty_ranges: AtomicUsize::new(0) }
     }
 
     /// Copies the bytes of a write request. Never waits for other requests.
     pub fn receive(&self, bytes: &[u8]) -> WrittenBytes {
-        WrittenBytes::receive(bytes, &self.request_memory, &self.directory)
+        WrittenBytes::receive(bytes, &self.memory.pool, &self.directory)
     }
 
     /// Returns the bytes of a write request, from memory or from their temporary file.
@@ -76,8 +67,7 @@ impl WriteBuffer {
         offset: u64,
         bytes: WrittenBytes,
     ) -> Result<DirtyBytes, Errno> {
-        let cost = (bytes.len() + WRITE_OVERHEAD_BYTES) as u32;
-        if let Ok(memory) = Arc::clone(&self.dirty_memory).try_acquire_many_owned(cost) {
+        if let Some(memory) = self.memory.try_reserve_dirty(bytes.len() + WRITE_OVERHEAD_BYTES) {
             let bytes = self.load(bytes).await?;
             return Ok(DirtyBytes::Memory(
                 offset,

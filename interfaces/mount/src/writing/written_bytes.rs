@@ -1,12 +1,12 @@
 //! Holds the bytes of a write request while it waits for its file's lock.
 
+use dfs_client::MemoryPool;
 use rustix::io::Errno;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// The bytes of one write request, held in memory or in a temporary file until it is handled.
 pub struct WrittenBytes(Place);
@@ -27,8 +27,8 @@ impl WrittenBytes {
     /// Copies bytes to memory, or to a temporary file if the budget `memory` is used up.
     ///
     /// If writing that file fails, [`WrittenBytes::load`] reports the error.
-    pub(crate) fn receive(bytes: &[u8], memory: &Arc<Semaphore>, directory: &Path) -> WrittenBytes {
-        if let Ok(permit) = Arc::clone(memory).try_acquire_many_owned(bytes.len() as u32) {
+    pub(crate) fn receive(bytes: &[u8], memory: &MemoryPool, directory: &Path) -> WrittenBytes {
+        if let Some(permit) = memory.try_reserve(bytes.len()) {
             return WrittenBytes(Place::Memory { bytes: bytes.to_vec(), _permit: Some(permit) });
         }
 

@@ -6,8 +6,8 @@
 
 use super::{Evidence, Invariant};
 use dfs_core::limit::{
-    COPIES_AT_ONCE_MAX, METADATA_REQUESTS_MAX, PRIMARY_WRITES_MAX, REPLICA_WRITES_MAX,
-    REPLICATION_MAX, STORE_READS_MAX, WAITING_REQUESTS_MAX,
+    COPIES_AT_ONCE_MAX, METADATA_REQUESTS_MAX, PRIMARY_WRITES_MAX, REPAIR_COPIES_PER_NODE_MAX,
+    REPLICA_WRITES_MAX, REPLICATION_MAX, STORE_READS_MAX, WAITING_REQUESTS_MAX,
 };
 use dfs_core::types::id::{NodeName, Role};
 
@@ -68,10 +68,10 @@ impl NodeLoad {
 
     /// Returns the maximum number of queued blocking jobs.
     ///
-    /// That is a full queue of chunk store writes, plus one job for each request and each base
-    /// task.
+    /// That is a full queue of chunk store writes, plus one job for each request, each base task,
+    /// and each chunk of an abandoned order.
     fn queued_jobs_max(&self) -> u64 {
-        WRITE_JOBS + self.requests_max() + BASE_TASKS
+        WRITE_JOBS + self.requests_max() + BASE_TASKS + REPAIR_COPIES_PER_NODE_MAX as u64
     }
 }
 

@@ -23,6 +23,15 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("With write-back, the files of a small tree share log entries."),
         scripted("budget-full-write-back", 1, 1, full_write_back)
             .shows("With write-back, programs write 2,000 files with at most 300 log entries."),
+        scripted("budget-synced-writes", 3, 3, synced_writes)
+            .shows("A small synced write takes one log entry, and one sync on each disk."),
+        scripted("budget-sqlite-undelegated", 1, 1, sqlite_undelegated)
+            .shows("A transaction of SQLite takes four log entries, even without a delegation."),
+        scripted("budget-slow-disk", 1, 3, slow_disk).shows(
+            "Synced writes do not wait for a slow disk, yet get all replicas without repair.",
+        ),
+        scripted("budget-late-replicas-lost", 1, 3, late_replicas_lost)
+            .shows("Late replicas are recorded even if all nodes lose power before their report."),
         scripted("budget-turns", 3, 1, turns)
             .shows("Two mounts that replace a file in turn stay within a budget of calls."),
         scripted("budget-long-turns", 3, 1, long_turns)
@@ -35,8 +44,18 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("An unused mount only asks for the metadata nodes, every five minutes."),
         scripted("budget-read-storm", 1, 2, read_storm)
             .shows("Two hundred clients overload the storage nodes of one file, and all finish."),
+        scripted("budget-eight-streams", 1, 1, eight_streams).shows(
+            "Eight files of a mount stream at once, without temporary files or short reads.",
+        ),
+        scripted("budget-paused-readers", 1, 1, paused_readers).shows(
+            "A hundred readers stay within a mount's memory, and return it when they pause.",
+        ),
         scripted("budget-shuffled", 1, 1, shuffled)
             .shows("Leases add no calls and few bytes to shuffled reads that overflow the caches."),
+        scripted("budget-scattered", 1, 1, scattered)
+            .shows("Direct reads of an edited file need no calls, even between synced writes."),
+        scripted("budget-short-reads", 1, 1, short_reads)
+            .shows("A scattered read of 4 KiB transfers little more than its own bytes (12)."),
         scripted("budget-no-holders", 3, 1, no_holders)
             .shows("While nobody holds a lease, the client and S3 are as fast as with leases off.")
             .with_gateways(),
@@ -74,6 +93,32 @@ async fn full_write_back(stage: &Stage<'_>) {
     stage.check_budgets(async |test| test.write_project(FULL_TREE_FILES, WriteBack).await).await;
 }
 
+async fn synced_writes(stage: &Stage<'_>) {
+    stage.check_budgets(async |test| test.write_and_sync().await).await;
+}
+
+async fn sqlite_undelegated(stage: &Stage<'_>) {
+    stage.check_budgets(async |test| test.commit_without_delegation().await).await;
+}
+
+async fn slow_disk(stage: &Stage<'_>) {
+    stage.check_budgets(async |test| test.write_beside_slow_disk().await).await;
+}
+
+async fn late_replicas_lost(stage: &Stage<'_>) {
+    stage.check_budgets(async |test| test.leave_replicas_late().await).await;
+    stage.blackout().await;
+    stage.recover_all().await;
+
+    // Repair first leaves the replicas to their primaries.
+    stage.wait(seconds(45)).await;
+    stage
+        .expect_status("all chunks have three replicas", |status| {
+            status.survival.all.tolerance().is_some_and(|tolerance| tolerance.disks == 2)
+        })
+        .await;
+}
+
 async fn turns(stage: &Stage<'_>) {
     stage.check_budgets(async |test| test.take_turns(50, 1).await).await;
 }
@@ -100,8 +145,24 @@ async fn read_storm(stage: &Stage<'_>) {
     stage.check_budgets(async |test| test.read_all_at_once(200).await).await;
 }
 
+async fn eight_streams(stage: &Stage<'_>) {
+    stage.check_budgets(async |test| test.stream_files(8).await).await;
+}
+
+async fn paused_readers(stage: &Stage<'_>) {
+    stage.check_budgets(async |test| test.pause_readers(100).await).await;
+}
+
 async fn shuffled(stage: &Stage<'_>) {
     stage.check_budgets(async |test| test.read_beyond_caches().await).await;
+}
+
+async fn scattered(stage: &Stage<'_>) {
+    stage.check_budgets(async |test| test.use_edited_file().await).await;
+}
+
+async fn short_reads(stage: &Stage<'_>) {
+    stage.check_budgets(async |test| test.read_scattered_pages().await).await;
 }
 
 async fn no_holders(stage: &Stage<'_>) {

@@ -55,6 +55,16 @@ async fn one_clock_is_wrong(stage: &Stage<'_>) {
     let follower = stage.set_clock_error(Follower, -TWO_MONTHS).await;
     stage.expect_clocks_disagree(true).await;
     stage.set_clock_error(follower, 0).await;
+    stage.expect_clocks_disagree(false).await;
+
+    // A bare majority with one slow clock keeps the time.
+    let stopped = stage.inject(Crash, Follower).await;
+    let leader = stage.set_clock_error(Leader, -TWO_MONTHS).await;
+    stage.wait(seconds(70)).await;
+    stage.expect_correct_time().await;
+    stage.set_clock_error(leader, 0).await;
+    stage.recover(stopped).await;
+    stage.until_healthy().await;
 
     // A node whose clock is years ahead rejects the certificates of others, even after a restart.
     for (nodes, days) in [(Follower, -TWENTY_YEARS), (Leader, TWENTY_YEARS)] {

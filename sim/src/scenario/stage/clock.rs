@@ -30,6 +30,15 @@ impl<'s> Stage<'s> {
         .await;
     }
 
+    /// Waits until the cluster's wall-clock time is within an hour of the observer's.
+    pub async fn expect_correct_time(&self) {
+        let clock = &self.users[1].user.world().wall_clock;
+        self.expect_status("the cluster has the correct time", |summary| {
+            summary.wall_time.is_some_and(|time| time.distance(clock.now()).as_secs() < 3600)
+        })
+        .await;
+    }
+
     /// Waits until `status` names a wrong clock as the reason why a metadata node is silent.
     pub async fn expect_wrong_clock_fault(&self) {
         self.expect_status("a metadata node has a wrong clock", |summary| {

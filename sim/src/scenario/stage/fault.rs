@@ -158,6 +158,17 @@ impl Stage<'_> {
         self.rolling_restart(nodes).await;
     }
 
+    /// Makes the file systems of these nodes copy-on-write, and restarts the nodes.
+    pub async fn use_copy_on_write(&self, nodes: Nodes) {
+        let convert = async |cluster: &mut TestCluster, node| {
+            cluster.machine(node)?.disk().make_copy_on_write();
+            Ok(())
+        };
+
+        self.change("give a copy-on-write file system to", nodes, convert).await;
+        self.rolling_restart(nodes).await;
+    }
+
     /// Disables hole punching on the file systems of these nodes.
     pub async fn keep_holes(&self, nodes: Nodes) {
         let keep = async |cluster: &mut TestCluster, node| {

@@ -99,7 +99,6 @@ pub async fn insert_with_wal(thread: &Thread, count: usize) -> Verdict {
 
     for transaction in 1..=count {
         index.lock(WRITE, WAL_READER).await?;
-        index.write_mapped(0, &page(2 * transaction)).await?;
         index.lock(UNLOCK, WAL_READER).await?;
         index.lock(READ, WAL_READER).await?;
         index.lock(WRITE, WAL_WRITER).await?;
@@ -109,10 +108,12 @@ pub async fn insert_with_wal(thread: &Thread, count: usize) -> Verdict {
         log.write(offset + FRAME_HEADER_BYTES, &page(transaction)).await?;
         log.sync().await?;
 
-        index.write_mapped(0, &page(2 * transaction + 1)).await?;
         index.lock(UNLOCK, WAL_WRITER).await?;
         index.lock(UNLOCK, WAL_READER).await?;
     }
+
+    // Each transaction changed the mapped index, which the kernel writes back only now.
+    index.write_mapped(0, &page(count)).await?;
 
     // The last connection makes a checkpoint, and removes the log.
     database.lock(WRITE, SHARED).await?;

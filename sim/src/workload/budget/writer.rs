@@ -60,8 +60,8 @@ impl Writer {
             (Writer::GitCheckout, NewFiles) => Budget::writing(changed_files, 3.0, 2.7),
             (Writer::GitCheckout, WriteBack) => Budget::writing(changed_files, 1.5, 1.2),
             (Writer::SqliteJournal, _) => Budget::writing(transactions(files), 6.0, 5.0),
-            // The `fsync` stores the log, and two unlocks each store a page of the mapped index.
-            (Writer::SqliteWal, _) => Budget::writing(transactions(files), 3.8, 3.3),
+            // Only the `fsync` of the log needs an entry, once the locks are cached.
+            (Writer::SqliteWal, _) => Budget::writing(transactions(files), 1.8, 1.3),
         };
 
         // The leader writes a few entries of its own. In a small tree, the start of the burst and

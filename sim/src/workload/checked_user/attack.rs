@@ -18,7 +18,7 @@ use dfs_core::types::time::FileTime;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
-    HeldChunkList, HeldChunks, ReadAnswer, ReadChunk, WriteAnswer, WriteChunk,
+    ChunkRead, HeldChunkList, HeldChunks, ReadAnswer, ReadChunks, WriteAnswer, WriteChunk,
 };
 use dfs_core::wire::metadata::{
     ChunkReport, Commit, CommitTarget, CreateBlob, CreatedBlob, Expect, FileAttributes, FilePath,
@@ -69,7 +69,9 @@ impl CheckedUser<'_> {
             };
 
             let chunk = ChunkId { blob: other_blob, index };
-            let read = ReadChunk { chunk, epoch: group.epoch, offset: 0, length: 1, token };
+            let epoch = group.epoch;
+            let read = ChunkRead { chunk, epoch, offset: 0, length: 1, token, needs_digests: true };
+            let read = ReadChunks::from(read);
             let write = WriteChunk {
                 placement: placement.clone(),
                 index,
@@ -180,6 +182,7 @@ impl CheckedUser<'_> {
             replication: None,
             size: length,
             spares: 0,
+            slow_primaries: Vec::new(),
         };
         let Ok(mut blobs) = self.user.call_at(&destination, &prepare).await else { return Ok(()) };
         let prepared = blobs.pop().ok_or("the leader prepared no blob")?;

@@ -185,6 +185,7 @@ pub fn mount_settings(root: &FileName) -> MountSettings {
         // Keep the cache tiny, so that the mount evicts many inodes that the kernel still
         // references.
         inode_cache_bytes: 32 * 1024,
+        buffer_bytes: 96 * 1024 * 1024,
         block_cache_bytes: dfs_mount::BLOCK_CACHE_BYTES,
         timeout: Duration::from_secs(30),
     }

@@ -11,7 +11,7 @@ use dfs_core::types::id::{ChunkId, GroupIndex, Role, UploadNonce};
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::FileTime;
 use dfs_core::types::unit::ChunkSize;
-use dfs_core::wire::chunk::{ReadAnswer, ReadChunk};
+use dfs_core::wire::chunk::{ChunkRead, ReadAnswer, ReadChunks};
 use dfs_core::wire::metadata::Right::{Manage, Read, Write};
 use dfs_core::wire::metadata::{
     AbortUpload, Commit, CreateBlob, DeleteFiles, EndSession, Expect, FinishedUpload, FoundUpload,
@@ -48,7 +48,8 @@ impl Tenant<'_> {
         for (node, &token) in page.addresses.iter().zip(&page.tokens) {
             let destination =
                 Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
-            let read = ReadChunk { chunk, epoch, offset: 0, length: 1, token };
+            let read = ChunkRead { chunk, epoch, offset: 0, length: 1, token, needs_digests: true };
+            let read = ReadChunks::from(read);
             if self.user.first_answer::<_, ReadAnswer>(&destination, &read).await.is_ok() {
                 return true;
             }

@@ -3,7 +3,7 @@
 use super::file_content::FileContent;
 use super::page::PAGE_BYTES;
 use super::{SimDisk, stopped};
-use crate::world::meter;
+use crate::world::meter::{self, SyncKind};
 use dfs_engine::disk::{DiskFile, read_full};
 use parking_lot::Mutex;
 use std::io;
@@ -88,6 +88,10 @@ impl DiskFile for SimFile {
 
         let outcome = state.faults.sync();
         let mut content = self.content.lock();
+        let needs_journal = state.is_copy_on_write || content.has_unsynced_metadata();
+        meter::count_file_sync();
+        meter::count_sync(if needs_journal { SyncKind::Journal } else { SyncKind::Overwrite });
+
         match outcome {
             Ok(()) => content.sync(),
             // As on Linux, a failed fsync marks the pages as clean without making them durable.

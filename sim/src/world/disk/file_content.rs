@@ -119,6 +119,15 @@ impl FileContent {
         }
     }
 
+    /// Returns true if the length has changed since the last sync, or a page was written for the
+    /// first time or freed. Preallocated pages count as never written.
+    pub fn has_unsynced_metadata(&self) -> bool {
+        let is_overwritten = |number: &u64| {
+            self.written.get(*number).is_some() && self.synced.get(*number).is_some()
+        };
+        self.length_is_dirty || !self.dirty.iter().all(is_overwritten)
+    }
+
     /// Makes all unsynced pages and an unsynced length durable.
     pub fn sync(&mut self) {
         for number in std::mem::take(&mut self.dirty) {
@@ -339,6 +348,23 @@ fn page_range(offset: u64, length: u64) -> (u64, u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_overwrite_leaves_the_metadata_unchanged() {
+        let mut file = FileContent::default();
+        file.allocate(0, 2 * PAGE_BYTES);
+        file.grow(2 * PAGE_BYTES);
+        let mut changes_metadata = |change: fn(&mut FileContent)| {
+            file.sync();
+            change(&mut file);
+            file.has_unsynced_metadata()
+        };
+
+        assert!(changes_metadata(|file| file.write(0, &[0])));
+        assert!(!changes_metadata(|file| file.write(0, &[7])));
+        assert!(changes_metadata(|file| file.deallocate(0, PAGE_BYTES)));
+        assert!(changes_metadata(|file| file.grow(3 * PAGE_BYTES)));
+    }
 
     #[test]
     fn a_range_that_is_freed_again_after_a_failed_fsync_stays_free() {

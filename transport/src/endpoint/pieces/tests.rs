@@ -80,6 +80,36 @@ fn ordinary_packets_that_arrive_between_pieces_are_kept() {
     assert!(batch[..kept_bytes] == ordinary.concat() && complete(&mut joiner) == [large]);
 }
 
+/// Joins a batch of datagrams in place, and returns the packets. A refused batch must be unchanged.
+fn joined_in_place(batch: &[Vec<u8>]) -> Option<Vec<Vec<u8>>> {
+    let mut bytes = batch.concat();
+    let Some((_, packets)) = join_in_place(&mut bytes, &arrival(1, batch[0].len())) else {
+        assert!(bytes == batch.concat());
+        return None;
+    };
+    Some(bytes[..packets.len].chunks(packets.stride).map(<[u8]>::to_vec).collect())
+}
+
+#[test]
+fn only_whole_packets_with_their_pieces_in_order_are_joined_in_place() {
+    let packets = [packet(1, 2 * 1462), packet(2, 2 * 1462), packet(3, 1462), packet(4, 2000)];
+    let [one, two, short, ragged] = packets.each_ref().map(|packet| datagrams(ETHERNET, packet));
+    let join = |parts: &[&[Vec<u8>]]| joined_in_place(&parts.concat());
+
+    assert!(join(&[&one, &two, &short]).unwrap() == packets[..3]);
+    assert!(join(&[&ragged]).unwrap() == packets[3..]);
+
+    // The beginning or the end is missing, or pieces of two packets are mixed.
+    assert!(join(&[&one[1..], &two]).is_none());
+    assert!(join(&[&one, &two[..1]]).is_none());
+    assert!(join(&[&one[..1], &two[1..]]).is_none());
+
+    // A packet has another size, or is an ordinary one.
+    assert!(join(&[&one, &short, &two]).is_none());
+    assert!(join(&[&short, &one]).is_none());
+    assert!(join(&[&one, &[vec![0x41; 1472]]]).is_none());
+}
+
 /// A reassembled packet has the ECN mark "congestion experienced" (`Ce`) if any fragment had it.
 #[test]
 fn a_packet_reports_congestion_if_any_piece_does() {
@@ -163,6 +193,9 @@ fn pieces_survive_fuzzing() {
 
         // Deliver the forged datagrams from port 2, in batches of one to four.
         for group in forged.chunks(1 + input.below(4)) {
+            let packets = joined_in_place(group).unwrap_or_default();
+            assert!(packets.iter().all(|packet| packet.len() <= PACKET_BYTES_MAX.into()));
+
             let mut bytes = group.concat();
             assert!(joiner.take_pieces(&mut bytes, &arrival(2, group[0].len())) <= bytes.len());
         }

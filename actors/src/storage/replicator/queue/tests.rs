@@ -1,41 +1,110 @@
 use super::*;
-use dfs_core::types::id::{BlobId, BlobNumber, ChunkIndex, Incarnation};
-use dfs_core::wire::membership::CopyReason;
+use dfs_core::placement::quorum::WriteQuorum;
+use dfs_core::types::id::{BlobId, BlobNumber, ChunkIndex, GroupIndex, Incarnation};
+use dfs_core::wire::chunk::CopyPermit;
+use dfs_core::wire::membership::{CopyOrder, CopyReason};
+use dfs_core::wire::metadata::GroupPlacement;
 
+const BLOB: BlobId = BlobId { number: BlobNumber(1), random: 1 };
+const CHECKSUM: Digest = Digest([0; 32]);
 const PAUSE: Duration = Duration::from_secs(10);
 const DEADLINE: Duration = Duration::from_secs(600);
 
+fn chunk(index: u32) -> ChunkId {
+    ChunkId { blob: BLOB, index: ChunkIndex(index) }
+}
+
+fn address(node: u64) -> NodeAddress {
+    NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], 1000).into() }
+}
+
 /// Returns a copy of chunk `index` to `node` that is still pending after an upload.
 fn pending(index: u32, node: u64, now: Instant) -> QueuedCopy {
-    QueuedCopy {
-        chunk: ChunkId {
-            blob: BlobId { number: BlobNumber(1), random: 1 },
-            index: ChunkIndex(index),
-        },
+    let placement = GroupPlacement {
+        blob: BLOB,
+        group: GroupIndex(0),
         epoch: Epoch::FIRST,
-        work: CopyWork::Stored,
-        checksum: Digest([0; 32]),
-        target: Some(NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], 1000).into() }),
-        permit: None,
+        chunk_size: 65_536_u32.try_into().unwrap(),
+        write_quorum: WriteQuorum::anywhere(2),
+        nodes: Vec::new(),
+        domains: Vec::new(),
+        tokens: Vec::new(),
+    };
+    let permit = CopyPermit { client: String::new(), placement };
+    let job = CopyJob { chunk: chunk(index), epoch: Epoch::FIRST, target: address(node), permit };
+
+    QueuedCopy {
+        target: Some(address(node)),
+        priority: Priority::Upload,
         deadline: now + DEADLINE,
-        origin: CopyOrigin::Upload { length: 7 },
+        tasks: vec![CopyTask::Upload { job, length: 7, checksum: CHECKSUM }],
+    }
+}
+
+fn order(tasks: impl IntoIterator<Item = OrderTask>, now: Instant) -> QueuedCopy {
+    let mut tasks = tasks.into_iter().peekable();
+    QueuedCopy {
+        target: tasks.peek().unwrap().target(),
+        priority: Priority::Ordered,
+        deadline: now + DEADLINE,
+        tasks: tasks.map(|task| CopyTask::Ordered { mark: OrderMark::NONE, task }).collect(),
+    }
+}
+
+fn copy_task(index: u32, node: u64) -> OrderTask {
+    let NodeAddress { node: target, address } = address(node);
+    let incarnation = Incarnation(1);
+    OrderTask::Copy {
+        chunk: chunk(index),
+        epoch: Epoch::FIRST,
+        checksum: CHECKSUM,
+        address,
+        copy: CopyOrder {
+            target,
+            incarnation,
+            drops: 0,
+            replaces: None,
+            reason: CopyReason::TooFew,
+        },
+        is_urgent: false,
+        length: 7,
+        token: None,
     }
 }
 
 /// Returns a copy of chunk `index` to `node` that the leader ordered.
 fn ordered(index: u32, node: u64, now: Instant) -> QueuedCopy {
-    let target = NodeId(node);
-    let incarnation = Incarnation(1);
-    let copy =
-        CopyOrder { target, incarnation, drops: 0, replaces: None, reason: CopyReason::TooFew };
-    let origin = CopyOrigin::Order { mark: OrderMark::NONE, copy: Some(copy), is_urgent: false };
-    QueuedCopy { origin, ..pending(index, node, now) }
+    order([copy_task(index, node)], now)
 }
 
 /// Returns an order to verify the local replica of chunk `index`.
 fn verification(index: u32, now: Instant) -> QueuedCopy {
-    let origin = CopyOrigin::Order { mark: OrderMark::NONE, copy: None, is_urgent: false };
-    QueuedCopy { target: None, origin, ..pending(index, 0, now) }
+    let chunk = chunk(index);
+    order([OrderTask::Verify { chunk, epoch: Epoch::FIRST, checksum: CHECKSUM, length: 7 }], now)
+}
+
+impl CopyQueue {
+    /// Ends a job whose tasks have all succeeded.
+    fn succeed(&mut self, copy: &QueuedCopy) {
+        for task in &copy.tasks {
+            self.release(task);
+        }
+        let copy = QueuedCopy { tasks: Vec::new(), ..copy.clone() };
+        self.finish(copy, CopyResult::Succeeded, Instant::now(), |_| PAUSE);
+    }
+
+    /// Ends a job whose tasks must all be retried. Returns the jobs that the queue abandons.
+    fn retry(
+        &mut self,
+        copy: QueuedCopy,
+        now: Instant,
+        pause: impl FnOnce(u32) -> Duration,
+    ) -> Vec<CopyKey> {
+        self.finish(copy, CopyResult::Failed, now, pause)
+            .iter()
+            .map(QueuedCopy::first_key)
+            .collect()
+    }
 }
 
 fn queue(copies: impl IntoIterator<Item = QueuedCopy>) -> CopyQueue {
@@ -46,7 +115,7 @@ fn queue(copies: impl IntoIterator<Item = QueuedCopy>) -> CopyQueue {
 
 /// Returns the target node (0 for a verification) and the chunk number of a copy.
 fn target_and_chunk(copy: &QueuedCopy) -> (u64, u32) {
-    (copy.target.map_or(0, |target| target.node.0), copy.chunk.index.0)
+    (copy.target.map_or(0, |target| target.node.0), copy.first_key().chunk.index.0)
 }
 
 /// Starts as many copies as the queue allows, and returns them.
@@ -83,7 +152,7 @@ async fn a_slow_target_leaves_half_of_the_running_copies_to_another() {
     // Only the copies to node 2 finish.
     let mut fast_copy = running.into_iter().rfind(|copy| target_and_chunk(copy).0 == 2).unwrap();
     for index in 2..9 {
-        queue.finish(&fast_copy, CopyResult::Succeeded);
+        queue.succeed(&fast_copy);
         fast_copy = queue.start_next(now).unwrap();
         assert_eq!(target_and_chunk(&fast_copy), (2, index));
     }
@@ -113,7 +182,7 @@ async fn ordered_copies_start_in_the_order_of_the_leader_whatever_their_targets(
     let mut running = VecDeque::from(start_all(&mut queue, now));
     let mut start_order: Vec<_> = running.iter().map(target_and_chunk).collect();
     while let Some(copy) = running.pop_front() {
-        queue.finish(&copy, CopyResult::Succeeded);
+        queue.succeed(&copy);
         running.extend(queue.start_next(now));
 
         // Record the copy that has just started, if there is one.
@@ -155,25 +224,25 @@ async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
     assert_eq!(queue.retry(first_to_1, now, |failures| failures * PAUSE), []);
     assert_eq!(queue.retry(second_to_1, now, |_| panic!("they ran together")), []);
 
-    queue.finish(&first_to_2, CopyResult::Succeeded);
-    queue.finish(&second_to_2, CopyResult::Succeeded);
+    queue.succeed(&first_to_2);
+    queue.succeed(&second_to_2);
     for copy in start_all(&mut queue, now) {
         assert_eq!(target_and_chunk(&copy).0, 2);
-        queue.finish(&copy, CopyResult::Succeeded);
+        queue.succeed(&copy);
     }
-    assert_eq!((queue.start_next(now), queue.next_due(now)), (None, Some(now + PAUSE)));
+    assert_eq!((start_all(&mut queue, now).len(), queue.next_due(now)), (0, Some(now + PAUSE)));
 
     let retry_time = now + PAUSE;
     let probe = queue.start_next(retry_time).unwrap();
     // The probe uses another chunk, in case the chunk caused the failure rather than the target.
-    assert_eq!((target_and_chunk(&probe), queue.start_next(retry_time)), ((1, 2), None));
+    assert_eq!((target_and_chunk(&probe), start_all(&mut queue, retry_time).len()), ((1, 2), 0));
     queue.retry(probe, retry_time, |failures| failures * PAUSE);
     assert_eq!(queue.next_due(retry_time), Some(retry_time + 2 * PAUSE));
 
     // The second probe succeeds, which ends the back-off.
     let retry_time = retry_time + 2 * PAUSE;
     let probe = queue.start_next(retry_time).unwrap();
-    queue.finish(&probe, CopyResult::Succeeded);
+    queue.succeed(&probe);
     let running = start_all(&mut queue, retry_time);
     assert_eq!(
         running.iter().map(target_and_chunk).collect::<Vec<_>>(),
@@ -231,8 +300,8 @@ async fn a_copy_is_dropped_at_its_deadline() {
 
     let [copy] = start_all(&mut queue, deadline).try_into().unwrap();
     assert_eq!(target_and_chunk(&copy), (1, 9));
-    queue.finish(&copy, CopyResult::Succeeded);
-    assert_eq!((queue.start_next(deadline), queue.pending()), (None, 0));
+    queue.succeed(&copy);
+    assert_eq!((start_all(&mut queue, deadline).len(), queue.pending()), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,63 +313,52 @@ async fn each_copy_is_queued_once_up_to_a_bound_and_an_idle_target_is_forgotten(
 
     let copy = queue.start_next(now).unwrap();
     assert!(queue.add(copy.clone()), "it is running");
-    queue.finish(&copy, CopyResult::Succeeded);
+    queue.succeed(&copy);
     assert!(queue.pending() == 0 && queue.targets.is_empty());
 
     // Copies of uploads leave enough capacity for one heartbeat's orders.
-    let pending_max = u32::try_from(COPIES_QUEUED_MAX - ORDERS_PER_HEARTBEAT_MAX).unwrap();
+    let pending_max = u32::try_from(COPIES_QUEUED_MAX - TASKS_PER_HEARTBEAT_MAX).unwrap();
     assert!((0..pending_max).all(|index| queue.add(pending(index, 1, now))));
     assert!(!queue.add(pending(0, 2, now)) && !queue.add(pending(pending_max, 1, now)));
     assert!(queue.add(pending(0, 1, now)), "it is in the queue");
 
     let mut orders = (0..).map(|index| queue.add(ordered(index, 1, now)));
-    assert_eq!(orders.position(|added| !added), Some(ORDERS_PER_HEARTBEAT_MAX));
+    assert_eq!(orders.position(|added| !added), Some(TASKS_PER_HEARTBEAT_MAX));
 }
 
-/// Throttling delays the leader's non-urgent copies, but not urgent ones or those of uploads.
 #[tokio::test(start_paused = true)]
-async fn only_ordered_copies_that_are_not_urgent_rest() {
+async fn an_urgent_order_has_its_target_to_itself() {
     let now = Instant::now();
-    let urgent = |index| {
-        let mut copy = ordered(index, 1, now);
-        let CopyOrigin::Order { is_urgent, .. } = &mut copy.origin else { unreachable!() };
-        *is_urgent = true;
-        copy
-    };
-    // Chunk 0 is from an upload, and the leader requested chunks 1 and 2. All go to node 1.
-    let mut queue = queue([pending(0, 1, now), ordered(1, 1, now), urgent(2)]);
+    let urgent = QueuedCopy { priority: Priority::Urgent, ..ordered(2, 1, now) };
+    let mut queue = queue([pending(0, 1, now), ordered(1, 1, now), urgent, ordered(3, 2, now)]);
 
-    let delay = Duration::from_secs(5);
-    queue.throttle(now, delay);
-    assert_eq!(
-        start_all(&mut queue, now).iter().map(target_and_chunk).collect::<Vec<_>>(),
-        [(1, 2), (1, 0)]
-    );
-    assert_eq!(queue.next_due(now), Some(now + delay));
-    assert_eq!(
-        start_all(&mut queue, now + delay).iter().map(target_and_chunk).collect::<Vec<_>>(),
-        [(1, 1)]
-    );
+    let running = start_all(&mut queue, now);
+    assert_eq!(running.iter().map(target_and_chunk).collect::<Vec<_>>(), [(1, 2), (2, 3)]);
+
+    queue.succeed(&running[0]);
+    let running = start_all(&mut queue, now);
+    assert_eq!(running.iter().map(target_and_chunk).collect::<Vec<_>>(), [(1, 1), (1, 0)]);
 }
 
-/// Throttling spreads out the leader's copies, but never delays one beyond its deadline.
 #[tokio::test(start_paused = true)]
-async fn all_ordered_copies_start_before_their_deadline_however_long_they_should_rest() {
-    let mut now = Instant::now();
-    let deadline = now + Duration::from_millis(ORDER_WITHIN_MS);
-    let mut queue = queue((0..101).map(|index| QueuedCopy { deadline, ..ordered(index, 1, now) }));
+async fn an_order_is_repeated_and_retried_chunk_by_chunk() {
+    let now = Instant::now();
+    let chunks =
+        |indexes: std::ops::Range<u32>| order(indexes.map(|index| copy_task(index, 1)), now);
+    let mut queue = queue([chunks(0..3), chunks(1..4)]);
 
-    // Each copy succeeds after 100 ms, and then requests a pause of ten minutes (`DEADLINE`).
-    while queue.waiting_orders() > 0 {
-        let running = start_all(&mut queue, now);
-        assert!(!running.is_empty() && now < deadline);
-        now += Duration::from_millis(100);
-        for copy in running {
-            queue.finish(&copy, CopyResult::Succeeded);
-            queue.throttle(now, DEADLINE);
-        }
-        now = queue.next_due(now).unwrap_or(now);
+    let [mut first, second] = start_all(&mut queue, now).try_into().unwrap();
+    assert_eq!((first.tasks.len(), second.tasks.len()), (3, 1), "no chunk is queued twice");
+    queue.succeed(&second);
+
+    // Only chunk 2 has to be retried. The target took the others, so it gets no pause.
+    for task in first.tasks.drain(..2) {
+        queue.release(&task);
     }
+    queue.finish(first, CopyResult::Succeeded, now, |_| PAUSE);
+    let [rest] = start_all(&mut queue, now).try_into().unwrap();
+    assert_eq!((target_and_chunk(&rest), rest.tasks.len()), ((1, 2), 1));
 
-    assert!(now > deadline - Duration::from_millis(ORDER_WITHIN_MS / 2), "they have rested");
+    queue.succeed(&rest);
+    assert!(queue.keys.is_empty() && queue.targets.is_empty());
 }

@@ -31,6 +31,7 @@ const PASSED: &[&str] = &[
     "32bit",
     "temp_dir",
     "inode_cache",
+    "buffer_size",
     "log",
     "timeout",
     "bwlimit",
@@ -46,8 +47,8 @@ struct HelperArgs {
     /// Local directory on which to mount the cluster
     directory: OsString,
     /// ro, bg, remount, prefix=NAME, allow_other, personal, shared, write_back, rescue_dir=DIR,
-    /// sync, dirsync, noexec, 32bit, no_leases, temp_dir=DIR, inode_cache=SIZE, log=FILE,
-    /// timeout=TIME, bwlimit=RATE
+    /// sync, dirsync, noexec, 32bit, no_leases, temp_dir=DIR, inode_cache=SIZE, buffer_size=SIZE,
+    /// log=FILE, timeout=TIME, bwlimit=RATE
     #[arg(short, value_delimiter = ',')]
     options: Vec<String>,
     /// Only warn about unknown options

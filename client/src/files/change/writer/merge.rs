@@ -11,8 +11,8 @@ use crate::files::source::ReaderSource;
 use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision, list_page};
 use crate::files::transfer::upload::{self, StageRequest};
 use crate::files::tree::Tree;
-use dfs_core::limit::{MERGE_PAUSE_FACTOR, MERGE_PAUSE_MAX_MS, RANGE_EXTENTS_CROWDED};
-use dfs_core::transfer::merge::{BlobUsage, MergeStep, is_wasteful, plan_join};
+use dfs_core::limit::{MERGE_PAUSE_FACTOR, MERGE_PAUSE_MAX_MS};
+use dfs_core::transfer::merge::{BlobUsage, JoinCost, MergeStep, is_wasteful, plan_join};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
@@ -80,7 +80,7 @@ impl FileMerge {
             while let Some((offset, span)) =
                 self.crowded.first_key_value().map(|(offset, span)| (*offset, *span))
             {
-                merger.join_if_fragmented(span).await?;
+                merger.join_if(span, JoinCost::is_worthwhile).await?;
                 self.crowded.remove(&offset);
             }
 
@@ -107,7 +107,8 @@ pub(super) fn make_space<'a>(
         if !removes_span(commit, span) {
             let mut merger =
                 Merger { client, file, is_background: false, has_concurrent_write: false };
-            merger.join_if_fragmented(span).await?;
+            // The write cannot succeed without this merge, so its cost does not matter.
+            merger.join_if(span, JoinCost::is_fragmented).await?;
             return Ok(Some(merger.file));
         }
 
@@ -191,15 +192,15 @@ struct Merger<'a> {
 }
 
 impl Merger<'_> {
-    /// Joins the small extents in `span`, unless another merge has already done so.
-    async fn join_if_fragmented(&mut self, span: FileSpan) -> Result<(), ClientError> {
-        let mut extent_count = 0;
-        self.visit_extents(span, |page| extent_count += page.extents.len() as u64).await?;
-
-        // `RANGE_EXTENTS_CROWDED` extents trigger a merge. Skip it if fewer than half of that
-        // remain.
-        let is_still_fragmented = extent_count >= RANGE_EXTENTS_CROWDED / 2;
-        if is_still_fragmented { self.merge(span, plan_join).await } else { Ok(()) }
+    /// Joins the small extents in `span`, if they meet `condition`.
+    async fn join_if(
+        &mut self,
+        span: FileSpan,
+        condition: fn(&JoinCost) -> bool,
+    ) -> Result<(), ClientError> {
+        let mut cost = JoinCost::default();
+        self.visit_extents(span, |page| cost.add(page)).await?;
+        if condition(&cost) { self.merge(span, plan_join).await } else { Ok(()) }
     }
 
     /// Rewrites the used parts of mostly unused blobs, if the file wastes too much space.

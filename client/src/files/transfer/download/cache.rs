@@ -14,16 +14,17 @@ pub(super) use block::BlockCache;
 pub(super) use location::LocationCache;
 
 use super::FileRevision;
-use super::segment::{Segment, chunk_index, groups_of, segments};
+use super::batch::Fetcher;
+use super::plan::{BlobRead, FilePart, LocationScope, Planner};
+use super::segment::{Segment, chunk_index, segments};
 use super::target::{IfUnreadable, ReadTarget};
 use crate::files::commit::ContentCache;
 use crate::files::connection::ClientContext;
 use crate::files::error::ClientError;
-use crate::files::settings::PARALLEL_DEFAULT;
 use crate::files::transfer::memory::MemoryBudget;
 use block::join;
 use bytes::Bytes;
-use dfs_core::limit::{BLOCK_BYTES, CHUNKS_PER_GROUP};
+use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX, CHUNKS_PER_GROUP};
 use dfs_core::types::id::{BlobNumber, History, InodeId};
 use dfs_core::types::range::FileSpan;
 use dfs_core::types::unit::ChunkSize;
@@ -110,72 +111,59 @@ impl ReadCache {
         while position < span.end() {
             let page = file.page(client, (position..span.end()).into()).await?;
             let page_span = FileSpan::from(position..span.end().min(page.end));
+            let segments = segments(&page.extents, page_span);
 
-            for batch in segments(&page.extents, page_span).chunks(PARALLEL_DEFAULT) {
-                let reads: Vec<_> = batch
-                    .iter()
-                    .map(|segment| {
-                        self.read_segment(client, file.info.inode, &page.extents, *segment)
-                    })
-                    .collect();
-
-                match try_join_all(reads).await {
-                    Ok(new_pieces) => {
-                        position += new_pieces.iter().map(Bytes::len).sum::<usize>() as u64;
-                        pieces.extend(new_pieces);
-                    }
-                    // A merge may have replaced a blob. List the extents again, and continue.
-                    Err(ClientError::NotFound { .. }) => {
-                        file.renew(client, &page, position).await?;
-                        break;
-                    }
-                    Err(error) => return Err(error),
+            match self.read_segments(client, file, position, segments).await {
+                Ok(new_pieces) => {
+                    pieces.extend(new_pieces);
+                    position = page_span.end();
                 }
-
-                // Copy many pieces now, because each keeps a whole block in memory.
-                if pieces.len() > PARALLEL_DEFAULT {
-                    pieces = vec![join(pieces)];
-                }
+                // A merge may have replaced a blob. List the extents again, and continue.
+                Err(ClientError::NotFound { .. }) => file.renew(client, &page, position).await?,
+                Err(error) => return Err(error),
             }
         }
 
         Ok(join(pieces))
     }
 
-    /// Reads one segment. If its blob must be located, so are the other blobs of `extents`.
-    async fn read_segment(
+    /// Reads the segments from `offset` on. If a blob must be located, so are the nearby ones.
+    async fn read_segments(
         &self,
         client: &ClientContext,
-        inode: InodeId,
-        extents: &[Extent],
-        segment: Segment,
-    ) -> Result<Bytes, ClientError> {
-        let (blob, blob_size, chunk_size, span) = match segment {
-            Segment::Uploaded { blob, blob_size, chunk_size, span } => {
-                (blob, blob_size, chunk_size, span)
-            }
-            Segment::Hole(length) => return Ok(vec![0; length as usize].into()),
-        };
+        file: &FileRevision,
+        offset: u64,
+        segments: Vec<Segment>,
+    ) -> Result<Vec<Bytes>, ClientError> {
+        let inode = file.info.inode;
+        let neighbours = || single_group_blobs(inode, &file.cached_extents_near(client, offset));
+        let fetcher = self.fetcher(client, Some(&self.blocks), &neighbours);
 
-        let fetch = move |target| async move {
-            let groups = groups_of((0..blob_size).into(), chunk_size)?;
-            if groups.end == 1 {
-                let neighbours = || single_group_blobs(inode, extents);
-                self.locations
-                    .locate_together(client, FileBlob { inode, blob }, neighbours)
-                    .await?;
-            }
-            self.locations.fetch(client, target, groups, &self.budget, &IfUnreadable::Wait).await
-        };
-
-        let mut reads = Vec::new();
-        for part in span.parts(chunk_size) {
-            let chunk_length = chunk_size.chunk_length(blob_size, part.index);
-            let target =
-                ReadTarget { inode, blob, index: chunk_index(part.index)?, chunk_length, part };
-            reads.push(self.blocks.read(client.history(), target, fetch));
+        let mut planner = Planner::new(inode, segments, LocationScope::Blob);
+        let mut plans = Vec::new();
+        while let Some(plan) = planner.next_plan(CHUNK_BYTES_MAX)? {
+            plans.push(plan);
         }
-        try_join_all(reads).await.map(join)
+
+        let fetches: Vec<_> = plans.iter().map(|plan| fetcher.fetch_all(&plan.reads)).collect();
+        let results = try_join_all(fetches).await?;
+        let parts = plans.iter().zip(&results).flat_map(|(plan, fetched)| plan.assemble(fetched));
+        let pieces = parts.map(|part| match part {
+            FilePart::Data(bytes) => bytes,
+            FilePart::Hole(length) => vec![0; length as usize].into(),
+        });
+        Ok(pieces.collect())
+    }
+
+    fn fetcher<'a>(
+        &'a self,
+        client: &'a ClientContext,
+        blocks: Option<&'a BlockCache>,
+        neighbours: &'a (dyn Fn() -> Vec<FileBlob> + Sync),
+    ) -> Fetcher<'a> {
+        let ReadCache { locations, budget, .. } = self;
+        let if_unreadable = &IfUnreadable::Wait;
+        Fetcher { client, locations, budget, if_unreadable, blocks, neighbours }
     }
 
     /// If a small file must be located, locates the small ones among its `siblings` with it.
@@ -189,7 +177,7 @@ impl ReadCache {
         let neighbours = || -> Vec<FileBlob> {
             siblings().iter().filter_map(|file| self.missing_blob(client, file)).collect()
         };
-        self.locations.locate_together(client, source, neighbours).await
+        self.locations.locate_together(client, vec![source], neighbours).await
     }
 
     /// Returns false while too many prefetched blocks go unused.
@@ -251,8 +239,9 @@ impl ReadCache {
         for part in FileSpan::from(0..file.size).parts(file.chunk_size) {
             let index = chunk_index(part.index)?;
             let target = ReadTarget { inode, blob, index, chunk_length: part.length, part };
-            let fetch = |target| {
-                self.locations.fetch(client, target, 0..1, &self.budget, &IfUnreadable::Wait)
+            let fetch = |target| async move {
+                let read = BlobRead { target, groups: 0..1 };
+                self.fetcher(client, None, &Vec::new).fetch_one(&read).await
             };
             self.blocks.prefetch(client.history(), target, fetch).await?;
         }

@@ -44,6 +44,9 @@ use tokio::time::sleep;
 ///
 /// One round is not enough, because the chunk may have moved since it was located.
 const ROUNDS_MIN: u32 = 2;
+/// The error for a chunk that the leader's locations do not contain.
+pub(super) const CHUNK_MISSING: ClientError =
+    ClientError::InvalidReply("a chunk of the file is missing");
 
 /// Lets the race observe and abort a running read.
 struct ReadHandle {
@@ -65,8 +68,6 @@ pub(super) async fn fetch_part(
     budget: &MemoryBudget,
     if_unreadable: &IfUnreadable,
 ) -> Result<Bytes, ClientError> {
-    const CHUNK_MISSING: ClientError = ClientError::InvalidReply("a chunk of the file is missing");
-
     let (rounds_min, timeout) = match if_unreadable {
         IfUnreadable::Wait => (ROUNDS_MIN, client.settings.read_timeout),
         IfUnreadable::Fail => (1, Duration::ZERO),
@@ -75,9 +76,9 @@ pub(super) async fn fetch_part(
     };
 
     // Wait for a transfer slot, and then for the bandwidth limit.
-    let admission = client.receiving.admit(target.blocks().length).await;
+    let admission = client.receiving.admit(target.leaves().length).await;
     if let Some(pacer) = &client.receiving.pacer {
-        pacer.pace(target.blocks().length.into()).await;
+        pacer.pace(target.leaves().length.into()).await;
     }
 
     let stopwatch = client.world.scope.stopwatch();
@@ -158,21 +159,15 @@ async fn race_once(
     budget: &MemoryBudget,
     failures: &mut Failures,
 ) -> Option<Bytes> {
-    let length = target.blocks().length;
-    let base_patience = client.hedging.begin_read(length);
-    let delay = link_delay(client, location);
-    let patience = ReadPatience {
-        stall: base_patience.stall + delay,
-        total: base_patience.total + delay,
-        ..base_patience
-    };
+    let length = target.leaves().length;
+    let (patience, stall_max) = read_patience(client, location, length);
 
     // `race` decides when to start another read. `comparison` picks the fastest of the running
     // reads.
     let mut race = if failures.values().any(TransferFailure::is_overload) {
         Race::without_hedging(&location.replicas, client.settings.operation_timeout)
     } else {
-        Race::new(&location.replicas, patience, client.settings.read_patience + delay)
+        Race::new(&location.replicas, patience, stall_max)
     };
     failures.retain(|_, failure| !failure.is_overload());
 
@@ -365,6 +360,19 @@ fn record_overtaken(client: &ClientContext, node: NodeId, how: Overtaken) {
         _ if how == Overtaken::Silent => client.peer_health.record_failure(node),
         _ => client.peer_health.record_overtaken(node),
     }
+}
+
+/// Returns when a new read of `length` bytes is late, and after how much silence it is stuck.
+pub(super) fn read_patience(
+    client: &ClientContext,
+    location: &Location,
+    length: u32,
+) -> (ReadPatience, Duration) {
+    let mut patience = client.hedging.begin_read(length);
+    let delay = link_delay(client, location);
+    patience.stall += delay;
+    patience.total += delay;
+    (patience, client.settings.read_patience + delay)
 }
 
 /// Returns the extra time that a read gets on a long or congested network path.

@@ -2,7 +2,7 @@
 
 use super::fetch::fetch_part;
 use super::locations::Locations;
-use super::split;
+use super::plan::{FilePart, ReadPlan, split};
 use super::target::{IfUnreadable, ReadTarget};
 use crate::files::connection::ClientContext;
 use crate::files::error::ClientError;
@@ -35,12 +35,40 @@ impl LostRange {
     }
 }
 
-/// Reads each block of `target` separately, and puts zeros in place of the unreadable ones.
+/// Reads each block of a plan separately, and puts zeros in place of the unreadable ones.
 ///
-/// The offsets of the returned ranges count from the start of the returned bytes.
-pub(super) async fn fetch_intact_blocks(
+/// The offsets of the returned ranges count from the start of the plan.
+pub(super) async fn salvage_plan(
+    client: &ClientContext,
+    plan: &ReadPlan,
+    budget: &MemoryBudget,
+    if_unreadable: &IfUnreadable,
+) -> Result<(Vec<FilePart<Bytes>>, Vec<LostRange>), ClientError> {
+    let mut parts = Vec::new();
+    let mut lost = Vec::new();
+    let mut offset = 0;
+
+    for part in &plan.parts {
+        let part = match part {
+            FilePart::Data(read) => {
+                let (bytes, ranges) =
+                    fetch_intact_blocks(client, read.target, offset, budget, if_unreadable).await?;
+                lost.extend(ranges);
+                FilePart::Data(bytes)
+            }
+            FilePart::Hole(length) => FilePart::Hole(*length),
+        };
+        offset += part.length();
+        parts.push(part);
+    }
+    Ok((parts, lost))
+}
+
+/// Salvages one part of a plan, which begins `start` bytes into the plan.
+async fn fetch_intact_blocks(
     client: &ClientContext,
     target: ReadTarget,
+    start: u64,
     budget: &MemoryBudget,
     if_unreadable: &IfUnreadable,
 ) -> Result<(Bytes, Vec<LostRange>), ClientError> {
@@ -54,7 +82,8 @@ pub(super) async fn fetch_intact_blocks(
         let block = ReadTarget { part, ..target };
         match fetch_part(client, block, &locations, budget, if_unreadable).await {
             Err(ClientError::ChunkUnreadable { .. }) => {
-                let span = FileSpan { offset: bytes.len() as u64, length: part.length.into() };
+                let span =
+                    FileSpan { offset: start + bytes.len() as u64, length: part.length.into() };
                 let is_offline = locations
                     .find(index, &BTreeMap::new())
                     .is_some_and(|mut location| location.exclude(&if_unreadable.offline_nodes()));

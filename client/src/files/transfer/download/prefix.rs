@@ -10,8 +10,8 @@ use super::segment::{CHUNKS_PER_PAGE, Segment, chunk_index, segments};
 use crate::files::connection::ClientContext;
 use crate::files::error::ClientError;
 use crate::files::source::sparse::{LocalCopy, has_zeros};
-use dfs_core::limit::CHUNKS_PER_GROUP;
-use dfs_core::types::checksum::{BATCH_BYTES_MAX, ChunkHasher};
+use dfs_core::limit::{CHUNKS_PER_GROUP, DISK_PIECE_BYTES};
+use dfs_core::types::checksum::ChunkHasher;
 use dfs_core::types::id::{BlobNumber, GroupIndex};
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::FileInfo;
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 
 /// Number of bytes to read at once from the local copy.
-const PIECE_BYTES: usize = BATCH_BYTES_MAX;
+const PIECE_BYTES: usize = DISK_PIECE_BYTES;
 
 /// A chunk whose first bytes have been read from the local copy and hashed.
 ///

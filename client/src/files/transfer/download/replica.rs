@@ -1,7 +1,7 @@
-//! Reads a part of a chunk from one replica and verifies the bytes.
+//! Reads parts of chunks from one storage node, in one request, and verifies the bytes.
 //!
-//! The list of block checksums must match the chunk's checksum from the metadata leader, and every
-//! block must match its entry in the list.
+//! A chunk's block digests must match its checksum from the metadata leader. The leaves that
+//! arrive, together with the digests of their siblings, must match the block digests.
 
 use super::locations::Location;
 use super::replicas::{ReadableNode, Replica};
@@ -11,17 +11,22 @@ use crate::files::connection::flow::PIECE_BYTES;
 use crate::files::connection::hedging::ReadTiming;
 use crate::files::error::TransferFailure;
 use bytes::{Bytes, BytesMut};
-use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::limit::{BLOCK_BYTES, LEAF_BYTES, READS_PER_REQUEST_MAX};
+use dfs_core::model::refusal::Refusal;
 use dfs_core::types::checksum::{ChunkSums, Digest};
 use dfs_core::types::id::Role;
-use dfs_core::wire::chunk::{ReadAnswer, ReadChunk, ReadTrailer};
-use dfs_transport::exchange::{CallError, TransferLimits};
+use dfs_core::types::range::ChunkSpan;
+use dfs_core::wire::chunk::{ChunkRead, FoundBytes, ReadAnswer, ReadChunks, ReadTrailer};
+use dfs_transport::exchange::{CallError, Exchange, TransferLimits};
 use dfs_transport::peers::Destination;
-use dfs_transport::world::{Scope, Stopwatch};
+use dfs_transport::world::Stopwatch;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// Maximum number of siblings of one read: only its first and its last block can be incomplete.
+const SIBLINGS_MAX: usize = 2 * (BLOCK_BYTES / LEAF_BYTES - 1) as usize;
 
 /// The progress of one read from a storage node.
 ///
@@ -103,6 +108,14 @@ impl ReadProgress {
     }
 }
 
+/// One read in a request. All reads of a request have the same node.
+#[derive(Clone, Copy)]
+pub(super) struct PartRead<'l> {
+    pub(super) target: ReadTarget,
+    pub(super) location: &'l Location,
+    pub(super) replica: Replica,
+}
+
 /// Reads a part of a chunk from one replica. Returns the verified bytes and the timing.
 pub(super) async fn read_replica(
     client: &ClientContext,
@@ -111,51 +124,97 @@ pub(super) async fn read_replica(
     replica: Replica,
     progress: Arc<ReadProgress>,
 ) -> Result<(Bytes, ReadTiming), TransferFailure> {
-    let ReadableNode { address, token } = replica.readable.ok_or(TransferFailure::NoAddress)?;
-    let to = Destination { address, role: Role::Storage, node: Some(replica.node) };
-    let blocks = target.blocks();
-    let chunk = location.chunk;
-    let epoch = location.epoch;
-    let request = ReadChunk { chunk, epoch, offset: blocks.offset, length: blocks.length, token };
-    let read = ReplicaRead {
-        to,
-        request,
-        chunk_length: target.chunk_length,
-        checksum: location.checksum,
+    let (mut parts, timing) =
+        read_parts(client, &[PartRead { target, location, replica }], progress).await?;
+    Ok((parts.swap_remove(0)?, timing))
+}
+
+/// Sends `reads` to their node in one request. Returns the verified bytes or the failure of each.
+///
+/// # Errors
+/// The request has failed as a whole.
+pub(super) async fn read_parts(
+    client: &ClientContext,
+    reads: &[PartRead<'_>],
+    progress: Arc<ReadProgress>,
+) -> Result<(Vec<Result<Bytes, TransferFailure>>, ReadTiming), TransferFailure> {
+    assert!((1..=READS_PER_REQUEST_MAX).contains(&reads.len()));
+    let Replica { node, readable } = reads[0].replica;
+    let address = readable.ok_or(TransferFailure::NoAddress)?.address;
+    let mut transfer = ReadTransfer {
+        to: Destination { address, role: Role::Storage, node: Some(node) },
+        request: ReadChunks { reads: Vec::with_capacity(reads.len()) },
+        parts: Vec::with_capacity(reads.len()),
         progress,
     };
 
-    // `spread` may run the transfer on another thread.
-    let UnverifiedBlocks { bytes, sums, timing } =
-        client.spread(blocks.length, move |client| Box::pin(read.receive(client))).await?;
-    let bytes = check_bytes(&client.world.scope, bytes, blocks.offset, sums).await?;
+    for &PartRead { target, location, replica } in reads {
+        assert_eq!(replica.node, node);
+        let ReadableNode { token, .. } = replica.readable.ok_or(TransferFailure::NoAddress)?;
+        let Location { chunk, epoch, checksum, .. } = *location;
+        let ChunkSpan { offset, length, .. } = target.leaves();
+        let sums = client.digests.get(checksum);
 
-    // Cut the requested part out of the whole blocks.
-    let start = (target.part.offset - blocks.offset) as usize;
-    Ok((bytes.slice(start..start + target.part.length as usize), timing))
+        let needs_digests = sums.is_none();
+        transfer.request.reads.push(ChunkRead {
+            chunk,
+            epoch,
+            offset,
+            length,
+            token,
+            needs_digests,
+        });
+        transfer.parts.push(ExpectedPart { target, checksum, sums });
+    }
+
+    // `spread` may run the transfer on another thread.
+    let bytes = transfer.request.reads.iter().map(|read| read.length).sum();
+    let (parts, timing) =
+        client.spread(bytes, move |client| Box::pin(transfer.receive(client))).await?;
+
+    // One block is cheap enough to hash on this thread.
+    let verify = move || parts.into_iter().map(|part| part?.verify()).collect();
+    let parts = if bytes <= BLOCK_BYTES {
+        verify()
+    } else {
+        client.world.scope.blocking(verify).await.map_err(|_| TransferFailure::Stalled)?
+    };
+    Ok((parts, timing))
 }
 
-/// The read of whole blocks from one replica.
-struct ReplicaRead {
+/// One request to a storage node.
+struct ReadTransfer {
     to: Destination,
-    request: ReadChunk,
-    chunk_length: u32,
-    /// The checksum of the chunk in the metadata.
-    checksum: Digest,
+    request: ReadChunks,
+    /// One for each read of the request.
+    parts: Vec<ExpectedPart>,
     progress: Arc<ReadProgress>,
 }
 
-/// Blocks that have arrived, but have not been compared with their checksums yet.
-struct UnverifiedBlocks {
-    bytes: Bytes,
-    /// The checksums that the blocks must have.
-    sums: ChunkSums,
-    timing: ReadTiming,
+/// What the answer to one read must match.
+struct ExpectedPart {
+    target: ReadTarget,
+    /// The checksum of the chunk in the metadata.
+    checksum: Digest,
+    /// The chunk's verified block digests, if they are cached.
+    sums: Option<Arc<ChunkSums>>,
 }
 
-impl ReplicaRead {
-    /// Receives the blocks. Retries once if the transfer was rerouted.
-    async fn receive(self, client: &ClientContext) -> Result<UnverifiedBlocks, TransferFailure> {
+/// Leaves that have arrived, but have not been compared with their checksums yet.
+struct UnverifiedPart {
+    target: ReadTarget,
+    bytes: Bytes,
+    siblings: Vec<Digest>,
+    /// The chunk's verified block digests.
+    sums: Arc<ChunkSums>,
+}
+
+/// The result of each read of a request, and the timing of the whole reply.
+type UnverifiedReply = (Vec<Result<UnverifiedPart, TransferFailure>>, ReadTiming);
+
+impl ReadTransfer {
+    /// Receives the reply. Retries once if the transfer was rerouted.
+    async fn receive(self, client: &ClientContext) -> Result<UnverifiedReply, TransferFailure> {
         let mut may_repeat = true;
         loop {
             match self.receive_once(client).await {
@@ -169,92 +228,144 @@ impl ReplicaRead {
         }
     }
 
-    /// Requests the blocks, validates the node's list of checksums, and receives the bytes.
+    /// Sends the request, and receives the answer and the bytes of each read.
     async fn receive_once(
         &self,
         client: &ClientContext,
-    ) -> Result<UnverifiedBlocks, TransferFailure> {
-        let ReplicaRead { to, request, progress, .. } = self;
+    ) -> Result<UnverifiedReply, TransferFailure> {
+        let ReadTransfer { to, request, progress, .. } = self;
         let stall = client.settings.stall_timeout;
         let limits = TransferLimits { silence: stall, stall };
         let queue_timeout = client.settings.operation_timeout;
         let mut exchange = client.peers.open_transfer(to, request, limits, queue_timeout).await?;
         exchange.finish().await?;
+
+        let mut parts = Vec::with_capacity(self.parts.len());
+        let mut listed_chunk = None;
+        let mut first_byte = None;
+        let mut received = 0;
+
+        for expected in &self.parts {
+            let answer = self.receive_answer(&mut exchange, queue_timeout).await?;
+            progress.record_progress();
+            first_byte.get_or_insert_with(|| progress.elapsed());
+
+            let answer = match answer {
+                Ok(answer) => answer,
+                Err(refusal) => {
+                    parts.push(Err(CallError::Refused(refusal).into()));
+                    continue;
+                }
+            };
+
+            let length = answer.length;
+            let sums = expected.check_answer(client, answer, &mut listed_chunk);
+            let sums = sums.ok_or(TransferFailure::WrongBytes)?;
+            let bytes = self.receive_bytes(&mut exchange, length, received).await?;
+            received += length;
+
+            let ReadTrailer { siblings } = exchange.receive_message().await?;
+            if siblings.len() > SIBLINGS_MAX {
+                return Err(TransferFailure::WrongBytes);
+            }
+            parts.push(Ok(UnverifiedPart { target: expected.target, bytes, siblings, sums }));
+        }
+
+        progress.arrived.store(true, Ordering::Relaxed);
+        let first_byte = first_byte.unwrap_or_default();
+        let transfer = progress.elapsed().saturating_sub(first_byte);
+        Ok((parts, ReadTiming { first_byte, transfer, bytes: received }))
+    }
+
+    /// Waits for the answer to the next read, or for that read's refusal.
+    async fn receive_answer(
+        &self,
+        exchange: &mut Exchange,
+        queue_timeout: Duration,
+    ) -> Result<Result<FoundBytes, Refusal>, TransferFailure> {
         let connection = exchange.connection().clone();
 
         // A busy node sends keep-alives until it has time for the request. They do not count as
         // progress, because another replica may be less busy.
         let await_answer = async {
             loop {
-                if let ReadAnswer::Found(answer) = exchange.receive_message().await? {
-                    return Ok::<_, CallError>(answer);
+                match exchange.receive_message().await? {
+                    ReadAnswer::Found(answer) => return Ok(Ok(answer)),
+                    ReadAnswer::Refused(refusal) => return Ok(Err(refusal)),
+                    ReadAnswer::Waiting => self.progress.queued.store(true, Ordering::Relaxed),
                 }
-                progress.queued.store(true, Ordering::Relaxed);
             }
         };
-        let answer = tokio::select! {
+        tokio::select! {
             biased;
-            answer = await_answer => answer?,
-            () = connection.stalled(queue_timeout) => return Err(TransferFailure::Stalled),
-        };
-        progress.record_progress();
-        let first_byte = progress.elapsed();
-
-        // The answer must cover the requested range, and its block checksums must match the
-        // leader's checksum.
-        let sums = answer.sums;
-        let is_valid_answer = sums.check_shape().is_ok()
-            && (sums.length, answer.offset, answer.length)
-                == (self.chunk_length, request.offset, request.length)
-            && sums.checksum() == self.checksum;
-        if !is_valid_answer {
-            return Err(TransferFailure::WrongBytes);
+            answer = await_answer => answer,
+            () = connection.stalled(queue_timeout) => Err(TransferFailure::Stalled),
         }
+    }
 
-        exchange.expect_payload(u64::from(request.length));
-        let mut bytes = BytesMut::with_capacity(request.length as usize);
+    /// Receives the `length` bytes of one read. The earlier reads have brought `received` bytes.
+    async fn receive_bytes(
+        &self,
+        exchange: &mut Exchange,
+        length: u32,
+        received: u32,
+    ) -> Result<Bytes, CallError> {
+        exchange.expect_payload(u64::from(length));
+        let mut bytes = BytesMut::with_capacity(length as usize);
+
         while let Some(piece) = exchange.receive_payload(PIECE_BYTES).await? {
             bytes.extend_from_slice(&piece);
             // Record progress only once per batch of packets. Reading the clock costs more than
             // copying a packet.
             if !exchange.has_more() {
-                progress.record_progress();
-                progress.set_received(bytes.len() as u32);
+                self.progress.record_progress();
             }
+            self.progress.set_received(received + bytes.len() as u32);
         }
-
-        let trailer: ReadTrailer = exchange.receive_message().await?;
-        if trailer.length != request.length {
-            return Err(TransferFailure::WrongBytes);
-        }
-
-        progress.arrived.store(true, Ordering::Relaxed);
-        let transfer = progress.elapsed().saturating_sub(first_byte);
-        let timing = ReadTiming { first_byte, transfer, bytes: request.length };
-        Ok(UnverifiedBlocks { bytes: bytes.freeze(), sums, timing })
+        Ok(bytes.freeze())
     }
 }
 
-/// Returns `bytes`, which begin at `offset` in the chunk, if they match their checksums.
-pub(super) async fn check_bytes(
-    scope: &Scope,
-    bytes: Bytes,
-    offset: u32,
-    sums: ChunkSums,
-) -> Result<Bytes, TransferFailure> {
-    let is_single_block = bytes.len() <= BLOCK_BYTES as usize;
-    let check = move || {
-        if sums.are_blocks_at(offset, &bytes) {
-            Ok(bytes)
-        } else {
-            Err(TransferFailure::WrongBytes)
+impl ExpectedPart {
+    /// Returns the chunk's verified block digests, or `None` if `answer` is wrong.
+    ///
+    /// `listed_chunk` has the checksum and the digests of the last chunk that came with digests.
+    fn check_answer(
+        &self,
+        client: &ClientContext,
+        answer: FoundBytes,
+        listed_chunk: &mut Option<(Digest, Arc<ChunkSums>)>,
+    ) -> Option<Arc<ChunkSums>> {
+        let ExpectedPart { target, checksum, .. } = *self;
+        let leaves = target.leaves();
+        if (answer.offset, answer.length) != (leaves.offset, leaves.length) {
+            return None;
         }
-    };
 
-    // One block is cheap enough to hash on this thread.
-    if is_single_block {
-        check()
-    } else {
-        scope.blocking(check).await.unwrap_or(Err(TransferFailure::Stalled))
+        if let Some(digests) = answer.digests {
+            let sums = Arc::new(ChunkSums::verified(target.chunk_length, checksum, digests)?);
+            // A reader of a whole chunk is unlikely to come back for more.
+            if leaves.length < target.chunk_length {
+                client.digests.insert(checksum, Arc::clone(&sums));
+            }
+            *listed_chunk = Some((checksum, sums));
+        }
+
+        let listed_sums = listed_chunk.as_ref().filter(|(listed, _)| *listed == checksum);
+        self.sums.as_ref().or(listed_sums.map(|(_, sums)| sums)).cloned()
+    }
+}
+
+impl UnverifiedPart {
+    /// Checks the leaves against the block digests, and cuts the requested part out of them.
+    fn verify(self) -> Result<Bytes, TransferFailure> {
+        let UnverifiedPart { target, bytes, siblings, sums } = self;
+        let offset = target.leaves().offset;
+        if !sums.are_leaves_at(offset, &bytes, &siblings) {
+            return Err(TransferFailure::WrongBytes);
+        }
+
+        let start = (target.part.offset - offset) as usize;
+        Ok(bytes.slice(start..start + target.part.length as usize))
     }
 }

@@ -5,7 +5,7 @@
 //! If both parity shards have lost these, the whole chunk is recovered to compute them.
 
 use super::locations::{Location, STRIPE};
-use super::replica::{ReadProgress, check_bytes, read_replica};
+use super::replica::{ReadProgress, read_replica};
 use super::replicas::Replica;
 use super::target::{Failures, ReadTarget, is_permanent};
 use crate::files::connection::ClientContext;
@@ -67,7 +67,8 @@ pub(super) async fn salvage_part(
     let mut bytes = Bytes::from(output);
     if location.stripe.is_some() {
         let sums = reader.find_sums(location.checksum, failures).await?;
-        bytes = check_bytes(&client.world.scope, bytes, blocks.offset, sums).await.ok()?;
+        let verify = move || sums.are_blocks_at(blocks.offset, &bytes).then_some(bytes);
+        bytes = client.world.scope.blocking(verify).await.ok()??;
     }
 
     // Cut the requested part out of the whole blocks.
@@ -153,8 +154,7 @@ impl<'l> BlockReader<'l> {
                 && let Ok(bytes) = self.read(source, self.stripe.digests_of(self.shard)).await
             {
                 let digests = bytes.as_chunks().0.iter().copied().map(Digest).collect();
-                let sums = ChunkSums { length, crcs: Vec::new(), digests };
-                if sums.checksum() == checksum {
+                if let Some(sums) = ChunkSums::verified(length, checksum, digests) {
                     return Some(sums);
                 }
             }

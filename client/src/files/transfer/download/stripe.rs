@@ -136,8 +136,8 @@ impl Decoding<'_> {
             .copied()
             .map(Digest)
             .collect();
-        let sums = ChunkSums { length: self.target.chunk_length, crcs: Vec::new(), digests };
-        if sums.checksum() == checksum { Ok(sums) } else { Err(TransferFailure::WrongBytes) }
+        ChunkSums::verified(self.target.chunk_length, checksum, digests)
+            .ok_or(TransferFailure::WrongBytes)
     }
 
     /// Reads from `shards`, in order of preference, until `needed` of them have delivered.

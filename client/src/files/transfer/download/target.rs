@@ -56,9 +56,14 @@ pub(super) struct ReadTarget {
 impl ReadTarget {
     /// Returns the range of whole 64 KiB blocks that contains the part.
     ///
-    /// Checksums cover whole blocks, so a read must fetch this range.
+    /// Decoding needs this range, because a stripe has only the digests of whole blocks.
     pub(super) fn blocks(&self) -> ChunkSpan {
         self.part.blocks(self.chunk_length)
+    }
+
+    /// Returns the range of whole 4 KiB leaves that contains the part. A replica sends this range.
+    pub(super) fn leaves(&self) -> ChunkSpan {
+        self.part.leaves(self.chunk_length)
     }
 
     /// Returns the target for reading `span` from a shard of this chunk's stripe.

@@ -60,6 +60,7 @@ pub(super) async fn stage(
         replication: request.replication,
         size,
         spares: 0,
+        slow_primaries: client.peer_health.slow_primaries(),
     };
     // Wait for a send slot before asking for the leader's permit, which could expire meanwhile.
     let admission = client.sending.admit(size).await;
@@ -85,7 +86,7 @@ pub(super) async fn stage(
     }
 
     let upload = Box::new(SmallUpload { prepared, chunk_size, chunk: report });
-    Ok(Some(StagedUpload(Some(into_uploaded_bytes(upload)))))
+    Ok(Some(StagedUpload(Some(into_uploaded_bytes(upload)), chunk_size)))
 }
 
 /// Sends a file's only chunk, without retries. Returns `None` if that fails.
@@ -108,8 +109,10 @@ async fn send(
     let request = WriteChunk { placement: placement.clone(), index, length, patience_ms };
     let write = ChunkWrite { primary, request, patience };
 
+    let started_at = Instant::now();
     match transfer::write_chunk(client, &write, chunk, admission).await {
         Ok(ChunkWritten { checksum, holders, proofs }) => {
+            client.peer_health.record_small_write(primary.node, started_at.elapsed());
             Some(ChunkReport { index, length, checksum, holders, proofs })
         }
         Err(failure) => {

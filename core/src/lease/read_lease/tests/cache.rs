@@ -52,6 +52,35 @@ fn intent_items(cache: &LeaseCache, targets: &[FileTarget], now: Duration) -> Ve
 }
 
 #[test]
+fn a_file_changes_alone_until_anything_else_may_have_affected_it() {
+    let file = file_in(DIRECTORY, 0);
+    let target = [FileTarget::Inode(file.inode)];
+    let mut cache = new_cache(usize::MAX);
+    receive_listing(&mut cache, DIRECTORY, 2);
+    let change = cache.begin_change(RequestId(1), &target, START).unwrap();
+
+    let is_alone_after = |event: &dyn Fn(&mut LeaseCache)| {
+        let mut cache = cache.clone();
+        event(&mut cache);
+        cache.is_changing_alone(file.revision(), START)
+    };
+    let is_alone_beside = |target: FileTarget| {
+        let targets = [target];
+        is_alone_after(&|cache| drop(cache.begin_change(RequestId(2), &targets, START)))
+    };
+
+    assert!(is_alone_beside(FileTarget::Inode(file_in(DIRECTORY, 1).inode)));
+    assert!(!is_alone_beside(FileTarget::Inode(file.inode)));
+    assert!(!is_alone_beside(path_target(DIRECTORY, "f0")));
+    assert!(!is_alone_after(&|cache| recall(cache, 1, DIRECTORY)));
+    assert!(!is_alone_after(&LeaseCache::end));
+    assert!(!is_alone_after(&|cache| cache.abandon_change(change.clone())));
+    assert!(!is_alone_after(&|cache| cache.finish_change(change.clone(), Vec::new().into())));
+    assert!(!cache.is_changing_alone(file.revision(), START + READ_LEASE_TERM));
+    assert!(!cache.is_changing_alone(file_info(file.inode, "f0", 1).revision(), START));
+}
+
+#[test]
 fn misses_list_a_directory_sooner_if_it_is_small_and_never_if_it_does_not_fit() {
     let misses = |entry_count| misses_until_listing(&mut new_cache(1 << 20), entry_count);
     assert_eq!(misses(SMALL_DIRECTORY_ENTRIES), Some(2));

@@ -70,6 +70,7 @@ fn a_full_quota_does_not_name_a_directory_that_the_writer_may_not_list() {
             replication: None,
             size,
             spares: 0,
+            slow_primaries: Vec::new(),
         };
         let early_excess = assert_over_quota(
             machine.query_as("mallory", |access| access.preparation_state(&small)),

@@ -345,6 +345,7 @@ impl Model {
             links: self.links(inode),
             blob: None,
             extents: 0,
+            merges: 0,
             data_bytes: version.content.data_bytes(),
             stored_bytes: blobs.iter().map(|blob| self.uploads[blob].size()).sum(),
             extended: Default::default(),

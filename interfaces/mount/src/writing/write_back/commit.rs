@@ -108,23 +108,8 @@ impl WriteBack {
 
         // Update the cached inode, and the cached name if the commit created one.
         let creation_time = committed.previous.is_none().then_some(committed.file.changed);
-        {
-            let mut state = inode.state.lock();
-            let base = state
-                .base()
-                .filter(|base| committed.previous == Some(base.info.revision()))
-                .cloned();
-            let ranges = state.plan().edited_ranges();
-            state.commits().finish_write_back(committed, start, was_undecided, Instant::now());
-
-            // Spare a program that reads and writes in turn a listing of extents for each commit.
-            if let (Some(base), Some(file), Some(upload)) = (base, state.file(), &*change.written)
-                && state.kernel.has_read()
-                && !was_undecided
-            {
-                file.derive_extents(&base, &ranges, upload);
-            }
-        }
+        let now = Instant::now();
+        inode.state.lock().commits().finish_write_back(committed, start, was_undecided, now);
         if let Some(path) = path {
             self.names.live.record_name((&path).into(), Some(inode), creation_time);
         }

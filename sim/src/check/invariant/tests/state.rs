@@ -362,6 +362,7 @@ pub fn info(inode: InodeId, text: &str, commit: u64) -> FileInfo {
         links: 1,
         blob: None,
         extents: 0,
+        merges: 0,
         data_bytes: 0,
         stored_bytes: 0,
         extended: Default::default(),

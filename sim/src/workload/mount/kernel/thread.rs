@@ -141,12 +141,26 @@ impl ThreadFile<'_> {
         Box::pin(self.kernel.read(self.file, range)).await
     }
 
+    /// Reads with `O_DIRECT`. Linux asks for the attributes first.
+    pub async fn read_directly(&self, range: Range<u64>) -> Result<Bytes, Errno> {
+        let files = &self.kernel.files;
+        let handle = self.file.opened.handle;
+        Box::pin(files.attributes_of_open(self.file.inode, handle)).await?;
+        Box::pin(files.read(handle, range.into(), self.file.access.0)).await
+    }
+
     pub async fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
         self.kernel.write(self.file, offset, bytes).await
     }
 
     pub async fn set_attributes(&self, request: AttributeRequest) -> Result<(), Errno> {
         self.kernel.set_attributes(self.file, request).await
+    }
+
+    /// Sends one read request to the mount, and bypasses the page cache.
+    pub async fn read_uncached(&self, range: Range<u64>) -> Result<Bytes, Errno> {
+        let OpenFile { opened, access, .. } = self.file;
+        Box::pin(self.kernel.files.read(opened.handle, range.into(), access.0)).await
     }
 
     /// Writes back a dirty page of a shared mapping.

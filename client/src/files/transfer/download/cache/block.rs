@@ -2,6 +2,10 @@
 //!
 //! A blob never changes, and its number is never reused within one history of the metadata, even if
 //! its upload is aborted. So a block needs no invalidation.
+//!
+//! An isolated short read fetches only its leaves, and leaves an empty *placeholder* for its block.
+//! A later read that finds the placeholder is a neighbour, and fetches the whole block. A
+//! placeholder counts as a whole block, so it lasts exactly as long as the block would have.
 
 use super::table::{CacheTable, ENTRY_BYTES, Purpose};
 use crate::files::transfer::download::target::ReadTarget;
@@ -9,6 +13,9 @@ use bytes::Bytes;
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::types::id::{BlobNumber, ChunkIndex, History};
 use dfs_core::types::range::ChunkSpan;
+
+/// A read of more bytes than this always fetches whole blocks.
+const SHORT_READ_BYTES_MAX: u32 = BLOCK_BYTES / 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct BlockKey {
@@ -43,6 +50,8 @@ impl BlockCache {
     }
 
     /// Reads `target`. Calls `fetch` for the blocks that are neither cached nor being fetched.
+    ///
+    /// For an isolated short read, it calls `fetch` with `target` itself.
     pub async fn read<E, F: Future<Output = Result<Bytes, E>>>(
         &self,
         history: Option<History>,
@@ -50,6 +59,13 @@ impl BlockCache {
         fetch: impl FnOnce(ReadTarget) -> F,
     ) -> Result<Bytes, E> {
         let keys = BlockKey::all_of(history, target);
+        if self.is_isolated(&keys, target.part) {
+            for key in keys {
+                self.0.insert(key, Bytes::new(), BLOCK_BYTES as usize, Purpose::Demand);
+            }
+            return Box::pin(fetch(target)).await;
+        }
+
         self.0.await_fetch(&keys).await;
         let mut blocks: Vec<Bytes> =
             keys.iter().map(|key| self.0.get(*key).unwrap_or_default()).collect();
@@ -63,6 +79,16 @@ impl BlockCache {
 
         let start = (target.part.offset % BLOCK_BYTES) as usize;
         Ok(join(blocks).slice(start..start + target.part.length as usize))
+    }
+
+    /// Returns true if `part`, which is in the blocks `keys`, is short and has no recent neighbour.
+    fn is_isolated(&self, keys: &[BlockKey], part: ChunkSpan) -> bool {
+        // A sequential reader begins at the start of a chunk, or continues from the previous byte.
+        let Some(previous_byte) = part.offset.checked_sub(1) else { return false };
+        let previous = BlockKey { offset: previous_byte / BLOCK_BYTES * BLOCK_BYTES, ..keys[0] };
+
+        part.length <= SHORT_READ_BYTES_MAX
+            && !keys.iter().chain([&previous]).any(|key| self.0.expects(*key, |_| true))
     }
 
     /// Caches the blocks of `target`, unless a reader has got there first.
@@ -168,7 +194,7 @@ mod tests {
     #[tokio::test]
     async fn only_missing_blocks_are_fetched_and_only_once() {
         let cache = BlockCache::new(4);
-        let fetches = tokio::join!(biased; read(&cache, 0, 5..9), read(&cache, 0, 70..90));
+        let fetches = tokio::join!(biased; read(&cache, 0, 0..9), read(&cache, 0, 70..90));
         assert_eq!(fetches, (Some(0..BLOCK_BYTES), None));
 
         assert_eq!(read(&cache, 0, 9..199_000).await, Some(BLOCK_BYTES..CHUNK_LENGTH));
@@ -181,6 +207,33 @@ mod tests {
         cache.insert_blob(Some(History(0)), BlobNumber(1), &content(0..CHUNK_LENGTH));
 
         assert_eq!(read(&cache, 0, 5..CHUNK_LENGTH).await, None);
-        assert_eq!(read(&cache, 1, 5..9).await, Some(0..BLOCK_BYTES));
+        assert_eq!(read(&cache, 1, 0..9).await, Some(0..BLOCK_BYTES));
+    }
+
+    #[tokio::test]
+    async fn an_isolated_read_fetches_only_its_range_and_a_neighbour_fetches_the_block() {
+        let cache = BlockCache::new(4);
+        let block = |number: u32| Some(number * BLOCK_BYTES..(number + 1) * BLOCK_BYTES);
+
+        // Of three concurrent reads in a block, the second one fetches it for the third.
+        let fetches = tokio::join!(
+            biased;
+            read(&cache, 0, 70_000..74_000),
+            read(&cache, 0, 90_000..94_000),
+            read(&cache, 0, 80_000..84_000)
+        );
+        assert_eq!(fetches, (Some(70_000..74_000), block(1), None));
+
+        // A read that continues into the next block is a neighbour too.
+        assert_eq!(read(&cache, 0, 2 * BLOCK_BYTES..2 * BLOCK_BYTES + 9).await, block(2));
+        assert_eq!(read(&cache, 0, 199_000..199_009).await, Some(199_000..199_009));
+    }
+
+    #[tokio::test]
+    async fn a_read_is_no_neighbour_of_one_whose_block_would_have_been_evicted() {
+        let cache = BlockCache::new(1);
+        for range in [5..9, 70_000..70_009, 15..19] {
+            assert_eq!(read(&cache, 0, range.clone()).await, Some(range));
+        }
     }
 }

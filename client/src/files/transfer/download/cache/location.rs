@@ -3,19 +3,19 @@
 use super::table::{CacheTable, Purpose};
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
-use crate::files::transfer::download::fetch::fetch_part;
 use crate::files::transfer::download::locations::Locations;
-use crate::files::transfer::download::target::{IfUnreadable, ReadTarget};
-use crate::files::transfer::memory::MemoryBudget;
-use bytes::Bytes;
+use crate::files::transfer::download::plan::BlobRead;
+use crate::files::transfer::download::target::ReadTarget;
 use dfs_core::limit::{LOCATE_BLOBS_MAX, LOCATE_PAGE_MAX};
 use dfs_core::types::id::{GroupIndex, History};
 use dfs_core::wire::metadata::{FileBlob, GroupPage, LocateBlobs, LocatedBlob};
-use std::ops::Range;
+use futures_util::future::try_join_all;
 use std::sync::Arc;
 
 /// Number of unused prefetched locations at which prefetching stops.
-const UNUSED_LOCATIONS_MAX: usize = 2048;
+///
+/// A file that thousands of fsyncs have edited has as many blobs, and few reads for each at first.
+const UNUSED_LOCATIONS_MAX: usize = 8192;
 
 /// Identifies consecutive groups of a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,19 +42,14 @@ impl LocationCache {
         LocationCache { pages: CacheTable::new(bytes_max, UNUSED_LOCATIONS_MAX) }
     }
 
-    /// Reads `target` from a storage node. Locates it first if necessary.
-    ///
-    /// `groups` are the blob's groups that may be read. Up to one page of them is located at once.
-    pub async fn fetch(
+    /// Returns the locations of a read's chunk. Requests up to one page of its groups if necessary.
+    pub async fn locate(
         &self,
         client: &ClientContext,
-        target: ReadTarget,
-        groups: Range<u32>,
-        budget: &MemoryBudget,
-        if_unreadable: &IfUnreadable,
-    ) -> Result<Bytes, ClientError> {
+        read: &BlobRead,
+    ) -> Result<Arc<Locations>, ClientError> {
         const PAGE_GROUPS: u32 = LOCATE_PAGE_MAX as u32;
-        let ReadTarget { inode, blob, index, .. } = target;
+        let BlobRead { target: ReadTarget { inode, blob, index, .. }, ref groups } = *read;
 
         let page_start = index.group().0 / PAGE_GROUPS * PAGE_GROUPS;
         let first = GroupIndex(page_start.max(groups.start));
@@ -63,16 +58,37 @@ impl LocationCache {
             PageKey { history: client.history(), source: FileBlob { inode, blob }, first, count };
 
         self.pages.await_fetch(&[key]).await;
-        let locations = match self.pages.get(key).filter(|locations| locations.is_valid()) {
-            Some(locations) => locations,
-            None => {
-                let _fetch = self.pages.begin_fetch(vec![key], Purpose::Demand);
-                let locations = Box::pin(Locations::of(client, inode, blob, first, count)).await?;
-                self.insert(key, locations, Purpose::Demand)
-            }
-        };
+        if let Some(locations) = self.pages.get(key).filter(|locations| locations.is_valid()) {
+            return Ok(locations);
+        }
 
-        fetch_part(client, target, &locations, budget, if_unreadable).await
+        let _fetch = self.pages.begin_fetch(vec![key], Purpose::Demand);
+        let locations = Box::pin(Locations::of(client, inode, blob, first, count)).await?;
+        Ok(self.insert(key, locations, Purpose::Demand))
+    }
+
+    /// Returns the locations for each of `reads`. Small blobs share requests.
+    pub async fn locate_all(
+        &self,
+        client: &ClientContext,
+        reads: &[&BlobRead],
+        neighbours: &(dyn Fn() -> Vec<FileBlob> + Sync),
+    ) -> Result<Vec<Arc<Locations>>, ClientError> {
+        let mut requests = Vec::new();
+        for reads in reads.chunks(LOCATE_BLOBS_MAX) {
+            // Take each reply out of the cache at once, before other replies can evict it.
+            requests.push(async move {
+                let blobs = reads.iter().filter_map(|read| read.first_group_only()).collect();
+                self.locate_together(client, blobs, neighbours).await?;
+
+                let mut locations = Vec::new();
+                for read in reads {
+                    locations.push(self.locate(client, read).await?);
+                }
+                Ok::<_, ClientError>(locations)
+            });
+        }
+        Ok(try_join_all(requests).await?.concat())
     }
 
     /// Caches the locations that came with a file's lookup, if there are any.
@@ -93,31 +109,33 @@ impl LocationCache {
         self.pages.expects(PageKey::first_group(client, source), |locations| locations.is_valid())
     }
 
-    /// Unless `source` is located, locates it and its `neighbours` in one request.
+    /// Unless all `blobs` are located, locates their first groups and their `neighbours` together.
     ///
-    /// All these blobs must have one group. The likeliest neighbours come first. Does nothing if no
-    /// neighbour is worth it, and skips the blobs that the leader refuses to locate.
-    pub async fn locate_together<I: IntoIterator<Item = FileBlob>>(
+    /// There must be at most [`LOCATE_BLOBS_MAX`] blobs. The likeliest neighbours come first. Does
+    /// nothing for a single blob, and skips the blobs that the leader refuses to locate.
+    pub async fn locate_together(
         &self,
         client: &ClientContext,
-        source: FileBlob,
-        neighbours: impl FnOnce() -> I,
+        mut blobs: Vec<FileBlob>,
+        neighbours: impl FnOnce() -> Vec<FileBlob>,
     ) -> Result<(), ClientError> {
-        let count_max = (1 + self.pages.credit()).min(LOCATE_BLOBS_MAX);
-        if count_max == 1 || self.expects(client, source) {
-            return Ok(());
-        }
+        blobs.dedup();
+        blobs.retain(|blob| !blob.inode.is_in_snapshots() && !self.expects(client, *blob));
+        let Some(&source) = blobs.first() else { return Ok(()) };
+        let wanted_blobs = blobs.clone();
 
-        let mut blobs = vec![source];
-        for blob in neighbours() {
-            if !blobs.contains(&blob) && !self.expects(client, blob) {
-                blobs.push(blob);
-            }
-            if blobs.len() == count_max {
-                break;
+        let count_max = (blobs.len() + self.pages.credit()).min(LOCATE_BLOBS_MAX);
+        if blobs.len() < count_max {
+            for blob in neighbours() {
+                if !blobs.contains(&blob) && !self.expects(client, blob) {
+                    blobs.push(blob);
+                }
+                if blobs.len() == count_max {
+                    break;
+                }
             }
         }
-        if blobs.len() == 1 || source.inode.is_in_snapshots() {
+        if blobs.len() == 1 {
             return Ok(());
         }
 
@@ -125,14 +143,16 @@ impl LocationCache {
         let key_of = move |source| PageKey { source, ..first_key };
         let keys = blobs.iter().copied().map(key_of).collect();
         let _fetch = self.pages.begin_fetch(keys, Purpose::Prefetch);
-        let reply = match client.leader.ask(&LocateBlobs { blobs }, Subject::Cluster).await {
-            // The request for `source` alone reports the refusal, if it applies to that blob.
+        let request = LocateBlobs { blobs };
+        let reply = match Box::pin(client.leader.ask(&request, Subject::Cluster)).await {
+            // The request for one blob alone reports the refusal, if it applies to that blob.
             Err(ClientError::Refused(_)) => return Ok(()),
             reply => reply?,
         };
 
         for LocatedBlob { blob, locations } in reply {
-            let purpose = if blob == source { Purpose::Demand } else { Purpose::Prefetch };
+            let purpose =
+                if wanted_blobs.contains(&blob) { Purpose::Demand } else { Purpose::Prefetch };
             if let Some(locations) = Locations::of_only_group(blob.inode, blob.blob, locations)? {
                 self.insert(key_of(blob), locations, purpose);
             }

@@ -1,0 +1,83 @@
+//! Direct reads and synced writes all over one edited file, as by a virtual machine or a database.
+
+use super::meter::Budget;
+use super::{BudgetTest, MAIN_THREAD, default_settings, ensure};
+use crate::check::verdict::Verdict;
+use crate::workload::mount::{Access, Kernel};
+use futures_util::future::{FutureExt, try_join_all};
+use std::cell::Cell;
+
+const PATH: &str = "/image";
+/// The file has this many records with holes between them, so each is an extent.
+const RECORDS: u64 = 20_000;
+/// The distance between two records, in bytes. It keeps the file from being merged.
+const RECORD_DISTANCE: u64 = 64 * 1024;
+const THREADS: u64 = 8;
+/// The reads or writes of each thread in one workload.
+const TURNS: u64 = 50;
+const WRITE_REQUESTS: [&str; 4] = ["change_batch", "commit", "prepare_blob", "show_space"];
+
+impl BudgetTest<'_> {
+    /// Reads a file with many extents at random, first alone and then between synced writes.
+    pub async fn use_edited_file(&self) -> Verdict {
+        let values: Vec<_> = (0..RECORDS).map(Cell::new).collect();
+        let writer = self.mount(default_settings()?).await?;
+        let thread = writer.thread(MAIN_THREAD);
+        let file = thread.open(PATH, Access::CREATE).await?;
+        for record in 0..RECORDS {
+            file.write(record * RECORD_DISTANCE, &record.to_le_bytes()).await?;
+        }
+        file.close().await?;
+
+        let mount = self.mount(default_settings()?).await?;
+        let reads = use_records(&mount, &values, |_| false).boxed_local();
+        let cost = self.meter.measure("scattered reads", reads).await?;
+        self.meter.expect_at_most(&cost, cost.count("list_extents"), 55, "listings");
+        self.meter.expect_within(&cost, Budget { calls: 90, entries: None });
+
+        // Only the writes need the leader, apart from a few periodic calls.
+        let work = use_records(&mount, &values, |turn| turn % 10 < 3).boxed_local();
+        let cost = self.meter.measure("reads between synced writes", work).await?;
+        self.meter.expect_at_most(&cost, cost.count("list_extents"), 0, "listings");
+        let write_calls: u64 = WRITE_REQUESTS.iter().map(|name| cost.count(name)).sum();
+        self.meter.expect_within(&cost, Budget { calls: write_calls + 5, entries: None });
+
+        // A commit of the first mount ends the second one's map.
+        let file = thread.open(PATH, Access::UPDATE).await?;
+        for record in (0..RECORDS).step_by(7) {
+            file.write(record * RECORD_DISTANCE, &u64::MAX.to_le_bytes()).await?;
+            values[record as usize].set(u64::MAX);
+        }
+        file.close().await?;
+        use_records(&mount, &values, |turn| turn % 10 == 0).await?;
+
+        self.unmount(&[writer, mount]).await;
+        Ok(())
+    }
+}
+
+/// Lets each thread read and check its own records, and change those of the turns that `writes`.
+async fn use_records(mount: &Kernel, values: &[Cell<u64>], writes: fn(u64) -> bool) -> Verdict {
+    let threads = (0..THREADS).map(|index| async move {
+        let thread = mount.thread(MAIN_THREAD + index as u32);
+        let file = thread.open(PATH, Access(libc::O_RDWR | libc::O_DIRECT)).await?;
+
+        for turn in 0..TURNS {
+            let record = (turn * 1237 + index * 311) * THREADS % RECORDS + index;
+            let offset = record * RECORD_DISTANCE;
+            let value = &values[record as usize];
+
+            if writes(turn + index) {
+                value.set(value.get().wrapping_add(RECORDS));
+                file.write(offset, &value.get().to_le_bytes()).await?;
+                file.sync().await?;
+            }
+
+            let bytes = file.read_directly(offset..offset + 8).await?;
+            let is_right = bytes[..] == value.get().to_le_bytes();
+            ensure(is_right, || format!("record {record} is {bytes:?}, not {value:?}"))?;
+        }
+        Verdict::Ok(file.close().await?)
+    });
+    try_join_all(threads).await.map(drop)
+}

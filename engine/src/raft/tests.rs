@@ -7,6 +7,7 @@ mod older_copy;
 mod port;
 mod reads;
 mod recovery;
+mod transfer;
 mod upgrade;
 
 use super::wire::AskVote;

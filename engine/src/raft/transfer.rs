@@ -23,7 +23,7 @@ use dfs_transport::exchange::{CallError, ReceiveHalf, SendHalf};
 use futures_util::future::try_join;
 use std::io::{self, IoSlice};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// An attempt fails if one frame takes this long.
 const FRAME_WAIT: Duration = Duration::from_secs(60);
@@ -45,11 +45,7 @@ pub(super) async fn send_snapshot(
     let mut known_page = next_known_page(receive).await?;
     let mut pacer = Pacer::new(PACE);
     while offset < snapshot.length {
-        let (frame, page) = read_frame(machine, &snapshot, offset).await.map_err(|error| {
-            // The snapshot may be damaged, so have the state machine verify it.
-            machine.request_snapshot_check(&error);
-            Refusal::StoreFailed
-        })?;
+        let (frame, page) = read_frame_to_send(machine, &snapshot, offset).await?;
         offset += frame.len() as u64;
 
         // Skip the receiver's pages that come before this one.
@@ -81,6 +77,20 @@ pub(super) async fn send_snapshot(
 async fn next_known_page(receive: &mut ReceiveHalf) -> Result<Option<KnownPage>, CallError> {
     receive.set_deadline(Instant::now() + FRAME_WAIT);
     receive.receive_message().await
+}
+
+/// Like [`read_frame`], but fails if the disk hangs, because the receiver waits without a limit.
+pub(super) async fn read_frame_to_send(
+    machine: &StateMachine,
+    snapshot: &SnapshotFile,
+    offset: u64,
+) -> Result<(Vec<u8>, Option<KnownPage>), CallError> {
+    let read = timeout(FRAME_WAIT, read_frame(machine, snapshot, offset));
+    read.await.map_err(|_| CallError::TimedOut)?.map_err(|error| {
+        // The snapshot may be damaged, so have the state machine verify it.
+        machine.request_snapshot_check(&error);
+        Refusal::StoreFailed.into()
+    })
 }
 
 /// Reads and verifies the frame at `offset`. Also returns its description, if it is a page.
@@ -243,7 +253,8 @@ impl PartialSnapshot {
         receive: &mut ReceiveHalf,
     ) -> Result<(), DownloadError> {
         while self.received.length < self.id.length {
-            // The sender may first have to skip many pages of the list.
+            // The sender may first have to skip many pages of the list. Each of its steps has a time
+            // limit, and it resets the stream if one fails.
             receive.set_deadline(Instant::now() + UNLIMITED_WAIT);
             match receive.receive_message().await? {
                 SnapshotPart::Known(offset) => {

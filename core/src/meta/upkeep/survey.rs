@@ -11,6 +11,9 @@ use std::net::SocketAddr;
 
 /// Backups whose sizes differ by less than about this many bytes count as equally large.
 const SIZE_STEP_BYTES: u64 = 64 << 20;
+/// How many ticks count on the word of one host. A leader writes at most this many in the default
+/// interval between backups.
+const UNCONFIRMED_TICKS_MAX: u64 = 360;
 
 /// Metadata from which a recovery can start: a storage node's backup, or the local node's own.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,14 +138,24 @@ impl Survey {
     /// their backups. It does so only if no node can have more, because a node may lie about them.
     #[must_use]
     pub fn last_recovered_entry(&self, id: BackupId) -> u64 {
-        let backups = self.candidates.iter().map(|candidate| candidate.backup);
-        let backups = backups.filter(|backup| backup.id.history == id.history);
-
-        if self.is_complete() && backups.clone().all(|backup| backup.last_change <= id.entry) {
-            backups.map(|backup| backup.id.entry).fold(id.entry, u64::max)
-        } else {
-            id.entry
+        let holders = self.candidates.iter().filter(|held| held.backup.id.history == id.history);
+        if !self.is_complete() || holders.clone().any(|held| held.backup.last_change > id.entry) {
+            return id.entry;
         }
+
+        // Ignore a claim far beyond the entries that two hosts have. It would hide the backups of
+        // nodes that no roster lists.
+        let listed = holders.clone().filter(|held| held.host.is_some());
+        let furthest_host = listed.clone().max_by_key(|held| held.backup.id).map(|held| &held.host);
+        let confirmed_entry = listed
+            .filter(|held| self.is_single_host || Some(&held.host) != furthest_host)
+            .map(|held| held.backup.id.entry)
+            .fold(id.entry, u64::max);
+
+        holders
+            .map(|held| held.backup.id.entry)
+            .filter(|entry| entry.saturating_sub(confirmed_entry) <= UNCONFIRMED_TICKS_MAX)
+            .fold(id.entry, u64::max)
     }
 
     fn is_complete(&self) -> bool {
@@ -186,6 +199,20 @@ mod tests {
         assert_eq!(survey.choose(), Ok(Choice::TwoOf { backups: vec![0, 1], until: 55 }));
         assert!(!survey.has_newer_than(id(50)) && survey.has_newer_than(id(49)));
         assert_eq!([55, 49].map(|entry| survey.last_recovered_entry(id(entry))), [60, 49]);
+    }
+
+    #[test]
+    fn one_host_cannot_hide_later_backups_behind_many_ticks() {
+        let forged = held("a", 50, u64::MAX);
+        let stranger = Candidate { host: None, ..forged.clone() };
+        let lying = survey([forged.clone(), forged, stranger, held("b", 50, 60)]);
+        assert_eq!(lying.last_recovered_entry(id(50)), 60);
+
+        let honest = survey([held("a", 50, 9_100), held("b", 50, 9_000)]);
+        assert_eq!(honest.last_recovered_entry(id(50)), 9_100);
+
+        let single_host = Survey { is_single_host: true, ..survey([held("a", 50, 9_100)]) };
+        assert_eq!(single_host.last_recovered_entry(id(50)), 9_100);
     }
 
     #[test]

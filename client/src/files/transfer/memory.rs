@@ -91,7 +91,18 @@ impl MemoryPool {
 
     /// Reserves `bytes` bytes if an eighth of the pool stays free for [`MemoryPool::try_reserve`].
     pub fn try_reserve_spare(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        if self.free.available_permits() < bytes + self.bytes / 8 {
+        self.try_reserve_leaving(bytes, self.bytes / 8)
+    }
+
+    /// Reserves `bytes` bytes for a running stream, if a quarter of the pool stays free.
+    ///
+    /// A new stream needs that margin to start. Until it does, the others' shares do not shrink.
+    pub fn try_borrow(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.try_reserve_leaving(bytes, self.bytes / 4)
+    }
+
+    fn try_reserve_leaving(&self, bytes: usize, free_bytes: usize) -> Option<OwnedSemaphorePermit> {
+        if self.free.available_permits() < bytes + free_bytes {
             return None;
         }
         self.try_reserve(bytes)
@@ -189,7 +200,7 @@ impl Membership {
             return false;
         }
         let held_bytes = self.reserved.num_permits() + self.borrowed.num_permits();
-        let loan = self.pool.try_reserve_spare(bytes - held_bytes);
+        let loan = self.pool.try_borrow(bytes - held_bytes);
         loan.map(|loan| self.borrowed.merge(loan)).is_some()
     }
 }
@@ -332,6 +343,16 @@ mod tests {
         assert_eq!(fill(&first).len(), 21);
         drop((first, chunks));
         assert_eq!(pool.free.available_permits(), 48 * MIB);
+    }
+
+    #[test]
+    fn busy_streams_leave_enough_memory_to_start_another() {
+        let pool = MemoryPool::new(48 * MIB);
+        let _dirty_bytes = pool.try_reserve_spare(16 * MIB).unwrap();
+        let _chunks = fill(&join(&pool));
+
+        // A mount's writer needs one chunk and one queued write.
+        assert!(pool.try_reserve_spare(5 * MIB).is_some());
     }
 
     #[test]

@@ -273,17 +273,18 @@ impl WriteBack {
         let mut state = inode.state.lock();
         let run = state.plan().stream(offset)?;
 
-        // Reserve the queue and one chunk. The upload borrows the memory for further chunks.
+        // Reserve one chunk, and the longest queue that fits. The upload borrows further chunks.
         let pool = &self.context.memory.pool;
         let chunk_bytes = CHUNK_BYTES_DEFAULT as usize;
-        let queued_writes = (pool.share_bytes() / chunk_bytes).clamp(1, QUEUED_WRITES_MAX);
-        let mut reserved =
-            pool.try_reserve_spare(chunk_bytes + queued_writes * REQUEST_BYTES_MAX)?;
+        let writes_max = (pool.share_bytes() / chunk_bytes).clamp(1, QUEUED_WRITES_MAX);
+        let mut reserved = (1..=writes_max)
+            .rev()
+            .find_map(|writes| pool.try_reserve_spare(chunk_bytes + writes * REQUEST_BYTES_MAX))?;
         let memory = Some(pool.join(reserved.split(chunk_bytes)?));
 
         // The upload first sends the buffered range `run`, and then the writes that arrive on the
         // channel.
-        let (writes, receiver) = mpsc::channel(queued_writes);
+        let (writes, receiver) = mpsc::channel(reserved.num_permits() / REQUEST_BYTES_MAX);
         let is_near_start = run.start < SHORT_STREAM_BYTES / 2;
         let has_small_chunks = Arc::<AtomicBool>::default();
         let source = PartSource { writes: Some(receiver), ..self.source(&state, &[run.into()]) };
@@ -310,7 +311,7 @@ impl WriteBack {
             let ahead_bytes = SHORT_STREAM_BYTES as usize;
             let pool = &buffers.pool;
             let ahead_memory =
-                pool.try_reserve_spare(ahead_bytes).filter(|_| pool.share_bytes() >= ahead_bytes);
+                pool.try_borrow(ahead_bytes).filter(|_| pool.share_bytes() >= ahead_bytes);
             let chunk_size = ahead_memory.is_none().then(ChunkSize::default);
             write_back.stage(&inode, source, memory, chunk_size).await
         });

@@ -16,6 +16,7 @@ use dfs_core::wire::metadata::{
     Commit, CommitMode, CommitTarget, EditedRange, Expect, UploadTarget,
 };
 use std::sync::Arc;
+use std::time::Duration;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -202,6 +203,31 @@ async fn other_replicas_deliver_what_a_batch_does_not() {
     cluster.kill(NodeId(2)).await;
     read().await;
     assert!(cluster.client().is_readable(&file.info).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_batch_that_keeps_arriving_over_a_slow_link_is_not_read_twice() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    let record = content(64 * 1024);
+    client.put("file", &record[..]).await.unwrap();
+    for _ in 1..12 {
+        client.append("file", &record[..]).await.unwrap();
+    }
+
+    for node in &cluster.storage {
+        node.set_fault(Fault::Trickles(Duration::from_millis(15)));
+    }
+
+    // On a busy machine, a batch can stall, and is then rightly hedged.
+    for _ in 0..10 {
+        Cost::take(&cluster);
+        assert!(download(&cluster.client(), "file").await.unwrap() == record.repeat(12));
+        if Cost::take(&cluster).requests == 1 {
+            return;
+        }
+    }
+    panic!("each download was hedged");
 }
 
 #[tokio::test]

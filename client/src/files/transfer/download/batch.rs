@@ -18,7 +18,7 @@ use crate::files::connection::hedging::ReadTiming;
 use crate::files::error::ClientError;
 use crate::files::transfer::memory::MemoryBudget;
 use bytes::Bytes;
-use dfs_core::limit::{BLOCK_BYTES, READS_PER_REQUEST_MAX};
+use dfs_core::limit::{BLOCK_BYTES, READS_PER_REQUEST_MAX, TRANSFER_TIME_AIM_MS};
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::FileBlob;
 use futures_util::future::{try_join, try_join_all};
@@ -31,8 +31,10 @@ use std::time::Duration;
 const BATCHED_BYTES_MAX: u32 = 1024 * 1024;
 /// Number of reads from one list that take the ordinary path at the same time.
 const PARALLEL_READS: usize = 16;
-/// The extra time that a batch gets for each of its reads: one seek of an HDD.
-const SEEK_TIME: Duration = Duration::from_millis(10);
+/// The extra time that a batch gets while it keeps arriving. It covers seeks and a slow link.
+///
+/// The budget for hedges cannot protect a slow link, because a hedge's single reads refill it.
+const EXTRA_TIME: Duration = Duration::from_millis(2 * TRANSFER_TIME_AIM_MS);
 
 /// Fetches ranges of a file's chunks. The caller must have reserved memory for them.
 pub(super) struct Fetcher<'a> {
@@ -219,7 +221,7 @@ impl LocatedRead<'_> {
     }
 }
 
-/// Waits until a batch of `bytes` bytes is late, by the same rules as for a single read.
+/// Waits until a batch of `bytes` bytes stalls like a single read, or takes far longer than one.
 ///
 /// A batch is never late if none of its chunks has a second replica.
 async fn wait_until_late(
@@ -233,7 +235,7 @@ async fn wait_until_late(
     };
 
     let (mut patience, stall_max) = read_patience(client, part.location, bytes);
-    patience.total += SEEK_TIME * u32::try_from(parts.len()).unwrap_or(u32::MAX);
+    patience.total += EXTRA_TIME;
     let mut race = Race::new(&part.location.replicas, patience, stall_max);
     let stopwatch = progress.stopwatch();
 

@@ -24,6 +24,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("narrow-repair", 3, 4, narrow_repair)
             .shows("Repair finishes replicas that take minutes on a slow link (23).")
             .large_chunks(),
+        scripted("distant-members", 3, 3, distant_members)
+            .shows("An idle leader keeps a majority whose round trips take 100 ms."),
         scripted("full-datagrams", 1, 3, full_datagrams)
             .shows("A new connection uses the MTU of its route at once (22).")
             .large_chunks(),
@@ -118,6 +120,17 @@ async fn narrow_repair(stage: &Stage<'_>) {
     // The node is dead after 30 s, and the replicas need 140 s on the link.
     stage.wait(seconds(170)).await;
     stage.within(seconds(30)).expect_repaired("a", 3, dead_node).await;
+}
+
+/// Checks that heartbeats alone keep a leader in contact with members that are 100 ms away.
+async fn distant_members(stage: &Stage<'_>) {
+    stage.narrow_link(AllMetadata, 100_000).await;
+
+    for name in ["a", "b", "c"] {
+        stage.wait(seconds(15)).await;
+        stage.within(seconds(2)).until_healthy().await;
+        stage.upload(name, kib(1)).within(seconds(2)).await;
+    }
 }
 
 /// Checks that a client's first upload already uses datagrams that fill an Ethernet frame.

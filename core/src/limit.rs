@@ -603,7 +603,7 @@ pub const OVERLOAD_BACKOFF: Backoff = Backoff::new(250, 4_000);
 pub const METADATA_ATTEMPT_MS: u64 = 500;
 /// Maximum time that a client waits for a reply while the leader sends keep-alives.
 pub const METADATA_WORK_MS: u64 = 60_000;
-/// Time that a storage node waits for one reply of the metadata leader, whose disk may be slow.
+/// Time that a storage node waits for a silent metadata leader, whose disk may be slow.
 pub const LEADER_ATTEMPT_MS: u64 = 2_000;
 /// Waits between attempts to reach the metadata cluster: 25 ms at first, 250 ms at most.
 ///

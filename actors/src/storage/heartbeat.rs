@@ -64,11 +64,13 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::Instrument;
 
-/// How long to wait for a reply from one metadata node.
+/// How long a metadata node may be silent.
 ///
 /// With a shorter timeout, retries would add to the load of a node whose disk is already slow.
 const LEADER_ATTEMPT: Duration = Duration::from_millis(LEADER_ATTEMPT_MS);
-/// Total timeout for a registration or heartbeat, including the search for the leader.
+/// How long an attempt may take while packets arrive. A full heartbeat or reply has about 100 KB.
+const SLOW_ATTEMPT: Duration = Duration::from_secs(10);
+/// How long a registration or heartbeat is retried, including the search for the leader.
 const CALL_WITHIN: Duration = Duration::from_secs(5);
 /// The average pause before the next request after a failure, or while reports are waiting.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -208,7 +210,7 @@ impl HeartbeatArguments {
         let leader = MetadataLeader::new(
             self.endpoint.clone(),
             self.seeds.clone(),
-            Patience::only(LEADER_ATTEMPT),
+            Patience { silence: LEADER_ATTEMPT, total: SLOW_ATTEMPT },
         );
         let position = match KnownPosition::resume(&self.node.scope, self.node.store.clone()).await
         {

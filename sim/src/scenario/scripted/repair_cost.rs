@@ -2,7 +2,7 @@
 
 use super::{ScriptedScenario, Stage, scripted, seconds};
 use crate::cluster::fault::FaultKind::{EmptyDisk, PowerCut};
-use crate::scenario::stage::Nodes::{self, AllStorage, Holder, NonHolder, Storage};
+use crate::scenario::stage::Nodes::{self, AllMetadata, AllStorage, Holder, NonHolder, Storage};
 use dfs_core::settings::SettingKey::{
     HeartbeatIntervalMs, HostRepairDelayMs, RebalanceMinMib, RepairShare,
 };
@@ -21,6 +21,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         ),
         scripted("bad-chunks-in-order", 1, 3, bad_chunks_in_order)
             .shows("Damaged and unreadable chunks do not delay the others of their order (48)."),
+        scripted("repair-with-narrow-leader", 1, 6, repair_with_narrow_leader)
+            .shows("Heartbeats full of orders and receipts pass a slow link to the leader."),
         scripted("repair-to-slow-disk", 1, 4, repair_to_slow_disk)
             .shows("A source waits for a target that is still reading its new replicas back."),
         scripted("repair-from-slow-disk", 1, 4, repair_from_slow_disk)
@@ -128,6 +130,21 @@ async fn bad_chunks_in_order(stage: &Stage<'_>) {
     for number in [0, 1, 10, 61, 71, 119] {
         stage.read_back(&format!("small/{number}")).await;
     }
+}
+
+async fn repair_with_narrow_leader(stage: &Stage<'_>) {
+    stage.change_settings(&[(HostRepairDelayMs, 0)]).await;
+    stage.add_background_files(0..5000).await;
+    stage.until_healthy().await;
+
+    stage.inject(PowerCut, Storage(6)).await;
+    // Each node gets as much of the link as one of ten nodes gets of 1 Mbit/s.
+    stage.narrow_link(AllMetadata, 500).await;
+    stage.wait(seconds(25)).await;
+
+    let is_repaired = |repair: &RepairSummary| has_all_replicas(repair) && repair.copies_made > 500;
+    let cost = stage.measure_repair("the host is repaired", is_repaired).await;
+    stage.expect_no_failed_heartbeats(cost).await;
 }
 
 async fn repair_to_slow_disk(stage: &Stage<'_>) {

@@ -15,6 +15,8 @@ use tokio::time::{Instant, sleep};
 const WRITE_PAUSE: Duration = Duration::from_millis(200);
 /// The start of the metrics that count the streams of orders. Each order has one stream.
 const STREAMS: &str = "dfs_requests_total{service=\"replicas\",method=\"copy_chunks\"";
+/// The metric that counts the heartbeats without a reply.
+const FAILED_HEARTBEATS: &str = "dfs_heartbeats_total{outcome=\"failed\"";
 
 /// What a repair cost the whole cluster.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +28,7 @@ pub struct RepairCost {
     pub syncs: u64,
     /// The entries in the Raft log.
     pub entries: u64,
+    pub failed_heartbeats: u64,
     pub time: Duration,
 }
 
@@ -40,6 +43,7 @@ impl Stage<'_> {
             let copies_before = self.summary().await?.repair.copies_made;
             let orders_before = self.sum_metrics(STREAMS).await?;
             let entries_before = self.sum_metrics("dfs_raft_last_index").await?;
+            let failures_before = self.sum_metrics(FAILED_HEARTBEATS).await?;
             let start = Instant::now();
 
             let mut outcome = Ok(0);
@@ -62,6 +66,7 @@ impl Stage<'_> {
                 syncs: flush_work.map_or(0, |work| work.file_syncs),
                 entries: (self.sum_metrics("dfs_raft_last_index").await? - entries_before)
                     / members,
+                failed_heartbeats: self.sum_metrics(FAILED_HEARTBEATS).await? - failures_before,
             };
             self.user.shared.trace.record("cost", format_args!("{description}: {cost:?}"));
             Ok(cost)
@@ -77,6 +82,12 @@ impl Stage<'_> {
         let check = async { require(is_batched, || format!("{cost:?}")) };
         self.step(format_args!("each order, sync and entry serves {copies_min} copies"), check)
             .await;
+    }
+
+    /// Requires that every heartbeat during a repair got its reply.
+    pub async fn expect_no_failed_heartbeats(&self, cost: RepairCost) {
+        let check = async { require(cost.failed_heartbeats == 0, || format!("{cost:?}")) };
+        self.step("no heartbeat fails", check).await;
     }
 
     /// Requires that a repair's copies per second are in a range of percentages of `baseline`'s.

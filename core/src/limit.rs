@@ -697,7 +697,7 @@ const _: () = {
         "copies to send and copies to check"
     );
     assert!(TASKS_PER_HEARTBEAT_MAX < COPIES_QUEUED_MAX);
-    assert!(ORDER_CHUNKS_MAX <= REPORTS_PER_HEARTBEAT_MAX, "an order's receipts fit one entry");
+    assert!(ORDER_CHUNKS_MAX <= REPORTS_PER_HEARTBEAT_MAX, "an order's reports fit one entry");
     assert!(COPIES_AT_ONCE_MAX < REPLICA_WRITES_MAX, "copies leave capacity for writes of clients");
 
     assert!(2 * INVENTORY_PAGES_AT_ONCE_MAX < METADATA_SCANS_MAX, "clients keep most scans");

@@ -127,14 +127,15 @@ async fn outlasts_elections(stage: &Stage<'_>) {
     stage.wait(seconds(3)).await;
     stage.recover(leader).await;
 
-    stage.until_members_sent(third, start + SNAPSHOT_BYTES + MISSED_BYTES * 8 / 10).await;
+    stage.until_members_sent(third, start + SNAPSHOT_BYTES * 95 / 100).await;
     stage.inject(PowerCut, Nodes::Leader).await;
 
     // The write needs the follower.
     stage.upload("after", 0).await;
 
-    // Each new leader first probes the follower's log, with up to all the large entries.
-    let bytes_max = SNAPSHOT_BYTES * 140 / 100 + 2 * MISSED_BYTES;
+    // A new leader may first probe the follower's log, with up to all the large entries. Only the
+    // last one leads for long enough to finish that.
+    let bytes_max = SNAPSHOT_BYTES * 140 / 100 + MISSED_BYTES;
     stage.expect_members_sent_at_most(third, start + bytes_max).await;
 }
 

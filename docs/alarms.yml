@@ -152,7 +152,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          problems: storage_disks_full storage_disks_hang storage_nodes_degraded
+          problems: storage_disks_full storage_disks_hang storage_nodes_await_key storage_nodes_degraded
           summary: "{{ $labels.instance }} is rejecting new chunks because its disk is full, has failed or is hanging"
       - alert: DfsDiskNearlyFull
         expr: dfs_disk_free_bytes < 1e9 and on (instance) dfs_node_info{role="metadata"}

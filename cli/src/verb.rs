@@ -24,8 +24,8 @@ use admin::{
 use clap::Subcommand;
 use dfs_client::failure::Failure;
 use file::{
-    abort, append, cat, copy, delete, directory, download, du, list, mount, r#move, purge, quota,
-    replication, snapshot, stat, sync, umount, undelete, upload, verify,
+    abort, append, cat, class, copy, delete, directory, download, du, list, mount, r#move, purge,
+    quota, replication, snapshot, stat, sync, umount, undelete, upload, verify,
 };
 use lab::{bench, chaos, demo};
 use machine::{disks, doctor, init, invite, join, leave, serve, set_address};
@@ -68,6 +68,8 @@ pub enum Verb {
     Purge(purge::PurgeArgs),
     /// Show or change the number of copies of files
     Replication(replication::ReplicationArgs),
+    /// Choose SSDs or HDDs for a directory's data
+    Class(class::ClassArgs),
     /// Show how much space directories use
     #[command(alias = "size")]
     Du(du::DuArgs),
@@ -211,6 +213,7 @@ impl Verb {
             Verb::Snapshot(arguments) => arguments.run(),
             Verb::Purge(arguments) => arguments.run(),
             Verb::Replication(arguments) => arguments.run(),
+            Verb::Class(arguments) => arguments.run(),
             Verb::Du(arguments) => arguments.run(),
             Verb::Quota(arguments) => arguments.run(),
             Verb::Abort(arguments) => arguments.run(),

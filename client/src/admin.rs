@@ -8,6 +8,7 @@
 pub(crate) mod access;
 pub(crate) mod access_key;
 pub(crate) mod boundary;
+pub(crate) mod class;
 pub(crate) mod cluster;
 pub(crate) mod deletion;
 mod former_access;

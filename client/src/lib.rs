@@ -58,6 +58,7 @@ pub use operator::{
 pub use admin::access::{Grants, MembershipChange, Users};
 pub use admin::access_key::AccessKeys;
 pub use admin::boundary::{BoundaryKind, CrossedBoundary, CrossingDirection, CrossingItem};
+pub use admin::class::ClassTotals;
 pub use admin::cluster::{
     Admin, ClusterNodes, CopyAssessment, DrainProgress, InvalidNodeChoice, LastCopies, Leaderless,
     LostReference, MemberDescriptions, MetadataCheck, NodeChoice, NodeLookupError, NodeReport,

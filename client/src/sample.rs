@@ -149,6 +149,7 @@ pub fn metadata_node(node: u64, role: RaftRole, silent_ms: Option<u64>) -> Metad
 /// Returns a storage node that has not sent a heartbeat to the leader yet.
 pub fn storage_node(node: u64) -> StorageNodeInfo {
     StorageNodeInfo {
+        class: Default::default(),
         disk: Default::default(),
         location: Default::default(),
         address: address(node),
@@ -210,6 +211,7 @@ pub fn summary() -> ClusterSummary {
         changed: Some(death),
         silent_ms: Some(40_100),
         refuses_chunks: false,
+        is_waiting_for_key: false,
         slow: false,
     };
     let full_node = UnhealthyNode {
@@ -221,10 +223,13 @@ pub fn summary() -> ClusterSummary {
         changed: None,
         silent_ms: Some(300),
         refuses_chunks: true,
+        is_waiting_for_key: false,
         slow: true,
     };
 
     ClusterSummary {
+        is_encrypted: false,
+        classes: Vec::new(),
         disks: Default::default(),
         survival: Default::default(),
         excused_members: Default::default(),

@@ -517,6 +517,12 @@ pub const TRANSFERS_AT_ONCE_MIN: usize = 2;
 
 /// Maximum number of a client's concurrent copy, restore or directory removal requests.
 pub const CHANGES_IN_FLIGHT_MAX: usize = 16;
+/// Maximum number of files that get their directory's class in one request.
+///
+/// Their names have the same limit as those of a deletion, [`DELETED_NAMES_BYTES`].
+pub const CLASS_FILES_MAX: usize = DELETED_FILES_MAX;
+/// A request to apply a class ends once it has read this many blobs and changed groups.
+pub const CLASS_ROWS_MAX: u64 = 1024;
 /// Maximum number of files that one request deletes.
 pub const DELETED_FILES_MAX: usize = 240;
 /// Maximum number of files whose modification times one request advances.

@@ -68,7 +68,7 @@ pub use access::lost_claim::{ClaimPass, TakeClaims};
 pub use access::mirror::all_mirrors;
 pub use access::mirror_key::{check_mirror_key, is_open_to_mirrors};
 pub use access::user::check_enabled;
-pub use blob::allocation::{Allocation, PlaceGroup, PlacementNeed};
+pub use blob::allocation::{Allocation, NodeNeed, PlaceGroup, PlacementNeed};
 pub use blob::freed::{freed_blobs, listed_disk_bytes};
 pub use blob::group_index::{scan_groups, unindexed_groups};
 pub use blob::proof::{check_reports, confirmed_copies, confirmed_receipts, unrecorded_chunks};
@@ -93,6 +93,7 @@ pub use cluster::lease_holder::{AddLeaseHolder, RemoveLeaseHolders, lease_holder
 pub use cluster::membership::{Initialise, RegisterNode, excused_members};
 pub use cluster::query::{
     all_nodes, ancestry, cluster, counters, needs_ticks, node, quorum, time, token_secret,
+    wrapping_key,
 };
 pub use cluster::request::{RecordRequest, was_executed};
 pub use cluster::returned_lists::{RecordListReport, check_lists_returned, is_replaced_signer};

@@ -4,17 +4,19 @@
 //! module chooses the storage nodes for a group of chunks.
 //!
 //! Replicas go to different failure domains ([`crate::placement::location`]). Among nodes that are equally
-//! good for that, the choice is random, weighted by free space and by writes in progress, so that
-//! disks fill evenly and no node is overloaded. The metadata leader chooses the nodes. The state
-//! machine only checks that the choice is valid.
+//! good for that, those of the blob's [class] come first. The remaining choice is random, weighted
+//! by free space and by writes in progress, so that disks fill evenly and no node is overloaded.
+//! The metadata leader chooses the nodes. The state machine only checks that the choice is valid.
 
 pub mod capacity;
+pub mod class;
 pub mod erasure;
 pub mod location;
 pub mod quorum;
 pub mod space_need;
 pub mod survival;
 
+use crate::placement::class::{ClassRank, DiskClass, FreeShare};
 use crate::placement::location::{DomainKind, Domains, is_temporary_replica};
 use crate::placement::quorum::{DomainShortage, WriteQuorum};
 use crate::types::id::NodeId;
@@ -35,6 +37,8 @@ pub struct PlacementCandidate {
     pub node: NodeId,
     /// Bytes on the node's disk that are free for chunks; zero if unknown.
     pub available_bytes: u64,
+    /// Bytes on the node's disk that chunks use.
+    pub chunk_bytes: u64,
     /// Number of chunk writes in progress on the node.
     pub writes: u32,
     /// True if the node sent a heartbeat recently and is reachable.
@@ -45,9 +49,18 @@ pub struct PlacementCandidate {
     pub slow: bool,
     /// The failure domains of the node.
     pub domains: Domains,
+    /// The class of the node's disk; absent if the cluster has only one class.
+    pub class: Option<DiskClass>,
 }
 
 impl PlacementCandidate {
+    /// Returns how well the node suits a replica that belongs on disks of the class `wanted`.
+    #[must_use]
+    pub fn class_rank(&self, wanted: DiskClass) -> ClassRank {
+        let space = FreeShare { used_bytes: self.chunk_bytes, free_bytes: self.available_bytes };
+        ClassRank::of(wanted, self.class, space)
+    }
+
     /// Returns the node's weight in the random choice: free MiB per write in progress.
     ///
     /// The weight is never zero, so that a slow node still gets some work and its recovery can be
@@ -69,6 +82,8 @@ pub struct PlacementGoal {
     pub quorum: WriteQuorum,
     /// The number of hosts that are not leaving the cluster, dead ones included.
     pub hosts: usize,
+    /// The class of disks that the chunks belong on.
+    pub class: DiskClass,
 }
 
 /// Error: the available storage nodes cannot form a write quorum.
@@ -103,9 +118,10 @@ pub fn check(candidates: &[PlacementCandidate], quorum: WriteQuorum) -> Result<(
 
 /// Chooses storage nodes at random: at least a write quorum, up to the replication factor.
 ///
-/// Prefers nodes with recent heartbeats, and then nodes in unused failure domains. Nodes with more
-/// free space and fewer writes are more likely to be drawn. The same arguments, including `seed`,
-/// always give the same result. Each node may be a candidate only once.
+/// Prefers nodes with recent heartbeats, then nodes in unused failure domains, and then disks of
+/// the goal's class. Nodes with more free space and fewer writes are more likely to be drawn. SSDs
+/// come first in the result, so that one of them is the primary of the first chunk. The same
+/// arguments, including `seed`, always give the same result. Each node may be a candidate only once.
 ///
 /// Two kinds of nodes are chosen only if the write quorum needs them. One is the `excluded` nodes,
 /// which already failed for this client. The other is a second node on the same host while another
@@ -119,7 +135,7 @@ pub fn choose(
     excluded: &[NodeId],
     seed: u64,
 ) -> Result<Vec<NodeId>, NoQuorum> {
-    let PlacementGoal { replication, quorum, hosts } = goal;
+    let PlacementGoal { replication, quorum, hosts, class } = goal;
     let mut random = SplitMix64(seed);
     let mut placement = Vec::new();
 
@@ -148,12 +164,14 @@ pub fn choose(
         };
 
         // Draw among the eligible nodes with the best (lowest) rank: not excluded, then `fresh`
-        // (with a recent heartbeat), then sharing the fewest domains with the chosen nodes.
+        // (with a recent heartbeat), then sharing the fewest domains with the chosen nodes, then
+        // of the right class.
         let rank = |candidate: &PlacementCandidate| {
             (
                 excluded.contains(&candidate.node),
                 !candidate.fresh,
                 candidate.domains.overlap(&used_domains),
+                candidate.class_rank(class),
             )
         };
         let mut pool: Vec<_> = candidates
@@ -173,6 +191,13 @@ pub fn choose(
     if !quorum.is_met(&domains(&placement)) {
         check(candidates, quorum)?;
     }
+
+    let is_working_ssd = |candidate: &PlacementCandidate| {
+        candidate.class == Some(DiskClass::Ssd)
+            && candidate.fresh
+            && !excluded.contains(&candidate.node)
+    };
+    placement.sort_by_key(|candidate| !is_working_ssd(candidate));
     Ok(placement.iter().map(|candidate| candidate.node).collect())
 }
 
@@ -202,6 +227,12 @@ fn spare_fuller_domains(
     }
 }
 
+/// Keeps only the candidates that best suit a replica that belongs on disks of `class`.
+pub fn keep_best_class(candidates: &mut Vec<PlacementCandidate>, class: DiskClass) {
+    let best_rank = candidates.iter().map(|candidate| candidate.class_rank(class)).min();
+    candidates.retain(|candidate| Some(candidate.class_rank(class)) == best_rank);
+}
+
 /// Chooses one candidate at random, weighted by free space and writes in progress.
 ///
 /// Ignores failure domains. The same arguments give the same result.
@@ -216,7 +247,7 @@ pub fn choose_one(candidates: &[PlacementCandidate], seed: u64) -> Option<NodeId
 /// Small chunks that are written at about the same time thus have the same primary wherever they
 /// can, and share packets and fsyncs. The primary changes every [`PRIMARY_TURN_MS`] (rendezvous
 /// hashing; Thaler and Ravishankar 1998). Nodes that are slow or have no recent heartbeat come
-/// last.
+/// last, and HDDs come after SSDs.
 pub fn share_primary(
     placement: &mut [NodeId],
     candidates: &[PlacementCandidate],
@@ -227,7 +258,8 @@ pub fn share_primary(
 
     placement.sort_by_cached_key(|node| {
         let candidate = candidates.iter().find(|candidate| candidate.node == *node);
-        let penalty = candidate.map(|candidate| (!candidate.fresh, candidate.slow));
+        let penalty =
+            candidate.map(|candidate| (!candidate.fresh, candidate.slow, candidate.class));
         let hash = SplitMix64(time_slice_seed ^ node.0).next();
         (penalty, hash)
     });

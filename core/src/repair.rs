@@ -35,6 +35,7 @@
 mod audit;
 mod backlog;
 mod balancer;
+mod class_search;
 mod conversion_estimate;
 mod converter;
 mod deletion_history;
@@ -67,6 +68,7 @@ mod tests;
 pub use audit::{AUDIT_PACE, assess_audited};
 pub use backlog::{DegradedBlobs, GroupNeeds, RepairBacklog, assess};
 pub use balancer::Balancer;
+pub use class_search::ClassProgress;
 pub use conversion_estimate::ConversionEstimate;
 pub use converter::{CodingProgress, Converter};
 pub use deletion_history::{DeletionHistory, DeletionPermit};
@@ -83,6 +85,7 @@ pub use stripe::{ChunkRedundancy, CodingFacts, ParityFacts, StripeFacts, needs_s
 pub use throttle::{HostThrottle, Throttle};
 
 use crate::placement::capacity::{NodeSpace, StorageLoad};
+use crate::placement::class::DiskClass;
 use crate::placement::erasure::CodingStage;
 use crate::placement::location::Domains;
 use crate::types::checksum::Digest;
@@ -120,7 +123,7 @@ pub struct NodeFacts {
     pub writes: u32,
     /// True if the node accepts new chunks.
     pub takes_chunks: bool,
-    /// True if the node's disk does not respond.
+    /// True if the node's disk does not respond, or the node is waiting for its key.
     pub disk_hangs: bool,
     /// False if other storage nodes cannot reach the node. It is then chosen last.
     pub is_reachable: bool,
@@ -130,6 +133,8 @@ pub struct NodeFacts {
     pub chunk_bytes: u64,
     /// The failure domains of the node.
     pub domains: Domains,
+    /// The class of the node's disk; absent if the cluster has only one class.
+    pub class: Option<DiskClass>,
     /// How much routine work the node may get, as set by [`HostThrottle::apply`].
     pub throttle: Throttle,
 }
@@ -158,6 +163,11 @@ impl NodeFacts {
         NodeSpace { node, domains: self.domains, load }
     }
 
+    /// Returns true if the cluster has both classes, and the node's disk is not of `class`.
+    fn lacks_class(&self, class: DiskClass) -> bool {
+        self.class == Some(class.other())
+    }
+
     /// Returns true if replicas can be moved to the node.
     #[must_use]
     pub fn takes_moves(&self) -> bool {
@@ -174,6 +184,8 @@ pub struct GroupFacts {
     pub group: GroupIndex,
     /// The number of replicas that each chunk of the group should have.
     pub replication: u8,
+    /// The class of disks that the group belongs on.
+    pub class: DiskClass,
     /// The status of the file that contains the group. It determines whether the group is repaired.
     pub purpose: FileStatus,
     /// The chunks of the group that were reported as durable.

@@ -81,6 +81,10 @@ pub struct ClusterSettings {
     /// A setting for tests only. It belongs to
     /// [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL).
     pub trial_note_max: u64,
+    /// True if the data disks and the backups are encrypted.
+    ///
+    /// This is decided when the cluster is created. It has no [`SettingKey`], so nothing changes it.
+    pub is_encrypted: bool,
 }
 
 /// Error: a cluster setting is out of bounds, or two settings contradict each other.
@@ -157,6 +161,7 @@ impl Default for ClusterSettings {
             read_leases: 1,
             remote_metrics: 0,
             trial_note_max: 1_000,
+            is_encrypted: false,
         }
     }
 }

@@ -32,6 +32,10 @@
 //! removed. File systems that cannot free parts of a file keep the space until the other records of
 //! the segment have moved.
 //!
+//! **Encryption.** In an encrypted cluster, all records are sealed with the store's data
+//! key, which `STORE` has only in wrapped form. Recovery, listing and deletion need no key. Until
+//! [`ChunkStore::unlock`], reads and writes fail with [`StoreError::WaitingForKey`].
+//!
 //! **Deliberately absent**: the store does not compare received payload with its SHA-256 checksums;
 //! callers do that.
 
@@ -57,6 +61,7 @@ pub mod record;
 mod records;
 mod recovery;
 mod scan;
+mod sealed;
 mod segment;
 mod space;
 mod tail;
@@ -68,7 +73,7 @@ mod zero_fill;
 
 pub use allocator::release_for_index;
 pub use deletion::{ClaimedRecords, DeletionCounts};
-pub use identity::{Identity, StoreMembership};
+pub use identity::{Identity, SavedKey, StoreMembership};
 pub use index::{forget_index_damage, is_index_damaged};
 pub use maintenance::{CheckCounts, ChunkCheck, PageCache, StoredChunk};
 pub use reader::ChunkReader;
@@ -78,14 +83,15 @@ pub use space::WritePurpose;
 pub use writer::ChunkWriter;
 
 use crate::disk::Disk;
-use crate::disk::kind::DiskKind;
 use crate::key_value::KeyValue;
 use crate::report_outbox::ReportOutbox;
 use bytes::Bytes;
 use dfs_core::limit::{CHUNK_BYTES_MAX, DISK_PIECE_BYTES};
+use dfs_core::model::encryption::{EncryptionKey, WrappedKey};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::StoreKey;
 use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::placement::class::DiskClass;
 use dfs_core::repair::disk_scan::CleanStop;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{BlobId, ChunkId, ClusterIdentity, Epoch, GroupIndex, StoreId};
@@ -95,6 +101,7 @@ use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use flush::WriteWorkers;
 use records::StoredRecords;
+use sealed::KeyState;
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
@@ -160,6 +167,12 @@ pub enum StoreError {
     /// The chunk store belongs to another cluster.
     #[error("the data directory belongs to another cluster")]
     WrongCluster,
+    /// The store is encrypted, and has not received its key yet.
+    #[error("the store is waiting for its key")]
+    WaitingForKey,
+    /// The store has been used without encryption, so it cannot join an encrypted cluster.
+    #[error("the cluster is encrypted, but this data directory is not; use an empty one")]
+    NotEncrypted,
     /// Another process has locked the data directory.
     #[error("another process is using this data directory")]
     Locked,
@@ -225,7 +238,8 @@ impl From<StoreError> for Refusal {
             StoreError::OtherBytes => Refusal::ConflictingContent,
             StoreError::Full => Refusal::StoreFull,
             StoreError::Stopping => Refusal::Stopping,
-            StoreError::WrongCluster => Refusal::WrongCluster,
+            StoreError::WrongCluster | StoreError::NotEncrypted => Refusal::WrongCluster,
+            StoreError::WaitingForKey => Refusal::WaitingForKey,
             StoreError::WriteFailed(_)
             | StoreError::Failed
             | StoreError::Hangs
@@ -251,12 +265,16 @@ pub struct StoreSettings {
     /// Maximum size of a segment file in bytes. A chunk that exceeds it gets its own file.
     pub segment_bytes: u64,
     /// Whether to read as suits an HDD. `None` asks the disk.
-    pub disk_kind: Option<DiskKind>,
+    pub disk_class: Option<DiskClass>,
 }
 
 impl Default for StoreSettings {
     fn default() -> StoreSettings {
-        StoreSettings { reserve_bytes: None, segment_bytes: SEGMENT_BYTES_DEFAULT, disk_kind: None }
+        StoreSettings {
+            reserve_bytes: None,
+            segment_bytes: SEGMENT_BYTES_DEFAULT,
+            disk_class: None,
+        }
     }
 }
 
@@ -301,6 +319,8 @@ pub struct ChunkStore {
     stored: Arc<StoredRecords>,
     workers: Arc<WriteWorkers>,
     membership: Arc<Mutex<Option<StoreMembership>>>,
+    /// The key for tokens. An encrypted store has it only from [`ChunkStore::join`] on.
+    token_key: Arc<Mutex<Option<StoreKey>>>,
     /// True if recovery found that chunks may have been lost since the store last ran.
     may_have_lost: bool,
     /// The background tasks, which stop when the last handle is dropped.
@@ -337,12 +357,9 @@ impl ChunkStore {
 
             let membership = recovered.identity.membership;
             let may_have_lost = recovered.may_have_lost;
-            let stored = Arc::new(StoredRecords::new(store_scope, disk, recovered, &settings, now));
-            Ok((
-                Arc::new(WriteWorkers::new(stored, first_sequence)),
-                Arc::new(Mutex::new(membership)),
-                may_have_lost,
-            ))
+            let stored =
+                Arc::new(StoredRecords::new(store_scope, disk, entropy, recovered, &settings, now));
+            Ok((Arc::new(WriteWorkers::new(stored, first_sequence)), membership, may_have_lost))
         };
         let (workers, membership, may_have_lost) = scope_blocking(scope, recover).await?;
 
@@ -356,7 +373,8 @@ impl ChunkStore {
         Ok(ChunkStore {
             stored: workers.stored.clone(),
             workers,
-            membership,
+            membership: Arc::new(Mutex::new(membership)),
+            token_key: Arc::new(Mutex::new(membership.and_then(|saved| saved.key.token_key()))),
             may_have_lost,
             _tasks: Arc::new([housekeeping, compaction, hang_detector]),
         })
@@ -437,6 +455,7 @@ impl ChunkStore {
     /// Checks that the store accepts a chunk of `length` bytes, and locks it against other writers.
     fn claim_write(&self, key: RecordKey, length: u32) -> Result<WriteClaim, StoreError> {
         self.stored.health.check()?;
+        self.stored.data_key()?;
         if self.stored.health.is_hanging() {
             return Err(StoreError::Hangs);
         }
@@ -504,8 +523,8 @@ impl ChunkStore {
 
     /// Returns the kind of disk for which the store arranges its reads.
     #[must_use]
-    pub fn disk_kind(&self) -> DiskKind {
-        if self.stored.long_reads.is_some() { DiskKind::Hdd } else { DiskKind::Ssd }
+    pub fn disk_class(&self) -> DiskClass {
+        if self.stored.long_reads.is_some() { DiskClass::Hdd } else { DiskClass::Ssd }
     }
 
     /// Opens a chunk for reading on a blocking thread, without first trying the in-memory path.
@@ -563,48 +582,93 @@ impl ChunkStore {
         self.membership.lock().map(|membership| membership.cluster)
     }
 
-    /// Returns the key with which the node checks tokens, or `None` if the store has not joined a
-    /// cluster.
+    /// Returns the key with which the node checks tokens, or `None` if the store has none yet.
     #[must_use]
     pub fn key(&self) -> Option<StoreKey> {
-        self.membership.lock().map(|membership| membership.key)
+        *self.token_key.lock()
+    }
+
+    /// Returns the wrapped data key, or `None` unless the store has joined an encrypted cluster.
+    #[must_use]
+    pub fn wrapped_key(&self) -> Option<WrappedKey> {
+        self.membership.lock().and_then(|membership| membership.key.wrapped_key())
+    }
+
+    /// Returns true if the store is encrypted, and [`ChunkStore::unlock`] has not been called.
+    #[must_use]
+    pub fn is_waiting_for_key(&self) -> bool {
+        self.stored.data_key().is_err()
+    }
+
+    /// Waits until the store is not [waiting for its key](ChunkStore::is_waiting_for_key).
+    pub async fn until_unlocked(&self) {
+        let mut key = self.stored.key.subscribe();
+        // This cannot fail, because `self` holds the sender.
+        let _ = key.wait_for(|key| *key != KeyState::Waiting).await;
+    }
+
+    /// Gives an encrypted store its data key, which it keeps only in memory.
+    ///
+    /// `key` must be the result of unwrapping [`ChunkStore::wrapped_key`]. That authenticates it.
+    ///
+    /// # Panics
+    /// The store is not encrypted.
+    pub fn unlock(&self, key: EncryptionKey) {
+        let old_state = self.stored.key.send_replace(KeyState::Unlocked(key));
+        assert!(old_state != KeyState::Plain, "only an encrypted store has a data key");
     }
 
     /// Records on disk which cluster this chunk store belongs to.
+    ///
+    /// An encrypted cluster offers a `new_data_key`. A new store saves it, and then waits for
+    /// [`ChunkStore::unlock`]. A store that has a data key always keeps it.
     ///
     /// After a disaster recovery of the cluster's metadata, a later call stores the recovered
     /// cluster's identity and new token key. Such an update takes effect in memory even if the disk
     /// is full.
     ///
     /// # Errors
-    /// [`StoreError::WrongCluster`] if the store already belongs to another cluster. Other errors
-    /// if the store is stopping or cannot write to its disk.
-    pub async fn join(&self, new_membership: StoreMembership) -> Result<(), StoreError> {
+    /// [`StoreError::WrongCluster`] if the store already belongs to another cluster.
+    /// [`StoreError::NotEncrypted`]. Other errors if the store is stopping or cannot write to its
+    /// disk.
+    pub async fn join(
+        &self,
+        cluster: ClusterIdentity,
+        token_key: StoreKey,
+        new_data_key: Option<WrappedKey>,
+    ) -> Result<(), StoreError> {
         self.stored.health.check()?;
 
-        let stored = self.stored.clone();
-        let membership = self.membership.clone();
+        let ChunkStore { stored, membership, token_key: current_token_key, .. } = self.clone();
         let save = move || {
+            // Refuse a different cluster identity, unless it is our cluster after a recovery.
             let current = *membership.lock();
-            match current {
-                Some(current) if current == new_membership => return Ok(()),
-                // Refuse a different cluster identity, unless it is our cluster after a recovery.
-                Some(StoreMembership { cluster, .. })
-                    if cluster != new_membership.cluster
-                        && !new_membership.cluster.replaces(&cluster) =>
-                {
-                    return Err(StoreError::WrongCluster);
-                }
-                _ => {}
+            if current.is_some_and(|old| old.cluster != cluster && !cluster.replaces(&old.cluster))
+            {
+                return Err(StoreError::WrongCluster);
             }
 
-            let identity = Identity { owner: stored.owner, membership: Some(new_membership) };
-            let result = identity.save(&*stored.disk).map_err(|error| StoreError::of_write(&error));
+            let is_unused = stored.totals.lock().next_segment == 0;
+            let key = match (current.map(|old| old.key), new_data_key) {
+                (Some(SavedKey::Wrapped(key)), _) => SavedKey::Wrapped(key),
+                (None, Some(key)) if is_unused => SavedKey::Wrapped(key),
+                (_, Some(_)) => return Err(StoreError::NotEncrypted),
+                (_, None) => SavedKey::Token(token_key),
+            };
+
+            let new = Some(StoreMembership { cluster, key });
+            let identity = Identity { owner: stored.owner, membership: new };
+            let result = if new == current { Ok(()) } else { identity.save(&*stored.disk) };
+
             // A first join counts only once it is on disk. An update applies even if saving failed.
             if result.is_ok() || current.is_some() {
-                *membership.lock() = Some(new_membership);
+                if current.is_none() && new_data_key.is_some() {
+                    stored.key.send_replace(KeyState::Waiting);
+                }
+                *membership.lock() = new;
+                *current_token_key.lock() = Some(token_key);
             }
-            result
+            result.map_err(|error| StoreError::of_write(&error))
         };
 
         self.workers.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
@@ -647,7 +711,8 @@ impl ChunkStore {
     #[must_use]
     pub fn working_bytes(&self) -> u64 {
         let is_writable = self.stored.health.check().is_ok() && !self.stored.health.is_hanging();
-        if is_writable { self.stored.allocator.space.working_bytes() } else { 0 }
+        let takes_chunks = is_writable && !self.is_waiting_for_key();
+        if takes_chunks { self.stored.allocator.space.working_bytes() } else { 0 }
     }
 
     /// Returns true if the disk has failed. The chunk store then accepts no more work.

@@ -6,12 +6,12 @@
 //! [`Disk::sync_directory`].
 
 pub mod buffer;
+pub mod class;
 pub mod directory;
-pub mod kind;
 pub mod known_files;
 pub mod metered;
 
-use kind::DiskKind;
+use dfs_core::placement::class::DiskClass;
 use rustix::io::Errno;
 use std::io;
 use std::sync::Arc;
@@ -72,8 +72,8 @@ pub trait Disk: Send + Sync + 'static {
     }
 
     /// Returns whether the directory is on an HDD.
-    fn kind(&self) -> DiskKind {
-        DiskKind::Ssd
+    fn class(&self) -> DiskClass {
+        DiskClass::Ssd
     }
 
     /// Returns true if the file system never overwrites a block in place, like Btrfs and ZFS.

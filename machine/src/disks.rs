@@ -11,6 +11,7 @@ use crate::{network, original, probe, serve};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::words;
 use dfs_client::{Client, ClusterNodes};
+use dfs_core::placement::class::DiskClass;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_transport::world::World;
 use futures_util::future::join_all;
@@ -187,6 +188,41 @@ pub async fn add(
 
     enrolment.check_nodes(world, client, waivers).await?;
     Ok((enrolment.complete(world, client).await?, true))
+}
+
+/// Sets the class of a disk in `machine.toml`. With `None`, its node detects the class again.
+///
+/// The service restarts the node if that changes the file. Returns the node and its new class.
+pub async fn set_class(
+    directory: &MachineDirectory,
+    earlier_file: &MachineFile,
+    disk: &DiskChoice,
+    class: Option<DiskClass>,
+) -> Result<(NodeName, DiskClass), Failure> {
+    let (_lock, mut file) = directory.lock_and_read(earlier_file).await?;
+    let node = MachineNode { class, ..disk.find(directory, &file)?.clone() };
+    let Some(new_class) = directory.class_of(&file, &node) else {
+        return Err(Failure::new(
+            FailureKind::Usage,
+            format_args!("{} is not a storage node, so it has no class", node.name),
+        )
+        .hint("see `dfs-cli disks list`"));
+    };
+
+    for entry in file.nodes.iter_mut().filter(|entry| entry.name == node.name) {
+        entry.class = class;
+    }
+    directory.write(&file)?;
+    Ok((node.name, new_class))
+}
+
+impl MachineDirectory {
+    /// Returns the class that a node reports when it starts, or `None` if it is no storage node.
+    pub fn class_of(&self, file: &MachineFile, node: &MachineNode) -> Option<DiskClass> {
+        let data = self.data_of(node).filter(|_| node.name.role == Role::Storage)?;
+        let detect = || Some(self.system.file_system_for(&data).ok()?.class);
+        Some(file.configured_class(node).or_else(detect).unwrap_or_default())
+    }
 }
 
 /// Moves all data off a disk, and removes its node.

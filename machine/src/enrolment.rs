@@ -428,7 +428,7 @@ impl<'d> Enrolment<'d> {
     pub async fn complete(self, world: &World, client: &Client) -> Result<MachineFile, Failure> {
         let (reply, keys) = self.send_keys(world, client).await?;
         let pending_names = self.pending_names();
-        let Enrolment { directory, mut file, nodes, warnings } = self;
+        let Enrolment { directory, mut file, nodes, mut warnings } = self;
 
         // The first certificate is the host's. The nodes' certificates follow in the order of their
         // keys.
@@ -475,6 +475,9 @@ impl<'d> Enrolment<'d> {
             directory.remove_identity(name)?;
         }
 
+        if reply.is_encrypted {
+            warnings.extend(crate::encryption::unprotected_disks(directory, &file));
+        }
         for warning in &warnings {
             directory.note(format_args!("warning: {warning}"));
         }

@@ -4,6 +4,7 @@
 //! directory.
 
 use super::label::DiskLabel;
+use dfs_core::placement::class::DiskClass;
 use dfs_core::types::id::{ClusterId, NodeName, Role};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::NodeAddress;
@@ -14,6 +15,8 @@ use std::path::PathBuf;
 
 /// The setting for the space that a storage node keeps free.
 pub const RESERVE: &str = "reserve_bytes";
+/// The setting for the class of a storage node's disk.
+const DISK_CLASS: &str = "disk_class";
 /// The version of `machine.toml` and of the machine's directory.
 pub const FORMAT: u32 = 1;
 /// The first lines of the file.
@@ -78,6 +81,9 @@ pub struct MachineNode {
     /// A [local](crate::local) node's home directory, relative to the machine's directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<PathBuf>,
+    /// The class of a storage node's disk, if an operator has set it. Otherwise it is detected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub class: Option<DiskClass>,
 }
 
 impl MachineNode {
@@ -96,7 +102,7 @@ impl MachineNode {
             (_, Some(home)) => Some(home.join(crate::local::DATA)),
             (_, None) => Some(disk.unwrap_or_else(|| name.to_string().into())),
         };
-        MachineNode { name, port, data, replacements: 0, home }
+        MachineNode { name, port, data, replacements: 0, home, class: None }
     }
 }
 
@@ -140,6 +146,11 @@ impl MachineFile {
         value.as_str().map_or_else(|| value.to_string(), str::to_owned).trim().parse().ok()
     }
 
+    /// Returns the class that the settings give a storage node, or `None` if the node detects it.
+    pub fn configured_class(&self, node: &MachineNode) -> Option<DiskClass> {
+        node.class.or_else(|| self.settings.storage.get(DISK_CLASS)?.as_str()?.trim().parse().ok())
+    }
+
     /// Replaces the metadata nodes' IP addresses with those of `members`. Keeps host names.
     pub fn set_members(&mut self, members: &[NodeAddress]) {
         HostAddress::follow(&mut self.metadata, members);
@@ -180,6 +191,9 @@ impl MachineFile {
             _ => &self.settings.gateway,
         };
         table.extend(role_settings.clone());
+        if let Some(class) = node.class {
+            table.insert(DISK_CLASS.to_owned(), class.to_string().into());
+        }
 
         // If `metrics_listen` is a bare IP address, add the node's own port number, because the
         // nodes of a role cannot share a port. Skip gateways, which use that TCP port for S3.

@@ -6,6 +6,7 @@
 
 use crate::directory::{HOST, INITIALISING, MachineDirectory};
 use crate::disk::NamedPath;
+use crate::encryption;
 use crate::enrolment::{Enrolment, HostOptions};
 use crate::file::MachineFile;
 use crate::local::LocalPlace;
@@ -37,6 +38,8 @@ pub struct Founding {
     pub data: Vec<NamedPath>,
     /// True if several data directories may share a disk.
     pub same_disk: bool,
+    /// True if the cluster encrypts its data disks and backups.
+    pub is_encrypted: bool,
     /// The machine's address, name and location.
     pub host: HostOptions,
     /// Where the root key is written.
@@ -100,6 +103,7 @@ impl Founding {
         // that a user's stolen key cannot destroy data.
         let settings = ClusterSettings {
             purge_after_ms: ClusterSettings::default().delete_grace_ms,
+            is_encrypted: self.is_encrypted,
             ..ClusterSettings::default()
         };
         let file = create_cluster(world, &root, admin.clone(), enrolment, settings, finish).await?;
@@ -115,6 +119,15 @@ impl Founding {
         })?;
         directory.remove(INITIALISING)?;
 
+        if self.is_encrypted {
+            let key_files = [self.recovery_key.clone(), self.client_file.clone()];
+            directory.privileges.as_caller(|| {
+                for warning in encryption::disks_that_hold(directory, &file, &key_files) {
+                    directory.note(format_args!("warning: {warning}"));
+                }
+                Ok(())
+            })?;
+        }
         Ok((file, admin))
     }
 
@@ -218,6 +231,11 @@ async fn create_cluster(
     let node = enrolment.first(FIRST);
     let address = enrolment.file.address_of(&node);
 
+    let wrapping_key = root.wrapping_key().filter(|_| cluster_settings.is_encrypted);
+    if cluster_settings.is_encrypted && wrapping_key.is_none() {
+        return Err(Failure::new(FailureKind::Usage, "encryption needs an Ed25519 root key"));
+    }
+
     // Discard the data of an interrupted `init`.
     let data = directory.data_of(&node).unwrap_or_default();
     directory.check_data(&data)?;
@@ -247,6 +265,7 @@ async fn create_cluster(
             let cluster = InitialiseCluster {
                 members: [(FIRST.id, address)].into(),
                 settings: cluster_settings,
+                wrapping_key,
             };
             node.initialise(cluster)
                 .await

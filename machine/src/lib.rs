@@ -15,6 +15,7 @@ pub mod disk;
 pub mod disks;
 pub mod doctor;
 pub mod drain;
+mod encryption;
 pub mod enrolment;
 pub mod file;
 pub mod format;

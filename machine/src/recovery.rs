@@ -315,6 +315,7 @@ impl Recovery {
     ) -> Result<RecoveredState, NotRecovered> {
         let mut request = self.request.clone();
         request.admin = admin.map(|admin| admin.record.clone());
+        request.wrapping_key = self.root.as_ref().and_then(RecoveryKey::wrapping_key);
         if let Some(file) = machine {
             request.cluster = Some(file.cluster);
             request.storage.extend(file.nodes_of(Role::Storage).map(|node| Destination {
@@ -370,7 +371,9 @@ impl Recovery {
 /// Converts a recovery error, and adds advice for the operator.
 fn explain(error: RecoveryError, settings: &NodeSettings) -> NotRecovered {
     let kind = match error {
-        RecoveryError::NeedsKey => FailureKind::Usage,
+        RecoveryError::NeedsKey | RecoveryError::Encrypted | RecoveryError::WrongKey => {
+            FailureKind::Usage
+        }
         _ => FailureKind::Other,
     };
     let failure = Failure::new(kind, &error);
@@ -381,7 +384,8 @@ fn explain(error: RecoveryError, settings: &NodeSettings) -> NotRecovered {
             "start the storage nodes, and name one with --storage IP:PORT (usually port 7002); or \
              specify a backup file with --from"
         }
-        RecoveryError::NeedsKey => "add --recovery-key FILE",
+        RecoveryError::NeedsKey | RecoveryError::Encrypted => "add --recovery-key FILE",
+        RecoveryError::WrongKey => "use the one that `dfs-cli init` wrote for this cluster",
         RecoveryError::NotEmpty | RecoveryError::Outdated | RecoveryError::Incomplete => &format!(
             "to restore a backup, rename {}, keep it, and run this command again",
             settings.data.display()

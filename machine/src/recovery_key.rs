@@ -1,6 +1,7 @@
 //! `recovery.key`, the root key of a cluster.
 //!
-//! It is needed only to replace the certificate issuer, or when no valid certificate is left.
+//! It is needed only to replace the certificate issuer, when no valid certificate is left, and to
+//! restore a backup.
 
 use super::directory::{HOST, MachineDirectory};
 use super::file::MachineFile;
@@ -8,6 +9,7 @@ use crate::Notes;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, local_file};
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::{CertificateChain, KeyHolder, SetIssuer};
@@ -65,6 +67,11 @@ impl RecoveryKey {
     /// Returns the cluster's root certificate, which belongs to this recovery key, in DER.
     pub fn root(&self) -> Vec<u8> {
         self.0.certificate_der()
+    }
+
+    /// Derives the key that wraps the data keys and seals the backups of an encrypted cluster.
+    pub fn wrapping_key(&self) -> Option<EncryptionKey> {
+        self.0.wrapping_key()
     }
 
     /// Fails unless this recovery key belongs to the root certificate `root`, given in DER.

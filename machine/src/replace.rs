@@ -84,8 +84,10 @@ impl Replacement {
         } else {
             Some(disk.path().to_owned())
         };
-        file.nodes[index] =
-            MachineNode { data, replacements: old_node.replacements + 1, ..old_node.clone() };
+        let replacements = old_node.replacements + 1;
+        // A new disk in another directory may have another class.
+        let class = old_node.class.filter(|_| data == old_node.data);
+        file.nodes[index] = MachineNode { data, replacements, class, ..old_node.clone() };
         directory.write(&file)?;
 
         for warning in warnings {
@@ -232,7 +234,7 @@ async fn check_old_disk_unneeded(
     };
     let is_working = info.health == Health::Alive
         && info.silent_ms < Some(WORKING_SILENCE_MS)
-        && info.load.is_some_and(|load| !load.refuses_chunks);
+        && info.load.is_some_and(|load| !load.refuses_chunks || load.is_waiting_for_key);
     if is_working {
         return Err(Failure::new(
             FailureKind::Refused,

@@ -17,6 +17,7 @@ use crate::probe::DiskCondition;
 use crate::space::DiskSpace;
 use dfs_client::InodeId;
 use dfs_client::failure::Failure;
+use dfs_core::placement::class::DiskClass;
 use dfs_transport::identity::{Identity, IdentityError};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
@@ -47,6 +48,8 @@ pub struct FileSystem {
     pub space: DiskSpace,
     /// The physical disks that back it. A file system without a block device counts as one disk.
     pub disks: BTreeSet<PathBuf>,
+    /// The class of these disks, as a storage node detects it.
+    pub class: DiskClass,
 }
 
 /// The operating system of a machine. All methods block the thread. Each change is atomic, and

@@ -24,6 +24,7 @@ mod tree;
 pub use dfs_engine::audit::AUDIT_TARGET;
 pub use dfs_engine::directory_level;
 pub use dfs_engine::disk::buffer::DiskBuffer;
+pub use dfs_engine::disk::class::detect as detect_disk_class;
 pub use dfs_engine::disk::directory::DirectoryDisk;
 pub use dfs_engine::disk::{Disk, DiskFile};
 pub use dfs_engine::raft::backup::{BackupDefect, BackupSource, RestoreProgress};

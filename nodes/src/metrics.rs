@@ -16,7 +16,7 @@ use dfs_actors::storage::heartbeat::HeartbeatMeter;
 use dfs_actors::storage::storage_node::StorageNode;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::types::traffic::Traffic;
-use dfs_core::wire::metadata::{ClusterSummary, Health, NodeMode, RepairSummary};
+use dfs_core::wire::metadata::{ClassSpace, ClusterSummary, Health, NodeMode, RepairSummary};
 use dfs_core::wire::problem::Problem;
 use dfs_engine::disk::Disk;
 use dfs_engine::raft::RaftHandle;
@@ -394,6 +394,7 @@ async fn add_cluster_metrics(metrics: &mut MetricSet, namespace: &NamespaceServe
 
     add_node_metrics(metrics, &cluster);
     add_data_metrics(metrics, &cluster);
+    add_class_metrics(metrics, &cluster.classes);
     add_health_metrics(metrics, &cluster);
     add_repair_metrics(metrics, &cluster.repair);
 }
@@ -430,6 +431,24 @@ fn add_node_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
         "Metadata nodes that are responding.",
         cluster.metadata_responding,
     );
+}
+
+/// Adds the space of each class of disks. There are no samples if the cluster has only one class.
+fn add_class_metrics(metrics: &mut MetricSet, classes: &[ClassSpace]) {
+    let mut add = |name, help, value: fn(&ClassSpace) -> Option<u64>| {
+        let samples =
+            classes.iter().filter_map(|space| Some((space.class.to_string(), value(space)?)));
+        metrics.labelled(Gauge, name, help, "class", samples);
+    };
+
+    add("dfs_class_capacity_bytes", "Size of the disks of a class.", |space| {
+        Some(space.capacity_bytes)
+    });
+    add("dfs_class_available_bytes", "Free space on the disks of a class.", |space| {
+        Some(space.available_bytes)
+    });
+    let help = "Bytes of copies on the disks of a class that belong on the other class.";
+    add("dfs_wrong_class_bytes", help, |space| space.wrong_class_bytes);
 }
 
 /// Adds how much data the cluster stores, the lag of its mirrors, and its free space.

@@ -23,6 +23,7 @@ use dfs_actors::storage::storage_node::{
     ClientActivity, LastClusterTime, MeasuredLatencies, StorageNode,
 };
 use dfs_core::format::build::Build;
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::placement::location::Location;
 use dfs_core::settings::ClusterSettings;
@@ -100,6 +101,8 @@ pub struct InitialiseCluster {
     pub members: BTreeMap<NodeId, SocketAddr>,
     /// The settings that apply to the whole cluster.
     pub settings: ClusterSettings,
+    /// The wrapping key, if the cluster is to encrypt its data disks and backups.
+    pub wrapping_key: Option<EncryptionKey>,
 }
 
 /// A running metadata or storage node.
@@ -184,10 +187,10 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
         RoleSettings::Metadata { metadata, snapshot_entries } => {
             opener.open_metadata(stores.clone(), metadata, snapshot_entries).await?
         }
-        RoleSettings::Storage { metadata, reserve, disk_kind } => {
+        RoleSettings::Storage { metadata, reserve, disk_class } => {
             let reserve_bytes = reserve.map(|reserve| reserve.0);
             let store_settings =
-                StoreSettings { reserve_bytes, disk_kind, ..StoreSettings::default() };
+                StoreSettings { reserve_bytes, disk_class, ..StoreSettings::default() };
 
             // Release the lock, because the chunk store locks the directory itself.
             lock = None;
@@ -340,7 +343,7 @@ impl RoleOpener<'_> {
         let arguments =
             OpenStore { scope, disk, index, entropy, reports: reports.clone(), settings };
         let store = ChunkStore::open(arguments).await?;
-        tracing::info!(disk_kind = ?store.disk_kind(), "opened the chunk store");
+        tracing::info!(disk_class = ?store.disk_class(), "opened the chunk store");
         if let Some(cluster) = store.cluster() {
             endpoint.set_cluster(cluster);
         }
@@ -465,7 +468,8 @@ impl Node {
         let entropy = &self.parts.world.entropy;
         let id = ClusterId(entropy.wide_number());
         let secret = TokenSecret(entropy.bytes());
-        namespace.raft.initialise(cluster.members, id, cluster.settings, secret).await?;
+        let InitialiseCluster { members, settings, wrapping_key } = cluster;
+        namespace.raft.initialise(members, id, settings, secret, wrapping_key).await?;
         Ok(id)
     }
 

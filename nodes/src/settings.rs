@@ -21,10 +21,10 @@ pub use layer::{SettingsFile, Sources};
 pub use log_filter::LogFilter;
 pub use members::{InvalidMembers, Members};
 
+use dfs_core::placement::class::DiskClass;
 use dfs_core::placement::location::Location;
 use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::types::unit::ByteCount;
-use dfs_engine::disk::kind::DiskKind;
 use dfs_transport::address::HostAddress;
 use layer::Layers;
 use std::net::SocketAddr;
@@ -97,9 +97,9 @@ pub const SETTINGS: &[Setting] = &[
     Setting { key: "reserve_bytes", roles: &[Role::Storage], default: "1GiB or 5 % of the file system, whichever is more",
         bounds: "size such as 512MiB or 20GiB; 0 keeps nothing free",
         about: "free space to keep for the index and for deletes; below it, new chunks are refused" },
-    Setting { key: "disk_kind", roles: &[Role::Storage], default: "auto", bounds: "auto, hdd or ssd",
-        about: "an HDD is given a few long reads at a time; auto treats virtual disks, ZFS and \
-                Btrfs as SSDs" },
+    Setting { key: "disk_class", roles: &[Role::Storage], default: "auto", bounds: "auto, hdd or ssd",
+        about: "the class of the disk, which decides what it stores and how it is read; auto \
+                treats virtual disks, ZFS and Btrfs as SSDs" },
     Setting { key: "zone", roles: &[Role::Storage], default: "none", bounds: DOMAIN,
         about: "zone of this node, such as a room or a site; copies are spread over zones first" },
     Setting { key: "rack", roles: &[Role::Storage], default: "none", bounds: DOMAIN,
@@ -215,7 +215,7 @@ pub enum RoleSettings {
         /// The disk space to keep free. Defaults to the larger of 1 GiB and 5 % of the file system.
         reserve: Option<ByteCount>,
         /// Whether the disk is an HDD. Detected by default.
-        disk_kind: Option<DiskKind>,
+        disk_class: Option<DiskClass>,
     },
 }
 
@@ -359,14 +359,14 @@ impl NodeSettings {
 /// Readers for individual settings. Each validates the value, and applies the default.
 impl Layers {
     /// Reads the kind of a storage node's disk. `None` means that the node detects it.
-    fn disk_kind(&self) -> Result<Option<DiskKind>, SettingsError> {
+    fn disk_class(&self) -> Result<Option<DiskClass>, SettingsError> {
         let parse = |value: &Value| match value.text()?.trim() {
             "auto" => Some(None),
-            "hdd" => Some(Some(DiskKind::Hdd)),
-            "ssd" => Some(Some(DiskKind::Ssd)),
+            "hdd" => Some(Some(DiskClass::Hdd)),
+            "ssd" => Some(Some(DiskClass::Ssd)),
             _ => None,
         };
-        Ok(self.optional("disk_kind", parse)?.flatten())
+        Ok(self.optional("disk_class", parse)?.flatten())
     }
 
     /// Reads the settings that only metadata nodes or only storage nodes have.
@@ -375,7 +375,7 @@ impl Layers {
             Role::Storage => Ok(RoleSettings::Storage {
                 metadata: self.required("metadata", Value::addresses)?,
                 reserve: self.optional("reserve_bytes", Value::parse)?,
-                disk_kind: self.disk_kind()?,
+                disk_class: self.disk_class()?,
             }),
             Role::Metadata => {
                 let parse_entries = |value: &Value| {

@@ -27,6 +27,7 @@ use crate::scenario::check_tasks;
 use crate::world::SimWorld;
 use crate::world::disk::Crash;
 use dfs_core::model::KeyHolder;
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{ClusterId, KeyId, NodeId, Role};
 use dfs_core::types::time::WallTime;
@@ -46,6 +47,9 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+
+/// The wrapping key of every encrypted cluster. It stands for the operator's recovery key.
+pub const WRAPPING_KEY: EncryptionKey = EncryptionKey([0x57; 32]);
 
 /// The UDP port that all nodes listen on.
 const PORT: u16 = 7001;
@@ -159,7 +163,7 @@ impl Cluster {
                 RoleSettings::Metadata { metadata: seeds.clone(), snapshot_entries };
         }
 
-        let role = RoleSettings::Storage { metadata: seeds, reserve: None, disk_kind: None };
+        let role = RoleSettings::Storage { metadata: seeds, reserve: None, disk_class: None };
         let storage = (1..=shape.storage)
             .map(|id| new_member(role.clone(), id))
             .collect::<Result<Vec<_>, _>>()?;
@@ -276,7 +280,8 @@ impl Cluster {
             .node
             .as_ref()
             .expect("a cluster is initialised through a node that runs");
-        node.initialise(InitialiseCluster { members, settings }).await
+        let wrapping_key = settings.is_encrypted.then_some(WRAPPING_KEY);
+        node.initialise(InitialiseCluster { members, settings, wrapping_key }).await
     }
 
     pub fn members(&self) -> impl Iterator<Item = &Member> {

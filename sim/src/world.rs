@@ -9,6 +9,7 @@ pub mod disk;
 pub mod key_value;
 pub(crate) mod meter;
 pub(crate) mod network;
+pub mod nonce;
 pub mod offload;
 pub(crate) mod process;
 pub mod random;
@@ -19,6 +20,7 @@ use crate::world::clock::SimWallClock;
 use crate::world::disk::{Crash, SimDisk};
 use crate::world::key_value::ModelStores;
 use crate::world::network::{Host, Link, SimNetwork};
+use crate::world::nonce::UsedNonces;
 use crate::world::offload::{SimOffload, WorkDelays};
 use crate::world::process::Process;
 use crate::world::random::{Random, Seed, SeededEntropy};
@@ -50,6 +52,7 @@ pub struct SimWorld {
     scope: Scope,
     network: SimNetwork,
     tally: Tally,
+    nonces: UsedNonces,
     /// Number of machines so far. A machine's address is derived from its number.
     machines: u32,
 }
@@ -63,7 +66,16 @@ impl SimWorld {
             Arc::new(SimOffload::new(seed.fork("simulation"), settings.work)),
         );
         let network = SimNetwork::new(&scope, seed.fork("network"), settings.link, trace.clone());
-        SimWorld { seed, settings, trace, scope, network, tally: Tally::default(), machines: 0 }
+        SimWorld {
+            seed,
+            settings,
+            trace,
+            scope,
+            network,
+            tally: Tally::default(),
+            nonces: UsedNonces::default(),
+            machines: 0,
+        }
     }
 
     /// Adds a machine that is switched off.
@@ -89,6 +101,7 @@ impl SimWorld {
             offload: SimOffload::new(seed.fork("work"), self.settings.work).with_disk(disk),
             network: self.network.clone(),
             trace: self.trace.clone(),
+            nonces: self.nonces.clone(),
             running: None,
         }
     }
@@ -118,6 +131,11 @@ impl SimWorld {
         &self.tally
     }
 
+    /// Returns the keys and nonces with which the machines have encrypted.
+    pub fn nonces(&self) -> &UsedNonces {
+        &self.nonces
+    }
+
     /// Returns the scope that owns all tasks outside of machines.
     pub fn scope(&self) -> &Scope {
         &self.scope
@@ -139,6 +157,7 @@ pub struct Machine {
     offload: SimOffload,
     network: SimNetwork,
     trace: Trace,
+    nonces: UsedNonces,
     /// The current boot's network access and process. `None` while the machine is off.
     running: Option<(Host, Process)>,
 }
@@ -206,6 +225,7 @@ impl Machine {
             offload: SimOffload::new(seed.fork("work"), WorkDelays::default()).with_disk(disk),
             network: self.network.clone(),
             trace: self.trace.clone(),
+            nonces: self.nonces.clone(),
             running: None,
         }
     }
@@ -223,7 +243,8 @@ impl Machine {
         let scope = Scope::new(self.name.as_str(), Arc::new(self.offload.clone()));
         self.running = Some((host.clone(), Process::new(scope.clone())));
 
-        let entropy = SeededEntropy::new(self.seed.fork("entropy").fork(&self.boots.to_string()));
+        let seed = self.seed.fork("entropy").fork(&self.boots.to_string());
+        let entropy = SeededEntropy::new(seed, self.nonces.clone());
         MachineResources {
             world: World {
                 scope,

@@ -21,11 +21,17 @@ struct Site {
     seed: Seed,
     disk: SimDisk,
     stores: ModelStores,
+    is_encrypted: bool,
 }
 
 impl Site {
     fn new(seed: Seed) -> Site {
-        Site { seed, disk: SimDisk::new(Seed::new(0)), stores: ModelStores::default() }
+        Site {
+            seed,
+            disk: SimDisk::new(Seed::new(0)),
+            stores: ModelStores::default(),
+            is_encrypted: false,
+        }
     }
 
     /// Returns the resources for opening the store, as a newly started process would get them.
@@ -35,7 +41,11 @@ impl Site {
             scope: Scope::new("store", Arc::new(offload)),
             disk: self.disk.mount(),
             index: self.stores.mount().open("chunks").expect("the index is not open yet"),
-            entropy: Entropy::new(SeededEntropy::new(self.seed.fork("entropy"))),
+            entropy: Entropy::new(SeededEntropy::new(
+                self.seed.fork("entropy"),
+                Default::default(),
+            )),
+            is_encrypted: self.is_encrypted,
         }
     }
 }
@@ -101,7 +111,7 @@ async fn sealed_chunks_survive_power_cuts() {
 
     for number in 0..20 {
         let seed = Seed::new(number);
-        let site = Site::new(seed);
+        let site = Site { is_encrypted: number % 2 == 1, ..Site::new(seed) };
         let mut sealed_chunks = Vec::new();
         for cut in 0..CUTS {
             sealed_chunks.extend(

@@ -35,6 +35,7 @@ async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> Registr
     let store = StoreId(number.into());
     let address = ([127, 0, 0, 2], number).into();
     let request = Register {
+        class: Default::default(),
         boot,
         store,
         may_replace: false,

@@ -194,7 +194,7 @@ fn a_node_ends_if_an_actor_keeps_failing() {
     // metadata node, and then put a directory where it would write the id.
     let data = cluster.scratch();
     let first_run = start_duplicate(&cluster, data.path(), &["--metadata", "127.0.0.1:1"]);
-    wait_until("the store exists", || data.path().join("STORE.copy").exists());
+    wait_until("the store exists", || data.path().join("STORE").exists());
     signal(&first_run, Signal::KILL);
     finish(first_run, TIMEOUT);
     std::fs::create_dir(data.path().join("STORE.new")).unwrap();

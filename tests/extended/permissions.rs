@@ -312,6 +312,7 @@ async fn a_storage_node_can_only_speak_for_itself() {
     // Connect again: the wait blocked the runtime, so the old connection has timed out.
     let second_node = TestPeer::new(&cluster, Role::Storage, "2");
     let claim = Register {
+        class: Default::default(),
         position: None,
         location: Default::default(),
         may_replace: true,

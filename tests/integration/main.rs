@@ -7,10 +7,12 @@
 //! A15.
 
 mod bandwidth;
+mod classes;
 mod copies;
 mod dashboard;
 mod documents;
 mod downloads;
+mod encryption;
 mod failures;
 mod files;
 mod holes;

@@ -2,6 +2,7 @@
 
 mod buckets;
 mod copies;
+mod encryption;
 mod grants;
 mod listing;
 mod multipart;

@@ -8,6 +8,7 @@
 
 pub mod address;
 pub mod authority;
+pub mod cipher;
 pub mod connection;
 pub mod encoded;
 pub mod endpoint;

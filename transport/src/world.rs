@@ -54,6 +54,11 @@ pub trait WallClock: Send + Sync + 'static {
 pub trait EntropySource: Send + Sync + 'static {
     /// Fills `bytes` with random bytes that are secure enough for cryptographic keys.
     fn fill(&self, bytes: &mut [u8]);
+
+    /// Receives each key and nonce with which a [`Sealer`](crate::cipher::Sealer) encrypts.
+    ///
+    /// A simulation checks that no pair repeats. A real source must ignore them.
+    fn observe_nonce(&self, _key: &[u8; 32], _number: u32) {}
 }
 
 /// Opens UDP sockets and resolves host names, on a real or a simulated network.
@@ -92,6 +97,11 @@ impl Entropy {
         let mut bytes = [0; N];
         self.0.fill(&mut bytes);
         bytes
+    }
+
+    /// Calls [`EntropySource::observe_nonce`].
+    pub(crate) fn observe_nonce(&self, key: &[u8; 32], number: u32) {
+        self.0.observe_nonce(key, number);
     }
 
     /// Returns a random 64-bit number.

@@ -12,6 +12,7 @@
 //! Metadata nodes never connect to storage nodes. They learn about them only through heartbeats.
 
 mod backup_nodes;
+mod data_key;
 mod freed_space;
 pub mod inventory_turns;
 mod membership;
@@ -24,12 +25,14 @@ pub use freed_space::FreedSpace;
 use crate::metadata::event_log::EventLog;
 use crate::metadata::key_gate::KeyGate;
 use crate::metadata::repair_scheduler::{Observation, RepairHandle};
+use crate::metadata::revocation_follower::RevocationFollower;
 use crate::runtime::listener::{AdmittedRequest, Route};
 use dfs_core::health::liveness::{HealthTracker, NodeStatus, Presence};
 use dfs_core::meta::{self, NodeRecord, StorageNodes};
 use dfs_core::model::HealthChange;
 use dfs_core::placement::PlacementCandidate;
 use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::placement::class::DiskClass;
 use dfs_core::placement::location::Domains;
 use dfs_core::repair::disk_errors::{DiskErrors, FailingDisk};
 use dfs_core::repair::{NodeFacts, Throttle};
@@ -78,7 +81,7 @@ pub enum WatcherMessage {
     /// Update the health of all registered storage nodes. Sent every [`HEALTH_INTERVAL`].
     Registered(Arc<StorageNodes>),
     /// Reply with the subset of these storage nodes that can store new chunks.
-    Candidates(Vec<(NodeId, Domains)>, RpcReplyPort<Vec<PlacementCandidate>>),
+    Candidates(Vec<(NodeId, Domains, Option<DiskClass>)>, RpcReplyPort<Vec<PlacementCandidate>>),
     /// Reply with the peers that this storage node should probe.
     Probed(NodeId, RpcReplyPort<Vec<NodeId>>),
     /// Reply with the status of each of the given storage nodes, in the same order.
@@ -118,7 +121,7 @@ impl WatcherHandle {
     /// Returns an error if the `NodeWatcher` is restarting, or did not reply by `deadline`.
     pub async fn candidates(
         &self,
-        nodes: Vec<(NodeId, Domains)>,
+        nodes: Vec<(NodeId, Domains, Option<DiskClass>)>,
         deadline: Instant,
     ) -> Result<Vec<PlacementCandidate>, AskError> {
         self.0.ask(|port| WatcherMessage::Candidates(nodes, port), deadline).await
@@ -167,6 +170,8 @@ pub struct WatcherArguments {
     pub endpoint: Endpoint,
     /// Checks each storage node's key, and records it on first use.
     pub keys: KeyGate,
+    /// Checks a storage node against the latest revocations before it gets its data key.
+    pub revocations: RevocationFollower,
     /// The handle to this actor.
     pub handle: WatcherHandle,
     /// Replaces the replicas of failed nodes. The watcher sends it the health of all nodes.
@@ -312,9 +317,10 @@ impl WatcherState {
                 writes: load.writes,
                 chunk_bytes: load.chunk_bytes,
                 domains: nodes.domains(record.node),
+                class: nodes.class(record.node),
                 is_awaited: tracker.awaited_for(record.node).is_some(),
                 takes_chunks: !load.refuses_chunks,
-                disk_hangs: load.disk_hangs,
+                disk_hangs: !load.serves_reads(),
                 is_reachable: tracker.unreachable(record.node, now).is_none(),
                 throttle: Throttle::Off,
             };

@@ -127,6 +127,8 @@ pub enum RepairMessage {
     Advanced(Vec<GroupId>),
     /// A storage node's receipts are now in the Raft log. Check their chunks again.
     Recorded(NodeId, Vec<Receipt>),
+    /// Blobs may have got another class of disks. Read the counter that shows it.
+    ClassesChanged,
     /// Reply with the progress of repair.
     Summary(RpcReplyPort<RepairStatus>),
     /// The census found that these groups depend on one failure domain. Check them.
@@ -267,6 +269,13 @@ impl RepairHandle {
     /// replicas.
     pub fn recorded(&self, node: NodeId, receipts: Vec<Receipt>) {
         let _ = self.slot.cast(RepairMessage::Recorded(node, receipts));
+    }
+
+    /// Notifies the scheduler that blobs may have got another class of disks.
+    ///
+    /// If the message is lost, the scheduler notices the change in its next round.
+    pub fn classes_changed(&self) {
+        let _ = self.slot.cast(RepairMessage::ClassesChanged);
     }
 
     /// Reports the current health of all storage nodes to the scheduler.
@@ -856,6 +865,7 @@ impl Actor for RepairScheduler {
             }
             RepairMessage::Advanced(groups) => state.advanced(groups, &me),
             RepairMessage::BadlySpread(groups) => state.check_spread(groups, &me),
+            RepairMessage::ClassesChanged => state.progress.demand = RoundDemand::Counters,
             RepairMessage::Summary(port) => {
                 let progress = &state.progress;
                 let coding_problems = if progress.has_listened() {

@@ -12,6 +12,9 @@
 //! history lacks that position, its metadata is outdated. It then refuses all storage nodes until
 //! the metadata is recovered.
 //!
+//! An encrypted store waits for its key after each start. The actor asks for it before each
+//! heartbeat until the leader has unwrapped it. Everything else here works without the key.
+//!
 //! After each process start, the node registers with the cluster and gets a new number, its
 //! incarnation. Every heartbeat contains this number. The cluster permanently refuses a process if
 //! a newer process of the same node has registered, or if the node belongs to another cluster. The
@@ -41,9 +44,9 @@ use dfs_core::types::task::TaskName;
 use dfs_core::types::time::whole_milliseconds;
 use dfs_core::types::unit;
 use dfs_core::wire::membership::{
-    CopyReason, Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report,
+    CopyReason, Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report, UnwrapKey,
 };
-use dfs_engine::chunk_store::{StoreError, StoreMembership};
+use dfs_engine::chunk_store::StoreError;
 use dfs_engine::directory_level::DirectoryLevel;
 use dfs_engine::histogram::Histogram;
 use dfs_supervision::slot::{ActorSlot, AskError};
@@ -370,6 +373,10 @@ impl HeartbeatArguments {
                     leave_ports.push(port);
                 }
             }
+
+            if !is_leaving {
+                self.fetch_data_key(leader).await;
+            }
         }
     }
 
@@ -387,6 +394,7 @@ impl HeartbeatArguments {
             cluster: store.cluster(),
             position: position.get(),
             address: self.address,
+            class: store.disk_class(),
             location: self.location.clone(),
             load: StorageLoad { is_unchecked: store.cluster().is_some(), ..self.load() },
         };
@@ -395,8 +403,9 @@ impl HeartbeatArguments {
         leader.set_members(registration.members.clone());
 
         // Save the cluster id before serving any requests. This fails while the disk is full.
-        let Registered { cluster, key, .. } = registration;
-        match store.join(StoreMembership { cluster, key }).await {
+        let Registered { cluster, key, new_data_key, .. } = registration;
+        match store.join(cluster, key, new_data_key).await {
+            Err(error @ StoreError::NotEncrypted) => return Err(error.into()),
             // Tolerate a failure if the cluster id is already on disk. Only the record of a
             // metadata recovery is then missing, and that can be saved later.
             Err(error)
@@ -413,6 +422,7 @@ impl HeartbeatArguments {
         self.node.time.restart();
         self.endpoint.set_cluster(registration.cluster);
         self.endpoint.set_incarnation(registration.incarnation);
+        self.fetch_data_key(leader).await;
 
         if previous_cluster.is_some_and(|previous_cluster| previous_cluster != cluster) {
             // Take an inventory after a recovery: the restored metadata does not know about
@@ -442,6 +452,25 @@ impl HeartbeatArguments {
         }
 
         Ok(registration)
+    }
+
+    /// Has the leader unwrap the store's data key, if the store is waiting for it.
+    async fn fetch_data_key(&self, leader: &MetadataLeader) {
+        let store = &self.node.store;
+        let Some(wrapped_key) = store.wrapped_key().filter(|_| store.is_waiting_for_key()) else {
+            return;
+        };
+
+        let request = UnwrapKey { store: store.id(), wrapped_key };
+        match leader.call(&request, |_| CALL_WITHIN).await {
+            Ok(Ok(key)) => {
+                store.unlock(key);
+                tracing::info!("received the key of this encrypted disk");
+            }
+            Ok(Err(reason)) => tracing::warn!(%reason, "waiting for the key of this disk"),
+            // The next heartbeat meets the same error, and handles it.
+            Err(error) => tracing::debug!(%error, "cannot ask for the key of this disk"),
+        }
     }
 
     /// Raises the data directory's format level to the cluster's.
@@ -551,6 +580,11 @@ impl HeartbeatArguments {
         self.node.reports.acknowledge(reply.reports_taken);
 
         self.node.store.hold_space_for_backup(reply.backup_bytes);
+
+        // Without the key, each order would fail. The leader gives them again when they time out.
+        if self.node.store.is_waiting_for_key() {
+            return;
+        }
 
         // An order's mark is the leader's term and log index when it planned the order.
         for order in reply.orders {

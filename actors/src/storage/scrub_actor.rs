@@ -181,6 +181,7 @@ pub struct ScrubState {
 impl ScrubArguments {
     /// Runs disk checks and inventories side by side, so that neither waits for the other.
     async fn compare_with_metadata(self) -> Infallible {
+        self.node.store.until_unlocked().await;
         tokio::select! {
             biased;
             never = self.check_disk_on_request() => never,

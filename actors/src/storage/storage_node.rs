@@ -85,12 +85,16 @@ impl StorageNode {
     /// expire while the leader is unreachable.
     ///
     /// # Errors
-    /// [`Refusal::TokenInvalid`] or [`Refusal::TokenExpired`].
+    /// [`Refusal::TokenInvalid`], [`Refusal::TokenExpired`] or [`Refusal::WaitingForKey`].
     pub fn check_token(
         &self,
         permission: &Permission<'_>,
         token: Option<&Token>,
     ) -> Result<(), Refusal> {
+        if self.store.is_waiting_for_key() {
+            return Err(Refusal::WaitingForKey);
+        }
+
         let (key, token) = self.store.key().zip(token).ok_or(Refusal::TokenInvalid)?;
         key.check(permission, token, self.time.get())
     }

@@ -4,6 +4,7 @@
 mod tables;
 
 use crate::verb::command_line::CommandLine;
+use crate::verb::file::class::DirectoryClassReport;
 use crate::verb::file::sync::report::{SyncChangeReport, SyncTotalsReport};
 use crate::verb::lab::cluster::env::LocalS3Report;
 use crate::verb::lab::cluster::name::ClusterListReport;
@@ -139,6 +140,7 @@ fn sections() -> Vec<Section> {
             "The output is a single line of JSON. With `--dry-run`, it has the same format \
              as the output of `snapshot diff`.",
         ),
+        Section::new("class").prints::<DirectoryClassReport>(ONE_OBJECT),
         Section::new("erasure status").prints::<ErasureReport>(ONE_OBJECT),
         Section::new("mirror status")
             .prints::<MirrorReport>("The output contains one line per directory."),

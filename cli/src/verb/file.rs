@@ -3,6 +3,7 @@
 pub mod abort;
 pub mod append;
 pub mod cat;
+pub mod class;
 pub mod copy;
 pub mod delete;
 pub mod directory;

@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
             "replication",
         ],
     ),
-    ("Manage space", &["du", "quota", "erasure", "abort"]),
+    ("Manage space", &["du", "quota", "erasure", "class", "abort"]),
     ("Users, access and S3", &["whoami", "users", "groups", "grant", "revoke", "grants", "s3"]),
     (
         "Monitor the cluster",

@@ -42,7 +42,14 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
             continue;
         };
 
-        note(format_args!("  {:<width$} {}  {}", node.name, file.address_of(node), data.display()));
+        let class = directory.class_of(file, node).map(|class| format!("  ({class})"));
+        let class = class.unwrap_or_default();
+        note(format_args!(
+            "  {:<width$} {}  {}{class}",
+            node.name,
+            file.address_of(node),
+            data.display()
+        ));
         if runs_under_systemd
             && let Some(protected) = PROTECTED.iter().find(|protected| data.starts_with(protected))
         {

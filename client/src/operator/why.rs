@@ -155,6 +155,27 @@ fn survival_line(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> O
     survival_text("it", NodeDoubts::of(holders).reduce(recorded))
 }
 
+/// Says which class of disks a chunk belongs on, and which holders have the other class.
+fn class_line(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Option<String> {
+    let class = explanation.class?;
+    let holders = nodes.iter().filter(|node| is_holder(explanation, node.address.node));
+    let other_holders: Vec<NodeName> = holders
+        .filter(|node| node.class != class)
+        .map(|node| NodeName::storage(node.address.node))
+        .collect();
+
+    let disks = class.plural();
+    Some(if other_holders.is_empty() {
+        format!("it belongs on {disks}, and is stored on them")
+    } else {
+        format!(
+            "it belongs on {disks}, but uses {}; copies move while {disks} have free space \
+             and spread them as well",
+            words::names(&other_holders)
+        )
+    })
+}
+
 /// Lists the nodes that hold each shard of a chunk's erasure-coded stripe.
 ///
 /// For a replicated chunk, returns nothing, unless coding is enabled but lacks disks or hosts. One
@@ -205,8 +226,8 @@ pub async fn chunk(
     let mut receipts = receipts(client, filter, form).await?;
     if receipts.is_empty() {
         receipts.push(
-            "none recorded; during an upload, nodes are chosen by failure domain, free space and \
-             load"
+            "none recorded; during an upload, nodes are chosen by failure domain, class, free \
+             space and load"
                 .to_owned(),
         );
     }
@@ -217,6 +238,7 @@ pub async fn chunk(
         chunk_lines.push(format!("this count still includes {names}, which did not respond"));
     }
     chunk_lines.extend(survival_line(explanation, &storage_nodes));
+    chunk_lines.extend(class_line(explanation, &storage_nodes));
     chunk_lines.extend(stripe_lines(client, explanation, &storage_nodes).await?);
     let references = client.admin().references_of(blob).await?;
 
@@ -429,6 +451,9 @@ fn next_for_node(
         _ if info.load.is_some_and(|load| load.disk_hangs) => {
             "check its disk, which is not responding".to_owned()
         }
+        _ if info.load.is_some_and(|load| load.is_waiting_for_key) => {
+            "keep its disk: it is waiting for its key, and its log says why".to_owned()
+        }
         _ if info.load.is_some_and(|load| load.refuses_chunks) => {
             "free up space on its disk, or see its log".to_owned()
         }
@@ -503,6 +528,7 @@ fn receipt_text(receipt: &ReceiptRecord, form: ChunkForm) -> String {
         CopyReason::TooFew => "it had too few copies".to_owned(),
         CopyReason::Misplaced => "its copies shared a failure domain".to_owned(),
         CopyReason::Rebalance => format!("{target} was less full"),
+        CopyReason::WrongClass => "a copy was on the wrong class of disk".to_owned(),
     };
 
     // Say "sent" for a shard, because the sender may have computed it instead of reading a replica.

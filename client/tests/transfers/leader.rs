@@ -97,9 +97,11 @@ impl Leader {
             settings: ClusterSettings::default(),
             secret: SECRET,
             level: FormatLevel::NEWEST,
+            wrapping_key: None,
         });
         for NodeAddress { node, address } in nodes {
             leader.maintain(RegisterNode {
+                class: Default::default(),
                 node,
                 boot: BootId(1),
                 store: StoreId(node.0.into()),
@@ -180,7 +182,7 @@ impl Leader {
     pub fn create(&mut self, request: CreateBlob) -> Result<CreatedBlob, Refusal> {
         let upload = match self.read(|access| access.creation_state(&request))? {
             PlacementNeed::Done(upload) => upload,
-            PlacementNeed::Needed { replication, write_quorum } => {
+            PlacementNeed::Needed(meta::NodeNeed { replication, write_quorum, .. }) => {
                 let nodes = self.choose(replication, write_quorum, &[]);
                 let upload = self.write(CreateUpload::new(request, nodes, RANDOM))?;
                 self.uploads_opened += 1;
@@ -195,7 +197,8 @@ impl Leader {
 
     /// Places a small blob without opening an upload.
     pub fn prepare(&mut self, request: &PrepareBlob) -> Result<PreparedBlob, Refusal> {
-        let (replication, quorum) = self.read(|access| access.preparation_state(request))?;
+        let meta::NodeNeed { replication, write_quorum: quorum, .. } =
+            self.read(|access| access.preparation_state(request))?;
         let blob = BlobId { number: self.next_small_blob, random: RANDOM };
         self.next_small_blob.0 += 1;
 
@@ -212,7 +215,7 @@ impl Leader {
     pub fn allocate(&mut self, request: AllocateGroup) -> Result<GroupPlacement, Refusal> {
         let allocation = match self.read(|access| access.allocation_state(&request))? {
             PlacementNeed::Done(allocation) => allocation,
-            PlacementNeed::Needed { replication, write_quorum } => {
+            PlacementNeed::Needed(meta::NodeNeed { replication, write_quorum, .. }) => {
                 let nodes = self.choose(replication, write_quorum, &request.excluded);
                 let reports = self.check_reports(request.blob, request.reports)?;
                 self.write(PlaceGroup::new(AllocateGroup { reports, ..request }, nodes))?

@@ -179,6 +179,7 @@ async fn put_stripe(cluster: &Cluster, spoil: impl Fn(&mut [u8])) -> FileInfo {
 
         chunks.push(ChunkLocation { epoch, checksum: ChunkSums::of(bytes).checksum() });
         holders.push(GroupHolder {
+            class: Default::default(),
             node: node.node(),
             held: ChunkMask(1 << index.slot()),
             bad: ChunkMask::EMPTY,

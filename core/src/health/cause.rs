@@ -53,6 +53,7 @@ impl Refusal {
                 Cluster(&[Kind::StorageNodesDegraded, Kind::StorageDisksHang])
             }
             Refusal::StoreFull => Cluster(&[Kind::StorageDisksFull]),
+            Refusal::WaitingForKey => Cluster(&[Kind::StorageNodesAwaitKey]),
             Refusal::OtherStore => Cluster(&[Kind::StorageNodesDegraded]),
             Refusal::ChunkMissing | Refusal::ChunkDamaged | Refusal::ChunkUnreadable => Cluster(&[
                 Kind::ChunksUnavailable,
@@ -101,6 +102,7 @@ impl Refusal {
             | Refusal::NameExists
             | Refusal::NameConflict
             | Refusal::TooManyCopies { .. }
+            | Refusal::NoSuchDisks(_)
             | Refusal::UploadGone
             | Refusal::BadReport
             | Refusal::Incomplete { .. }

@@ -72,6 +72,7 @@ pub fn disk_problems(disks: &[LiveDisk]) -> Vec<Problem> {
 
     let problems = [
         check(|disk| disk.load.disk_hangs, Problem::StorageDisksHang),
+        check(|disk| disk.load.is_waiting_for_key, Problem::StorageNodesAwaitKey),
         check(|disk| disk.mode.stays() && disk.load.is_full(), Problem::StorageDisksFull),
         check(|disk| disk.load.lacks_space_for_backup, Problem::NoSpaceForBackup),
         check(|disk| disk.load.disk_errors > 0, Problem::StorageDiskErrors),

@@ -14,6 +14,7 @@ use crate::limit::{HEALTH_HISTORY_MAX, LEADER_HELD_UP_MIN_MS, LEADER_HELD_UP_MS,
 use crate::model::{DescribedNodes, Health, HealthCause, HealthChange};
 use crate::placement::PlacementCandidate;
 use crate::placement::capacity::StorageLoad;
+use crate::placement::class::DiskClass;
 use crate::placement::location::{DomainKind, Domains};
 use crate::settings::ClusterSettings;
 use crate::types::id::{Incarnation, NodeId, NodeName};
@@ -336,10 +337,10 @@ impl HealthTracker {
     #[must_use]
     pub fn candidates(
         &self,
-        registered: impl IntoIterator<Item = (NodeId, Domains)>,
+        registered: impl IntoIterator<Item = (NodeId, Domains, Option<DiskClass>)>,
         now: Duration,
     ) -> Vec<PlacementCandidate> {
-        let candidate = |(node, domains)| {
+        let candidate = |(node, domains, class)| {
             // `fresh` marks a preferred node: it sends heartbeats, and its peers can reach it.
             let fresh = match self.health(node, now) {
                 Health::Alive => self.unreachable(node, now).is_none(),
@@ -347,16 +348,18 @@ impl HealthTracker {
                 Health::Suspect | Health::Dead => return None,
             };
 
-            let StorageLoad { available_bytes, writes, refuses_chunks, .. } =
+            let StorageLoad { available_bytes, chunk_bytes, writes, refuses_chunks, .. } =
                 self.load(node).unwrap_or_default();
             let slow = self.is_slow(node, now);
             (!refuses_chunks).then_some(PlacementCandidate {
                 node,
                 available_bytes,
+                chunk_bytes,
                 writes,
                 fresh,
                 slow,
                 domains,
+                class,
             })
         };
 

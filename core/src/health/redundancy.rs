@@ -66,7 +66,7 @@ impl NodeDoubts {
 fn is_offline(node: &StorageNodeInfo) -> bool {
     node.health != Health::Alive
         || node.unreachable.is_some()
-        || node.load.is_some_and(|load| load.disk_hangs)
+        || node.load.is_some_and(|load| !load.serves_reads())
         || matches!(node.mode, NodeMode::Maintenance { .. })
 }
 

@@ -253,6 +253,7 @@ fn members(machines: &[u8]) -> Vec<MetadataNodeInfo> {
 /// Returns one live storage node for each (machine, host name).
 fn storage(places: &[(u8, &str)]) -> Vec<StorageNodeInfo> {
     let node = |(node, (machine, host)): (u64, &(u8, &str))| StorageNodeInfo {
+        class: Default::default(),
         disk: Default::default(),
         address: at(node, *machine),
         incarnation: Incarnation(1),

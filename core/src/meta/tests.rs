@@ -6,6 +6,7 @@ mod budget;
 mod census;
 #[path = "../../tests/consistency/checker.rs"]
 mod checker;
+mod class;
 mod client;
 mod coding;
 mod consistency;
@@ -242,7 +243,13 @@ impl Machine {
         let mut machine = Machine { user: ADMIN, ..Machine::default() };
         let settings = ClusterSettings::default();
         machine
-            .apply(Initialise { level, cluster: ClusterId(1), settings, secret: SECRET })
+            .apply(Initialise {
+                level,
+                cluster: ClusterId(1),
+                settings,
+                secret: SECRET,
+                wrapping_key: None,
+            })
             .unwrap();
         machine.state.scan_limit_max.set(0);
 
@@ -363,6 +370,7 @@ impl Machine {
         let build = crate::format::build::Build::default();
 
         self.apply(RegisterNode {
+            class: Default::default(),
             build,
             location: Default::default(),
             node: NodeId(node),

@@ -1,6 +1,7 @@
 //! The directory tree: paths, links, directories, listings, and user operations on the trash.
 
 pub mod attribute;
+pub mod class;
 pub mod deleted;
 pub mod deleted_settings;
 pub mod directory;

@@ -152,6 +152,18 @@ pub struct BucketSettings {
     pub tags: BTreeMap<String, String>,
     /// The text of the policy, if there is one.
     pub policy: Option<String>,
+    /// The default encryption, if an S3 client has set it.
+    pub encryption: Option<DefaultEncryption>,
+}
+
+/// A bucket's default encryption with SSE-S3.
+///
+/// It has no effect, because an encrypted cluster encrypts all data. It is stored so that tools such
+/// as Terraform read back what they have set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DefaultEncryption {
+    /// The value of `BucketKeyEnabled`.
+    pub has_bucket_key: bool,
 }
 
 /// A rule that expires objects, older versions and unfinished multipart uploads.
@@ -310,6 +322,9 @@ pub enum BucketChange {
     Acl(BucketAcl),
     /// Replaces the policy: withdraws the old policy's grants, and adds the new ones.
     Policy(Option<BucketPolicy>),
+    /// Replaces the default encryption.
+    #[strum(to_string = "default encryption")]
+    Encryption(Option<DefaultEncryption>),
 }
 
 impl BucketChange {
@@ -321,6 +336,7 @@ impl BucketChange {
             BucketChange::Cors(_) => Some(BucketChange::Cors(Vec::new())),
             BucketChange::Tags(_) => Some(BucketChange::Tags(BTreeMap::new())),
             BucketChange::Policy(_) => Some(BucketChange::Policy(None)),
+            BucketChange::Encryption(_) => Some(BucketChange::Encryption(None)),
             BucketChange::Versioning(_) | BucketChange::Locking(_) | BucketChange::Acl(_) => None,
         }
     }

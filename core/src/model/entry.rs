@@ -110,6 +110,8 @@ pub enum DirectorySetting {
     Bucket,
     /// The number of replicas of new files.
     Replication,
+    /// The class of disks.
+    Class,
 }
 
 impl DirectoryInfo {

@@ -60,6 +60,7 @@ pub enum SetupKey {
     Tags(InodeId),
     Acl(InodeId),
     Policy(InodeId),
+    Encryption(InodeId),
 }
 
 /// An item, with the path of its directory.
@@ -137,6 +138,7 @@ impl SetupItem {
                 BucketChange::Tags(_) => SetupKey::Tags(*directory),
                 BucketChange::Acl(_) => SetupKey::Acl(*directory),
                 BucketChange::Policy(_) => SetupKey::Policy(*directory),
+                BucketChange::Encryption(_) => SetupKey::Encryption(*directory),
             },
         }
     }

@@ -12,6 +12,7 @@ use crate::format::{FormatLevel, UnsupportedLevel, encoding};
 use crate::limit::{DEPTH_MAX, DIRECTORY_GRANTS_MAX, NAME_BYTES_MAX, USER_GROUPS_MAX};
 use crate::model::{BucketRefusal, JoinRefusal, NodeAddress, QuotaExcess, Right, SharedHome};
 use crate::placement::NoQuorum;
+use crate::placement::class::DiskClass;
 use crate::placement::quorum::DomainShortage;
 use crate::settings::InvalidSettings;
 use crate::types::id::{Epoch, KeyId, NodeId, NodeName};
@@ -561,6 +562,12 @@ pub enum Refusal {
     /// The operator has not accepted all risks of discarding the chunks that recoveries left.
     #[error("a storage node is offline or has a newer backup; run the command again to see which")]
     DiscardRisksNotAccepted,
+    /// No storage node that stays in the cluster has a disk of this class.
+    #[error("the cluster has no {}", .0.plural())]
+    NoSuchDisks(DiskClass),
+    /// The storage node's disk is encrypted, and the leader has not unwrapped its key yet.
+    #[error("the storage node is waiting for its key")]
+    WaitingForKey,
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.
@@ -617,6 +624,7 @@ impl Refusal {
                 | Refusal::Stopping
                 | Refusal::StoreFull
                 | Refusal::StoreFailed
+                | Refusal::WaitingForKey
                 | Refusal::Internal
                 | Refusal::TrashFull
                 | Refusal::RevocationsAwaited { .. }

@@ -80,13 +80,15 @@ pub enum CopyReason {
     Misplaced,
     /// A node with a replica is fuller than the target.
     Rebalance,
+    /// A replica is on the wrong class of disk.
+    WrongClass,
 }
 
 impl CopyReason {
     /// Returns true if the copy only relocates a replica, so an old one is deleted afterwards.
     #[must_use]
     pub fn is_move(self) -> bool {
-        matches!(self, CopyReason::Misplaced | CopyReason::Rebalance)
+        matches!(self, CopyReason::Misplaced | CopyReason::Rebalance | CopyReason::WrongClass)
     }
 }
 

@@ -318,10 +318,13 @@ pub struct StorageLoad {
     pub writes: u32,
     /// Number of chunk reads in progress on the node.
     pub reads: u32,
-    /// True if the node refuses new chunks, because its disk is full, has failed or hangs.
+    /// True if the node refuses new chunks, because its disk is full, has failed or hangs, or
+    /// because it is waiting for its key.
     pub refuses_chunks: bool,
     /// True if the node's disk does not respond.
     pub disk_hangs: bool,
+    /// True if the node's disk is encrypted, and the leader has not unwrapped its key yet.
+    pub is_waiting_for_key: bool,
     /// True if the node has not compared its chunks with the metadata since its start, or since a
     /// recovery. Some may be missing.
     pub is_unchecked: bool,
@@ -357,10 +360,18 @@ impl StorageLoad {
     /// needs.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.refuses_chunks && !self.disk_hangs && self.available_bytes < CHUNK_BYTES_DEFAULT.into()
+        self.refuses_chunks
+            && self.serves_reads()
+            && self.available_bytes < CHUNK_BYTES_DEFAULT.into()
     }
 
-    /// Returns true if the node's disk has failed or hangs, so that deleting files would not help.
+    /// Returns false if the node's disk hangs, or the node is waiting for its key.
+    #[must_use]
+    pub fn serves_reads(&self) -> bool {
+        !self.disk_hangs && !self.is_waiting_for_key
+    }
+
+    /// Returns true if the node refuses chunks, and deleting files would not help.
     #[must_use]
     pub fn is_faulty(&self) -> bool {
         self.refuses_chunks && !self.is_full()

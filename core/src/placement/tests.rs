@@ -9,6 +9,8 @@ const GIB: u64 = 1 << 30;
 /// Returns a healthy, idle node with this much free space.
 fn candidate(node: u64, available_gib: u64) -> PlacementCandidate {
     PlacementCandidate {
+        class: None,
+        chunk_bytes: 0,
         domains: Default::default(),
         node: NodeId(node),
         available_bytes: available_gib * GIB,
@@ -27,7 +29,12 @@ fn choose(
     seed: u64,
 ) -> Result<Vec<NodeId>, NoQuorum> {
     let quorum = WriteQuorum::anywhere(quorum_size.try_into().unwrap());
-    let goal = PlacementGoal { replication: replication.try_into().unwrap(), quorum, hosts: 1 };
+    let goal = PlacementGoal {
+        class: Default::default(),
+        replication: replication.try_into().unwrap(),
+        quorum,
+        hosts: 1,
+    };
     super::choose(candidates, goal, excluded, seed)
 }
 
@@ -148,8 +155,12 @@ fn a_placement_spans_the_hosts_of_the_quorum_or_is_refused() {
     // Places three replicas in a cluster of `hosts` hosts. Returns the number of chosen nodes, and
     // the number of their hosts.
     let hosts = |candidates: &[PlacementCandidate], hosts: usize, excluded: &[u64], seed| {
-        let goal =
-            PlacementGoal { replication: 3, quorum: WriteQuorum::within(3, [1, 1, hosts]), hosts };
+        let goal = PlacementGoal {
+            class: Default::default(),
+            replication: 3,
+            quorum: WriteQuorum::within(3, [1, 1, hosts]),
+            hosts,
+        };
         let excluded: Vec<_> = excluded.iter().copied().map(NodeId).collect();
         let nodes = super::choose(candidates, goal, &excluded, seed)?;
         Ok((
@@ -188,7 +199,7 @@ proptest! {
             let domains = Domains([zone, zone * 2 + rack, zone * 4 + rack * 2 + host]);
             candidates.push(PlacementCandidate { domains, fresh, ..candidate(node, 9) });
         }
-        let goal = PlacementGoal { replication, quorum: WriteQuorum::within(replication, [3, 6, 12]), hosts: 12 };
+        let goal = PlacementGoal { class: Default::default(), replication, quorum: WriteQuorum::within(replication, [3, 6, 12]), hosts: 12 };
         let excluded: Vec<_> = excluded.into_iter().map(NodeId).collect();
 
         let choice = super::choose(&candidates, goal, &excluded, seed);
@@ -210,7 +221,7 @@ proptest! {
     ) {
         let candidates: Vec<_> = nodes
             .iter()
-            .map(|(node, (available_bytes, writes, fresh))| PlacementCandidate {
+            .map(|(node, (available_bytes, writes, fresh))| PlacementCandidate { class: None, chunk_bytes: 0,
                 domains: Default::default(),
                 node: NodeId(*node),
                 available_bytes: *available_bytes,
@@ -281,5 +292,65 @@ fn small_chunks_share_a_primary_for_a_short_time_and_healthy_nodes_take_turns() 
 
     for count in primaries {
         assert_about(count, 1000);
+    }
+}
+
+/// Returns a disk of 100 GiB on `host`, of which `free_percent` are free.
+fn disk(node: u64, host: u64, class: DiskClass, free_percent: u64) -> PlacementCandidate {
+    PlacementCandidate {
+        domains: Domains([0, 0, host]),
+        class: Some(class),
+        chunk_bytes: (100 - free_percent) * GIB,
+        ..candidate(node, free_percent)
+    }
+}
+
+/// Places a chunk of `class` on these disks, and returns their ids in the order of the placement.
+fn place(disks: &[PlacementCandidate], replication: u8, class: DiskClass, seed: u64) -> Vec<u64> {
+    let hosts = DomainKind::Host.count(&domains(disks));
+    let quorum = WriteQuorum::within(replication, [1, 1, hosts]);
+    let goal = PlacementGoal { replication, quorum, hosts, class };
+    super::choose(disks, goal, &[], seed).unwrap().iter().map(|node| node.0).collect()
+}
+
+#[test]
+fn a_full_class_spills_and_the_reserve_of_an_ssd_is_used_last() {
+    use DiskClass::{Hdd, Ssd};
+
+    // Node 1 is an SSD, and node 2 an HDD. The numbers are their free percentages.
+    for (class, ssd, hdd, expected) in
+        [(Ssd, 3, 90, 1), (Ssd, 1, 90, 2), (Hdd, 90, 3, 2), (Hdd, 21, 1, 1), (Hdd, 19, 1, 2)]
+    {
+        let disks = [disk(1, 1, Ssd, ssd), disk(2, 1, Hdd, hdd)];
+        for seed in 0..20 {
+            assert_eq!(place(&disks, 1, class, seed), [expected], "{class}, {ssd}, {hdd}");
+        }
+    }
+
+    assert_eq!(place(&[disk(1, 1, Ssd, 1)], 1, Hdd, 0), [1], "a class refuses no write");
+}
+
+proptest! {
+    #[test]
+    fn hosts_rank_before_the_class_and_an_ssd_is_the_primary(
+        layout in prop::collection::vec((0..5_u64, any::<bool>()), 3..12),
+        wants_ssd: bool,
+        seed: u64,
+    ) {
+        let class_of = |is_ssd| if is_ssd { DiskClass::Ssd } else { DiskClass::Hdd };
+        let class = class_of(wants_ssd);
+        let disks: Vec<_> =
+            (0..).zip(&layout).map(|(node, (host, is_ssd))| disk(node, *host, class_of(*is_ssd), 50)).collect();
+        let hosts_with = |disks: &[PlacementCandidate], class: Option<DiskClass>| {
+            let disks = disks.iter().filter(|disk| class.is_none() || disk.class == class);
+            DomainKind::Host.count(&disks.map(|disk| disk.domains).collect::<Vec<_>>()).min(3)
+        };
+
+        let chosen: Vec<_> = place(&disks, 3, class, seed).iter().map(|node| disks[*node as usize]).collect();
+
+        prop_assert_eq!(chosen.len(), 3);
+        prop_assert_eq!(hosts_with(&chosen, None), hosts_with(&disks, None));
+        prop_assert_eq!(hosts_with(&chosen, Some(class)), hosts_with(&disks, Some(class)));
+        prop_assert!(chosen.is_sorted_by_key(|disk| disk.class));
     }
 }

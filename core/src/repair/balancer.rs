@@ -1,5 +1,5 @@
-//! Moves replicas to better failure domains and to emptier nodes, and chooses surplus replicas to
-//! delete.
+//! Moves replicas to better failure domains, to their class of disks, and to emptier nodes of the
+//! same class. It also chooses surplus replicas to delete.
 //!
 //! A move has two independent steps. First the chunk gets an extra replica. Then, once all its
 //! replicas are verified, one of them is deleted. The second step needs no state from the first, so
@@ -7,6 +7,7 @@
 //!
 //! A *wave* is the set of moves that are planned from one measurement of the nodes' disk usage.
 
+use super::class_search::ClassProgress;
 use super::fill::{Fill, size_on_disk};
 use super::move_search::{MoveSearch, is_well_placed};
 use super::plan::{Destination, choose_source, order_copy};
@@ -17,6 +18,7 @@ use super::{ChunkFacts, ClusterView, FileStatus, GroupFacts, KnownNodes, OrderLe
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_COPIES_MAX};
 use crate::model::WaitReason;
 use crate::model::{BalanceLeft, BalanceState, BalanceSummary};
+use crate::placement::class::{ClassRank, DiskClass, RETURN_UNTIL_PERCENT};
 use crate::placement::erasure::{CodingStage, Holder};
 use crate::placement::location::{self, Domains};
 use crate::placement::quorum::keeps_spread;
@@ -25,6 +27,7 @@ use crate::settings::ClusterSettings;
 use crate::types::id::{BlobNumber, ChunkId, GroupId, NodeId};
 use crate::types::time::WallTime;
 use crate::wire::membership::{CopyReason, InventoryRecord, OrderTask};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -54,6 +57,7 @@ struct Move<'c> {
 struct ServingNode {
     id: NodeId,
     domains: Domains,
+    class: Option<DiskClass>,
     takes_moves: bool,
 }
 
@@ -64,6 +68,19 @@ struct MoveTarget {
     fill: Fill,
     /// The cached result of [`Fill::fraction`].
     fraction: u128,
+    class: Option<DiskClass>,
+    /// How well the node suits the class of the replica.
+    class_rank: ClassRank,
+    /// True if the node has the replica's class, and takes replicas from the other class.
+    takes_returns: bool,
+}
+
+/// What a move improves, from least to most important.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum MoveGain {
+    Balance,
+    Class,
+    Spread,
 }
 
 /// The start of the current rebalancing, from which its pace is measured.
@@ -72,6 +89,8 @@ struct RebalanceStart {
     time: Duration,
     /// The total size of the moves that were ordered before.
     ordered_bytes: u64,
+    /// True if a replica has moved to its class since then.
+    has_class_moves: bool,
 }
 
 /// Plans moves and deletions of replicas. Only the metadata leader has one.
@@ -117,6 +136,7 @@ impl Balancer {
             .map(|(node, facts)| ServingNode {
                 id: *node,
                 domains: facts.domains,
+                class: facts.class,
                 takes_moves: facts.takes_moves(),
             })
             .collect();
@@ -179,18 +199,37 @@ impl Balancer {
         self.search.note(next_blob, now);
     }
 
+    /// Records the counters that concern classes of disks, which were just read from the metadata.
+    pub fn note_classes(&mut self, progress: ClassProgress) {
+        self.search.note_classes(progress);
+    }
+
     /// Returns true if the search waits for [`Balancer::note`].
     #[must_use]
     pub fn awaits_blobs(&self) -> bool {
         self.search.awaits_blobs()
     }
 
-    /// Lets the search return to a group that needs no repair, if its spread could be better.
+    /// Lets the search return to a group that needs no repair, if it could be placed better.
     pub fn review(&mut self, group: &GroupFacts, nodes: &KnownNodes) {
         let is_converting = group.coding().is_some() && !group.is_coded();
-        if !is_converting && !is_well_placed(group, nodes) {
+        if !is_converting && self.may_improve(group, nodes) {
             self.search.groups.revisit(group.id());
         }
+    }
+
+    /// Returns true if a move may improve the group's spread, or take a replica to its class.
+    fn may_improve(&mut self, group: &GroupFacts, nodes: &KnownNodes) -> bool {
+        self.search.review_class(group, nodes) || !is_well_placed(group, nodes)
+    }
+
+    /// Returns the projected fills of the nodes in service, for each class that has any.
+    fn fills_by_class(&self) -> impl Iterator<Item = Vec<Fill>> + use<> {
+        let mut fills = BTreeMap::<Option<DiskClass>, Vec<Fill>>::new();
+        for node in &self.serving {
+            fills.entry(node.class).or_default().extend(self.fills.get(&node.id));
+        }
+        fills.into_values()
     }
 
     /// Notes that a copy has ended, so that a waiting move may fit now.
@@ -201,14 +240,14 @@ impl Balancer {
     /// Returns true if moving replicas might even out disk usage.
     fn is_uneven(&self) -> bool {
         // Disk usage is uneven if some node can give `min_bytes`, the smallest worthwhile amount,
-        // to the node that would be emptiest after receiving them.
-        let fills = || self.fills.values().copied();
+        // to the node of its class that would be emptiest after receiving them.
         let min_bytes = self.settings.rebalance_min_mib << 20;
-        let emptiest = fills().min_by_key(|fill| {
-            Fill { used: fill.used.saturating_add(min_bytes), ..*fill }.fraction()
-        });
-
-        emptiest.is_some_and(|emptiest| fills().any(|fill| fill.can_give(emptiest, min_bytes)))
+        self.fills_by_class().any(|fills| {
+            let emptiest = fills.iter().min_by_key(|fill| {
+                Fill { used: fill.used.saturating_add(min_bytes), ..**fill }.fraction()
+            });
+            emptiest.is_some_and(|to| fills.iter().any(|fill| fill.can_give(*to, min_bytes)))
+        })
     }
 
     /// Returns the next page of chunk groups to search for moves, or `None` if the search must
@@ -245,7 +284,7 @@ impl Balancer {
         let mut first_waiting = None;
         for group in page.groups.iter().filter(|group| group.purpose != FileStatus::Gone) {
             // Return to a group whose best move may be impossible only for now.
-            if !is_well_placed(group, view.nodes) || leases.has_recent_failure(group) {
+            if self.may_improve(group, view.nodes) || leases.has_recent_failure(group) {
                 self.search.groups.postpone(group.blob);
             }
 
@@ -279,7 +318,9 @@ impl Balancer {
             group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving)
         {
             let stripes = facts.stripes.iter().filter(|_| group.is_coded());
-            return stripes.map(|stripe| self.plan_shard_move(stripe, view, leases)).collect();
+            return stripes
+                .map(|stripe| self.plan_shard_move(stripe, group.class, view, leases))
+                .collect();
         }
 
         // Also move misplaced chunks of open uploads, whose commit may be waiting for a replica in
@@ -296,7 +337,7 @@ impl Balancer {
                 continue;
             }
 
-            let outcome = self.plan_move(chunk, group.replication, view, leases);
+            let outcome = self.plan_move(chunk, group, view, leases);
             if outcome.is_err() {
                 unmovable_replicas = Some(&chunk.copies);
             }
@@ -309,7 +350,7 @@ impl Balancer {
     fn plan_move(
         &mut self,
         chunk: &ChunkFacts,
-        replication: u8,
+        &GroupFacts { replication, class, .. }: &GroupFacts,
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
@@ -317,7 +358,7 @@ impl Balancer {
 
         let is_safe =
             |before: &[Domains], after: &[Domains]| keeps_spread(replication, before, after);
-        let best = self.best_move(std::slice::from_ref(chunk), &is_safe, view, leases);
+        let best = self.best_move(std::slice::from_ref(chunk), class, &is_safe, view, leases);
         self.order_move(best.ok_or(WaitReason::NoTarget)?, view, leases)
     }
 
@@ -327,6 +368,7 @@ impl Balancer {
     fn plan_shard_move(
         &mut self,
         stripe: &StripeFacts,
+        class: DiskClass,
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
@@ -351,7 +393,7 @@ impl Balancer {
                     >= strictest.shards_on(before.iter().copied())
         };
 
-        let best = self.best_move(&stripe.shards, &is_safe, view, leases);
+        let best = self.best_move(&stripe.shards, class, &is_safe, view, leases);
         self.order_move(best.ok_or(WaitReason::NoTarget)?, view, leases)
     }
 
@@ -412,8 +454,12 @@ impl Balancer {
             *self.budgets.entry(node).or_default() -= i128::from(bytes);
         }
 
-        self.moving_since
-            .get_or_insert(RebalanceStart { time: view.now, ordered_bytes: self.ordered.bytes });
+        let start = self.moving_since.get_or_insert(RebalanceStart {
+            time: view.now,
+            ordered_bytes: self.ordered.bytes,
+            has_class_moves: false,
+        });
+        start.has_class_moves |= reason == CopyReason::WrongClass;
         self.last_move = view.now;
         self.ordered.moves += 1;
         self.ordered.bytes += u64::from(chunk.length);
@@ -422,18 +468,22 @@ impl Balancer {
 
     /// Chooses which replica of these chunks should move, and where.
     ///
-    /// `is_safe` can veto a move. It receives the domains of all replicas before and after the
-    /// move.
+    /// The chunks belong on disks of `class`. `is_safe` can veto a move. It receives the domains
+    /// of all replicas before and after the move.
+    ///
+    /// Moves end: each improves the spread, or keeps it and takes a replica to its class, or keeps
+    /// both and evens out the disks.
     fn best_move<'c>(
         &self,
         chunks: &'c [ChunkFacts],
+        class: DiskClass,
         is_safe: &dyn Fn(&[Domains], &[Domains]) -> bool,
         view: &ClusterView<'_>,
         leases: &OrderLeases,
     ) -> Option<Move<'c>> {
         let bytes = size_on_disk(chunks.iter().map(|chunk| chunk.length).max()?);
         let min_bytes = bytes.max(self.settings.rebalance_min_mib << 20);
-        let targets = self.move_targets(chunks, bytes, view, leases);
+        let targets = self.move_targets(chunks, class, bytes, view, leases);
         let (holders, domains): (Vec<NodeId>, Vec<Domains>) = chunks
             .iter()
             .flat_map(|chunk| chunk.in_service(view.nodes))
@@ -445,16 +495,28 @@ impl Balancer {
         let moves = holders.iter().enumerate().filter_map(|(index, from)| {
             let others = location::others(&domains, index);
             let holder_fill = *self.fills.get(from)?;
-            let target = targets
-                .iter()
-                .min_by_key(|target| (target.domains.overlap(&others), target.fraction))?;
-
+            let holder = &view.nodes[from];
             let old_overlap = domains[index].overlap(&others);
-            let new_overlap = target.domains.overlap(&others);
-            let improves_spread = new_overlap < old_overlap;
-            let improves_balance =
-                new_overlap == old_overlap && holder_fill.can_give(target.fill, min_bytes);
-            if !improves_spread && !improves_balance {
+
+            let options = targets.iter().filter_map(|target| {
+                let overlap = target.domains.overlap(&others);
+                let gain = if overlap > old_overlap {
+                    return None;
+                } else if overlap < old_overlap {
+                    MoveGain::Spread
+                } else if holder.lacks_class(class) && target.takes_returns {
+                    MoveGain::Class
+                } else if holder.class == target.class && target.class_rank != ClassRank::Reserve {
+                    MoveGain::Balance
+                } else {
+                    return None;
+                };
+                Some((overlap, gain, target))
+            });
+            let (_, gain, target) = options.min_by_key(|(overlap, gain, target)| {
+                (*overlap, Reverse(*gain), target.class_rank, target.fraction)
+            })?;
+            if gain == MoveGain::Balance && !holder_fill.can_give(target.fill, min_bytes) {
                 return None;
             }
 
@@ -462,12 +524,16 @@ impl Balancer {
             if !is_safe(&domains, &new_domains) {
                 return None;
             }
-            Some((improves_spread, holder_fill.fraction(), *from, target.node))
+            Some((gain, holder_fill.fraction(), *from, target.node))
         });
 
-        // Prefer a move to a better failure domain, then a move off the fullest node.
-        let (improves_spread, _, from, to) = moves.max()?;
-        let reason = if improves_spread { CopyReason::Misplaced } else { CopyReason::Rebalance };
+        // Prefer the most important gain, then a move off the fullest node.
+        let (gain, _, from, to) = moves.max()?;
+        let reason = match gain {
+            MoveGain::Spread => CopyReason::Misplaced,
+            MoveGain::Class => CopyReason::WrongClass,
+            MoveGain::Balance => CopyReason::Rebalance,
+        };
         Some(Move { chunk: chunks.iter().find(|chunk| chunk.is_on(from))?, from, to, reason })
     }
 
@@ -475,6 +541,7 @@ impl Balancer {
     fn move_targets(
         &self,
         chunks: &[ChunkFacts],
+        class: DiskClass,
         bytes: u64,
         view: &ClusterView<'_>,
         leases: &OrderLeases,
@@ -490,11 +557,18 @@ impl Balancer {
             if let Some(&fill) = self.fills.get(&node.id)
                 && fill.capacity.saturating_sub(fill.used) >= bytes
             {
+                let space = fill.free_share();
+                let takes_returns = node.class == Some(class)
+                    && self.search.classes.as_ref().is_some_and(|classes| classes.is_open(node.id))
+                    && space.reaches(RETURN_UNTIL_PERCENT);
                 targets.push(MoveTarget {
                     node: node.id,
                     domains: node.domains,
                     fill,
                     fraction: fill.fraction(),
+                    class: node.class,
+                    class_rank: ClassRank::of(class, node.class, space),
+                    takes_returns,
                 });
             }
         }
@@ -504,12 +578,13 @@ impl Balancer {
     /// Chooses which replicas to delete from the chunks that have too many.
     ///
     /// All replicas of a chunk must be verified first. Unreachable replicas are deleted first, then
-    /// the replicas that share the most failure domains with others, then the ones on the fullest
-    /// nodes. A replica is never chosen if the others would span too few failure domains.
+    /// the replicas that share the most failure domains with others, then those on the wrong
+    /// class of disk, then the ones on the fullest nodes. A replica is never chosen if the others
+    /// would span too few failure domains.
     pub fn choose_surplus(&mut self, group: &GroupFacts, view: &ClusterView<'_>) {
         if let Some(facts) = group.coding() {
             for stripe in &facts.stripes {
-                self.choose_surplus_shards(stripe, facts.coding.stage, group.replication, view);
+                self.choose_surplus_shards(stripe, facts.coding.stage, group, view);
             }
         }
 
@@ -537,9 +612,13 @@ impl Balancer {
                             &domains,
                             &location::others(&domains, index),
                         ),
-                        !node.is_reachable,
+                        // A move to another class often stays on its host. Deleting an unreachable
+                        // replica instead of the source would leave two replicas on that host.
+                        !node.is_reachable && node.class.is_none(),
                         node.domains.overlap(&domains),
+                        !node.is_reachable,
                         moved_from == Some(copy.node),
+                        node.lacks_class(group.class),
                         Fill::of(node).fraction(),
                     )
                 });
@@ -557,7 +636,7 @@ impl Balancer {
         &mut self,
         stripe: &StripeFacts,
         stage: CodingStage,
-        replication: u8,
+        &GroupFacts { replication, class, .. }: &GroupFacts,
         view: &ClusterView<'_>,
     ) {
         match stage {
@@ -578,7 +657,7 @@ impl Balancer {
                     self.settled_at = view.now + SETTLE;
                 }
 
-                let Some(holders) = self.holders_to_keep(stripe, view) else { return };
+                let Some(holders) = self.holders_to_keep(stripe, class, view) else { return };
                 for (shard, holder) in stripe.shards.iter().zip(holders) {
                     for (copy, _) in
                         shard.in_service(view.nodes).filter(|(copy, _)| copy.node != holder.node)
@@ -591,7 +670,12 @@ impl Balancer {
     }
 
     /// Chooses the node that keeps each shard, or returns `None` if nothing may be deleted yet.
-    fn holders_to_keep(&self, stripe: &StripeFacts, view: &ClusterView<'_>) -> Option<Vec<Holder>> {
+    fn holders_to_keep(
+        &self,
+        stripe: &StripeFacts,
+        class: DiskClass,
+        view: &ClusterView<'_>,
+    ) -> Option<Vec<Holder>> {
         // Extra replicas come from a recent conversion or from a move. After a move, wait until all
         // replicas are verified, so that the better one can stay.
         let mut holders = stripe.verified_holders(view.nodes);
@@ -600,7 +684,8 @@ impl Balancer {
         }
 
         // Sort each shard's holders, best first: reachable, then outside the domains of the shards
-        // that have only one holder, then not the source of a move, then emptiest.
+        // that have only one holder, then not the source of a move, then of the stripe's class,
+        // then emptiest.
         let fixed_domains: Vec<Domains> = holders
             .iter()
             .filter(|candidates| candidates.len() == 1)
@@ -614,6 +699,7 @@ impl Balancer {
                     !node.is_reachable,
                     holder.domains.overlap(&fixed_domains),
                     is_moved,
+                    node.lacks_class(class),
                     Fill::of(node).fraction(),
                 )
             });
@@ -663,25 +749,26 @@ impl Balancer {
     /// The estimate assumes the pace so far, limited by the budget of the emptiest node.
     #[must_use]
     pub fn left(&self, now: Duration) -> Option<BalanceLeft> {
-        let start = self.moving_since?;
+        // Disk usage does not show how much data will still move between classes.
+        let start = self.moving_since.filter(|start| !start.has_class_moves)?;
 
-        // Add up how many bytes each node is below the average fill.
-        let total = |field: fn(&Fill) -> u64| {
-            self.fills.values().map(|fill| field(fill) as f64).sum::<f64>()
-        };
-        let average = total(|fill| fill.used) / total(|fill| fill.capacity);
-        let deficits = || {
-            self.fills
-                .values()
-                .map(|fill| (average * fill.capacity as f64 - fill.used as f64).max(0.0))
-        };
-        let bytes: f64 = deficits().sum();
+        // Add up how many bytes each node is below the average fill of its class.
+        let mut deficits = Vec::new();
+        for fills in self.fills_by_class() {
+            let total =
+                |field: fn(&Fill) -> u64| fills.iter().map(|fill| field(fill) as f64).sum::<f64>();
+            let average = total(|fill| fill.used) / total(|fill| fill.capacity);
+            let deficit =
+                |fill: &Fill| (average * fill.capacity as f64 - fill.used as f64).max(0.0);
+            deficits.extend(fills.iter().map(deficit));
+        }
+        let bytes: f64 = deficits.iter().sum();
 
         let moved_bytes = self.ordered.bytes - start.ordered_bytes;
         let seconds_at_pace =
             bytes * now.saturating_sub(start.time).as_secs_f64() / moved_bytes as f64;
-        let seconds_at_budget =
-            deficits().fold(0.0, f64::max) / (self.settings.rebalance_mib_per_s << 20) as f64;
+        let seconds_at_budget = deficits.into_iter().fold(0.0, f64::max)
+            / (self.settings.rebalance_mib_per_s << 20) as f64;
         let time = Duration::try_from_secs_f64(seconds_at_pace.max(seconds_at_budget)).ok()?;
 
         (bytes >= 1.0).then_some(BalanceLeft { bytes: bytes as u64, time })

@@ -59,6 +59,7 @@ pub fn explain(
         live: redundancy.copies,
         waits,
         is_misplaced: is_misplaced(group, chunk, view.nodes),
+        class: view.nodes.values().any(|node| node.class.is_some()).then_some(group.class),
         nodes: node_verdicts(chunk, waits, view, leases),
         stripe,
         tolerance: group.tolerance(chunk, &live(view.nodes)),
@@ -74,8 +75,8 @@ fn worst_chunk<'g>(
     let chunks = data_groups.flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk)));
 
     // Compare live replicas first, then replicas on nodes that are not draining. On a tie, a chunk
-    // that survives only through parity is worse, then a misplaced one, and then one that
-    // survives fewer failures.
+    // that survives only through parity is worse, then a misplaced one, then one that
+    // survives fewer failures, and then one with a replica on the wrong class of disk.
     chunks.min_by_key(|(group, chunk)| {
         let redundancy = group.live_redundancy(chunk, nodes);
         let live_replicas = redundancy.copies.min(redundancy.wanted);
@@ -83,7 +84,8 @@ fn worst_chunk<'g>(
         let has_replica = chunk.live(nodes) > 0;
         let is_well_placed = !is_misplaced(group, chunk, nodes);
         let tolerance = group.tolerance(chunk, &live(nodes));
-        (live_replicas, staying_replicas, has_replica, is_well_placed, tolerance)
+        let has_its_class = chunk.in_service(nodes).all(|(_, node)| !node.lacks_class(group.class));
+        (live_replicas, staying_replicas, has_replica, is_well_placed, tolerance, has_its_class)
     })
 }
 

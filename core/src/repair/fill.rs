@@ -1,6 +1,7 @@
 //! How full a storage node is.
 
 use super::NodeFacts;
+use crate::placement::class::FreeShare;
 
 /// Two nodes count as balanced if the emptier one's fill is at least this percentage of the fuller
 /// one's.
@@ -25,6 +26,11 @@ impl Fill {
             used: node.chunk_bytes,
             capacity: node.chunk_bytes.saturating_add(node.available_bytes),
         }
+    }
+
+    /// Returns the used and the free bytes.
+    pub fn free_share(self) -> FreeShare {
+        FreeShare { used_bytes: self.used, free_bytes: self.capacity.saturating_sub(self.used) }
     }
 
     /// Returns the used fraction of the capacity, in units of 2^-64.

@@ -2,8 +2,10 @@
 //!
 //! It reads all groups after a change of the disks or their failure domains. While disk usage is
 //! uneven, it reads them again if the last pass moved replicas, or if the usage has changed since.
-//! Otherwise it visits only new blobs, and groups that may be misplaced.
+//! It also reads them again after blobs have got another class of disks. Otherwise it visits only
+//! new blobs, and groups that may be misplaced.
 
+use super::class_search::{ClassMove, ClassProgress, ClassSearch};
 use super::fill::Fill;
 use super::search::GroupSearch;
 use super::{ChunkFacts, FileStatus, GroupFacts, KnownNodes};
@@ -29,7 +31,7 @@ const FILL_CHANGE_PART: u128 = 30;
 /// What the groups were checked against. It is stored with the search's position.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct BalanceBasis {
-    /// A digest of the nodes that stay, their failure domains, and `rebalance_min_mib`.
+    /// A digest of the nodes that stay, their domains and classes, and `rebalance_min_mib`.
     layout: Option<Digest>,
     /// How many nodes could take moves throughout the pass.
     ///
@@ -41,6 +43,8 @@ struct BalanceBasis {
 #[derive(Clone, Debug)]
 pub(super) struct MoveSearch {
     pub groups: GroupSearch,
+    /// Absent if the cluster has only one class of disks.
+    pub classes: Option<ClassSearch>,
     basis: BalanceBasis,
     /// The usage of the nodes that took moves when the last pass began, or this leader took over.
     checked_fills: Option<BTreeMap<NodeId, u128>>,
@@ -58,6 +62,7 @@ impl Default for MoveSearch {
     fn default() -> MoveSearch {
         MoveSearch {
             groups: GroupSearch::new(ScanKind::Balance),
+            classes: None,
             basis: BalanceBasis::default(),
             checked_fills: None,
             is_enabled: false,
@@ -71,12 +76,12 @@ impl Default for MoveSearch {
 impl MoveSearch {
     /// Continues the previous leader's search.
     pub fn resume(&mut self, record: Option<ScanRecord>, now: Duration, wall_time: WallTime) {
-        self.basis = self.groups.resume(record, now, wall_time);
+        (self.basis, self.classes) = self.groups.resume(record, now, wall_time);
     }
 
     /// Returns the scan that shows and stores the current position.
     pub fn checkpoint(&mut self) -> &mut PacedScan {
-        self.groups.checkpoint(&self.basis, [])
+        self.groups.checkpoint(&(self.basis, &self.classes), [])
     }
 
     /// Ends all pauses, because further moves may have become possible.
@@ -111,10 +116,17 @@ impl MoveSearch {
         now: Duration,
     ) {
         // Replicas can be misplaced only if there are several zones (or racks, or hosts), and some
-        // nodes share one.
+        // nodes share one, or if there are two classes of disks.
         let (ids, domains): (Vec<NodeId>, Vec<Domains>) = staying_nodes(nodes).unzip();
-        let can_be_misplaced =
-            Domains::count(&domains).iter().any(|count| (2..domains.len()).contains(count));
+        let classes: Vec<_> = ids.iter().filter_map(|node| nodes[node].class).collect();
+        let can_be_misplaced = !classes.is_empty()
+            || Domains::count(&domains).iter().any(|count| (2..domains.len()).contains(count));
+        if classes.is_empty() {
+            self.classes = None;
+        } else {
+            self.classes.get_or_insert_default().observe(nodes, &mut self.groups);
+        }
+
         self.is_enabled = settings.rebalance_mib_per_s > 0 && (can_be_misplaced || is_uneven);
         if !can_be_misplaced && !is_uneven {
             self.basis = BalanceBasis::default();
@@ -137,13 +149,19 @@ impl MoveSearch {
             self.next_pass = now + SEARCH_PAUSE.max(now.saturating_sub(start) * PAUSE_SHARE);
         }
 
-        let layout = Digest::of(&encoding::encode(&(ids, domains, settings.rebalance_min_mib)));
+        let layout = (ids, domains, classes, settings.rebalance_min_mib);
+        let layout = Digest::of(&encoding::encode(&layout));
         let checked_fills = self.checked_fills.get_or_insert_with(|| fills.clone());
         let may_even_out = is_uneven
             && (target_count > self.basis.target_count || has_changed(checked_fills, &fills));
         let may_repeat = !self.groups.is_running() && !is_moving && now >= self.next_pass;
+        let has_new_classes =
+            !self.groups.is_running() && self.classes.as_ref().is_some_and(ClassSearch::needs_pass);
 
-        if self.basis.layout != Some(layout) || (may_even_out && may_repeat) {
+        if self.basis.layout != Some(layout) || (may_even_out && may_repeat) || has_new_classes {
+            if let Some(classes) = &mut self.classes {
+                classes.handle_pass();
+            }
             self.basis = BalanceBasis { layout: Some(layout), target_count };
             self.checked_fills = Some(fills);
             self.pass_started_at = Some(now);
@@ -164,6 +182,24 @@ impl MoveSearch {
         }
     }
 
+    /// Records the counters that concern classes.
+    pub fn note_classes(&mut self, progress: ClassProgress) {
+        if let Some(classes) = &mut self.classes {
+            classes.note(progress, &mut self.groups);
+        }
+    }
+
+    /// Returns true if a replica of the group can move to its class now.
+    ///
+    /// Parks the group if such a move has to wait until a disk opens.
+    pub fn review_class(&mut self, group: &GroupFacts, nodes: &KnownNodes) -> bool {
+        let class_move = self.classes.as_ref().map(|classes| classes.assess(group, nodes));
+        if class_move == Some(ClassMove::Later) {
+            self.groups.park(group.blob);
+        }
+        class_move == Some(ClassMove::Now)
+    }
+
     /// Returns true if the search waits for [`MoveSearch::note`].
     pub fn awaits_blobs(&self) -> bool {
         self.is_enabled && self.extension_due.is_none()
@@ -171,7 +207,8 @@ impl MoveSearch {
 
     /// Returns true if groups remain to be read.
     pub fn is_running(&self) -> bool {
-        self.awaits_blobs() || (self.is_enabled && self.groups.is_running())
+        let needs_pass = self.classes.as_ref().is_some_and(ClassSearch::needs_pass);
+        self.awaits_blobs() || (self.is_enabled && (self.groups.is_running() || needs_pass))
     }
 }
 

@@ -14,6 +14,7 @@ use crate::limit::{
     TEMPORARY_FILL_PERCENT_MAX, UPLOAD_QUIET_MS,
 };
 use crate::model::WaitReason;
+use crate::placement::class::{ClassRank, DiskClass, FreeShare};
 use crate::placement::erasure::CodingStage;
 use crate::placement::location::DomainKind;
 use crate::placement::{self, PlacementCandidate};
@@ -95,6 +96,31 @@ pub(super) struct Destination {
     /// The node whose lost or draining replica the new one replaces.
     pub replaces: Option<NodeId>,
     pub reason: CopyReason,
+}
+
+/// How the class of disks affects the choice of a target.
+#[derive(Clone, Copy)]
+pub(super) struct ClassChoice {
+    /// The class that the chunk belongs on.
+    pub wanted: DiskClass,
+    /// The chunk does not wait for a busy node while one of this rank is free.
+    accepted: ClassRank,
+}
+
+impl ClassChoice {
+    /// Describes a chunk that has `live` of its `replication` replicas.
+    pub fn new(wanted: DiskClass, live: u32, replication: u8) -> ClassChoice {
+        ClassChoice { wanted, accepted: ClassRank::accepted_at_once(live, replication) }
+    }
+
+    /// Ranks a node. All nodes that the chunk accepts at once have the same rank.
+    pub fn rank(self, node: &NodeFacts, workload: NodeWorkload) -> ClassRank {
+        let space = FreeShare {
+            used_bytes: node.chunk_bytes,
+            free_bytes: node.available_bytes.saturating_sub(workload.incoming_bytes),
+        };
+        ClassRank::of(self.wanted, node.class, space).max(self.accepted)
+    }
 }
 
 /// The sort key of a [`Need`]. Lower values are repaired first.
@@ -206,7 +232,12 @@ fn find_needs<'g>(
                 let priority = Priority { live_replicas, is_removed, chunk: last_shard.chunk };
                 needs.push((
                     priority,
-                    Need::Disks(StripeNeed { stripe, coding: facts.coding, waited }),
+                    Need::Disks(StripeNeed {
+                        stripe,
+                        coding: facts.coding,
+                        class: group.class,
+                        waited,
+                    }),
                 ));
             }
         }
@@ -391,7 +422,8 @@ fn next_copy(
         source => Some(source?),
     };
 
-    let target = choose_target(chunk, source, pacing, temporary_replicas, view, leases)?;
+    let class = ClassChoice::new(group.class, live, group.replication);
+    let target = choose_target(chunk, source, pacing, class, temporary_replicas, view, leases)?;
     // A replica that only adds a second host replaces none. The balancer deletes the surplus later.
     let (replaces, reason) = if temporary_replicas.only_needs_second_host {
         (None, CopyReason::Misplaced)
@@ -505,13 +537,15 @@ fn can_read(
 /// Chooses the node that receives a new replica.
 ///
 /// The node is in the best failure domain, even if all nodes there are busy and the chunk has to
-/// wait. Only a chunk with a single replica accepts a worse domain instead. The choice is weighted
-/// by free space and seeded by the chunk id, so that a new leader tends to choose the same node.
-/// Further chunks from the same `source` follow that choice until they fill an order.
+/// wait. Only a chunk with a single replica accepts a worse domain instead. The class of disks
+/// decides among the nodes that are not busy. The remaining choice is weighted by free space and
+/// seeded by the chunk id, so that a new leader tends to choose the same node. Further chunks from
+/// the same `source` follow that choice until they fill an order.
 fn choose_target(
     chunk: &ChunkFacts,
     source: Option<NodeId>,
     pacing: Pacing,
+    class: ClassChoice,
     temporary_replicas: TemporaryReplicaRule,
     view: &ClusterView<'_>,
     leases: &OrderLeases,
@@ -572,7 +606,13 @@ fn choose_target(
 
         let is_busy =
             !pacing.on(facts).allows(workload.takes, workload.incoming_bytes, chunk.length);
-        let rank = (!facts.is_reachable, is_temporary_replica, is_urgent && is_busy, overlap);
+        let rank = (
+            !facts.is_reachable,
+            is_temporary_replica,
+            is_urgent && is_busy,
+            overlap,
+            class.rank(facts, workload),
+        );
         if best_rank.is_none_or(|best| rank < best) {
             best_rank = Some(rank);
             candidates.clear();
@@ -586,6 +626,7 @@ fn choose_target(
         return Err(wait_reason);
     }
 
+    placement::keep_best_class(&mut candidates, class.wanted);
     let mut open_targets =
         source.into_iter().flat_map(|node| leases.open_targets(node, chunk.length));
     open_targets
@@ -619,6 +660,8 @@ pub(super) fn placement_candidate(
         fresh: true,
         slow: false,
         domains: facts.domains,
+        chunk_bytes: facts.chunk_bytes,
+        class: facts.class,
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Blob numbers only grow, so a search is a set of ranges. It begins with all blobs, and later adds
 //! only the new ones. A blob that cannot be handled now is *postponed*, and visited again after a
-//! pause. The ranges are stored with a [`PacedScan`], so the next leader resumes the search.
+//! pause. A blob that has to wait for an event is *parked*, and not visited until then. The ranges
+//! are stored with a [`PacedScan`], so the next leader resumes the search.
 
 use super::GroupFacts;
 use crate::model::ScanKind;
@@ -90,6 +91,7 @@ struct SearchPosition {
     first_new_blob: BlobNumber,
     pending: GroupRanges,
     postponed: GroupRanges,
+    parked: GroupRanges,
 }
 
 /// The groups that remain to be visited, and when.
@@ -172,6 +174,28 @@ impl GroupSearch {
     /// Visits a blob again after a pause.
     pub fn postpone(&mut self, blob: BlobNumber) {
         self.position.postponed.insert_blob(blob);
+    }
+
+    /// Visits a blob again after the next call of [`GroupSearch::unpark`].
+    pub fn park(&mut self, blob: BlobNumber) {
+        self.position.parked.insert_blob(blob);
+    }
+
+    /// Visits the parked blobs now.
+    pub fn unpark(&mut self) {
+        for range in std::mem::take(&mut self.position.parked).0 {
+            let (start, _) = range.start;
+            let (end, _) = range.end;
+            self.repeat(start..end);
+        }
+    }
+
+    /// Visits these blobs again now, as far as they have been added to the search.
+    pub fn repeat(&mut self, blobs: Range<BlobNumber>) {
+        let end = blobs.end.min(self.position.first_new_blob);
+        if blobs.start < end {
+            self.position.pending.insert(blobs.start..end);
+        }
     }
 
     /// Postpones a group that has changed, unless the search has yet to reach it.

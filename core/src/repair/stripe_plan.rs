@@ -7,8 +7,8 @@
 
 use super::order_lease::{NodeProcess, NodeWorkload};
 use super::plan::{
-    Destination, can_store, choose_source, order_copy, placement_candidate, readable_replicas,
-    replica_to_replace, seed, verify,
+    ClassChoice, Destination, can_store, choose_source, order_copy, placement_candidate,
+    readable_replicas, replica_to_replace, seed, verify,
 };
 use super::salvage::{self, SalvageNeed};
 use super::stripe::{StripeFacts, in_service, least_limit, live, needs_six_hosts, strictest_limit};
@@ -25,7 +25,10 @@ use crate::limit::{
 };
 use crate::model::WaitReason;
 use crate::placement;
-use crate::placement::erasure::{Coding, CodingStage, Holder, SHARDS, SpreadLimit, margin};
+use crate::placement::class::DiskClass;
+use crate::placement::erasure::{
+    Coding, CodingStage, Holder, LIKE_COPIES, SHARDS, SpreadLimit, margin,
+};
 use crate::placement::location::{DomainKind, Domains};
 use crate::types::id::NodeId;
 use crate::wire::NodeAddress;
@@ -51,6 +54,8 @@ enum ShardTask {
 pub(super) struct StripeNeed<'g> {
     pub stripe: &'g StripeFacts,
     pub coding: Coding,
+    /// The class of disks that the stripe belongs on.
+    pub class: DiskClass,
     /// How long its group has been waiting for repair.
     pub waited: Duration,
 }
@@ -275,9 +280,13 @@ impl StripeNeed<'_> {
         }
 
         // Prefer reachable nodes, then disks that are not full, then those with the fewest shards
-        // of this stripe, then the fewest shared failure domains. Draw among the best nodes that
-        // are not too busy.
-        let rank = |node: NodeId, facts: &NodeFacts| {
+        // of this stripe, then the fewest shared failure domains, then the stripe's class. Draw
+        // among the best nodes that are not too busy.
+        let live_replicas = self.stripe.min_equivalent_replicas(view.nodes);
+        let is_repair = self.coding.stage == CodingStage::Coded && shard.live(view.nodes) == 0;
+        let wanted_replicas = if is_repair { LIKE_COPIES } else { 0 };
+        let class = ClassChoice::new(self.class, live_replicas, wanted_replicas);
+        let rank = |node: NodeId, facts: &NodeFacts, workload: NodeWorkload| {
             let shards_on_disk = if is_temporary {
                 layout.holders.iter().flatten().filter(|holder| holder.node == node).count()
             } else {
@@ -288,24 +297,26 @@ impl StripeNeed<'_> {
                 !facts.takes_chunks,
                 shards_on_disk,
                 facts.domains.overlap(&used_domains),
+                class.rank(facts, workload),
             )
         };
         let best_rank = candidates
             .iter()
-            .map(|(node, facts, _)| rank(*node, facts))
+            .map(|(node, facts, workload)| rank(*node, facts, *workload))
             .min()
             .ok_or(WaitReason::HostsTooFull)?;
-        let pacing = Pacing::of(self.stripe.min_equivalent_replicas(view.nodes));
+        let pacing = Pacing::of(live_replicas);
         let can_receive = |facts: &NodeFacts, workload: NodeWorkload| {
             pacing.on(facts).allows(workload.takes, workload.incoming_bytes, shard.length)
         };
-        let best_candidates: Vec<_> = candidates
+        let mut best_candidates: Vec<_> = candidates
             .into_iter()
             .filter(|(node, facts, workload)| {
-                rank(*node, facts) == best_rank && can_receive(facts, *workload)
+                rank(*node, facts, *workload) == best_rank && can_receive(facts, *workload)
             })
             .map(|(node, facts, workload)| placement_candidate(node, facts, workload))
             .collect();
+        placement::keep_best_class(&mut best_candidates, class.wanted);
 
         let node =
             placement::choose_one(&best_candidates, seed(shard)).ok_or(WaitReason::TargetsBusy)?;

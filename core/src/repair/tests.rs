@@ -3,6 +3,7 @@
 mod audit;
 mod backlog;
 mod balancer;
+mod class;
 mod late_replicas;
 mod order_lease;
 mod outbox;
@@ -28,6 +29,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// Returns a live node with 1 TiB of free space.
 fn alive() -> NodeFacts {
     NodeFacts {
+        class: Default::default(),
         is_awaited: Default::default(),
         disk_hangs: false,
         chunk_bytes: 0,
@@ -84,6 +86,7 @@ fn group(blob: u64, chunks: Vec<ChunkFacts>) -> (GroupFacts, Duration) {
     let blob = BlobNumber(blob);
     let group = GroupIndex(0);
     let facts = GroupFacts {
+        class: Default::default(),
         blob,
         group,
         replication: 3,

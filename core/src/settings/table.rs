@@ -448,6 +448,9 @@ impl ClusterSettings {
     }
 }
 
+/// The entry that marks the encoded settings of an encrypted cluster.
+const ENCRYPTED: (u16, u64) = (u16::MAX, 1);
+
 /// Converts the settings to their stored form.
 ///
 /// The settings of the base format level are always listed, so that they do not depend on the
@@ -464,6 +467,7 @@ impl From<ClusterSettings> for Vec<(u16, u64)> {
             .iter()
             .filter(is_listed)
             .map(|setting| (setting.key as u16, settings.get(setting.key)))
+            .chain(settings.is_encrypted.then_some(ENCRYPTED))
             .collect()
     }
 }
@@ -472,7 +476,8 @@ impl TryFrom<Vec<(u16, u64)>> for ClusterSettings {
     type Error = InvalidSettings;
 
     fn try_from(list: Vec<(u16, u64)>) -> Result<ClusterSettings, InvalidSettings> {
-        let mut settings = ClusterSettings::default();
+        let is_encrypted = list.contains(&ENCRYPTED);
+        let mut settings = ClusterSettings { is_encrypted, ..ClusterSettings::default() };
         for (number, value) in list {
             // Ignore unknown settings, which come from a newer build.
             if let Some(setting) = ALL_SETTINGS.get(usize::from(number)) {

@@ -14,9 +14,9 @@ fn the_defaults_agree_with_each_other() {
 
 #[test]
 fn the_table_has_every_setting_in_the_order_of_the_keys() {
-    // The debug output has one `name: value` for each field.
+    // The debug output has one `name: value` for each field. Only `is_encrypted` has no key.
     let debug_text = format!("{:?}", ClusterSettings::default());
-    assert_eq!(table::ALL_SETTINGS.len(), debug_text.matches(": ").count(), "{debug_text}");
+    assert_eq!(table::ALL_SETTINGS.len() + 1, debug_text.matches(": ").count(), "{debug_text}");
 
     for (position, setting) in table::ALL_SETTINGS.iter().enumerate() {
         assert_eq!(setting.key as usize, position);

@@ -9,8 +9,10 @@ use super::NodeAddress;
 use crate::format::FormatLevel;
 use crate::limit::{ORDER_BYTES_MAX, ORDER_CHUNKS_MAX};
 use crate::model::Revoked;
+use crate::model::encryption::{EncryptionKey, WrappedKey};
 use crate::model::token::{CopyProof, SignedPosition, StoreKey, Token};
 use crate::placement::capacity::StorageLoad;
+use crate::placement::class::DiskClass;
 use crate::placement::erasure::Stripe;
 use crate::placement::location::Location;
 use crate::settings::ClusterSettings;
@@ -43,6 +45,8 @@ pub struct Register {
     pub position: Option<SignedPosition>,
     /// The address at which others reach the node.
     pub address: SocketAddr,
+    /// The class of the node's disk.
+    pub class: DiskClass,
     /// The current load of the node.
     pub load: StorageLoad,
     /// The node's zone, rack and host.
@@ -62,8 +66,36 @@ pub struct Registered {
     pub settings: ClusterSettings,
     /// The key with which the node checks tokens.
     pub key: StoreKey,
+    /// A new data key, if the cluster is encrypted. A store that has one already ignores it.
+    pub new_data_key: Option<WrappedKey>,
     /// The cluster's format level. The node saves the level in its data directory before using it.
     pub level: FormatLevel,
+}
+
+/// Asks the leader to unwrap the data key of an encrypted store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnwrapKey {
+    /// The id of the node's data directory.
+    pub store: StoreId,
+    /// The key that the directory contains.
+    pub wrapped_key: WrappedKey,
+}
+
+/// The reply to [`UnwrapKey`].
+pub type UnwrappedKey = Result<EncryptionKey, KeyWithheld>;
+
+/// Why the leader does not unwrap a data key. The node keeps running, and asks again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum KeyWithheld {
+    /// After a recovery, the leader cannot know yet whether the node was revoked.
+    #[error("some storage nodes have not returned their revocation lists since the recovery")]
+    RevocationsAwaited,
+    /// The key was wrapped for the storage node with this id.
+    #[error("this disk belongs to storage-{0}; run it as that node")]
+    OtherNode(NodeId),
+    /// The cluster's wrapping key does not open the key.
+    #[error("the cluster's key does not open this disk's key; keep the disk as it is")]
+    Mismatch,
 }
 
 /// Tells the leader that a storage node is alive, and delivers the node's reports.

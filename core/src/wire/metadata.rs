@@ -79,7 +79,7 @@ pub use crate::model::{
     access::*, access_key::*, bucket::*, credential::*, joining::*, object::*, reference::*,
 };
 pub use crate::model::{
-    acl::*, attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*,
+    acl::*, attribute::*, class::*, cluster::*, commit::*, directory::*, entry::*, event::*,
 };
 pub use crate::model::{
     path::*, permissions::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*,

@@ -177,6 +177,8 @@ pub enum Problem {
     TrashAtRisk,
     /// Deleted files that would not have expired yet may have been freed early.
     TrashFreedEarly,
+    /// These storage nodes have encrypted disks, and are waiting for their keys.
+    StorageNodesAwaitKey(Vec<NodeId>),
 }
 
 impl Problem {
@@ -199,6 +201,7 @@ impl Problem {
             Problem::CopiesUnchecked => ProblemKind::CopiesUnchecked,
             Problem::ChunksUnavailable(_) => ProblemKind::ChunksUnavailable,
             Problem::StorageDisksHang(_) => ProblemKind::StorageDisksHang,
+            Problem::StorageNodesAwaitKey(_) => ProblemKind::StorageNodesAwaitKey,
             Problem::NoSpaceForBackup(_) => ProblemKind::NoSpaceForBackup,
             Problem::ChunksWithLastCopy(_) => ProblemKind::ChunksWithLastCopy,
             Problem::ChunksUnderReplicated(_) => ProblemKind::ChunksUnderReplicated,
@@ -270,6 +273,7 @@ impl Problem {
         match self {
             Problem::DiskFailed(node) => std::slice::from_ref(node),
             Problem::StorageDisksHang(nodes)
+            | Problem::StorageNodesAwaitKey(nodes)
             | Problem::NoSpaceForBackup(nodes)
             | Problem::KeysUnknown(nodes)
             | Problem::StorageDisksFull(nodes)

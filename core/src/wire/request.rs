@@ -13,6 +13,7 @@ use super::Service;
 use super::chunk::*;
 use super::membership::*;
 use super::metadata::*;
+use crate::placement::class::ClassPreference;
 use crate::settings::ClusterSettings;
 use crate::types::id::{HolderId, InodeId, KeyId, NodeId, Role, SessionId};
 use crate::types::time::ClusterTime;
@@ -227,6 +228,11 @@ crate::requests! {
         // This request exists only to test upgrades.
         171 set_note              Once<SetNote>             => u64 [Admin, Metadata] Admin;
 
+        // Classes of disks.
+        172 set_class             Once<SetClass>            => ClassPreference [Client, Metadata] Manage;
+        173 apply_class           ApplyClass                => AppliedClass [Client, Metadata] Manage;
+        174 show_class            ShowClass                 => ClassPreference [Client, Metadata] Lookup;
+
         // The times of files that a mount is writing.
         175 touch_files           Once<TouchFiles>          => Vec<InodeId> [Client, Metadata] User;
     }
@@ -242,6 +248,7 @@ crate::requests! {
         7  check_writes       CheckWrites       => CheckedWrites     [Storage] Role;
         8  report_revocations ReportRevocations => ()                [Storage] Role;
         9  fetch_roster       FetchRoster       => SignedRoster      [Storage] Role;
+        10 unwrap_key         UnwrapKey         => UnwrappedKey      [Storage] Role;
     }
 
     /// Requests to read, write, list and check chunks. Storage nodes serve them.

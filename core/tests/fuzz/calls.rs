@@ -33,4 +33,5 @@ calls! {
     StartLeases, RenewLeases, EndLeases, ReadLeased, ServeHolder, ChangeBatch, ListDelegations, Once<ReportStoppedQueue>,
     Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode, ReportMirror, Once<RecordMirrorCopy>,
     SurveyCoding, AssessCopies,
+    Once<SetClass>, ApplyClass, ShowClass, UnwrapKey,
 }

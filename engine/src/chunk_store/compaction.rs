@@ -66,6 +66,7 @@ pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
         // `keeps_holes` means that the file system cannot free parts of a file. Only then do
         // deleted records still use space, and need compaction.
         if stored.segments.keeps_holes()
+            && stored.data_key().is_ok()
             && let Err(error) = compact_next(&workers, &mut stuck).await
         {
             tracing::warn!(%error, "cannot move the records of a segment that is mostly unused");

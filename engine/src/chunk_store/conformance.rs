@@ -5,16 +5,20 @@
 //! The test panics if a guarantee is broken. It does not include power failures, because these need
 //! a disk that can lose writes.
 
-use super::{BeginWrite, ChunkStore, OpenStore, StoreError, StoreMembership, StoreSettings};
+use super::{BeginWrite, ChunkStore, OpenStore, StoreError, StoreSettings};
 use crate::disk::Disk;
 use crate::key_value::KeyValue;
 use crate::report_outbox::ReportOutbox;
 use bytes::Bytes;
 use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES};
+use dfs_core::model::encryption::{EncryptionKey, WrappedKey};
 use dfs_core::model::token::StoreKey;
 use dfs_core::types::checksum::{ChunkSums, Digest};
-use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex};
+use dfs_core::types::id::{
+    BlobId, BlobNumber, ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, NodeId,
+};
 use dfs_core::wire::chunk::HeldChunk;
+use dfs_transport::cipher::KeyOwner;
 use dfs_transport::world::{Entropy, Scope};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +34,8 @@ pub struct Place {
     pub index: Arc<dyn KeyValue>,
     /// Source of random numbers for the chunk store.
     pub entropy: Entropy,
+    /// Whether the store belongs to an encrypted cluster. It is then unlocked when it opens.
+    pub is_encrypted: bool,
 }
 
 /// The data that a test's next chunk store starts with.
@@ -44,6 +50,9 @@ pub enum InitialData {
     /// The data directory of the previous store, and an empty index.
     WithoutIndex,
 }
+
+/// The wrapping key of the encrypted cluster that the stores join.
+pub const WRAPPING_KEY: EncryptionKey = EncryptionKey([6; 32]);
 
 /// Maximum bytes that one read returns.
 const READ_BYTES_MAX: u32 = DISK_PIECE_BYTES as u32;
@@ -167,7 +176,7 @@ pub async fn open(place: Place) -> ChunkStore {
 pub async fn try_open(place: Place) -> Result<ChunkStore, StoreError> {
     open_with(
         place,
-        StoreSettings { reserve_bytes: Some(0), segment_bytes: SEGMENT_BYTES, disk_kind: None },
+        StoreSettings { reserve_bytes: Some(0), segment_bytes: SEGMENT_BYTES, disk_class: None },
     )
     .await
 }
@@ -177,9 +186,37 @@ pub async fn try_open(place: Place) -> Result<ChunkStore, StoreError> {
 /// # Errors
 /// The errors of [`ChunkStore::open`].
 pub async fn open_with(place: Place, settings: StoreSettings) -> Result<ChunkStore, StoreError> {
-    let Place { scope, disk, index, entropy } = place;
+    let Place { scope, disk, index, entropy, is_encrypted } = place;
     let reports = ReportOutbox::default();
-    ChunkStore::open(OpenStore { scope: &scope, disk, index, entropy, reports, settings }).await
+    let store =
+        ChunkStore::open(OpenStore { scope: &scope, disk, index, entropy, reports, settings })
+            .await?;
+
+    if is_encrypted {
+        store.join(ClusterId(5).into(), StoreKey([1; 32]), Some(new_data_key(&store))).await?;
+        store.unlock(data_key(&store));
+    }
+    Ok(store)
+}
+
+fn key_owner(store: &ChunkStore) -> KeyOwner {
+    KeyOwner { cluster: ClusterId(5), node: NodeId(1), store: store.id() }
+}
+
+/// Draws and wraps a data key for `store`, as the leader does.
+#[must_use]
+pub fn new_data_key(store: &ChunkStore) -> WrappedKey {
+    key_owner(store).new_key(&WRAPPING_KEY, &store.stored.entropy)
+}
+
+/// Unwraps the data key of `store`, as the leader does.
+///
+/// # Panics
+/// The store is not encrypted.
+#[must_use]
+pub fn data_key(store: &ChunkStore) -> EncryptionKey {
+    let wrapped_key = store.wrapped_key().expect("the store is encrypted");
+    key_owner(store).unwrap_key(&WRAPPING_KEY, wrapped_key).expect("the key is the store's own")
 }
 
 /// Writes a whole chunk in pieces of different sizes, and returns when it is durable.
@@ -283,7 +320,7 @@ fn a_new_store_is_empty(store: &ChunkStore) {
             && load.available_bytes > 0
             && !load.refuses_chunks
     );
-    assert_eq!(store.cluster(), None);
+    assert_eq!(store.cluster().is_some(), store.wrapped_key().is_some());
     assert!(!store.is_failed());
 }
 
@@ -481,16 +518,13 @@ async fn held_chunks_of_a_group_are_listed(store: &ChunkStore) {
 }
 
 async fn a_store_belongs_to_one_cluster(store: &ChunkStore) {
-    let membership = |cluster, key| StoreMembership {
-        cluster: ClusterId(cluster).into(),
-        key: StoreKey([key; 32]),
-    };
+    let join = |cluster, key| store.join(ClusterId(cluster).into(), StoreKey([key; 32]), None);
 
     // Rejoining cluster 5 with a new key is allowed, but joining cluster 6 is not.
-    store.join(membership(5, 1)).await.unwrap();
-    store.join(membership(5, 2)).await.unwrap();
+    join(5, 1).await.unwrap();
+    join(5, 2).await.unwrap();
 
-    assert_eq!(store.join(membership(6, 3)).await, Err(StoreError::WrongCluster));
+    assert_eq!(join(6, 3).await, Err(StoreError::WrongCluster));
     assert_eq!(
         (store.cluster(), store.key()),
         (Some(ClusterId(5).into()), Some(StoreKey([2; 32])))

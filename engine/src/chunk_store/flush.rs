@@ -9,13 +9,13 @@ use super::StoreError;
 use super::index::{IndexedRecord, Location};
 use super::piece::Piece;
 use super::record::Header;
+use super::record::StoredChecksum;
 use super::records::StoredRecords;
 use super::segment::Segment;
 use super::write_claims::WriteClaim;
 use crate::batcher::{BatchWaits, Batcher};
 use crate::disk::buffer::DIRECT_BYTES_MIN;
 use crate::disk::is_unreadable;
-use dfs_core::types::checksum::Digest;
 use dfs_core::types::task::TaskName;
 use dfs_transport::gauge::Gauge;
 use dfs_transport::world::Worker;
@@ -59,7 +59,7 @@ pub struct Sealed {
     pub header: Header,
     /// The damaged record of the same chunk that this record replaces, if there is one.
     pub replaces: Option<Location>,
-    pub checksum: Digest,
+    pub checksum: StoredChecksum,
     /// Reports the outcome of the flush to the writer.
     pub done: oneshot::Sender<Result<(), StoreError>>,
 }

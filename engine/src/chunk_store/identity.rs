@@ -9,19 +9,21 @@
 //! |---|---|
 //! | 0..8 | magic `DFS-STO\n` |
 //! | 8..12 | format version |
-//! | 12..16 | 1 if there is a cluster id |
+//! | 12..16 | 0 without a cluster, 1 in a plain cluster, 2 in an encrypted one |
 //! | 16..32 | store id |
 //! | 32..48 | store mark, a secret random number that records repeat |
 //! | 48..64 | cluster id |
 //! | 64..72 | history of the cluster's metadata |
-//! | 72..104 | the key with which the node checks tokens |
-//! | 104..108 | CRC32C of all bytes before |
+//! | 72..104 | plain: the key with which the node checks tokens |
+//! | 72..148 | encrypted: the node's number (8 bytes), and the wrapped data key |
+//! | last 4 | CRC32C of all bytes before |
 
 use super::record::{Owner, PAGE_BYTES, array_at, u32_at, u64_at, u128_at};
 use crate::disk::{Disk, try_read, unreadable};
+use dfs_core::model::encryption::{SealedValue, WrappedKey};
 use dfs_core::model::token::StoreKey;
 use dfs_core::types::checksum::crc32c;
-use dfs_core::types::id::{ClusterId, ClusterIdentity, History, StoreId};
+use dfs_core::types::id::{ClusterId, ClusterIdentity, History, NodeId, StoreId};
 use std::io;
 
 const PATH: &str = "STORE";
@@ -29,17 +31,37 @@ const COPY_PATH: &str = "STORE.copy";
 const NEW_PATH: &str = "STORE.new";
 const MAGIC: [u8; 8] = *b"DFS-STO\n";
 const VERSION: u32 = 3;
+/// The size of the file, unless the store is encrypted.
 const BYTES: usize = 108;
-/// Offset of the CRC, which covers all bytes before it.
-const CRC_OFFSET: usize = 104;
+/// The size of an encrypted store's file.
+const ENCRYPTED_BYTES: usize = 84 + SealedValue::BYTES;
 
 /// The cluster that a chunk store belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreMembership {
     /// The id of the cluster, and the history of its metadata.
     pub cluster: ClusterIdentity,
-    /// The key with which the node checks tokens.
-    pub key: StoreKey,
+    /// The key that the store keeps on its disk.
+    pub key: SavedKey,
+}
+
+/// The key in the file `STORE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SavedKey {
+    /// A plain store saves the key for tokens, so that it can serve reads without a leader.
+    Token(StoreKey),
+    /// An encrypted store needs a leader anyway, so it saves only its wrapped data key.
+    Wrapped(WrappedKey),
+}
+
+impl SavedKey {
+    pub(super) fn token_key(self) -> Option<StoreKey> {
+        if let SavedKey::Token(key) = self { Some(key) } else { None }
+    }
+
+    pub(super) fn wrapped_key(self) -> Option<WrappedKey> {
+        if let SavedKey::Wrapped(key) = self { Some(key) } else { None }
+    }
 }
 
 /// The content of the file `STORE`, which identifies the chunk store in a data directory.
@@ -52,24 +74,28 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Reads the file `STORE`, or its copy if `STORE` is damaged or unreadable.
+    /// Reads the file `STORE`, or its copy if `STORE` is missing, damaged or unreadable.
     ///
-    /// Returns `None` if `STORE` does not exist.
+    /// Returns `None` if `STORE` does not exist, and there is no intact copy.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if both files are damaged, [`io::ErrorKind::Unsupported`] if
     /// another version of this program has written them in another format.
     pub fn load(disk: &dyn Disk) -> io::Result<Option<Identity>> {
-        read(disk, PATH).or_else(|error| match read(disk, COPY_PATH) {
+        match read(disk, PATH) {
             Ok(Some(identity)) => Ok(Some(identity)),
-            _ => Err(error),
-        })
+            failure => match read(disk, COPY_PATH) {
+                Ok(Some(identity)) => Ok(Some(identity)),
+                _ => failure,
+            },
+        }
     }
 
     /// Writes this identity to the file `STORE` and its copy, each atomically and durably.
     pub fn save(&self, disk: &dyn Disk) -> io::Result<()> {
-        self.write(disk, PATH)?;
-        self.write(disk, COPY_PATH)
+        // Write the copy first, so that a data key is never in use while only one file has it.
+        self.write(disk, COPY_PATH)?;
+        self.write(disk, PATH)
     }
 
     /// Rewrites `STORE` and its copy if they differ from this identity.
@@ -106,47 +132,59 @@ impl Identity {
     }
 
     /// Encodes the content of the file `STORE`: fields at fixed byte offsets, followed by a CRC.
-    fn encode(&self) -> [u8; BYTES] {
-        let mut bytes = [0; BYTES];
-        let mut put = |at: usize, field: &[u8]| bytes[at..at + field.len()].copy_from_slice(field);
+    fn encode(&self) -> Vec<u8> {
+        let (kind, key): (u32, _) = match self.membership.map(|membership| membership.key) {
+            None => (0, vec![0; 32]),
+            Some(SavedKey::Token(key)) => (1, key.0.to_vec()),
+            Some(SavedKey::Wrapped(WrappedKey { node, key })) => {
+                (2, [&node.0.to_le_bytes()[..], &key.to_bytes()].concat())
+            }
+        };
 
+        let mut bytes = vec![0; 72 + key.len()];
+        let mut put = |at: usize, field: &[u8]| bytes[at..at + field.len()].copy_from_slice(field);
         put(0, &MAGIC);
         put(8, &VERSION.to_le_bytes());
-        put(12, &u32::from(self.membership.is_some()).to_le_bytes());
+        put(12, &kind.to_le_bytes());
         put(16, &self.owner.store.0.to_le_bytes());
         put(32, &self.owner.mark.to_le_bytes());
-        if let Some(StoreMembership { cluster, key }) = &self.membership {
+        if let Some(StoreMembership { cluster, .. }) = &self.membership {
             put(48, &cluster.id.0.to_le_bytes());
             put(64, &cluster.history.0.to_le_bytes());
-            put(72, &key.0);
         }
+        put(72, &key);
 
-        let crc = crc32c(&bytes[..CRC_OFFSET]);
-        bytes[CRC_OFFSET..].copy_from_slice(&crc.to_le_bytes());
+        let crc = crc32c(&bytes);
+        bytes.extend(crc.to_le_bytes());
         bytes
     }
 
     /// Parses the file `STORE`. Returns `None` if its length, magic, CRC or version is wrong.
     fn decode(bytes: &[u8]) -> Option<Identity> {
-        let is_valid = bytes.len() == BYTES
+        let (content, crc) = bytes.split_last_chunk()?;
+        let is_valid = bytes.len() >= BYTES
             && bytes[..8] == MAGIC
-            && crc32c(&bytes[..CRC_OFFSET]) == u32_at(bytes, CRC_OFFSET)
+            && crc32c(content) == u32::from_le_bytes(*crc)
             && u32_at(bytes, 8) == VERSION;
         if !is_valid {
             return None;
         }
 
         let owner = Owner { store: StoreId(u128_at(bytes, 16)), mark: u128_at(bytes, 32) };
-        let has_cluster = u32_at(bytes, 12) == 1;
-        if !has_cluster {
-            return Some(Identity { owner, membership: None });
-        }
+        let key = match (u32_at(bytes, 12), bytes.len()) {
+            (0, BYTES) => return Some(Identity { owner, membership: None }),
+            (1, BYTES) => SavedKey::Token(StoreKey(array_at(bytes, 72))),
+            (2, ENCRYPTED_BYTES) => SavedKey::Wrapped(WrappedKey {
+                node: NodeId(u64_at(bytes, 72)),
+                key: SealedValue::from_bytes(&bytes[80..])?,
+            }),
+            _ => return None,
+        };
 
         let cluster = ClusterIdentity {
             id: ClusterId(u128_at(bytes, 48)),
             history: History(u64_at(bytes, 64)),
         };
-        let key = StoreKey(array_at(bytes, 72));
         Some(Identity { owner, membership: Some(StoreMembership { cluster, key }) })
     }
 }
@@ -159,7 +197,7 @@ fn read(disk: &dyn Disk, path: &str) -> io::Result<Option<Identity>> {
     };
 
     // Read one byte more than expected, to detect a file that is too long.
-    let mut bytes = [0; BYTES + 1];
+    let mut bytes = [0; ENCRYPTED_BYTES + 1];
     let length = try_read(&*file, 0, &mut bytes)?.ok_or_else(unreadable)?;
     let bytes = &bytes[..length];
 
@@ -194,7 +232,7 @@ mod tests {
         #[test]
         fn an_identity_survives_its_encoding(store: u128, mark: u128, cluster: Option<(u128, u64)>, key: [u8; 32]) {
             let cluster = cluster.map(|(id, history)| ClusterIdentity { id: ClusterId(id), history: History(history) });
-            let membership = cluster.map(|cluster| StoreMembership { cluster, key: StoreKey(key) });
+            let membership = cluster.map(|cluster| StoreMembership { cluster, key: SavedKey::Token(StoreKey(key)) });
             let identity = Identity { owner: Owner { store: StoreId(store), mark }, membership };
             prop_assert_eq!(Identity::decode(&identity.encode()), Some(identity));
         }
@@ -208,7 +246,7 @@ mod tests {
         #[test]
         fn a_flipped_bit_is_noticed(bit in 0..BYTES * 8) {
             let owner = Owner { store: StoreId(7), mark: 8 };
-            let membership = StoreMembership { cluster: ClusterId(9).into(), key: StoreKey([7; 32]) };
+            let membership = StoreMembership { cluster: ClusterId(9).into(), key: SavedKey::Token(StoreKey([7; 32])) };
             let mut bytes = Identity { owner, membership: Some(membership) }.encode();
 
             bytes[bit / 8] ^= 1 << (bit % 8);

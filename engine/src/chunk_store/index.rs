@@ -11,11 +11,14 @@
 mod segment_use;
 
 use super::newest::NewestRecords;
-use super::record::{Layout, Position, RecordKey, array_at, u32_at, u64_at, u128_at};
+use super::record::{
+    Layout, Position, RecordKey, StoredChecksum, array_at, u32_at, u64_at, u128_at,
+};
 use crate::disk::Disk;
 use crate::key_value::{self, Batch, Durability, KeyValue, KeyValueError, KeyValueView, Pair};
 use dfs_core::format::encoding;
 use dfs_core::model::ScanKind;
+use dfs_core::model::encryption::SealedValue;
 use dfs_core::model::token::SignedPosition;
 use dfs_core::repair::disk_scan::CleanStop;
 use dfs_core::repair::scan::ScanRecord;
@@ -46,6 +49,7 @@ const STOP_KEY: [u8; 1] = [8];
 // The sizes of encoded keys and values.
 const KEY_BYTES: usize = 25;
 const LOCATION_BYTES: usize = 68;
+const ENCRYPTED_LOCATION_BYTES: usize = 36 + SealedValue::BYTES;
 const TOTALS_BYTES: usize = 20;
 const CHECKPOINT_BYTES: usize = 32;
 
@@ -85,7 +89,7 @@ pub struct Location {
     /// one.
     pub sequence: u64,
     /// The checksum of the whole chunk.
-    pub checksum: Digest,
+    pub checksum: StoredChecksum,
 }
 
 impl Location {
@@ -545,14 +549,23 @@ pub fn encode_location(location: &Location) -> Vec<u8> {
     bytes.extend_from_slice(&location.layout.payload_offset.to_le_bytes());
     bytes.extend_from_slice(&location.layout.record_length.to_le_bytes());
     bytes.extend_from_slice(&location.sequence.to_le_bytes());
-    bytes.extend_from_slice(&location.checksum.0);
+
+    // The value's length shows whether the record is encrypted.
+    match location.checksum {
+        StoredChecksum::Plain(checksum) => bytes.extend_from_slice(&checksum.0),
+        StoredChecksum::Sealed(checksum) => bytes.extend(checksum.to_bytes()),
+    }
     bytes
 }
 
 fn decode_location(value: &[u8]) -> Result<Location, KeyValueError> {
-    if value.len() != LOCATION_BYTES {
-        return Err(damaged());
-    }
+    let checksum = match value.len() {
+        LOCATION_BYTES => StoredChecksum::Plain(Digest(array_at(value, 36))),
+        ENCRYPTED_LOCATION_BYTES => {
+            StoredChecksum::Sealed(SealedValue::from_bytes(&value[36..]).ok_or_else(damaged)?)
+        }
+        _ => return Err(damaged()),
+    };
 
     let location = Location {
         position: Position { segment: u32_at(value, 0), offset: u64_at(value, 4) },
@@ -560,9 +573,10 @@ fn decode_location(value: &[u8]) -> Result<Location, KeyValueError> {
             payload_length: u32_at(value, 12),
             payload_offset: u32_at(value, 16),
             record_length: u64_at(value, 20),
+            is_encrypted: value.len() == ENCRYPTED_LOCATION_BYTES,
         },
         sequence: u64_at(value, 28),
-        checksum: Digest(array_at(value, 36)),
+        checksum,
     };
 
     if location.layout.is_possible() { Ok(location) } else { Err(damaged()) }

@@ -10,12 +10,15 @@ pub use super::record::{Owner, Position, RecordKey};
 pub use super::segment::path as segment_path;
 
 use super::identity::Identity;
-use super::record::{Header, Trailer};
+use super::record::Header;
 use super::scan::{Condition, ExaminedItem, Scan};
+use super::sealed::OpenTrailer;
 use super::segment::{DIRECTORY, Segments};
 use crate::disk::{Disk, DiskFile};
+use dfs_core::model::encryption::{EncryptionKey, WrappedKey};
 use dfs_core::types::checksum::{ChunkHasher, ChunkSums, Digest};
 use dfs_core::types::id::ClusterIdentity;
+use dfs_transport::cipher::KeyOwner;
 use std::collections::BTreeMap;
 use std::io;
 
@@ -29,6 +32,19 @@ pub struct StoreOwner {
     pub owner: Owner,
     /// The cluster that the chunk store belongs to, or `None` if the store has not joined one.
     pub cluster: Option<ClusterIdentity>,
+    /// The wrapped data key, if the store is encrypted.
+    pub wrapped_key: Option<WrappedKey>,
+}
+
+impl StoreOwner {
+    /// Returns the data key, if the store is encrypted and `wrapping_key` is its cluster's.
+    #[must_use]
+    pub fn data_key(&self, wrapping_key: &EncryptionKey) -> Option<EncryptionKey> {
+        let wrapped_key = self.wrapped_key?;
+        let owner =
+            KeyOwner { cluster: self.cluster?.id, node: wrapped_key.node, store: self.owner.store };
+        owner.unwrap_key(wrapping_key, wrapped_key)
+    }
 }
 
 /// A record with a valid header, as found in a segment file.
@@ -93,7 +109,8 @@ impl StoredRecord {
 pub fn owner(disk: &dyn Disk) -> io::Result<Option<StoreOwner>> {
     let Some(identity) = Identity::load(disk)? else { return Ok(None) };
     let cluster = identity.membership.map(|membership| membership.cluster);
-    Ok(Some(StoreOwner { owner: identity.owner, cluster }))
+    let wrapped_key = identity.membership.and_then(|membership| membership.key.wrapped_key());
+    Ok(Some(StoreOwner { owner: identity.owner, cluster, wrapped_key }))
 }
 
 /// Returns the numbers of all segment files in a data directory, in ascending order.
@@ -110,17 +127,22 @@ pub fn segments(disk: &dyn Disk) -> io::Result<Vec<u32>> {
 
 /// Returns all records in a data directory, ordered by position.
 ///
-/// Includes incomplete and damaged records.
+/// Includes incomplete and damaged records. `data_key` is `None` for a plain store.
 ///
 /// # Errors
 /// The disk cannot be read, or the file `STORE` is damaged.
-pub fn records(disk: &dyn Disk, verified_sums: &mut VerifiedSums) -> io::Result<Vec<StoredRecord>> {
+pub fn records(
+    disk: &dyn Disk,
+    data_key: Option<EncryptionKey>,
+    verified_sums: &mut VerifiedSums,
+) -> io::Result<Vec<StoredRecord>> {
     let mut records = Vec::new();
     let Some(owner) = owner(disk)? else { return Ok(records) };
 
     for segment in segments(disk)? {
         let file = disk.open(&segment_path(segment))?;
-        let mut reader = SegmentReader::new(&*file, owner.owner, Position { segment, offset: 0 })?;
+        let mut reader =
+            SegmentReader::new(&*file, owner.owner, data_key, Position { segment, offset: 0 })?;
         while let Some(record) = reader.next_record(verified_sums)? {
             records.push(record);
         }
@@ -133,6 +155,7 @@ pub fn records(disk: &dyn Disk, verified_sums: &mut VerifiedSums) -> io::Result<
 pub struct SegmentReader<'f> {
     file: &'f dyn DiskFile,
     scan: Scan<'f>,
+    data_key: Option<EncryptionKey>,
 }
 
 impl<'f> SegmentReader<'f> {
@@ -145,9 +168,10 @@ impl<'f> SegmentReader<'f> {
     pub fn new(
         file: &'f dyn DiskFile,
         owner: Owner,
+        data_key: Option<EncryptionKey>,
         from: Position,
     ) -> io::Result<SegmentReader<'f>> {
-        Ok(SegmentReader { file, scan: Scan::new(file, owner, from)? })
+        Ok(SegmentReader { file, scan: Scan::new(file, owner, from)?, data_key })
     }
 
     /// Returns the next record, or `None` at the end of the segment.
@@ -162,11 +186,17 @@ impl<'f> SegmentReader<'f> {
 
         // The scan checks only CRCs. A record is intact (`Whole`) only if its SHA-256 matches too.
         let condition = match condition {
-            Condition::Whole(checksum) if self.matches_sha256(&header, verified_sums)? => {
-                RecordCondition::Whole(checksum)
-            }
             Condition::Whole(checksum) | Condition::Damaged(checksum) => {
-                RecordCondition::Damaged(checksum)
+                let has_crcs = matches!(condition, Condition::Whole(_));
+                match checksum.open(&header.key, header.layout.payload_length, self.data_key) {
+                    Some(checksum)
+                        if has_crcs && self.matches_sha256(&header, verified_sums)? =>
+                    {
+                        RecordCondition::Whole(checksum)
+                    }
+                    Some(checksum) => RecordCondition::Damaged(checksum),
+                    None => RecordCondition::Unsealed,
+                }
             }
             Condition::Unsealed => RecordCondition::Unsealed,
             Condition::Unreadable => RecordCondition::Unreadable,
@@ -191,32 +221,35 @@ impl<'f> SegmentReader<'f> {
         let mut trailer = vec![0; layout.trailer_bytes()];
         let bytes_read =
             self.file.read_at(header.position.offset + layout.trailer_offset(), &mut trailer)?;
-        let Some(trailer) = Trailer::decode(&trailer[..bytes_read], layout.payload_length) else {
+        let Some(trailer) = OpenTrailer::decode(&trailer[..bytes_read], layout, self.data_key)
+        else {
             return Ok(false);
         };
 
         // Skip the hashing if another record with the same checksums was already verified.
         let checksum = trailer.sums.checksum();
-        if verified_sums.0.get(&checksum) == Some(&trailer.sums) {
+        let is_known = verified_sums.0.get(&checksum) == Some(&trailer.sums);
+        if is_known && !layout.is_encrypted {
             return Ok(true);
         }
 
-        let mut offset = u64::from(layout.payload_offset);
-        let end = layout.trailer_offset();
         let mut hasher = ChunkHasher::new();
         let mut window = vec![0; WINDOW_BYTES.min(layout.payload_length as usize)];
-        while offset < end {
-            let read_length = window.len().min((end - offset) as usize);
-            let bytes_read =
-                self.file.read_at(header.position.offset + offset, &mut window[..read_length])?;
-            if bytes_read == 0 {
+        for from in (0..layout.payload_length).step_by(WINDOW_BYTES) {
+            let blocks = &mut window[..WINDOW_BYTES.min((layout.payload_length - from) as usize)];
+            let offset = header.position.offset + u64::from(layout.payload_offset + from);
+            let is_intact = self.file.read_at(offset, blocks)? == blocks.len()
+                && trailer.open_blocks(from, blocks)
+                && trailer.has_crcs(from, blocks);
+            if !is_intact {
                 return Ok(false);
             }
-            hasher.update(&window[..bytes_read]);
-            offset += bytes_read as u64;
+            if !is_known {
+                hasher.update(blocks);
+            }
         }
 
-        let is_match = trailer.sums == hasher.finish();
+        let is_match = is_known || trailer.sums == hasher.finish();
         if is_match {
             verified_sums.0.insert(checksum, trailer.sums);
         }

@@ -11,7 +11,6 @@ use crate::key_value::KeyValueError;
 use dfs_core::model::ScanKind;
 use dfs_core::model::token::SignedPosition;
 use dfs_core::repair::scan::ScanRecord;
-use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::BlobId;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -31,8 +30,6 @@ pub struct StoredChunk {
     pub key: RecordKey,
     /// Where its record starts.
     pub position: Position,
-    /// The checksum of the whole chunk.
-    pub checksum: Digest,
     /// The space that the chunk uses on disk, in bytes.
     pub bytes: u64,
     /// True if the segment file of the chunk was missing or too short when the store was opened.
@@ -242,7 +239,6 @@ impl ChunkStore {
         let describe = |stored: &StoredRecords, record: &IndexedRecord| StoredChunk {
             key: record.key,
             position: record.location.position,
-            checksum: record.location.checksum,
             bytes: record.location.layout.record_length,
             is_lost: stored.damaged.short_segments.has_lost(&record.location),
         };

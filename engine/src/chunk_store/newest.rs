@@ -56,7 +56,7 @@ impl NewestRecords {
 mod tests {
     use super::*;
     use crate::chunk_store::conformance::chunk;
-    use crate::chunk_store::record::{Layout, Position};
+    use crate::chunk_store::record::{Layout, Position, StoredChecksum};
     use dfs_core::types::checksum::Digest;
     use dfs_core::types::id::Epoch;
 
@@ -65,8 +65,12 @@ mod tests {
     fn a_record_is_never_said_to_be_absent_because_it_was_dropped_from_memory() {
         let key = |number: usize| RecordKey { chunk: chunk(number as u64), epoch: Epoch(1) };
         let position = Position { segment: 0, offset: 0 };
-        let location =
-            Location { position, layout: Layout::of(1), sequence: 0, checksum: Digest::of(b"") };
+        let location = Location {
+            position,
+            layout: Layout::of(1),
+            sequence: 0,
+            checksum: StoredChecksum::Plain(Digest::of(b"")),
+        };
 
         // The cache covers the keys above 10.
         let mut newest = NewestRecords::new(Some(key(10)));

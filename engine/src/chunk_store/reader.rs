@@ -1,17 +1,19 @@
-//! Reads one chunk, and checks the CRC of every block that comes from the disk.
+//! Reads one chunk, and checks every block that comes from the disk: its CRC, or else its tag.
 //!
 //! A block that fails its check is not returned, and its record is then known to be damaged.
 
 use super::StoreError;
 use super::index::{IndexedRecord, Location};
 use super::read_ahead::{ReadAhead, ReadTurn};
-use super::record::{HEADER_BYTES, Header, Position, RecordKey, State, Trailer};
+use super::record::{HEADER_BYTES, Header, Position, RecordKey, State};
 use super::records::StoredRecords;
+use super::sealed::OpenTrailer;
 use super::segment::Segment;
 use crate::disk::buffer::{DIRECT_BYTES_MIN, DiskBuffer};
 use bytes::Bytes;
 use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES};
-use dfs_core::types::checksum::{ChunkSums, crc32c};
+use dfs_core::model::encryption::EncryptionKey;
+use dfs_core::types::checksum::ChunkSums;
 use dfs_transport::lock::Mutex;
 use quick_cache::unsync::Cache;
 use std::io;
@@ -68,7 +70,7 @@ struct Record {
     key: RecordKey,
     segment: Arc<Segment>,
     location: Location,
-    sums: ChunkSums,
+    trailer: OpenTrailer,
     /// The whole payload if the chunk is small. `None` for larger chunks, which are read from the
     /// disk in parts.
     small_payload: Option<Bytes>,
@@ -80,6 +82,7 @@ impl ChunkReader {
         stored: Arc<StoredRecords>,
         key: RecordKey,
     ) -> Result<ChunkReader, StoreError> {
+        stored.data_key()?;
         let look_up = || {
             let location = stored
                 .index
@@ -143,7 +146,7 @@ impl ChunkReader {
             return None;
         }
 
-        let record = Record::decode(key, segment, location, bytes).ok()?;
+        let record = Record::decode(key, segment, location, bytes, stored.data_key().ok()?).ok()?;
         Some(ChunkReader::new(stored.clone(), record))
     }
 
@@ -176,7 +179,7 @@ impl ChunkReader {
     /// Returns the checksums that are stored with the chunk.
     #[must_use]
     pub fn sums(&self) -> &ChunkSums {
-        &self.record.sums
+        &self.record.trailer.sums
     }
 
     /// Reads the chunk's bytes from `from` to `end`, but at most [`DISK_PIECE_BYTES`].
@@ -252,7 +255,7 @@ impl ChunkReader {
             }
         };
 
-        let piece = ahead.get(from, length).filter(|piece| self.record.has_crcs(from, piece))?;
+        let piece = self.record.open_shared(from, ahead.get(from, length)?)?;
         *self.mode.lock() = ReadMode::Long(Some(ahead));
         Some(piece)
     }
@@ -318,7 +321,8 @@ impl Record {
         let (offset, mut bytes) = Record::first_read(&location);
         match segment.file.read_at(offset, &mut bytes) {
             Ok(length) if length == bytes.len() => {
-                Record::decode(key, segment, location, bytes).map_err(damage_error)
+                Record::decode(key, segment, location, bytes, stored.data_key()?)
+                    .map_err(damage_error)
             }
             Ok(_) => Err(damage_error("its segment is too short")),
             Err(error) => Err(unreadable(stored, &key, location.position, &error)),
@@ -345,7 +349,10 @@ impl Record {
         let ahead = turn.read(&segment, &location, range, is_repeated)?;
 
         let record = match ahead.get(length, location.layout.trailer_bytes()) {
-            Some(trailer) => Record::decode(key, segment, location, trailer.to_vec()).ok()?,
+            Some(trailer) => {
+                Record::decode(key, segment, location, trailer.to_vec(), stored.data_key().ok()?)
+                    .ok()?
+            }
             None => Record::open(stored, key, location).ok()?,
         };
         Some((record, ahead))
@@ -353,7 +360,8 @@ impl Record {
 
     /// Rounds an offset up to the end of a block or of the chunk.
     fn block_end(&self, offset: u32) -> u32 {
-        offset.min(self.sums.length).next_multiple_of(BLOCK_BYTES).min(self.sums.length)
+        let length = self.trailer.sums.length;
+        offset.min(length).next_multiple_of(BLOCK_BYTES).min(length)
     }
 
     /// Returns the length in bytes of the first piece of `range`, which begins at a block.
@@ -373,10 +381,17 @@ impl Record {
         result.inspect_err(|error| stored.remember_if_damaged(*error, self.key, &self.location))
     }
 
-    /// Returns true if `blocks`, which begin at the offset `from` of the chunk, match their CRCs.
-    fn has_crcs(&self, from: u32, blocks: &[u8]) -> bool {
-        let crcs = &self.sums.crcs[(from / BLOCK_BYTES) as usize..];
-        blocks.chunks(BLOCK_BYTES as usize).zip(crcs).all(|(block, crc)| crc32c(block) == *crc)
+    /// Returns the payload in stored `blocks`, which begin at the offset `from`, if it is intact.
+    ///
+    /// Encrypted blocks are copied, because other pieces share their buffer.
+    fn open_shared(&self, from: u32, blocks: Bytes) -> Option<Bytes> {
+        if !self.location.layout.is_encrypted {
+            return self.trailer.has_crcs(from, &blocks).then_some(blocks);
+        }
+
+        let mut buffer = DiskBuffer::new(blocks.len());
+        buffer.copy_from_slice(&blocks);
+        self.trailer.open_blocks(from, &mut buffer).then(|| Bytes::from_owner(buffer))
     }
 
     /// Returns the segment offset and the buffer for the read that opens a record.
@@ -392,25 +407,26 @@ impl Record {
     /// Verifies and decodes `bytes`: a record's trailer, preceded by the payload if the chunk is
     /// small.
     ///
-    /// A small chunk is a single block with one CRC. The error names the damaged part.
+    /// A small chunk is a single block. The error names the damaged part.
     fn decode(
         key: RecordKey,
         segment: Arc<Segment>,
         location: Location,
         mut bytes: Vec<u8>,
+        data_key: Option<EncryptionKey>,
     ) -> Result<Record, &'static str> {
         let payload_bytes = bytes.len() - location.layout.trailer_bytes();
-        let trailer = Trailer::decode(&bytes[payload_bytes..], location.layout.payload_length)
+        let trailer = OpenTrailer::decode(&bytes[payload_bytes..], &location.layout, data_key)
             .filter(|trailer| trailer.key == key && trailer.sequence == location.sequence)
             .ok_or("its trailer is incomplete")?;
 
         bytes.truncate(payload_bytes);
-        let small_payload = if payload_bytes > 0 { Some(Bytes::from(bytes)) } else { None };
-        if small_payload.as_ref().is_some_and(|payload| crc32c(payload) != trailer.sums.crcs[0]) {
+        if !trailer.open_blocks(0, &mut bytes) {
             return Err("its payload fails its checksum");
         }
 
-        Ok(Record { key, segment, location, sums: trailer.sums, small_payload })
+        let small_payload = if payload_bytes > 0 { Some(Bytes::from(bytes)) } else { None };
+        Ok(Record { key, segment, location, trailer, small_payload })
     }
 
     /// Converts an offset in the chunk into one in the segment.
@@ -424,11 +440,11 @@ impl Record {
     fn read_cached_block(&self, from: u32, length: usize) -> Option<Bytes> {
         let mut block = vec![0; length];
         let is_intact = self.segment.file.read_cached(self.segment_offset(from), &mut block)
-            && crc32c(&block) == self.sums.crcs[(from / BLOCK_BYTES) as usize];
+            && self.trailer.open_blocks(from, &mut block);
         is_intact.then(|| block.into())
     }
 
-    /// Fills `buffer` with payload, and checks the CRC of each block.
+    /// Fills `buffer` with payload, and checks each block.
     ///
     /// `from` is an offset in the chunk, and must be the start of a block.
     fn read(&self, stored: &StoredRecords, from: u32, buffer: &mut [u8]) -> Result<(), StoreError> {
@@ -466,7 +482,7 @@ impl Record {
             }
         }
 
-        let is_intact = self.has_crcs(from, buffer);
+        let is_intact = self.trailer.open_blocks(from, buffer);
         if is_intact { Ok(()) } else { Err(damage_error("its payload fails its checksum")) }
     }
 }

@@ -9,7 +9,7 @@
 //! | magic `DFS-REC\n` | 0..8 | | magic `DFS-END\n` | 0..8 |
 //! | version | 8..10 | | payload length | 8..12 |
 //! | state | 10 | | blocks | 12..16 |
-//! | zero | 11..16 | | blob number | 16..24 |
+//! | 1 if encrypted, then zeros | 11..16 | | blob number | 16..24 |
 //! | store id | 16..32 | | random part of the blob id | 24..32 |
 //! | store mark | 32..48 | | chunk index | 32..36 |
 //! | blob number | 48..56 | | epoch | 36..40 |
@@ -32,12 +32,17 @@
 //! sequence number matches a trailer to its header. A record is complete if header and trailer are
 //! valid and agree. The CRCs of the blocks verify the payload.
 //!
+//! An encrypted record has the same header and payload length, and a longer trailer of its own
+//! (see `sealed.rs`).
+//!
 //! Every version keeps the magic, the version, the store id, the store mark and the CRC of the
 //! header in their places.
 //!
 //! This module does no IO. Its decoders accept arbitrary bytes.
 
+use super::sealed::{self, SealedTrailer};
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX};
+use dfs_core::model::encryption::SealedValue;
 use dfs_core::types::checksum::{ChunkSums, Digest, block_count, crc32c};
 use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, StoreId};
 use std::fmt;
@@ -57,7 +62,7 @@ const TRAILER_FIXED_BYTES: usize = 84;
 const TRAILER_BLOCK_BYTES: usize = 4 + 32;
 /// Maximum size of a record's trailer in bytes.
 pub const TRAILER_BYTES_MAX: usize =
-    TRAILER_FIXED_BYTES + CHUNK_BYTES_MAX.div_ceil(BLOCK_BYTES) as usize * TRAILER_BLOCK_BYTES;
+    sealed::trailer_bytes(CHUNK_BYTES_MAX.div_ceil(BLOCK_BYTES) as usize);
 /// Payloads up to this size directly follow the record's header.
 ///
 /// Larger payloads start on the next page, so that they can be read and written with direct IO.
@@ -124,17 +129,26 @@ pub struct Layout {
     pub payload_offset: u32,
     /// Length of the whole record in bytes, including padding.
     pub record_length: u64,
+    /// True if the payload and its checksums are encrypted.
+    pub is_encrypted: bool,
 }
 
 impl Layout {
-    /// Returns the layout of a new record with `payload_length` bytes of payload.
+    /// Returns the layout of a new plain record with `payload_length` bytes of payload.
     #[must_use]
     pub fn of(payload_length: u32) -> Layout {
+        Layout::new(payload_length, false)
+    }
+
+    /// Returns the layout of a new record with `payload_length` bytes of payload.
+    #[must_use]
+    pub fn new(payload_length: u32, is_encrypted: bool) -> Layout {
         let is_small = payload_length <= SMALL_PAYLOAD_BYTES_MAX;
-        let payload_offset = if is_small { HEADER_BYTES as u64 } else { PAGE_BYTES };
-        let end = payload_offset + u64::from(payload_length) + trailer_bytes(payload_length) as u64;
-        let payload_offset = u32::try_from(payload_offset).unwrap_or(u32::MAX);
-        Layout { payload_length, payload_offset, record_length: end.next_multiple_of(PAGE_BYTES) }
+        let payload_offset = if is_small { HEADER_BYTES as u32 } else { PAGE_BYTES as u32 };
+        let layout = Layout { payload_length, payload_offset, record_length: 0, is_encrypted };
+
+        let end = layout.trailer_offset() + layout.trailer_bytes() as u64;
+        Layout { record_length: end.next_multiple_of(PAGE_BYTES), ..layout }
     }
 
     /// Returns the offset of the trailer from the start of the record, in bytes.
@@ -146,7 +160,11 @@ impl Layout {
     /// Returns the length of the record's trailer in bytes.
     #[must_use]
     pub fn trailer_bytes(&self) -> usize {
-        trailer_bytes(self.payload_length)
+        if self.is_encrypted {
+            sealed::trailer_bytes(block_count(self.payload_length))
+        } else {
+            trailer_bytes(self.payload_length)
+        }
     }
 
     /// Returns true if the chunk store could have created a record with this layout.
@@ -192,6 +210,7 @@ impl Header {
         put(0, &HEADER_MAGIC);
         put(8, &VERSION.to_le_bytes());
         put(10, &[if self.state == State::Live { 1 } else { 2 }]);
+        put(11, &[self.layout.is_encrypted.into()]);
         put(16, &self.owner.store.0.to_le_bytes());
         put(32, &self.owner.mark.to_le_bytes());
         put(48, &encode_key(&self.key));
@@ -230,6 +249,7 @@ impl Header {
                 payload_length: u32_at(bytes, 72),
                 payload_offset: u32_at(bytes, 76),
                 record_length: u64_at(bytes, 80),
+                is_encrypted: bytes[11] == 1,
             },
             position: Position {
                 segment: u32::try_from(u64_at(bytes, 88)).ok()?,
@@ -264,7 +284,7 @@ fn header_crc_matches(header: &[u8]) -> bool {
     crc32c(&header[..HEADER_CRC_OFFSET]) == u32_at(header, HEADER_CRC_OFFSET)
 }
 
-/// The trailer of a record in a segment file. A record without a valid trailer is incomplete.
+/// The trailer of a plain record in a segment file. A record without a valid trailer is incomplete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trailer {
     /// The chunk and the epoch of the record, as in its header.
@@ -301,23 +321,6 @@ impl Trailer {
         let crc = crc32c(&bytes);
         bytes.extend_from_slice(&crc.to_le_bytes());
         bytes
-    }
-
-    /// Returns all valid trailers in `bytes`, at any offset.
-    pub fn find_all(bytes: &[u8]) -> impl Iterator<Item = Trailer> {
-        let starts = (0..bytes.len().saturating_sub(TRAILER_FIXED_BYTES))
-            .filter(|offset| bytes[*offset..].starts_with(&TRAILER_MAGIC));
-        starts.filter_map(|offset| {
-            // The payload length follows the 8-byte magic, and determines the trailer's size.
-            let payload_length = u32_at(bytes, offset + 8);
-            if payload_length > CHUNK_BYTES_MAX {
-                return None;
-            }
-            Trailer::decode(
-                bytes.get(offset..offset + trailer_bytes(payload_length))?,
-                payload_length,
-            )
-        })
     }
 
     /// Decodes the trailer of a record with `payload_length` bytes of payload.
@@ -358,8 +361,63 @@ impl Trailer {
     }
 }
 
+/// A chunk's checksum, as a trailer and the index store it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoredChecksum {
+    /// The checksum of a plain record.
+    Plain(Digest),
+    /// The checksum of an encrypted record. In plain form, it would confirm a guessed content.
+    Sealed(SealedValue),
+}
+
+/// What the trailer of a plain or an encrypted record says without any key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TrailerSummary {
+    /// The chunk and the epoch of the record, as in its header.
+    pub key: RecordKey,
+    /// The sequence number of the record, as in its header.
+    pub sequence: u64,
+    /// Length of the payload in bytes.
+    pub length: u32,
+    /// The checksum of the whole chunk.
+    pub checksum: StoredChecksum,
+    /// The CRC32C of each block as it is stored, so of the ciphertext in an encrypted record.
+    pub crcs: Vec<u32>,
+}
+
+impl TrailerSummary {
+    /// Decodes the trailer of a record with this layout. Returns `None` if it is damaged.
+    #[must_use]
+    pub fn decode(bytes: &[u8], layout: &Layout) -> Option<TrailerSummary> {
+        let length = layout.payload_length;
+        if layout.is_encrypted {
+            return SealedTrailer::decode(bytes, length).map(|trailer| trailer.summary);
+        }
+
+        let Trailer { key, sequence, sums, checksum } = Trailer::decode(bytes, length)?;
+        let checksum = StoredChecksum::Plain(checksum);
+        Some(TrailerSummary { key, sequence, length, checksum, crcs: sums.crcs })
+    }
+
+    /// Returns all valid trailers in `bytes`, at any offset.
+    pub fn find_all(bytes: &[u8]) -> impl Iterator<Item = TrailerSummary> {
+        (0..bytes.len().saturating_sub(TRAILER_FIXED_BYTES)).filter_map(|offset| {
+            let rest = &bytes[offset..];
+            let is_encrypted = rest.starts_with(&sealed::TRAILER_MAGIC);
+            if !is_encrypted && !rest.starts_with(&TRAILER_MAGIC) {
+                return None;
+            }
+
+            // The payload length follows the 8-byte magic, and determines the trailer's size.
+            let length = Some(u32_at(rest, 8)).filter(|length| *length <= CHUNK_BYTES_MAX)?;
+            let layout = Layout::new(length, is_encrypted);
+            TrailerSummary::decode(rest.get(..layout.trailer_bytes())?, &layout)
+        })
+    }
+}
+
 /// Encodes the key of a record for its header and trailer.
-fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
+pub(super) fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
     let mut bytes = [0; KEY_BYTES];
     bytes[..8].copy_from_slice(&key.chunk.blob.number.0.to_le_bytes());
     bytes[8..16].copy_from_slice(&key.chunk.blob.random.to_le_bytes());
@@ -369,7 +427,7 @@ fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
 }
 
 /// Decodes the record key at offset `at`. The inverse of [`encode_key`].
-fn key_at(bytes: &[u8], at: usize) -> RecordKey {
+pub(super) fn key_at(bytes: &[u8], at: usize) -> RecordKey {
     let blob = BlobId { number: BlobNumber(u64_at(bytes, at)), random: u64_at(bytes, at + 8) };
     let chunk = ChunkId { blob, index: ChunkIndex(u32_at(bytes, at + 16)) };
     RecordKey { chunk, epoch: Epoch(u32_at(bytes, at + 20)) }

@@ -13,24 +13,28 @@ use super::read_ahead::LongReads;
 use super::reader::RecentReads;
 use super::record::{Owner, Position, RecordKey};
 use super::recovery::Recovered;
+use super::sealed::KeyState;
 use super::segment::{Segment, Segments};
 use super::write_claims::WriteClaims;
 use super::{StoreError, StoreSettings};
-use crate::disk::kind::DiskKind;
 use crate::disk::{Disk, DiskLock, DiskSpace};
 use crate::key_value::KeyValueError;
 use dfs_core::limit::{CHUNK_BYTES_DEFAULT, CHUNKS_PER_GROUP};
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::placement::class::DiskClass;
 use dfs_core::repair::disk_scan::CleanStop;
+use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{BlobId, ChunkId, ChunkIndex, Epoch, GroupIndex};
 use dfs_core::wire::chunk::HeldChunk;
 use dfs_transport::lock::Mutex;
-use dfs_transport::world::Scope;
+use dfs_transport::world::{Entropy, Scope};
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The shared state of a chunk store: its segments, its index and the status of its records.
@@ -38,6 +42,10 @@ pub struct StoredRecords {
     pub scope: Scope,
     pub disk: Arc<dyn Disk>,
     pub owner: Owner,
+    /// Whether records are encrypted, and with which key.
+    pub key: watch::Sender<KeyState>,
+    /// The source of the salts of encrypted records.
+    pub entropy: Entropy,
     pub health: StoreHealth,
     pub allocator: Allocator,
     pub segments: Segments,
@@ -80,6 +88,7 @@ impl StoredRecords {
     pub fn new(
         scope: Scope,
         disk: Arc<dyn Disk>,
+        entropy: Entropy,
         recovered: Recovered,
         settings: &StoreSettings,
         now: Instant,
@@ -96,10 +105,14 @@ impl StoredRecords {
             clean_stop,
             ..
         } = recovered;
-        let disk_kind = settings.disk_kind.unwrap_or_else(|| disk.kind());
+        let disk_class = settings.disk_class.unwrap_or_else(|| disk.class());
+        let wrapped_key = identity.membership.and_then(|membership| membership.key.wrapped_key());
+        let key = if wrapped_key.is_some() { KeyState::Waiting } else { KeyState::Plain };
 
         StoredRecords {
             owner: identity.owner,
+            key: watch::Sender::new(key),
+            entropy,
             health: StoreHealth::new(disk.clone()),
             allocator: Allocator::new(disk.clone(), settings, next_segment, now),
             segments: Segments::new(disk.clone()),
@@ -111,13 +124,41 @@ impl StoredRecords {
             totals: Mutex::new(totals),
             open_holes: Mutex::new(open_holes),
             shrunk_segments: Mutex::new(empty_segments),
-            long_reads: (disk_kind == DiskKind::Hdd).then(LongReads::default),
+            long_reads: (disk_class == DiskClass::Hdd).then(LongReads::default),
             clean_stop: Mutex::new(clean_stop),
             unsaved_bytes: AtomicU64::new(0),
             lock: Mutex::new(Some(lock)),
             disk,
             scope,
         }
+    }
+
+    /// Returns the data key, or `None` if the store is not encrypted.
+    ///
+    /// # Errors
+    /// [`StoreError::WaitingForKey`].
+    pub fn data_key(&self) -> Result<Option<EncryptionKey>, StoreError> {
+        match *self.key.borrow() {
+            KeyState::Plain => Ok(None),
+            KeyState::Waiting => Err(StoreError::WaitingForKey),
+            KeyState::Unlocked(key) => Ok(Some(key)),
+        }
+    }
+
+    /// Returns the checksum in a record's index entry.
+    ///
+    /// If its tag does not match, marks the record as damaged and returns `None`.
+    pub fn checksum(
+        &self,
+        key: RecordKey,
+        location: &Location,
+    ) -> Result<Option<Digest>, StoreError> {
+        let length = location.layout.payload_length;
+        let checksum = location.checksum.open(&key, length, self.data_key()?);
+        if checksum.is_none() {
+            self.add_damaged(key, location);
+        }
+        Ok(checksum)
     }
 
     /// Returns the chunks of a placement group that this store holds durably, in ascending order.
@@ -140,12 +181,9 @@ impl StoredRecords {
                 self.index.get(&key).map_err(|error| self.health.fail(&error, "read the index"))?;
             if let Some(location) = location
                 && !self.damaged.contains(&key, &location)
+                && let Some(checksum) = self.checksum(key, &location)?
             {
-                chunks.push(HeldChunk {
-                    index,
-                    length: location.layout.payload_length,
-                    checksum: location.checksum,
-                });
+                chunks.push(HeldChunk { index, length: location.layout.payload_length, checksum });
             }
         }
         Ok(chunks)
@@ -303,6 +341,7 @@ impl StoredRecords {
         let totals = *self.totals.lock();
         let DiskSpace { capacity_bytes, available_bytes } = self.allocator.space.for_chunks();
         let disk_hangs = self.health.is_hanging();
+        let is_waiting_for_key = self.data_key().is_err();
 
         StorageLoad {
             file_system: self.disk.file_system(),
@@ -314,8 +353,10 @@ impl StoredRecords {
             reads: self.reads.open.load(Ordering::Relaxed),
             refuses_chunks: self.health.check().is_err()
                 || disk_hangs
+                || is_waiting_for_key
                 || available_bytes < u64::from(CHUNK_BYTES_DEFAULT),
             disk_hangs,
+            is_waiting_for_key,
             ..StorageLoad::default()
         }
     }

@@ -27,12 +27,15 @@ use super::holes::close_holes;
 use super::identity::{self, Identity};
 use super::index::{ChunkIndex, IndexedRecord, Location, Totals};
 use super::lost::ShortSegments;
-use super::record::{Header, Owner, PAGE_BYTES, Position, RecordKey, Trailer};
+use super::record::{
+    Header, Owner, PAGE_BYTES, Position, RecordKey, StoredChecksum, TrailerSummary,
+};
 use super::scan::{Defect, Scan, ScanItem};
 use super::segment::{self, Segment, Segments};
 use crate::disk::{Disk, DiskFile, DiskLock, is_unreadable, unreadable};
 use crate::key_value::{KeyValue, KeyValueError};
 use crate::report_outbox::ReportOutbox;
+use dfs_core::model::encryption::SealedValue;
 use dfs_core::repair::disk_scan::CleanStop;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::StoreId;
@@ -393,8 +396,8 @@ impl Recovery<'_> {
         // A trailer outside any record means that the record's header was lost, so report the chunk
         // as damaged. User data can imitate a trailer, but that is harmless: chunks that are in the
         // index are not reported.
-        for Trailer { key, sequence, sums, .. } in scan.stray_trailers()? {
-            self.index.keep(segment.number, u64::from(sums.length))?;
+        for TrailerSummary { key, sequence, length, .. } in scan.stray_trailers()? {
+            self.index.keep(segment.number, u64::from(length))?;
             if self.look_up(&key)?.is_none() {
                 self.damaged.add(key, sequence);
             }
@@ -495,7 +498,12 @@ impl Recovery<'_> {
     fn discard(&mut self, header: &Header) {
         let Header { key, position, layout, sequence, .. } = *header;
         // The checksum is a placeholder, because the record is only going to be freed.
-        let location = Location { position, layout, sequence, checksum: Digest([0; 32]) };
+        let checksum = if layout.is_encrypted {
+            StoredChecksum::Sealed(SealedValue::default())
+        } else {
+            StoredChecksum::Plain(Digest([0; 32]))
+        };
+        let location = Location { position, layout, sequence, checksum };
         self.unusable.push(IndexedRecord { key, location });
     }
 

@@ -3,16 +3,16 @@
 //! A valid header contains the record's length, so the scan can continue after the record even if
 //! the rest of the record is damaged. Where there is no valid header, the scan searches every page
 //! for the next one. Pages that the disk cannot read are skipped. Damage therefore never hides the
-//! records that follow.
+//! records that follow. The scan needs no key, even for encrypted records.
 
 use super::index::Location;
 use super::record::{
-    HEADER_BYTES, Header, Owner, PAGE_BYTES, Position, RecordKey, State, TRAILER_BYTES_MAX,
-    Trailer, ZERO_PAGE,
+    HEADER_BYTES, Header, Owner, PAGE_BYTES, Position, RecordKey, State, StoredChecksum,
+    TRAILER_BYTES_MAX, TrailerSummary, ZERO_PAGE,
 };
 use crate::disk::{DiskFile, try_read, unreadable};
 use dfs_core::limit::BLOCK_BYTES;
-use dfs_core::types::checksum::{Digest, crc32c};
+use dfs_core::types::checksum::crc32c;
 use std::io;
 use std::ops::Range;
 
@@ -67,10 +67,10 @@ pub enum ExaminedItem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// The record is complete, and its payload matches its CRCs. Contains the chunk's checksum.
-    Whole(Digest),
+    Whole(StoredChecksum),
     /// The record is complete, but its payload does not match its CRCs. Contains the chunk's
     /// checksum from the trailer.
-    Damaged(Digest),
+    Damaged(StoredChecksum),
     /// The record has no valid trailer: its write never finished, or the trailer is damaged.
     Unsealed,
     /// The disk cannot read the trailer or the payload.
@@ -180,7 +180,7 @@ impl<'s> Scan<'s> {
     ///
     /// A user's payload can imitate a trailer, because trailers do not contain the secret number of
     /// the store.
-    pub fn stray_trailers(&mut self) -> io::Result<Vec<Trailer>> {
+    pub fn stray_trailers(&mut self) -> io::Result<Vec<TrailerSummary>> {
         let mut trailers = Vec::new();
         for range in std::mem::take(&mut self.strays) {
             let mut offset = range.start;
@@ -188,7 +188,7 @@ impl<'s> Scan<'s> {
                 let window = WINDOW_BYTES.min((range.end - offset) as usize);
                 let bytes_read =
                     try_read(self.file, offset, &mut self.buffer[..window])?.unwrap_or(0);
-                trailers.extend(Trailer::find_all(&self.buffer[..bytes_read]));
+                trailers.extend(TrailerSummary::find_all(&self.buffer[..bytes_read]));
 
                 // Overlap the windows, so that a trailer on a boundary is not missed.
                 let is_last = offset + window as u64 == range.end;
@@ -305,11 +305,11 @@ impl<'s> Scan<'s> {
         let Some(bytes_read) = try_read(self.file, trailer_offset, &mut bytes)? else {
             return Ok(Condition::Unreadable);
         };
-        let trailer = Trailer::decode(&bytes[..bytes_read], layout.payload_length)
+        let trailer = TrailerSummary::decode(&bytes[..bytes_read], layout)
             .filter(|trailer| trailer.key == header.key && trailer.sequence == header.sequence);
         let Some(trailer) = trailer else { return Ok(Condition::Unsealed) };
 
-        let mut crcs = trailer.sums.crcs.iter();
+        let mut crcs = trailer.crcs.iter();
         let mut remaining_bytes = layout.payload_length as usize;
         let mut offset = header.position.offset + u64::from(layout.payload_offset);
         while remaining_bytes > 0 {

@@ -3,6 +3,7 @@
 mod clean_stop;
 mod damage;
 mod deletion;
+mod encrypted;
 mod formats;
 mod fuzz;
 mod long_reads;
@@ -26,6 +27,9 @@ use rustix::io::ReadWriteFlags;
 use std::io::{IoSlice, IoSliceMut};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Whether the tests of power cuts and damage use encrypted stores. [`encrypted`] repeats them.
+const IS_ENCRYPTED: bool = false;
 
 /// Returns the resources for a store in a real directory, with its index on a simulated machine.
 fn place_in(directory: &std::path::Path, index: &Machine, world: &World) -> Place {
@@ -63,7 +67,7 @@ async fn a_store_with_the_production_index_keeps_its_guarantees() {
         let disk = Arc::new(DirectoryDisk::open(&directory.path().join("data")).unwrap());
         let scope = world.scope.clone();
         let entropy = world.entropy.clone();
-        Place { scope, disk, index: stores.open("chunks").unwrap(), entropy }
+        Place { scope, disk, index: stores.open("chunks").unwrap(), entropy, is_encrypted: false }
     })
     .await;
 }
@@ -162,6 +166,10 @@ async fn segments_without_an_identity_are_left_alone() {
 
     let segment = machine.with_file(&segment::path(0), |bytes| bytes.clone());
     machine.remove_file("STORE");
+    let with_copy = conformance::open(machine.duplicate().place(&world)).await;
+    assert_eq!(with_copy.load().chunk_count, 1);
+
+    machine.remove_file("STORE.copy");
     assert_eq!(try_open(machine.place(&world)).await.err(), Some(StoreError::IdentityLost));
     assert_eq!(machine.with_file(&segment::path(0), |bytes| bytes.clone()), segment);
 }

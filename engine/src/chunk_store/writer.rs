@@ -4,18 +4,22 @@
 //! thread that runs jobs in order, writes one piece while the next one arrives. The last piece has
 //! the record's trailer, and is written by the flush.
 //!
+//! In an encrypted store, each block is encrypted in its buffer as soon as it is complete. A piece
+//! has only whole blocks, so no plain byte reaches the disk.
+//!
 //! A writer that is dropped before it is sealed frees the space of its region. After a crash, the
 //! region has a header without a trailer, and recovery skips it.
 
 use super::flush::{Region, Sealed, WriteWorkers};
 use super::index::Location;
 use super::piece::Piece;
-use super::record::{Header, Layout, PAGE_BYTES, State, Trailer};
+use super::record::{Header, Layout, PAGE_BYTES, State, StoredChecksum, Trailer};
+use super::sealed::RecordSealer;
 use super::tail::Tail;
 use super::write_claims::WriteClaim;
 use super::{BeginWrite, StoreError, WritePurpose};
 use bytes::Bytes;
-use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES};
 use dfs_core::types::checksum::ChunkSums;
 use dfs_transport::lock::MutexGuard;
 use std::io::IoSlice;
@@ -23,6 +27,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+
+const _: () = assert!(DISK_PIECE_BYTES.is_multiple_of(BLOCK_BYTES as usize));
 
 /// Writes one chunk to the chunk store. Dropping the writer before [`ChunkWriter::seal`] abandons
 /// the write.
@@ -32,6 +38,8 @@ pub struct ChunkWriter {
     claim: WriteClaim,
     region: Region,
     header: Header,
+    /// Present in an encrypted store.
+    sealer: Option<Box<RecordSealer>>,
     /// The damaged record of the same chunk that the new record replaces, if there is one.
     replaces: Option<Location>,
     /// The piece that is being filled.
@@ -66,13 +74,11 @@ impl ChunkWriter {
         let old_location =
             stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
         if let Some(location) = old_location {
+            let checksum = stored.checksum(key, &location)?;
             let is_repair = stored.damaged.contains(&key, &location)
                 && location.layout.payload_length == length;
-            if !is_repair {
-                return Ok(BeginWrite::Held {
-                    checksum: location.checksum,
-                    length: location.layout.payload_length,
-                });
+            if !is_repair && let Some(checksum) = checksum {
+                return Ok(BeginWrite::Held { checksum, length: location.layout.payload_length });
             }
         }
 
@@ -115,9 +121,8 @@ impl ChunkWriter {
         let is_ready = is_known_new && stored.allocator.space.is_fresh(now);
 
         let Some(tail) = stored.allocator.tail.try_lock() else { return Err(claim) };
-        if !is_ready
-            || !tail.has_space(stored.allocator.segment_bytes, Layout::of(length).record_length)
-        {
+        let layout = Layout::new(length, stored.data_key() != Ok(None));
+        if !is_ready || !tail.has_space(stored.allocator.segment_bytes, layout.record_length) {
             return Err(claim);
         }
 
@@ -139,7 +144,8 @@ impl ChunkWriter {
     ) -> Result<ChunkWriter, StoreError> {
         let stored = &workers.stored;
         let key = claim.key();
-        let layout = Layout::of(length);
+        let data_key = stored.data_key()?;
+        let layout = Layout::new(length, data_key.is_some());
         if !stored.allocator.space.take(layout.record_length, purpose) {
             return Err(StoreError::Full);
         }
@@ -169,6 +175,7 @@ impl ChunkWriter {
             workers: workers.clone(),
             claim,
             header,
+            sealer: data_key.map(|key| Box::new(RecordSealer::new(&key, &header, &stored.entropy))),
             replaces,
             piece: None,
             received: 0,
@@ -216,7 +223,11 @@ impl ChunkWriter {
             self.received += part.len() as u32;
 
             if piece.filled - block_start == block_bytes || self.received == length {
-                inspect(&piece.buffer[block_start..piece.filled]);
+                let block = &mut piece.buffer[block_start..piece.filled];
+                inspect(block);
+                if let Some(sealer) = &mut self.sealer {
+                    sealer.seal_block(block);
+                }
             }
 
             if let Some(full_piece) = self.piece.take_if(|piece| piece.filled == piece.buffer.len())
@@ -286,7 +297,13 @@ impl ChunkWriter {
             return Err(StoreError::BadSums);
         }
         let checksum = sums.checksum();
-        if self.replaces.is_some_and(|old_record| old_record.checksum != checksum) {
+        if let Some(old_record) = &self.replaces
+            && self
+                .workers
+                .stored
+                .checksum(self.header.key, old_record)?
+                .is_some_and(|old| old != checksum)
+        {
             return Err(StoreError::OtherBytes);
         }
 
@@ -296,8 +313,12 @@ impl ChunkWriter {
             sums: sums.clone(),
             checksum,
         };
+        let (trailer, checksum) = match self.sealer.take() {
+            Some(sealer) => sealer.finish(&trailer),
+            None => (trailer.encode(), StoredChecksum::Plain(checksum)),
+        };
         self.wait_for_write().await?;
-        last.add(&trailer.encode());
+        last.add(&trailer);
         last.pad_to(last.buffer.len());
 
         // The flush worker writes the last piece, and makes the record durable.

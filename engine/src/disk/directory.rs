@@ -9,8 +9,8 @@
 //! of bytes that are needed only once also use direct IO. Copy-on-write file systems get none.
 
 use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
-use super::kind::DiskKind;
 use super::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing, is_unreadable, read_full};
+use dfs_core::placement::class::DiskClass;
 use dfs_core::types::checksum::Digest;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, Mode, OFlags, StatVfs};
 use rustix::io::{Errno, ReadWriteFlags};
@@ -172,8 +172,8 @@ impl Disk for DirectoryDisk {
         self.file_system
     }
 
-    fn kind(&self) -> DiskKind {
-        DiskKind::detect(&self.root)
+    fn class(&self) -> DiskClass {
+        super::class::detect(&self.root)
     }
 
     fn is_copy_on_write(&self) -> bool {

@@ -1,10 +1,10 @@
 //! A data directory that counts and times its operations, and remembers its files.
 
 use super::directory::LOCK_PATH;
-use super::kind::DiskKind;
 use super::known_files::{KnownFile, KnownFiles, LostFile};
 use super::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
 use crate::histogram::Histogram;
+use dfs_core::placement::class::DiskClass;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -84,8 +84,8 @@ impl Disk for MeteredDisk {
         self.disk.file_system()
     }
 
-    fn kind(&self) -> DiskKind {
-        self.disk.kind()
+    fn class(&self) -> DiskClass {
+        self.disk.class()
     }
 
     fn is_copy_on_write(&self) -> bool {

@@ -11,10 +11,14 @@
 //! replaces the file's footer with a separator, newer entries and a new footer. The separator is a
 //! frame without entries, so a chain is an ordinary backup. A chain ends when the format level
 //! rises.
+//!
+//! In an encrypted cluster, the pages and commands are sealed. The footer and the leader's
+//! positions count a snapshot's bytes without those seals.
 
 mod cursor;
 mod increment;
 mod newest;
+pub(super) mod sealed;
 mod serve;
 mod source;
 mod store;
@@ -76,7 +80,7 @@ fn separator() -> io::Result<Vec<u8>> {
 
 /// Returns a reader for the frames in the first `length` bytes of a backup.
 fn frames(file: &Arc<dyn DiskFile>, length: u64) -> SnapshotFile {
-    SnapshotFile { file: file.clone(), length, header: 0 }
+    SnapshotFile { file: file.clone(), length, header: 0, key: None }
 }
 
 /// Returns true if an error means that a file's bytes are wrong or unreadable.

@@ -30,6 +30,7 @@ use dfs_core::meta::{
     Caller, HistoryProgress, LogCommand, MetadataError, MountOrigin, StateReader, StorageNodes,
 };
 use dfs_core::model::ScanStatus;
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::ClusterSettings;
@@ -389,7 +390,12 @@ impl RaftHandle {
         } else if !self.continues_backup(reader, position) {
             self.check_leadership()?;
         }
-        backup::read_page(&self.local, reader, position).await
+
+        let wrapping_key = match self.state().settings {
+            Some(settings) if !settings.is_encrypted => None,
+            _ => self.read_local(|view| dfs_core::meta::wrapping_key(view)).await?,
+        };
+        backup::read_page(&self.local, reader, position, wrapping_key).await
     }
 
     /// Returns true if `reader` began this backup here. It may finish it after an election.
@@ -520,13 +526,14 @@ impl RaftHandle {
         cluster: ClusterId,
         settings: ClusterSettings,
         secret: TokenSecret,
+        wrapping_key: Option<EncryptionKey>,
     ) -> Result<(), InitialiseError> {
         let initialisation = Initialisation {
             local: &self.local,
             writer: &self.writer,
             introductions: &self.introductions,
         };
-        initialisation.initialise(members, cluster, settings, secret).await
+        initialisation.initialise(members, cluster, settings, secret, wrapping_key).await
     }
 
     /// Adds a metadata node to the cluster. It gets a vote when it has caught up.

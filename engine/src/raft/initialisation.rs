@@ -7,6 +7,7 @@ use super::types::{Member, MemberId};
 use super::wire::Introduction;
 use super::writer::LogWriter;
 use dfs_core::meta::{Caller, Initialise};
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::{ClusterSettings, InvalidSettings};
 use dfs_core::types::id::{ClusterId, NodeId, NodeName};
@@ -86,6 +87,7 @@ impl Initialisation<'_> {
         cluster: ClusterId,
         settings: ClusterSettings,
         secret: TokenSecret,
+        wrapping_key: Option<EncryptionKey>,
     ) -> Result<(), InitialiseError> {
         settings.check()?;
         if self.local.is_initialised() {
@@ -121,7 +123,7 @@ impl Initialisation<'_> {
         let _ = self.local.raft().trigger().elect(with_pre_vote).await;
 
         let level = self.local.network.machine.level().supported().newest;
-        let command = Initialise { cluster, settings, secret, level };
+        let command = Initialise { cluster, settings, secret, wrapping_key, level };
         // While this flag is set, any other member that wins the election hands over to this node.
         self.introductions.initialises.store(true, Ordering::Relaxed);
         let outcome = timeout(INITIALISE_WAIT, self.write_first(command)).await;

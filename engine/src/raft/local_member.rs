@@ -61,7 +61,7 @@ pub(super) struct LocalMember {
     pub(super) download: tokio::sync::Mutex<SnapshotDownload>,
     config: Arc<Config>,
     disk: Arc<dyn Disk>,
-    entropy: Entropy,
+    pub(super) entropy: Entropy,
     /// The tasks that publish the state and start elections. Dropping them stops them.
     tasks: Mutex<Option<[OwnedTask<()>; 2]>>,
     /// Held while openraft is stopped to replace the log or the state.

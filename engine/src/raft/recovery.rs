@@ -25,6 +25,7 @@ use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
 use dfs_core::meta;
 use dfs_core::meta::survey::{Candidate, Doubt, Survey};
 use dfs_core::model::RecoveryAdmin;
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::{ClusterId, History, NodeId, NodeName};
@@ -88,6 +89,8 @@ pub struct RecoveryRequest {
     pub allows_older: bool,
     /// False if no backup may be restored, because the cluster could not sign certificates then.
     pub may_restore: bool,
+    /// The wrapping key that the recovery key yields. Only an encrypted cluster's backup needs it.
+    pub wrapping_key: Option<EncryptionKey>,
     /// Storage nodes to ask, in addition to those that the recovery finds.
     pub storage: Vec<Destination>,
     /// The other metadata nodes that are known to have lost their disks for good.
@@ -108,6 +111,7 @@ impl RecoveryRequest {
             source,
             allows_older: false,
             may_restore: true,
+            wrapping_key: None,
             storage: Vec::new(),
             lost: BTreeSet::new(),
             cluster: None,
@@ -146,6 +150,8 @@ pub(super) struct NewHistory {
     pub history: History,
     /// The last log entry of the previous history that counts as recovered.
     pub last_entry: u64,
+    /// The wrapping key, for an encrypted cluster whose state came from a backup.
+    pub wrapping_key: Option<EncryptionKey>,
 }
 
 /// The open state of the data directory. Dropping it closes the state.
@@ -214,6 +220,12 @@ pub enum RecoveryError {
     /// A backup is needed, but [`RecoveryRequest::may_restore`] is false.
     #[error("a backup does not contain the cluster's certificate signing key")]
     NeedsKey,
+    /// The backup is encrypted, and there is no [`RecoveryRequest::wrapping_key`].
+    #[error("the backup is encrypted")]
+    Encrypted,
+    /// The backup was encrypted with another key than [`RecoveryRequest::wrapping_key`].
+    #[error("the backup was encrypted for another recovery key")]
+    WrongKey,
     /// A storage node did not send its backup.
     #[error("the download failed: {0}")]
     Download(#[from] CallError),
@@ -312,7 +324,8 @@ impl RecoverRaft<'_> {
         let last_entry = survey.last_recovered_entry(BackupId::new(cluster.history, last.index));
         let mut others = addresses(&position.membership);
         others.retain(|other| other.node != self.node);
-        self.begin_history(machine, NewHistory { history, last_entry }, last, &others).await?;
+        let new = NewHistory { history, last_entry, wrapping_key: self.request.wrapping_key };
+        self.begin_history(machine, new, last, &others).await?;
 
         ancestry.add(BackupId::new(cluster.history, last_entry));
         let mut unrestored = survey.candidates.clone();
@@ -404,6 +417,10 @@ impl RecoverRaft<'_> {
         let reader = backup.clone();
         let levels = self.levels;
         let content = self.blocking(move || reader.check(levels).map_err(invalid_backup)).await??;
+        let key = self.request.wrapping_key;
+        if !content.opens_with(key) {
+            return Err(key.map_or(RecoveryError::Encrypted, |_| RecoveryError::WrongKey));
+        }
         self.check_others(&addresses(&content.members)).await?;
 
         self.undo_interrupted_restore().await?;
@@ -412,7 +429,7 @@ impl RecoverRaft<'_> {
         state.ignored_backup_bytes = content.ignored_bytes;
 
         let load = async {
-            restore(&self.world.scope, &state.machine, backup, &content).await?;
+            restore(&self.world.scope, &state.machine, backup, &content, key).await?;
             let cluster = meta::cluster(&state.machine.view()).map_err(io::Error::other)?;
             let (cluster, _) = cluster.ok_or(RecoveryError::Nothing)?;
 
@@ -627,6 +644,7 @@ pub async fn restore_for_inspection(
     disk: Arc<dyn Disk>,
     stores: Arc<dyn KeyValueStores>,
     backup: &BackupSource,
+    wrapping_key: Option<EncryptionKey>,
     levels: LevelRange,
 ) -> Result<(), RecoveryError> {
     let reader = backup.clone();
@@ -634,7 +652,7 @@ pub async fn restore_for_inspection(
     let content = check.map_err(invalid_backup)??;
 
     let machine = StateMachine::open(scope, disk, stores, levels).await?;
-    restore(scope, &machine, backup, &content).await?;
+    restore(scope, &machine, backup, &content, wrapping_key).await?;
     drop(machine.close());
     Ok(())
 }
@@ -645,8 +663,11 @@ async fn restore(
     machine: &StateMachine,
     backup: &BackupSource,
     content: &BackupContent,
+    wrapping_key: Option<EncryptionKey>,
 ) -> Result<(), RecoveryError> {
-    if let Some(snapshot) = backup.snapshot(content) {
+    // With a key, every page and command must be sealed, so that nobody can add any without it.
+    let wrapping_key = wrapping_key.filter(|_| content.is_encrypted());
+    if let Some(snapshot) = backup.snapshot(content, wrapping_key) {
         (backup.progress)(RestoreProgress::LoadingSnapshot);
         machine.restore(snapshot).await?;
     }
@@ -659,8 +680,10 @@ async fn restore(
         (backup.progress)(RestoreProgress::Applying(percent));
 
         let reader = backup.clone();
-        let (mut entries, next) =
-            scope.blocking(move || reader.entries_at(cursor)).await.map_err(io::Error::from)??;
+        let (mut entries, next) = scope
+            .blocking(move || reader.entries_at(cursor, wrapping_key))
+            .await
+            .map_err(io::Error::from)??;
         entries.retain(|entry| entry.log_id.index <= content.last);
         machine.catch_up(entries).await?;
         cursor = next;

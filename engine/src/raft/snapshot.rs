@@ -6,12 +6,14 @@
 //! key-value pairs, ordered by key. The last frame contains the number of pairs, so a file without
 //! it is incomplete. All functions block the thread.
 
+use super::backup::sealed;
 use super::codec::{self, CodecError, LogIdForm, StoredMembershipForm};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use super::wire::KnownPage;
 use crate::disk::{Disk, DiskFile};
 use crate::key_value::{KeyValueError, Pages, Pair, Pairs};
 use dfs_core::meta::{self, SECRET_KEY, StateError, StateReader};
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::types::checksum::{Digest, crc32c, crc32c_append};
 use dfs_core::types::position::LogPosition;
 use serde::{Deserialize, Serialize};
@@ -23,7 +25,7 @@ use std::sync::Arc;
 /// The first key of the Raft engine's own data. A snapshot contains only smaller keys.
 pub(super) const OWN_KEYS: [u8; 1] = [0xF0];
 
-const FRAME_HEADER_BYTES: usize = 9;
+pub(super) const FRAME_HEADER_BYTES: usize = 9;
 /// Maximum payload of a frame, in bytes.
 ///
 /// Frames with key-value pairs are much smaller, unless a single pair is large.
@@ -41,6 +43,8 @@ pub(super) const STEP_BYTES: u64 = 1024 * 1024;
 const SECRET: u8 = b'S';
 pub(super) const HEADER: u8 = b'H';
 pub(super) const PAGE: u8 = b'P';
+/// A page in the backup of an encrypted cluster.
+pub(super) const SEALED_PAGE: u8 = b'p';
 pub(super) const END: u8 = b'E';
 
 /// A part of a snapshot or backup file that has its own checksum.
@@ -93,6 +97,8 @@ pub(super) struct SnapshotFile {
     pub(super) length: u64,
     /// The offset of the header, after the secret. Zero if the file has no secret.
     pub(super) header: u64,
+    /// The wrapping key, if this is an encrypted backup. All its pages must then be sealed.
+    pub(super) key: Option<EncryptionKey>,
 }
 
 impl fmt::Debug for SnapshotFile {
@@ -163,7 +169,7 @@ impl SnapshotWriter {
     pub(super) fn finish(mut self) -> io::Result<SnapshotFile> {
         self.frame(END, &codec::encode(&self.pairs))?;
         self.file.sync_data()?;
-        Ok(SnapshotFile { file: self.file, length: self.offset, header: self.header })
+        Ok(SnapshotFile { file: self.file, length: self.offset, header: self.header, key: None })
     }
 
     /// Appends one frame to the file.
@@ -243,7 +249,10 @@ impl PageReader {
     pub(super) fn next_page(&mut self) -> io::Result<Option<Pairs>> {
         let Frame { kind, payload, end } = self.snapshot.frame_at(self.position.offset)?;
         match kind {
-            PAGE => {
+            PAGE | SEALED_PAGE => {
+                let key = self.snapshot.key;
+                let is_plain = kind == PAGE && key.is_none();
+                let payload = if is_plain { payload } else { sealed::open(key, &payload)? };
                 let pairs: Pairs = codec::decode(&payload)?;
                 self.position.pairs += pairs.len() as u64;
                 self.snapshot.evict_behind(self.position.offset..end);
@@ -281,7 +290,7 @@ impl SnapshotFile {
     /// Wraps an open file and locates its header, without checking the content.
     pub(super) fn of(file: Arc<dyn DiskFile>) -> io::Result<SnapshotFile> {
         let length = file.length()?;
-        let mut snapshot = SnapshotFile { file, length, header: 0 };
+        let mut snapshot = SnapshotFile { file, length, header: 0, key: None };
 
         match snapshot.frame_at(0) {
             // The header follows the frame with the metadata nodes' shared secret.

@@ -29,7 +29,7 @@ mod snapshot_check;
 mod store;
 mod temporary_file;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 pub(super) use install::{POINTER, SNAPSHOT, is_state_store, read_pointer, store_name};
 pub(super) use temporary_file::TemporaryFile;

@@ -119,7 +119,7 @@ impl Cluster {
         let members = cluster.nodes.iter().map(|(id, node)| (*id, node.address)).collect();
         cluster
             .node(1)
-            .initialise(members, CLUSTER, ClusterSettings::default(), SECRET)
+            .initialise(members, CLUSTER, ClusterSettings::default(), SECRET, None)
             .await
             .unwrap();
         cluster
@@ -312,6 +312,7 @@ fn bytes(raft: &RaftHandle) -> Vec<(Vec<u8>, Vec<u8>)> {
 fn register(node: u64) -> RegisterNode {
     let number = u128::from(node);
     RegisterNode {
+        class: Default::default(),
         build: Default::default(),
         location: Default::default(),
         node: NodeId(node),
@@ -340,8 +341,9 @@ async fn three_nodes_elect_a_leader_that_writes_and_the_others_name_it() {
 
     // The cluster cannot be initialised twice.
     let members = cluster.nodes.values().map(|node| node.address).collect();
-    let second_attempt =
-        raft.initialise(members_of(members), CLUSTER, ClusterSettings::default(), SECRET).await;
+    let second_attempt = raft
+        .initialise(members_of(members), CLUSTER, ClusterSettings::default(), SECRET, None)
+        .await;
     assert_eq!(second_attempt, Err(InitialiseError::AlreadyInitialised));
 
     // Followers redirect writes and reads to the leader.
@@ -516,7 +518,9 @@ async fn a_single_node_on_fjall_keeps_everything_over_a_restart() {
             assert_eq!(bytes(&raft), previous_state);
         } else {
             let members = BTreeMap::from([(NodeId(1), address)]);
-            raft.initialise(members, CLUSTER, ClusterSettings::default(), SECRET).await.unwrap();
+            raft.initialise(members, CLUSTER, ClusterSettings::default(), SECRET, None)
+                .await
+                .unwrap();
         }
 
         wait_until("the node leads", || raft.is_leader()).await;
@@ -583,9 +587,15 @@ async fn a_disk_that_fails_ends_raft() {
         levels: endpoint.build().levels,
     };
     let raft = RaftEngine::open(open).await.unwrap();
-    raft.initialise(BTreeMap::from([(node, address)]), CLUSTER, ClusterSettings::default(), SECRET)
-        .await
-        .unwrap();
+    raft.initialise(
+        BTreeMap::from([(node, address)]),
+        CLUSTER,
+        ClusterSettings::default(),
+        SECRET,
+        None,
+    )
+    .await
+    .unwrap();
 
     machine.fail_syncs();
     assert!(within(raft.write(register(1))).await.is_err());

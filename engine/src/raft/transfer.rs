@@ -241,7 +241,7 @@ impl PartialSnapshot {
         let owner = machine.clone();
         let file = machine.scope().blocking(move || owner.disk().open_or_create(&path)).await??;
 
-        let received = SnapshotFile { file, length: 0, header: 0 };
+        let received = SnapshotFile { file, length: 0, header: 0, key: None };
         Ok(PartialSnapshot { id, temporary, received, last_reused: 0 })
     }
 

@@ -8,6 +8,7 @@ use crate::body::ExpectedDigests;
 use crate::context::Context;
 use crate::guard::{BodyUse, Form, Query, RequestInput};
 use crate::host::Addressing;
+use crate::operation::{ENCRYPTION_HEADER, check_encryption};
 use crate::pool::PoolPermit;
 use crate::server::{Activity, Server};
 use dfs_core::wire::metadata::{AccessKey, AccessKeyId};
@@ -143,6 +144,7 @@ impl S3Access for Admission {
 
         if let Some(bucket) = request.s3_path().get_bucket_name() {
             check_owners(&context, bucket, headers).await?;
+            check_encryption(&context, bucket, headers).await?;
         }
 
         // The operation finds its context and its body in the request's extensions.
@@ -163,7 +165,9 @@ impl S3Access for Admission {
         // Replace the headers with the matching form fields. PutObject looks for the file's digests
         // in the headers, but the HTTP headers describe the whole form.
         request.headers.clear();
+        let encryption = input.server_side_encryption.as_ref().map(|name| name.as_str().to_owned());
         let header_fields = [
+            (ENCRYPTION_HEADER, &encryption),
             ("content-md5", &input.content_md5),
             ("x-amz-checksum-crc32", &input.checksum_crc32),
             ("x-amz-checksum-crc32c", &input.checksum_crc32c),
@@ -180,7 +184,8 @@ impl S3Access for Admission {
             }
         }
 
-        check_owners(&context, &input.bucket, &request.headers).await
+        check_owners(&context, &input.bucket, &request.headers).await?;
+        check_encryption(&context, &input.bucket, &request.headers).await
     }
 }
 

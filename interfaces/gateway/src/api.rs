@@ -13,6 +13,7 @@ pub(crate) use list::TAGGING_XML;
 pub(crate) use xml::{Element, XmlDocument};
 
 use crate::guard::{Query, SIGNATURE_PARAMETERS, VERSION_2_PARAMETERS};
+use crate::operation::ENCRYPTION_HEADER;
 use http::HeaderMap;
 use list::{
     GUARDED_HEADERS, HARMLESS_HEADERS, HARMLESS_PARAMETERS, OPERATIONS, PROTOCOL_HEADERS,
@@ -141,7 +142,7 @@ impl Operation {
     fn allows_header(&self, name: &str) -> bool {
         match self.effect {
             // Refuse encryption headers: a client that sends a key believes that the object is
-            // encrypted.
+            // encrypted with it.
             Effect::Reads => !name.starts_with("x-amz-server-side-encryption"),
             Effect::Changes { .. }
                 if !name.starts_with("x-amz-") && !GUARDED_HEADERS.contains(&name) =>
@@ -160,6 +161,9 @@ impl Operation {
 
     /// Refuses a header if the operation does not support its name or its value.
     fn check_header(&self, name: &str, value: &[u8]) -> S3Result<()> {
+        if name == ENCRYPTION_HEADER && matches!(self.effect, Effect::Reads) {
+            return Err(s3_error!(InvalidArgument, "{name} is valid only in an upload"));
+        }
         if !self.allows_header(name) {
             return Err(self.unsupported(name));
         }

@@ -169,6 +169,7 @@ impl Context {
         let result = self.client().buckets().find(&bucket).await.map_err(error::of_client);
 
         if let Ok(bucket) = &result {
+            self.0.gateway.is_encrypted.get_or_init(|| bucket.is_encrypted);
             let entry =
                 CachedBucket { directory: bucket.info.directory, cached_at: Instant::now() };
             self.0.gateway.buckets.insert(name.to_owned(), entry);
@@ -176,6 +177,14 @@ impl Context {
             self.0.gateway.buckets.remove(name);
         }
         result
+    }
+
+    /// Returns whether the cluster encrypts its disks. Looks up `bucket` if that is not yet known.
+    pub(crate) async fn is_encrypted(&self, bucket: &str) -> S3Result<bool> {
+        match self.0.gateway.is_encrypted.get() {
+            Some(&is_encrypted) => Ok(is_encrypted),
+            None => Ok(self.find_bucket(bucket).await?.is_encrypted),
+        }
     }
 
     /// Returns the owner of a bucket, or `None` if there is no such bucket.

@@ -353,6 +353,9 @@ impl Exchange {
         crate::operation::unquote_etag(&mut response);
         crate::operation::order_versions(&mut response);
         escape_carriage_returns(&mut response);
+        if let Some(operation) = &self.record.admission.operation {
+            crate::operation::report_encryption(&self.server.gateway, operation, &mut response);
+        }
 
         // Set 206 for a HEAD with a range too. s3s sets it only for a GET.
         if response.status() == StatusCode::OK

@@ -15,7 +15,7 @@ use crate::throttle::UnsignedThrottle;
 use dfs_client::{ClientSettings, LeaderShare};
 use dfs_core::wire::problem::GatewayLimit;
 use quick_cache::sync::Cache;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, Semaphore};
 
 /// The operator's settings for a gateway, except its addresses and certificates.
@@ -69,6 +69,8 @@ pub struct Gateway {
     pub(crate) buckets: Cache<String, CachedBucket>,
     /// Cached bucket owners, used to detect a bucket name at the start of an unknown host name.
     pub(crate) owners: Cache<String, CachedOwner>,
+    /// Whether the cluster encrypts its disks, which never changes. Set by the first bucket lookup.
+    pub(crate) is_encrypted: OnceLock<bool>,
     pub(crate) memory: GatewayMemory,
     pub(crate) spool: SpoolDirectory,
     pub(crate) leader_shares: UserShares<LeaderShare>,
@@ -105,6 +107,7 @@ impl Gateway {
             computed_md5s: Cache::new(CACHED_MD5S_MAX),
             buckets: Cache::new(CACHED_BUCKETS_MAX),
             owners: Cache::new(CACHED_BUCKETS_MAX),
+            is_encrypted: OnceLock::new(),
             memory: GatewayMemory::new(options.memory_bytes),
             spool: SpoolDirectory::new(),
             leader_shares: UserShares::new(),

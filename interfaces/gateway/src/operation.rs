@@ -14,6 +14,7 @@ mod copy;
 mod cors_rule;
 mod delete;
 mod digest;
+mod encryption;
 mod get;
 mod key;
 mod lifecycle;
@@ -29,6 +30,7 @@ mod tagging;
 mod version;
 
 pub(crate) use attribute::unquote_etag;
+pub(crate) use encryption::{ENCRYPTION_HEADER, check_encryption, report_encryption};
 pub(crate) use listing::order_versions;
 
 use crate::guard::RequestInput;
@@ -118,6 +120,8 @@ serve! {
     list_parts(ListPartsInput) -> ListPartsOutput;
     put_bucket_acl(PutBucketAclInput, access_control_policy: AccessControlPolicy) -> PutBucketAclOutput;
     put_bucket_cors(PutBucketCorsInput, cors_configuration: CORSConfiguration) -> PutBucketCorsOutput;
+    put_bucket_encryption(PutBucketEncryptionInput, server_side_encryption_configuration: ServerSideEncryptionConfiguration)
+        -> PutBucketEncryptionOutput;
     put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput, lifecycle_configuration: BucketLifecycleConfiguration)
         -> PutBucketLifecycleConfigurationOutput;
     put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput;

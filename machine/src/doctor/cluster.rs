@@ -4,7 +4,7 @@ use super::{Finding, REPLACE_KEYS, disk, gateway, nodes};
 use crate::directory::{HOST, MachineDirectory};
 use crate::file::MachineFile;
 use crate::network::PORT_DEFAULT;
-use crate::{network, original};
+use crate::{encryption, network, original};
 use dfs_client::diagnosis::EXPIRY_WARNING;
 use dfs_client::failure::{Failure, FailureKind, SET_CLOCK};
 use dfs_client::report::moment::{span_ms, utc};
@@ -105,7 +105,7 @@ pub async fn check_machine(
                     "dfs-cli certs renew --recovery-key FILE",
                 ));
             }
-            check_connection(world, &client, Some(&file), findings).await;
+            check_connection(world, &client, Some((directory, &file)), findings).await;
         }
         Err(failure) => findings.push(Finding::failure("certificate", failure)),
     }
@@ -170,9 +170,10 @@ fn check_certificate(world: &World, identity: &Identity, fix: &str) -> Finding {
 async fn check_connection(
     world: &World,
     client: &Client,
-    machine: Option<&MachineFile>,
+    machine: Option<(&MachineDirectory, &MachineFile)>,
     findings: &mut Vec<Finding>,
 ) {
+    let (directory, machine) = machine.unzip();
     let ports_advice = machine
         .map(|file| format!("; this machine needs {}", network::ports_to_open(file)))
         .unwrap_or_default();
@@ -248,6 +249,14 @@ async fn check_connection(
     findings.push(check_mtu(world, client, role, peer.address).await);
 
     findings.push(check_clock(world, client).await);
+
+    if let Some((directory, file)) = directory.zip(machine)
+        && client.admin().settings().await.is_ok_and(|settings| settings.is_encrypted)
+    {
+        let fix = "give the data a disk of its own, or put this disk on LUKS";
+        let warnings = encryption::unprotected_disks(directory, file);
+        findings.extend(warnings.iter().map(|text| Finding::warning("disk", text, fix)));
+    }
     client.close().await;
 }
 

@@ -100,7 +100,8 @@ impl System for Linux {
 
         let disks =
             whole_disks(Path::new(&format!("/sys/dev/block/{}:{}", major(device), minor(device))));
-        Ok(FileSystem { device, space: DiskSpace { size, free }, disks })
+        let class = dfs_nodes::detect_disk_class(directory);
+        Ok(FileSystem { device, space: DiskSpace { size, free }, disks, class })
     }
 
     /// Checks that the service user (`privileges.owner`) can reach the directory `path`, and that

@@ -189,7 +189,7 @@ impl TestCluster {
 
         let settings = ClusterSettings { heartbeat_interval_ms: 200, ..ClusterSettings::default() };
         let members = BTreeMap::from([(NodeId(1), node.address())]);
-        node.initialise(InitialiseCluster { members, settings }).await.unwrap();
+        node.initialise(InitialiseCluster { members, settings, wrapping_key: None }).await.unwrap();
         node
     }
 
@@ -202,7 +202,7 @@ impl TestCluster {
         let role = RoleSettings::Storage {
             metadata: vec![metadata],
             reserve: Some(Default::default()),
-            disk_kind: None,
+            disk_class: None,
         };
         self.start(NodeSettings { listen, ..self.settings(role, node) }).await
     }
@@ -339,7 +339,7 @@ async fn a_clone_of_a_storage_node_is_refused() {
     let role = RoleSettings::Storage {
         metadata: vec![cluster.metadata.into()],
         reserve: Some(Default::default()),
-        disk_kind: None,
+        disk_class: None,
     };
     let settings = cluster.settings(role, 1);
     let clone = NodeSettings { data: cluster.directory.path().join("another"), ..settings };
@@ -386,6 +386,7 @@ async fn a_process_that_another_has_replaced_ends() {
     let store = node_info.store;
     let address = node_info.address.address;
     let register = Register {
+        class: Default::default(),
         position: None,
         location: Default::default(),
         boot: BootId(1),

@@ -3,6 +3,7 @@
 //! A node reports the log index in its newest backup's name, and the leader then deletes chunks.
 
 use crate::check::verdict::{AnyError, Failure, Tally, Verdict};
+use crate::cluster::WRAPPING_KEY;
 use crate::cluster::inspect::StoredBackup;
 use crate::cluster::{Cluster, Member};
 use crate::world::Machine;
@@ -68,6 +69,7 @@ impl StateImage {
             resources.disk,
             resources.stores,
             &source,
+            Some(WRAPPING_KEY),
             LEVELS,
         );
         let result = scope.enter(Box::pin(restore)).await;

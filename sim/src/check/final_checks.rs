@@ -17,8 +17,8 @@ use crate::check::references::TOOLS_COVER_REFERENCES;
 use crate::check::scans::SCANS_FINISH;
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::operator::{
-    ADVISED_RECOVERY_IS_NEWEST, BACKUPS_KEEP_UP, CODED_FILES_ARE_RECOVERED, DRAINS_END,
-    FILES_GET_CODED, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED,
+    ADVISED_RECOVERY_IS_NEWEST, BACKUPS_KEEP_UP, CLASSES_SETTLE, CODED_FILES_ARE_RECOVERED,
+    DRAINS_END, FILES_GET_CODED, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED,
 };
 use crate::cluster::test_cluster::{
     ACTORS_STAY, LOST_FILES_ARE_NOTICED, NODES_STAY, ONE_PROCESS_PER_LOG, RECOVERS,
@@ -63,6 +63,7 @@ use crate::workload::tenants::{
     BYTES_STAY_SECRET, CHANGES_NEED_RIGHTS, GRANTS_WORK, NAMES_STAY_SECRET, QUOTAS_HOLD,
     REVOKED_USERS_STAY_OUT, STOLEN_IDS_ARE_USELESS, USAGE_MATCHES_LISTINGS,
 };
+use crate::world::SimWorld;
 use dfs_client::ClientError;
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::placement::erasure::CodingStage;
@@ -238,6 +239,8 @@ pub const GUARANTEES: &[(&str, &str)] = &[
         "A request is not executed again, however late its client retries.",
     ),
     (MOVES_END, "Rebalancing finishes, and leaves all replicas spread over the failure domains."),
+    (CLASSES_SETTLE, "Data reaches its class of disks, and then an idle cluster moves nothing."),
+    (NONCES_ARE_UNIQUE, "No key and nonce are used twice, not even by copies of one disk."),
     (WORKS_AFTER_FAULTS, "After the faults a file can be written and read."),
     (
         STATUS_IS_HONEST,
@@ -279,6 +282,8 @@ pub const GUARANTEES: &[(&str, &str)] = &[
 ];
 
 pub const FILES_ARE_READABLE: &str = "acknowledged-files-are-readable";
+
+const NONCES_ARE_UNIQUE: &str = "nonces-are-unique";
 
 const LINEARIZABLE: &str = "linearizable";
 
@@ -395,4 +400,16 @@ pub async fn check_every_file(judge: CheckedUser<'_>) -> Verdict {
         Err(error) => return Err(Failure::correctness(LINEARIZABLE, error).into()),
     }
     Ok(())
+}
+
+/// Checks that all messages that were encrypted at rest so far had different keys or nonces.
+pub fn check_nonces(world: &SimWorld) -> Verdict {
+    world.tally().checked(NONCES_ARE_UNIQUE, world.nonces().count());
+    match world.nonces().repetitions() {
+        0 => Ok(()),
+        count => {
+            let detail = format!("{count} messages had the key and nonce of another one");
+            Err(Failure::correctness(NONCES_ARE_UNIQUE, detail).into())
+        }
+    }
 }

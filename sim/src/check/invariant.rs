@@ -22,6 +22,7 @@ mod kept_files_have_rows;
 mod leader_completeness;
 mod locks_exclude_each_other;
 mod log_matching;
+mod moves_keep_hosts;
 mod name_tree_is_consistent;
 mod one_content_per_record;
 mod parity_is_backed_up;
@@ -121,6 +122,7 @@ fn rules() -> Vec<Rule> {
         rule::<counted_copies_are_indexed::CountedCopiesAreIndexed>(),
         rule::<copies_are_accounted_for::CopiesAreAccountedFor>(),
         rule::<repair_keeps_copies::RepairKeepsCopies>(),
+        rule::<moves_keep_hosts::MovesKeepHosts>(),
         rule::<acknowledged_data_is_kept::AcknowledgedDataIsKept>(),
         rule::<acknowledged_data_spans_hosts::AcknowledgedDataSpansHosts>(),
         rule::<stripes_keep_their_margin::StripesKeepTheirMargin>(),

@@ -17,7 +17,7 @@ pub use crate::check::consistency::tables::{StateTables, StoredVersion};
 pub use stored_backup::StoredBackup;
 
 use crate::check::verdict::Failure;
-use crate::cluster::Member;
+use crate::cluster::{Member, WRAPPING_KEY};
 use crate::world::disk::SimDisk;
 use crate::world::key_value::ModelStores;
 use dfs_core::meta::KnownChunk;
@@ -394,7 +394,8 @@ impl fmt::Debug for Inspector {
 
 /// Reads all chunk records on a disk, using the run's cache of verified checksums.
 fn read_records(disk: &dyn Disk) -> io::Result<Vec<StoredRecord>> {
-    VERIFIED.with_borrow_mut(|verified| inspect::records(disk, verified))
+    let data_key = inspect::owner(disk)?.and_then(|owner| owner.data_key(&WRAPPING_KEY));
+    VERIFIED.with_borrow_mut(|verified| inspect::records(disk, data_key, verified))
 }
 
 fn unreadable(what: &str, error: impl Display) -> Failure {

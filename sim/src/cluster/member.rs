@@ -104,6 +104,7 @@ impl Member {
         request: RecoveryRequest,
     ) -> Result<RecoveredState, AnyError> {
         let environment = self.boot();
+        let request = RecoveryRequest { wrapping_key: Some(super::WRAPPING_KEY), ..request };
         let result = dfs_nodes::recover(&self.settings, environment, request).await;
 
         // Switch the machine off again, even if the recovery failed.

@@ -4,6 +4,7 @@
 mod advised_recovery;
 mod backup_chain;
 mod chain_recovery;
+mod classes;
 mod coded_recovery;
 mod redundancy;
 mod settings_override;
@@ -11,6 +12,7 @@ mod settings_override;
 pub use advised_recovery::{ADVISED_RECOVERY_IS_NEWEST, Hazard, recover_as_advised};
 pub use backup_chain::BACKUPS_KEEP_UP;
 pub use chain_recovery::{ChainMishap, recover_from_chain};
+pub use classes::{CLASSES_SETTLE, until_classes_settle};
 pub use coded_recovery::{CODED_FILES_ARE_RECOVERED, recover_after_coding};
 pub use redundancy::{
     FILES_GET_CODED, can_code, can_code_without, restore_redundancy, until_coded, write_coded_file,

@@ -10,6 +10,7 @@
 mod baseline;
 mod cached_locks;
 mod certificates;
+mod classes;
 mod coding;
 mod delegations;
 mod drains;
@@ -35,6 +36,7 @@ pub use delegations::DELEGATIONS_END;
 pub use feature::{Feature, FeatureSet, InvalidFeatures};
 
 use crate::check::backups;
+use crate::check::final_checks::check_nonces;
 use crate::check::verdict::{AnyError, Verdict};
 use crate::cluster::fault::Fault;
 use crate::cluster::inspect::InspectionDepth;
@@ -59,12 +61,16 @@ const LARGE_CHUNKS_EVERY: u64 = 6;
 /// Probability that a storage node uses large packets, in parts per million.
 const LARGE_PACKETS_PPM: u32 = 750_000;
 
+/// Probability that the cluster is encrypted, in parts per million.
+const ENCRYPTED_PPM: u32 = 500_000;
+
 /// Runs the `random` scenario with the given features, or else with those that the seed draws.
 pub async fn play(world: &mut SimWorld, features: Option<FeatureSet>) -> Verdict {
     let tasks_before = alive_tasks();
     let features = features.unwrap_or_else(|| FeatureSet::draw(&mut world.random("features")));
     let mut random = world.random("run");
-    let plan = RunPlan::draw(features, &mut random);
+    let mut plan = RunPlan::draw(features, &mut random);
+    plan.settings.is_encrypted = world.random("encryption").chance(ENCRYPTED_PPM);
     world.trace().record("plan", format_args!("{plan}"));
 
     let StartedCluster { cluster, users, spare_nodes } = start_cluster(world, &plan).await?;
@@ -104,6 +110,7 @@ pub async fn play(world: &mut SimWorld, features: Option<FeatureSet>) -> Verdict
         participant.finish(&mut run).await?;
     }
     run.cluster.check_invariants(&shared.oracle, InspectionDepth::Everything)?;
+    check_nonces(world)?;
 
     let Run { cluster, mut random, .. } = run;
     let shutdown = if random.chance(500_000) { Shutdown::Graceful } else { Shutdown::PowerCut };
@@ -132,7 +139,9 @@ async fn start_cluster(world: &mut SimWorld, plan: &RunPlan) -> Result<StartedCl
             cluster.member_mut(*node)?.set_host(host);
         }
     }
-    if plan.has_hdds {
+    if plan.features.has(Feature::Classes) {
+        classes::mix_disks(&cluster.storage, &mut world.random("classes"));
+    } else if plan.has_hdds {
         for node in &cluster.storage {
             node.machine().disk().make_hdd();
             world.tally().fault("hdd");
@@ -186,6 +195,7 @@ async fn start_feature<'w>(
             Box::new(delegations::start(run, DelegationMode::WriteBack, random).await?)
         }
         Feature::Races => Box::new(races::start(run, random)),
+        Feature::Classes => Box::new(classes::Classes { random }),
     })
 }
 

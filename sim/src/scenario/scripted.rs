@@ -12,12 +12,14 @@ mod cached_locks;
 mod cached_reads;
 mod catch_up;
 mod certificates;
+mod classes;
 mod clocks;
 mod costs;
 mod crowds;
 mod delegations;
 mod disks;
 mod downloads;
+mod encryption;
 mod flushes;
 mod guards;
 mod health;
@@ -58,7 +60,7 @@ mod upgrades;
 mod uploads;
 mod write_back;
 
-use crate::check::final_checks::check_every_file;
+use crate::check::final_checks::{check_every_file, check_nonces};
 use crate::check::verdict::Verdict;
 use crate::cluster::inspect::InspectionDepth;
 use crate::cluster::test_cluster::TestCluster;
@@ -86,6 +88,7 @@ pub struct ScriptedScenario {
     shape: ClusterShape,
     beginning: Beginning,
     large_chunks: bool,
+    is_encrypted: bool,
     nodes_per_host: u64,
     /// For each additional user, the metadata nodes whose addresses it knows.
     known_metadata: &'static [&'static [u64]],
@@ -116,6 +119,7 @@ fn scripted(
         shape: ClusterShape::of(metadata, storage, 2),
         beginning: Beginning::Whole,
         large_chunks: false,
+        is_encrypted: false,
         nodes_per_host: 1,
         known_metadata: &[],
         script: Box::new(move |stage| async move { script(stage).await }.boxed_local()),
@@ -180,6 +184,8 @@ impl ScriptedScenario {
             operators::all(),
             retirements::all(),
             placement::all(),
+            classes::all(),
+            encryption::all(),
             hosts::all(),
             problems::all(),
             stopping::all(),
@@ -224,6 +230,11 @@ impl ScriptedScenario {
     /// Makes the scenario upload files in large chunks, which nodes write in several pieces.
     fn large_chunks(self) -> ScriptedScenario {
         ScriptedScenario { large_chunks: true, ..self }
+    }
+
+    /// Makes the cluster encrypt its data disks and backups.
+    fn encrypted(self) -> ScriptedScenario {
+        ScriptedScenario { is_encrypted: true, ..self }
     }
 
     /// Puts this many consecutive storage nodes on each host.
@@ -290,9 +301,9 @@ impl ScriptedScenario {
         }
 
         let replication = u8::try_from(self.shape.storage.min(3))?;
-        cluster
-            .initialise(0, ClusterSettings { replication, ..ClusterSettings::default() })
-            .await?;
+        let is_encrypted = self.is_encrypted;
+        let settings = ClusterSettings { replication, is_encrypted, ..ClusterSettings::default() };
+        cluster.initialise(0, settings).await?;
 
         let shared = SharedRecords::new(world.tally().clone(), world.trace().clone());
         let shared = SharedRecords { large_chunks_every: self.large_chunks.then_some(1), ..shared };
@@ -318,6 +329,7 @@ impl ScriptedScenario {
         cluster.until_healthy(&users[1]).await?;
         check_every_file(checked_users[1]).await?;
         cluster.check_invariants(&shared.oracle, InspectionDepth::Everything)?;
+        check_nonces(world)?;
         cluster.end(users, tasks_before, Shutdown::PowerCut).await
     }
 }

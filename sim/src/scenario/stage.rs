@@ -8,6 +8,7 @@ mod backup_retention;
 mod budget;
 mod catch_up;
 mod certificates;
+mod classes;
 mod clock;
 mod conversion;
 mod copies;

@@ -26,7 +26,7 @@ pub use durable::{DurableDisk, DurableFile, JournalPosition};
 
 use crate::world::meter::{self, SyncKind};
 use crate::world::random::{Random, Seed};
-use dfs_engine::disk::kind::DiskKind;
+use dfs_core::placement::class::DiskClass;
 use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
 use fault::FaultInjector;
 use file::SimFile;
@@ -253,8 +253,8 @@ impl Disk for Mount {
         })
     }
 
-    fn kind(&self) -> DiskKind {
-        if self.disk.state().head.is_some() { DiskKind::Hdd } else { DiskKind::Ssd }
+    fn class(&self) -> DiskClass {
+        if self.disk.state().head.is_some() { DiskClass::Hdd } else { DiskClass::Ssd }
     }
 
     fn is_copy_on_write(&self) -> bool {

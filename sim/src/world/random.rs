@@ -3,6 +3,7 @@
 //! Each part of the simulation gets its own [`Seed`], derived from a label. When one part draws
 //! more numbers than before, the others still draw the same ones.
 
+use super::nonce::UsedNonces;
 use dfs_transport::world::EntropySource;
 use parking_lot::Mutex;
 use rand_chacha::ChaCha8Rng;
@@ -86,18 +87,25 @@ impl Random {
 
 /// Gives a simulated node seeded random bytes instead of the operating system's.
 #[derive(Debug)]
-pub struct SeededEntropy(Mutex<Random>);
+pub struct SeededEntropy {
+    random: Mutex<Random>,
+    nonces: UsedNonces,
+}
 
 impl SeededEntropy {
-    /// Creates a source of random bytes from `seed`.
-    pub fn new(seed: Seed) -> SeededEntropy {
-        SeededEntropy(Mutex::new(seed.random()))
+    /// Creates a source of random bytes from `seed`, which records its node's nonces in `nonces`.
+    pub fn new(seed: Seed, nonces: UsedNonces) -> SeededEntropy {
+        SeededEntropy { random: Mutex::new(seed.random()), nonces }
     }
 }
 
 impl EntropySource for SeededEntropy {
     fn fill(&self, bytes: &mut [u8]) {
-        self.0.lock().fill(bytes);
+        self.random.lock().fill(bytes);
+    }
+
+    fn observe_nonce(&self, key: &[u8; 32], number: u32) {
+        self.nonces.add(key, number);
     }
 }
 

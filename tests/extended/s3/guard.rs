@@ -285,9 +285,8 @@ fn a_form_stores_its_file_if_its_policy_allows_that() {
     };
     send_with("acl", "public-read").fails(400, "AccessControlListNotSupported");
     send_with("x-amz-checksum-crc32", "AAAAAA==").fails(400, "BadDigest");
-    for name in ["x-amz-server-side-encryption", "x-amz-object-lock-event-hold"] {
-        send_with(name, "ON").fails(501, "NotImplemented");
-    }
+    send_with("x-amz-server-side-encryption", "AES256").fails(501, "NotImplemented");
+    send_with("x-amz-object-lock-event-hold", "ON").fails(501, "NotImplemented");
 
     // An unsigned form is refused, and so is one without its final boundary.
     form(&s3, "forms", &[("key", "in/a")], b"text").send().fails(403, "AccessDenied");

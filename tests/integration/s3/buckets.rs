@@ -214,7 +214,7 @@ fn cors_rules_tell_browsers_what_a_page_may_do_and_give_no_right() {
     preflight(page, "PUT", "x-amz-date").fails(403, "AccessDenied");
 }
 
-/// Unsupported bucket settings, such as encryption, read as not configured and cannot be enabled.
+/// Settings that the cluster cannot enforce read as not configured and cannot be enabled.
 #[test]
 fn a_protection_that_does_not_exist_is_reported_as_absent_and_cannot_be_set() {
     let s3 = S3::shared();
@@ -246,7 +246,8 @@ fn a_protection_that_does_not_exist_is_reported_as_absent_and_cannot_be_set() {
         (
             "encryption",
             "ServerSideEncryptionConfiguration",
-            "<Rule><BucketKeyEnabled>true</BucketKeyEnabled></Rule>",
+            "<Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
+             </ApplyServerSideEncryptionByDefault></Rule>",
         ),
         (
             "versioning",

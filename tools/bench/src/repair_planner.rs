@@ -31,6 +31,7 @@ const NOW: Duration = Duration::from_secs(3600);
 /// Returns the cluster's storage nodes. All except `DEAD` are alive.
 fn nodes() -> KnownNodes {
     let facts = |node| NodeFacts {
+        class: Default::default(),
         is_awaited: Default::default(),
         disk_hangs: false,
         chunk_bytes: 0,
@@ -70,6 +71,7 @@ fn group(blob: u64) -> GroupFacts {
 
     let chunks = (0..CHUNKS_PER_GROUP).map(chunk).collect();
     GroupFacts {
+        class: Default::default(),
         blob: BlobNumber(blob),
         group: GroupIndex(0),
         replication: 3,

@@ -204,6 +204,13 @@ impl Launcher {
             return Ok(());
         }
 
+        if new.is_encrypted() != old.is_encrypted() {
+            let message =
+                format!("the cluster in {} is not encrypted", self.layout.root().display());
+            return Err(Failure::new(FailureKind::Usage, message)
+                .hint("only a new cluster can be; use another name or directory with --cluster"));
+        }
+
         // Suggest the options that match the existing cluster.
         let metadata = old.metadata();
         let storage = old.storage();

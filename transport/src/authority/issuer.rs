@@ -6,13 +6,15 @@
 use super::{
     Authority, AuthorityError, authority_params, certificate_der, peer_params, set_validity,
 };
+use crate::cipher;
 use crate::identity::{
     HISTORY_PREFIX, PeerIdentity, TrustDomain, authority_domain, is_recovery_root,
 };
-use crate::key::OwnKey;
+use crate::key::{self, OwnKey};
 use crate::world::World;
 use dfs_core::format::encoding;
 use dfs_core::limit::CERTIFICATE_VALIDITY_MS;
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::{KeyHolder, PublicKey, SetIssuer};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{History, Role};
@@ -65,6 +67,18 @@ impl Authority {
 
         // The same text contains both the certificate and the key.
         Authority::from_pem(text, text).map_err(|_| AuthorityError::NotARoot)
+    }
+
+    /// Derives the wrapping key of an encrypted cluster from this root's private key.
+    ///
+    /// Returns `None` unless that is an Ed25519 key, as in every root that dfs creates.
+    #[must_use]
+    pub fn wrapping_key(&self) -> Option<EncryptionKey> {
+        // Use only the key's 32 bytes, because a tool may convert it to the other version of
+        // PKCS #8. The two prefixes differ in their first five bytes: the length and the version.
+        let der = self.issuer.key().serialized_der();
+        let private_key = der.get(5..)?.strip_prefix(&key::PREFIX[5..])?.first_chunk()?;
+        Some(cipher::wrapping_key(private_key))
     }
 
     /// Creates an intermediate certificate authority (an issuer) with a new key.

@@ -2,12 +2,13 @@
 
 use super::NamespaceServer;
 use dfs_core::health::liveness::NodeStatus;
-use dfs_core::meta::{self, NodeRecord};
+use dfs_core::meta::{self, CensusView, NodeRecord};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::{self, NodeSpace, UsableSpace};
+use dfs_core::placement::class::DiskClass;
 use dfs_core::placement::erasure::CodingTotals;
 use dfs_core::placement::quorum::WriteQuorum;
-use dfs_core::wire::metadata::Health;
+use dfs_core::wire::metadata::{ClassSpace, Health};
 
 /// The disk space of all live storage nodes.
 pub(super) struct ClusterSpace {
@@ -31,6 +32,32 @@ impl NamespaceServer {
         status: &[NodeStatus],
     ) -> Result<ClusterSpace, Refusal> {
         self.space_of_nodes(records, status, &[Health::Alive]).await
+    }
+
+    /// Divides the nodes that get new chunks by class. Empty if the cluster has only one class.
+    pub(super) async fn class_spaces(
+        &self,
+        space: &ClusterSpace,
+    ) -> Result<Vec<ClassSpace>, Refusal> {
+        let registry = self.raft.storage_nodes();
+        if !registry.has_both_classes() {
+            return Ok(Vec::new());
+        }
+
+        let wrong_class_bytes =
+            self.raft.read_local(|view| CensusView::open(view)?.wrong_class_bytes()).await?;
+        let of_class = |class: DiskClass| {
+            let disks =
+                || space.targets.iter().filter(|disk| registry.class(disk.node) == Some(class));
+            ClassSpace {
+                class,
+                disks: u32::try_from(disks().count()).unwrap_or(u32::MAX),
+                capacity_bytes: disks().map(|disk| disk.load.capacity_bytes).sum(),
+                available_bytes: disks().map(|disk| disk.load.available_bytes).sum(),
+                wrong_class_bytes: wrong_class_bytes.map(|bytes| bytes[class as usize]),
+            }
+        };
+        Ok(DiskClass::ALL.map(of_class).into())
     }
 
     /// Like [`Self::cluster_space`], but includes offline nodes as of their last heartbeats.

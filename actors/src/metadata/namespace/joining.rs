@@ -217,7 +217,8 @@ impl NamespaceServer {
 
         let leadership = self.raft.leadership();
         let cluster = leadership.cluster.ok_or(Refusal::Unavailable)?.id;
-        Ok(Joined { cluster, members: leadership.members, certificates })
+        let is_encrypted = self.raft.state().settings.ok_or(Refusal::Unavailable)?.is_encrypted;
+        Ok(Joined { cluster, members: leadership.members, certificates, is_encrypted })
     }
 
     /// Checks that a joining sender has a valid invitation, and that this node is still the leader.

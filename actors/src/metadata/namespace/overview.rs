@@ -81,6 +81,7 @@ impl NamespaceServer {
             store: record.store,
             build: record.build,
             location: record.location.clone(),
+            class: record.class,
             disk: described.disk(record.node),
             mode: record.mode.at(self.raft.cluster_time()),
             health: status.health,
@@ -164,7 +165,7 @@ impl NamespaceServer {
         // A disk that hangs, or that may be an older copy, cannot make another one dispensable.
         let is_doubtful = |node: NodeId, status: &NodeStatus| {
             without.is_some_and(|leaving_node| leaving_node != node)
-                && status.load.is_some_and(|load| load.is_unchecked || load.disk_hangs)
+                && status.load.is_some_and(|load| load.is_unchecked || !load.serves_reads())
         };
         let live_nodes = nodes.iter().zip(status).filter(|(record, status)| {
             status.health == Health::Alive && !is_doubtful(record.node, status)
@@ -308,6 +309,7 @@ impl NamespaceServer {
             cluster: cluster.id,
             history: cluster.history,
             level,
+            is_encrypted: settings.is_encrypted,
             unknown_chunks: live_loads().map(|load| load.unknown_chunks).sum(),
             unknown_bytes: live_loads().map(|load| load.unknown_bytes).sum(),
             leader,
@@ -347,6 +349,7 @@ impl NamespaceServer {
             capacity_bytes,
             available_bytes,
             usable,
+            classes: self.class_spaces(&space).await?,
             reclaimable_bytes: space.reclaimable_bytes(settings.replication, quorum),
             replication: settings.replication,
             pending_copies: live_loads().map(|load| load.pending_copies).sum(),
@@ -395,6 +398,8 @@ fn unhealthy_nodes(
         changed: status.history.last().copied(),
         silent_ms: status.silent.map(whole_milliseconds),
         refuses_chunks: status.load.is_some_and(|load| load.refuses_chunks),
+        is_waiting_for_key: status.health == Health::Alive
+            && status.load.is_some_and(|load| load.is_waiting_for_key),
         slow: status.slow,
         unreachable: status.unreachable.clone(),
         is_explained: explained.contains(&record.node),

@@ -147,10 +147,8 @@ impl NamespaceServer {
         }
 
         // Try a placement on the storage nodes that are not being drained or removed.
-        let candidates = self
-            .watcher
-            .candidates(self.raft.storage_nodes().staying().collect(), deadline)
-            .await?;
+        let candidates =
+            self.watcher.candidates(self.raft.storage_nodes().placeable(), deadline).await?;
         let Err(shortage) = placement::check(&candidates, quorum) else { return Ok(None) };
         Ok(Some(self.explain_shortage(shortage.into(), quorum, deadline).await))
     }

@@ -5,8 +5,8 @@ use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::limit::{SLOW_PEERS_REPORTED_MAX, SMALL_FILE_MS};
 use dfs_core::meta::prepared::PreparedBlobs;
 use dfs_core::meta::{
-    self, Access, Caller, CheckedCommit, MetadataError, ReserveIds, ReservedIds, SmallBlob,
-    StateReader,
+    self, Access, Caller, CheckedCommit, MetadataError, NodeNeed, ReserveIds, ReservedIds,
+    SmallBlob, StateReader,
 };
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{BlobId, BlobNumber};
@@ -89,7 +89,7 @@ impl NamespaceServer {
         let slow_primaries: Vec<_> =
             request.slow_primaries.iter().copied().take(SLOW_PEERS_REPORTED_MAX).collect();
         let caller = client.clone();
-        let (replication, write_quorum) = self
+        let need @ NodeNeed { replication, write_quorum, .. } = self
             .read_on_leader(move |view| Access::of(view, &caller)?.preparation_state(&request))
             .await?;
         self.raft.check_space().await?;
@@ -97,8 +97,7 @@ impl NamespaceServer {
         let spares_max = self.ids.prepared.lock().space_ahead(&accounting_name(client));
         let mut blobs = Vec::new();
         for _ in 0..=spares_max.min(spares.into()) {
-            let mut nodes =
-                self.choose(replication, write_quorum, &[], Some(size.into()), deadline).await?;
+            let mut nodes = self.choose(need, &[], Some(size.into()), deadline).await?;
             // Every write waits for its primary, which is the first node.
             if let [primary, second, ..] = &mut nodes[..]
                 && slow_primaries.contains(primary)

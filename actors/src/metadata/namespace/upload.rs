@@ -6,11 +6,10 @@ use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::limit::{EAGER_CHUNK_BYTES_MAX, EXCLUDED_NODES_MAX, REPORT_GROUPS_MAX};
 use dfs_core::meta::{
-    self, Access, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, OpenGroup,
-    PlaceGroup, PlacementNeed, StateReader, StorageNodes, TakeOverUpload,
+    self, Access, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, NodeNeed,
+    OpenGroup, PlaceGroup, PlacementNeed, StateReader, StorageNodes, TakeOverUpload,
 };
 use dfs_core::model::refusal::Refusal;
-use dfs_core::placement::quorum::WriteQuorum;
 use dfs_core::placement::{self, PlacementGoal};
 use dfs_core::types::id::{BlobNumber, NodeId};
 use dfs_core::wire::metadata::{
@@ -26,8 +25,7 @@ impl NamespaceServer {
     /// An empty blob has no chunks, and gets no nodes.
     pub(super) async fn choose(
         &self,
-        replication: u8,
-        quorum: WriteQuorum,
+        NodeNeed { replication, write_quorum: quorum, class }: NodeNeed,
         excluded: &[NodeId],
         size: Option<u64>,
         deadline: Instant,
@@ -37,8 +35,8 @@ impl NamespaceServer {
         }
 
         let registry = self.raft.storage_nodes();
-        let candidates = self.watcher.candidates(registry.staying().collect(), deadline).await?;
-        let goal = PlacementGoal { replication, quorum, hosts: registry.staying_hosts() };
+        let candidates = self.watcher.candidates(registry.placeable(), deadline).await?;
+        let goal = PlacementGoal { replication, quorum, hosts: registry.staying_hosts(), class };
         let mut nodes = match placement::choose(&candidates, goal, excluded, self.entropy.number())
         {
             Ok(nodes) => nodes,
@@ -106,11 +104,9 @@ impl NamespaceServer {
         let upload = match need {
             // This is a retry, and an earlier attempt already opened the upload.
             PlacementNeed::Done(upload) => upload,
-            PlacementNeed::Needed { replication, write_quorum } => {
+            PlacementNeed::Needed(need) => {
                 self.raft.check_space().await?;
-                let nodes = self
-                    .choose(replication, write_quorum, &[], request.size_hint, deadline)
-                    .await?;
+                let nodes = self.choose(need, &[], request.size_hint, deadline).await?;
                 self.raft
                     .write_for(client, CreateUpload::new(request, nodes, self.entropy.number()))
                     .await?
@@ -142,11 +138,9 @@ impl NamespaceServer {
         let allocation = match need {
             // This is a retry, and an earlier attempt already placed the group.
             PlacementNeed::Done(allocation) => allocation,
-            PlacementNeed::Needed { replication, write_quorum } => {
+            PlacementNeed::Needed(need) => {
                 let reports = self.check_reports(request.blob, request.reports).await?;
-                let nodes = self
-                    .choose(replication, write_quorum, &request.excluded, None, deadline)
-                    .await?;
+                let nodes = self.choose(need, &request.excluded, None, deadline).await?;
                 self.raft
                     .write_for(client, PlaceGroup::new(AllocateGroup { reports, ..request }, nodes))
                     .await?
@@ -287,7 +281,13 @@ mod tests {
         let secret = TokenSecret([1; 32]);
         apply(
             &mut state,
-            Initialise { level: Default::default(), cluster: ClusterId(1), settings, secret },
+            Initialise {
+                level: Default::default(),
+                cluster: ClusterId(1),
+                settings,
+                secret,
+                wrapping_key: None,
+            },
         );
 
         // No upload has this blob number yet. The next one will get it.

@@ -26,11 +26,12 @@ use dfs_core::types::time::whole_milliseconds;
 use dfs_core::wire::membership::{
     CheckInventory, CheckWrites, CheckedInventory, CheckedWrites, DropCopies, DroppedCopies,
     FetchRevocations, FreedBlobs, Heartbeat, HeartbeatReply, LateReport, Order, OrderTask, Receipt,
-    Register, Registered, Report, ReportRevocations, ReturnRevocations,
+    Register, Registered, Report, ReportRevocations, ReturnRevocations, UnwrapKey,
 };
 use dfs_core::wire::metadata::{Decision, FetchRoster, Health, NodeMode, SignedRoster, StartKind};
 use dfs_core::wire::{Request, encode};
 use dfs_engine::raft::StateView;
+use dfs_transport::cipher::KeyOwner;
 use dfs_transport::endpoint::InboundRequest;
 use ractor::ActorRef;
 use std::collections::BTreeSet;
@@ -99,6 +100,10 @@ impl WatcherArguments {
             },
             FetchRoster::METHOD => match self.sign_roster().await {
                 Ok(roster) => drop(inbound.exchange.reply(&roster).await),
+                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
+            },
+            UnwrapKey::METHOD => match self.unwrap_key(node, &inbound).await {
+                Ok(key) => drop(inbound.exchange.reply(&key).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
             ReturnRevocations::METHOD => match self.restore_revocations(node, &inbound).await {
@@ -288,12 +293,18 @@ impl WatcherArguments {
             .ok_or(Refusal::Unavailable)?;
         let members = self.raft.leadership().members;
         let key = secret.key(node, store);
+        let new_data_key = if settings.is_encrypted {
+            Some(self.new_data_key(KeyOwner { cluster: cluster.id, node, store }).await?)
+        } else {
+            None
+        };
         Ok(Registered {
             cluster,
             incarnation,
             members,
             settings,
             key,
+            new_data_key,
             level: self.raft.state().level,
         })
     }
@@ -309,7 +320,7 @@ impl WatcherArguments {
         // The new process may have other backups on its disk.
         self.backups.record_held(node, None);
 
-        let Register { boot, store, address, location, .. } = request;
+        let Register { boot, store, address, location, class, .. } = request;
         let start = match self.raft.storage_nodes().get(node) {
             None => StartKind::Joined,
             Some(record) if record.store == store => StartKind::Restarted,
@@ -318,7 +329,8 @@ impl WatcherArguments {
         let decision =
             Decision::StorageNodeStarted { node, start, address, location: location.clone() };
 
-        let command = RegisterNode { node, boot, store, address, location, build: inbound.build };
+        let command =
+            RegisterNode { node, boot, store, address, location, class, build: inbound.build };
         let incarnation = self.raft.write(command).await?;
         self.events.add(decision);
         Ok(incarnation)

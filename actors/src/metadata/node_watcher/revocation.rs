@@ -131,7 +131,7 @@ impl WatcherArguments {
         Ok(())
     }
 
-    fn cluster(&self) -> Result<ClusterId, Refusal> {
+    pub(super) fn cluster(&self) -> Result<ClusterId, Refusal> {
         self.raft.state().cluster.map(|cluster| cluster.id).ok_or(Refusal::Unavailable)
     }
 }

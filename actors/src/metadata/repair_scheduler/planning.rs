@@ -131,8 +131,16 @@ impl RepairState {
         else {
             return;
         };
-        let FoundGroups { mut groups, next, scan_time, movable, convertible, positions, coding } =
-            contents;
+        let FoundGroups {
+            mut groups,
+            next,
+            scan_time,
+            movable,
+            convertible,
+            positions,
+            coding,
+            classes,
+        } = contents;
         if let Some(positions) = positions {
             let wall_time = self.arguments.scans.wall_clock.now();
             progress.balancer.resume(positions.balance, now, wall_time);
@@ -140,6 +148,7 @@ impl RepairState {
             progress.has_resumed = true;
         }
         progress.balancer.note(coding.next_blob, now);
+        progress.balancer.note_classes(classes);
         progress.converter.note(coding);
 
         // Groups that no longer exist need no repair.

@@ -7,8 +7,9 @@ use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::meta::{self, StateError};
 use dfs_core::model::ScanKind;
 use dfs_core::repair::scan::ScanRecord;
-use dfs_core::repair::{CodingProgress, GroupFacts, GroupScan, SearchPage};
+use dfs_core::repair::{ClassProgress, CodingProgress, GroupFacts, GroupScan, SearchPage};
 use dfs_core::types::id::GroupId;
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::membership::OrderMark;
 use dfs_core::wire::metadata::ScanCursor;
 use dfs_engine::raft::StateView;
@@ -46,6 +47,8 @@ pub struct FoundGroups {
     pub positions: Option<StoredPositions>,
     /// The state of erasure coding.
     pub coding: CodingProgress,
+    /// The counters that concern classes of disks.
+    pub classes: ClassProgress,
 }
 
 /// The pages to read for work that has lower priority than repair.
@@ -87,10 +90,11 @@ impl RepairRound {
 
         let group_ids = due.clone();
         let scan = page.clone();
+        let time = arguments.raft.cluster_time();
         // Ignore the error: a failed read stops the Raft engine, and the `RaftActor` reports that.
         let found = arguments
             .raft
-            .read_local(move |view| read(view, group_ids, scan, background))
+            .read_local(move |view| read(view, group_ids, scan, background, time))
             .await
             .ok();
         RepairRound { mark, due, page, found }
@@ -103,6 +107,7 @@ fn read(
     mut group_ids: Vec<GroupId>,
     page: Option<GroupScan>,
     background: BackgroundScans,
+    time: ClusterTime,
 ) -> Result<FoundGroups, StateError> {
     let scan_start = Instant::now();
     let mut next = None;
@@ -118,7 +123,7 @@ fn read(
     let convertible =
         background.coding.map(|range| meta::convertible_groups(view, range)).transpose()?;
     let positions = background.needs_positions.then(|| read_positions(view)).transpose()?;
-    let coding = read_coding_progress(view)?;
+    let (coding, classes) = read_progress(view, time)?;
 
     // Replace each parity group with its data group, because the two are repaired together.
     for (_, group) in &mut group_ids {
@@ -135,6 +140,7 @@ fn read(
         convertible,
         positions,
         coding,
+        classes,
     })
 }
 
@@ -145,14 +151,24 @@ fn read_positions(view: &StateView) -> Result<StoredPositions, StateError> {
     })
 }
 
-/// Reads the counters and settings that are needed to plan erasure coding.
-fn read_coding_progress(view: &StateView) -> Result<CodingProgress, StateError> {
+/// Reads the counters and settings that are needed to plan conversions and moves at `time`.
+fn read_progress(
+    view: &StateView,
+    time: ClusterTime,
+) -> Result<(CodingProgress, ClassProgress), StateError> {
     let counters = meta::counters(view)?;
-    Ok(CodingProgress {
+    let reservation = counters.reserved.iter().find(|reserved| time <= reserved.until);
+    let classes = ClassProgress {
+        changes: counters.class_changes,
+        first_reserved: reservation.map(|reserved| reserved.ids.start),
+    };
+
+    let coding = CodingProgress {
         time: counters.time,
         next_blob: counters.next_blob,
         totals: counters.coding,
         applied: view.applied()?,
         is_coding: meta::cluster(view)?.is_some_and(|(_, settings)| settings.is_coding()),
-    })
+    };
+    Ok((coding, classes))
 }

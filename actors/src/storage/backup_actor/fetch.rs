@@ -58,7 +58,7 @@ impl BackupFetcher {
         self.compare_header(base.chain.tip).await?;
 
         let started_at = Instant::now();
-        let mut position = BackupPosition { offset: base.chain.tip.offset, ..base.plan };
+        let mut position = BackupPosition { offset: base.chain.tip.snapshot_offset(), ..base.plan };
         let mut frames = Vec::new();
         while !is_batch_full(frames.len() as u64, started_at) {
             // The offset stops growing after the snapshot.

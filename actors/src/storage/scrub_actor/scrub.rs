@@ -29,6 +29,7 @@ const PAUSE: Duration = Duration::from_secs(60);
 impl ScrubArguments {
     /// Reads all chunks in an endless loop, at a pace of one pass per scrub period.
     pub(super) async fn scrub(self) -> Infallible {
+        self.node.store.until_unlocked().await;
         let log = ScanLog::new(&self);
         let mut scan = log.resume(ScanKind::Scrub).await;
 

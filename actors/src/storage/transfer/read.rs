@@ -13,11 +13,11 @@ use bytes::Bytes;
 use dfs_core::limit::{BLOCK_BYTES, LEAF_BYTES, READS_PER_REQUEST_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::Permission;
+use dfs_core::placement::class::DiskClass;
 use dfs_core::types::checksum::{Digest, leaf_digests};
 use dfs_core::types::id::Role;
 use dfs_core::wire::chunk::{ChunkRead, FoundBytes, ReadAnswer, ReadChunks, ReadTrailer};
 use dfs_engine::chunk_store::{ChunkReader, RecordKey};
-use dfs_engine::disk::kind::DiskKind;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, Exchange};
 use dfs_transport::identity::PeerIdentity;
@@ -232,7 +232,7 @@ impl Reply<'_> {
         };
 
         // Reads queue at an HDD. Leave the queue if the peer has turned to another replica.
-        let may_queue = node.store.disk_kind() == DiskKind::Hdd;
+        let may_queue = node.store.disk_class() == DiskClass::Hdd;
         tokio::select! {
             biased;
             outcome = on_disk(node, read) => Ok(outcome?),

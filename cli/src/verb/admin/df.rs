@@ -27,7 +27,7 @@ Examples:
 The first row shows the space for files at the default number of copies. Its free space is how \
 much more data fits, including space still being reclaimed from deleted files, which a write may \
 have to wait for; erasure coding frees more later. The second row shows the raw disks, including \
-anything else stored on them. Only live storage nodes are counted; `dfs-cli nodes` shows each of \
+anything else stored on them; with SSDs and HDDs, each class has a row too. Only live storage nodes are counted; `dfs-cli nodes` shows each of \
 them. The total file size includes older versions and parts; --references breaks it down.
 
 Users who are not observers see only the space in their own directories, limited by their quotas. \
@@ -121,7 +121,18 @@ fn text(report: &SpaceReport) -> String {
     let stripes = if report.coded_bytes > 0 { ", or 4+2" } else { "" };
     let files_label =
         format!("for files ({}{stripes})", count(report.replication.into(), "copy", "copies"));
-    let table = table([(files_label.as_str(), &report.usable), ("on disks", &report.disks)]);
+    let class_rows: Vec<_> = report
+        .classes
+        .iter()
+        .map(|disks| {
+            let space = SpaceFigures::new(disks.capacity_bytes, disks.available_bytes);
+            (format!("on {}", disks.class.plural()), space)
+        })
+        .collect();
+    let rows = [(files_label.as_str(), &report.usable), ("on disks", &report.disks)];
+    let table = table(
+        rows.into_iter().chain(class_rows.iter().map(|(label, space)| (label.as_str(), space))),
+    );
     let references = report
         .references
         .as_ref()
@@ -145,6 +156,7 @@ mod tests {
             reclaimable_bytes: 0,
             usable,
             disks,
+            classes: Vec::new(),
             replication: 3,
             files: 1,
             file_bytes: 2048,

@@ -145,9 +145,9 @@ fn metadata_table(nodes: &ClusterNodes) -> Table<7> {
     table
 }
 
-fn storage_table(nodes: &[&StorageNodeInfo], unresponsive: &BTreeSet<NodeId>) -> Table<8> {
+fn storage_table(nodes: &[&StorageNodeInfo], unresponsive: &BTreeSet<NodeId>) -> Table<9> {
     let mut table = Table::new([
-        "STORAGE", "ADDRESS", "STATE", ">STARTS", ">USED", ">FREE", ">PENDING", "LOCATION",
+        "STORAGE", "ADDRESS", "STATE", ">STARTS", ">USED", ">FREE", ">PENDING", "CLASS", "LOCATION",
     ]);
     for node in nodes {
         table.row([
@@ -158,6 +158,7 @@ fn storage_table(nodes: &[&StorageNodeInfo], unresponsive: &BTreeSet<NodeId>) ->
             &or_unknown(node.load.map(|load| ByteCount(load.chunk_bytes))),
             &or_unknown(node.load.map(|load| ByteCount(load.available_bytes))),
             &or_unknown(node.load.map(|load| load.pending_copies)),
+            &node.class,
             &words::place(node),
         ]);
     }
@@ -262,9 +263,9 @@ pub mod tests {
             "METADATA    ADDRESS         ROLE      TERM  LOG INDEX  LAST CONTACT  HOST\n\
              metadata-1  127.0.0.1:7102  leader       1          ?  -             -\n\
              metadata-2  127.0.0.1:7102  follower     1          ?  1.2 s ago     -\n\n\
-             STORAGE    ADDRESS         STATE             STARTS   USED   FREE  PENDING  LOCATION\n\
-             storage-2  127.0.0.1:7102  unknown                4      ?      ?        ?\n\
-             storage-3  127.0.0.1:7102  alive, read-only       4  5 MiB  1 GiB        3\n\n\
+             STORAGE    ADDRESS         STATE             STARTS   USED   FREE  PENDING  CLASS  LOCATION\n\
+             storage-2  127.0.0.1:7102  unknown                4      ?      ?        ?  ssd\n\
+             storage-3  127.0.0.1:7102  alive, read-only       4  5 MiB  1 GiB        3  ssd\n\n\
              VERSION           NODES\n\
              1.2.3+8d6aba2c31  storage-2, storage-3\n\
              ?                 metadata-1, metadata-2\n"

@@ -171,6 +171,7 @@ mod tests {
         // `held` and `verified` are bit masks of chunks. Nodes 1 and 3 have the chunk, and only
         // node 1 has verified it.
         let holder = |node, held, verified| GroupHolder {
+            class: Default::default(),
             node: NodeId(node),
             held: ChunkMask(held),
             bad: ChunkMask::EMPTY,

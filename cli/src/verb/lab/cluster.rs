@@ -345,11 +345,16 @@ struct ShapeArgs {
     /// Number of hosts (h1, h2, …) to spread the nodes across [default: 1]
     #[arg(long, value_name = "N")]
     hosts: Option<u16>,
+    /// Encrypt the chunks and the metadata backups of a new cluster
+    #[arg(long)]
+    encrypt: bool,
 }
 
 impl From<ShapeArgs> for RequestedShape {
-    fn from(ShapeArgs { metadata, storage, gateways, hosts }: ShapeArgs) -> RequestedShape {
-        RequestedShape { metadata, storage, gateways, hosts }
+    fn from(
+        ShapeArgs { metadata, storage, gateways, hosts, encrypt }: ShapeArgs,
+    ) -> RequestedShape {
+        RequestedShape { metadata, storage, gateways, hosts, is_encrypted: encrypt }
     }
 }
 

@@ -4,10 +4,12 @@
 
 use crate::command::machine_options::{CheckArgs, DiskArgs, MachineArgs};
 use crate::command::runtime::run_with_client;
+use crate::verb::file::class::class_preference;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
 use dfs_client::failure::Failure;
+use dfs_core::placement::class::ClassPreference;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::unit::ByteCount;
 use dfs_machine::disk::NamedPath;
@@ -21,6 +23,7 @@ Examples:
   dfs-cli disks add /mnt/disk3
   dfs-cli disks replace /mnt/disk2
   dfs-cli disks remove /mnt/disk1
+  dfs-cli disks class /mnt/disk1 hdd
 
 Run these commands as root on the machine. They need no invitation, and the service applies the \
 changes immediately.";
@@ -76,6 +79,20 @@ enum DisksVerb {
         #[command(flatten)]
         machine: MachineArgs,
     },
+    /// Say whether a disk is an SSD or an HDD, if the detection is wrong
+    #[command(after_help = "Example:\n  dfs-cli disks class /mnt/disk1 hdd\n\nVirtual disks, ZFS \
+         and Btrfs are detected as SSDs. The disk's node restarts, and data then moves to the \
+         disks of its class.")]
+    Class {
+        /// The disk: its directory, or the name of its node
+        #[arg(value_name = "DIR|NODE")]
+        disk: DiskChoice,
+        /// The class; auto detects it again
+        #[arg(value_parser = class_preference())]
+        class: ClassPreference,
+        #[command(flatten)]
+        machine: MachineArgs,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -101,11 +118,12 @@ struct ReplaceArgs {
 }
 
 impl DisksArgs {
-    /// Lists, adds, replaces or removes disks. `file` is this machine's configuration file.
+    /// Lists, adds, replaces or removes disks, or sets the class of one.
     pub fn run(self) -> Result<(), Failure> {
         let (DisksVerb::List { machine, .. }
         | DisksVerb::Add { machine, .. }
         | DisksVerb::Replace(ReplaceArgs { machine, .. })
+        | DisksVerb::Class { machine, .. }
         | DisksVerb::Remove { machine, .. }) = &self.verb;
         let directory = machine.open()?;
         let file = directory.read()?;
@@ -154,6 +172,15 @@ impl DisksArgs {
                     if matches!(directory.service_lock().is_held(), Ok(false)) {
                         note("the service is not running; start it to bring the node back");
                     }
+                    Ok(())
+                }
+                DisksVerb::Class { disk, class, .. } => {
+                    let (node, class) =
+                        disks::set_class(&directory, &file, &disk, class.fixed_class()).await?;
+                    note(format_args!(
+                        "{node} has the class {class}; `dfs-cli nodes` shows it once the node has \
+                         started"
+                    ));
                     Ok(())
                 }
                 DisksVerb::Remove { disk, .. } => {

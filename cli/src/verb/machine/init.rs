@@ -15,6 +15,7 @@ const EXAMPLES: &str = "\
 Examples:
   dfs-cli init --data /mnt/disk1 /mnt/disk2
   dfs-cli init --data /srv/dfs --address 10.0.0.1 --zone east
+  dfs-cli init --data /mnt/disk1 /mnt/disk2 --encrypt
 
 Then start the service with `systemctl enable --now dfs`, and add machines with `dfs-cli invite`. \
 When run as root, the command makes the service user the owner of the directories.";
@@ -29,6 +30,9 @@ pub struct InitArgs {
     disks: DiskArgs,
     #[command(flatten)]
     host: HostArgs,
+    /// Encrypt the data disks and the metadata backups; this cannot be changed later
+    #[arg(long)]
+    encrypt: bool,
     /// Where to write the cluster's root key
     #[arg(long, value_name = "FILE", default_value = "recovery.key")]
     recovery_key: PathBuf,
@@ -47,13 +51,21 @@ impl InitArgs {
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.create()?;
         let InitArgs {
-            data, disks: DiskArgs { same_disk }, host, recovery_key, admin, file, ..
+            data,
+            disks: DiskArgs { same_disk },
+            host,
+            encrypt,
+            recovery_key,
+            admin,
+            file,
+            ..
         } = self;
         let is_address_guessed = host.address.is_none() && dfs_machine::network::has_choice();
 
         let new_cluster = Founding {
             data,
             same_disk,
+            is_encrypted: encrypt,
             host: host.into(),
             recovery_key,
             admin,
@@ -83,6 +95,12 @@ impl InitArgs {
             "wrote {}: move it to a safe place outside the cluster",
             new_cluster.recovery_key.display()
         ));
+        if encrypt {
+            note(
+                "the data disks are encrypted, but the metadata is not, and it has their keys; if \
+                 the metadata is lost, only that file can decrypt them",
+            );
+        }
         Ok(())
     }
 }

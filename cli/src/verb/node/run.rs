@@ -129,6 +129,7 @@ impl NodeArgs {
 
         members.check(settings)?;
         Ok(Some(InitialiseCluster {
+            wrapping_key: None,
             members: members.0.clone(),
             settings: self.cluster_settings()?,
         }))

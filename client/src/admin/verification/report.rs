@@ -435,6 +435,7 @@ mod tests {
     /// replicas of the first chunk.
     fn checked<const N: usize>(nodes: &[[Option<CopyState>; N]]) -> CheckedGroup {
         let recorded_holder = |(node, _)| GroupHolder {
+            class: Default::default(),
             node: NodeId(node),
             held: ChunkMask(1),
             bad: ChunkMask(0),

@@ -202,6 +202,14 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 advise_on_first(nodes, summary, "check the disk, or drain the node", "drain");
             (format!("{}: the disk does not respond", storage_names(nodes, summary)), remedy)
         }
+        Reported::StorageNodesAwaitKey(nodes) => {
+            let advice = if summary.has(ProblemKind::RevocationsAwaited) {
+                "keep the disks: they get their keys once all revocation lists are back"
+            } else {
+                "keep the disks; if this lasts, the node's log says why"
+            };
+            (format!("{}: waiting for its key", storage_names(nodes, summary)), advise(advice))
+        }
         Reported::NoSpaceForBackup(nodes) => (
             format!(
                 "a metadata backup does not fit on {}, and freeing space requires one",

@@ -1,7 +1,7 @@
 //! Converts errors of the client library into failures, with advice for the user of `dfs-cli`.
 
 use crate::files::cluster::ClusterFileError;
-use crate::files::error::{ClientError, ErrorKind};
+use crate::files::error::{ClientError, ErrorKind, TransferFailure};
 use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::health::RefusalCause;
 use dfs_core::health::maintenance::MaintenanceRisk;
@@ -186,6 +186,13 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::TooManyChunks => "choose a larger --chunk-size",
         ClientError::ChunkUnwritable { .. } => {
             "see `dfs-cli nodes` for the state of the storage nodes"
+        }
+        ClientError::ChunkUnreadable { attempts, .. }
+            if attempts.iter().any(|(_, failure)| {
+                matches!(failure, TransferFailure::Call(CallError::Refused(Refusal::WaitingForKey)))
+            }) =>
+        {
+            "try again when `dfs-cli status` lists no node that is waiting for its key"
         }
         ClientError::ChunkUnreadable { .. } => TRY_SALVAGE,
         ClientError::SourceChanged { .. } | ClientError::SourceSize { .. } => {

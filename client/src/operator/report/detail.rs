@@ -104,6 +104,7 @@ fn storage_values(
             format!("{}; last heartbeat {}", words::storage_state(node), ago(node.silent_ms)),
         ),
         ("store", format!("{}; starts: {}", node.store, node.incarnation)),
+        ("class", node.class.to_string()),
     ];
     if let Some(host_disk) = node.disk.as_ref() {
         let text = format!("{host_disk} {}", host_disk.disk.device);

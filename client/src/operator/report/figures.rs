@@ -19,6 +19,7 @@ pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, Strin
     let address = summary.leader.address;
     let term = summary.term;
     let applied_index = summary.applied;
+    let encryption = if summary.is_encrypted { "encrypted" } else { "not encrypted" };
 
     let files = count(summary.files, "file", "files");
     let bytes = ByteCount(summary.file_bytes);
@@ -39,13 +40,14 @@ pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, Strin
         .map(|mirror| format!("{}: {}", super::mirror_name(mirror), super::mirror_line(mirror)));
 
     let lines = [
-        ("cluster", summary.cluster.to_string()),
+        ("cluster", format!("{}; {encryption} at rest", summary.cluster)),
         ("leader", format!("{leader} at {address} (term {term}, log index {applied_index})")),
         ("metadata", metadata(summary)),
         ("storage", storage(summary)),
         ("gateways", gateways.collect::<Vec<_>>().join("\n")),
         ("files", format!("{files}, {bytes}; {uploads}")),
         ("space", space(summary)),
+        ("classes", classes(summary)),
         ("deleted", deleted(summary)),
         ("copies", format!("replication {}; {copies} pending", summary.replication)),
         ("erasure", summary.coding.map(super::coding_line).unwrap_or_default()),
@@ -94,6 +96,22 @@ fn space(summary: &ClusterSummary) -> String {
     }
 
     text
+}
+
+/// Describes each class of disks in a line. The text is empty if the cluster has only one class.
+fn classes(summary: &ClusterSummary) -> String {
+    let lines = summary.classes.iter().map(super::ClassReport::from).map(|report| {
+        let disks = count(report.disks.into(), "disk", "disks");
+        let free = ByteCount(report.available_bytes);
+        let size = ByteCount(report.capacity_bytes);
+        let wrong_class = report.wrong_class_text().map(|text| format!("; {text}"));
+        format!(
+            "{}: {disks}, {free} free of {size}{}",
+            report.class,
+            wrong_class.unwrap_or_default()
+        )
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Describes the failure domains, and warns if there are fewer of them than replicas.
@@ -237,7 +255,9 @@ pub fn condition(node: &UnhealthyNode, now: ClusterTime) -> String {
         mode => text += &format!("; {mode}"),
     }
 
-    if node.refuses_chunks {
+    if node.is_waiting_for_key {
+        text += "; waiting for its key";
+    } else if node.refuses_chunks {
         text += "; read-only because its disk is full or failed";
     }
 

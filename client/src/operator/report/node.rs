@@ -135,6 +135,8 @@ pub struct StorageNodeReport {
     pub starts: Incarnation,
     /// The id of the data directory.
     pub store: String,
+    /// The class of the disk: `ssd` or `hdd`.
+    pub class: String,
     /// Time since the last heartbeat.
     pub last_contact_ms: Option<u64>,
     /// The size of the disk.
@@ -189,6 +191,7 @@ impl From<&StorageNodeInfo> for StorageNodeReport {
             state: node.health.to_string(),
             starts: node.incarnation,
             store: node.store.to_string(),
+            class: node.class.to_string(),
             last_contact_ms: node.silent_ms,
             capacity_bytes: node.load.map(|load| load.capacity_bytes),
             available_bytes: node.load.map(|load| load.available_bytes),

@@ -225,7 +225,9 @@ fn setting_parts(setting: &BucketChange) -> Vec<String> {
                 format!("{} for {} on {place}", grant.rights, grant.principal)
             })
             .collect(),
-        BucketChange::Policy(None) | BucketChange::Acl(_) => Vec::new(),
+        BucketChange::Policy(None) | BucketChange::Acl(_) | BucketChange::Encryption(_) => {
+            Vec::new()
+        }
     }
 }
 

@@ -118,6 +118,7 @@ impl RollbackReport {
             DirectorySetting::Quota => "quota",
             DirectorySetting::Bucket => "bucket settings",
             DirectorySetting::Replication => "replication setting",
+            DirectorySetting::Class => "class of disks",
         };
         let missing_settings =
             rollback.missing_settings.iter().map(|(directory, settings)| MissingSettings {

@@ -3,9 +3,10 @@
 use crate::files::client::Client;
 use crate::files::tree::Tree;
 use crate::operator::failure::Failure;
+use dfs_core::placement::class::DiskClass;
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::unit::{ByteCount, count};
-use dfs_core::wire::metadata::{ClusterSummary, ReferenceKind, ReferenceNames, Usage};
+use dfs_core::wire::metadata::{ClassSpace, ClusterSummary, ReferenceKind, ReferenceNames, Usage};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -95,6 +96,8 @@ pub struct SpaceReport {
     pub reclaimable_bytes: u64,
     /// The file systems of the storage nodes that are alive.
     pub disks: SpaceFigures,
+    /// The disks of each class. Empty if the cluster has only one class.
+    pub classes: Vec<ClassReport>,
     /// The default number of replicas.
     pub replication: u8,
     /// Number of files.
@@ -126,10 +129,51 @@ impl SpaceReport {
         if self.coded_bytes > 0 {
             details += &format!("; {} are erasure coded", ByteCount(self.coded_bytes));
         }
+        for text in self.classes.iter().filter_map(ClassReport::wrong_class_text) {
+            details += &format!("; {text}");
+        }
 
         let files = count(self.files, "file", "files");
         let bytes = ByteCount(self.file_bytes);
         format!("{files} ({bytes}); {} in the trash{details}", ByteCount(self.restorable_bytes))
+    }
+}
+
+/// The disks of one class that are alive and not draining.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ClassReport {
+    /// `ssd` or `hdd`.
+    #[schemars(with = "String")]
+    pub class: DiskClass,
+    /// Number of disks.
+    pub disks: u32,
+    /// The size of their file systems.
+    pub capacity_bytes: u64,
+    /// Their free space.
+    pub available_bytes: u64,
+    /// The size of the replicas on this class that belong on the other one; null while the leader
+    /// counts them.
+    pub wrong_class_bytes: Option<u64>,
+}
+
+impl ClassReport {
+    /// Says how much data on this class belongs on the other one. Returns `None` if none does.
+    #[must_use]
+    pub fn wrong_class_text(&self) -> Option<String> {
+        let bytes = ByteCount(self.wrong_class_bytes.filter(|bytes| *bytes > 0)?);
+        Some(format!(
+            "{bytes} on {} belong on {}",
+            self.class.plural(),
+            self.class.other().plural()
+        ))
+    }
+}
+
+impl From<&ClassSpace> for ClassReport {
+    fn from(space: &ClassSpace) -> ClassReport {
+        let ClassSpace { class, disks, capacity_bytes, available_bytes, wrong_class_bytes } =
+            *space;
+        ClassReport { class, disks, capacity_bytes, available_bytes, wrong_class_bytes }
     }
 }
 
@@ -156,6 +200,7 @@ impl From<ClusterSummary> for SpaceReport {
         SpaceReport {
             usable: SpaceFigures::new(summary.usable.total_bytes, summary.usable.free_bytes),
             disks: SpaceFigures::new(summary.capacity_bytes, summary.available_bytes),
+            classes: summary.classes.iter().map(Into::into).collect(),
             reclaimable_bytes: summary.reclaimable_bytes,
             replication: summary.replication,
             files: summary.files,

@@ -20,6 +20,8 @@ pub struct StatusReport {
     pub diagnosis: DiagnosisReport,
     /// The id of the cluster.
     pub cluster: String,
+    /// True if the data disks and the metadata backups are encrypted.
+    pub encrypted: bool,
     /// The metadata leader.
     pub leader: LeaderStatus,
     /// The metadata nodes.
@@ -58,6 +60,8 @@ pub struct StatusReport {
     pub available_bytes: Option<u64>,
     /// The space for files with the default replication; null if no storage node is alive.
     pub usable: Option<SpaceStatus>,
+    /// The disks of each class. Empty if the cluster has only one class.
+    pub classes: Vec<super::ClassReport>,
     /// The default number of replicas.
     pub replication: u8,
     /// The failure domains.
@@ -83,6 +87,7 @@ impl StatusReport {
 
         StatusReport {
             cluster: summary.cluster.to_string(),
+            encrypted: summary.is_encrypted,
             diagnosis: diagnosis.into(),
             leader: summary.into(),
             metadata: summary.into(),
@@ -102,6 +107,7 @@ impl StatusReport {
             capacity_bytes: has_storage.then_some(summary.capacity_bytes),
             available_bytes: has_storage.then_some(summary.available_bytes),
             usable: has_storage.then(|| SpaceStatus::from(&summary.usable)),
+            classes: summary.classes.iter().map(Into::into).collect(),
             replication: summary.replication,
             domains: DomainCounts { zones, racks, hosts },
             survives: SurvivedFailures::of(summary.survival.all),

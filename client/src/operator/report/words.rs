@@ -152,6 +152,7 @@ pub fn storage_state(node: &StorageNodeInfo) -> String {
     let disk_state = match node.load {
         _ if node.disk_fault().is_some() => ", disk failed",
         Some(load) if load.disk_hangs => ", disk hangs",
+        Some(load) if load.is_waiting_for_key => ", waiting for its key",
         Some(load) if load.refuses_chunks => ", read-only",
         _ => "",
     };

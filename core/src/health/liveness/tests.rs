@@ -164,8 +164,10 @@ fn live_nodes_are_candidates_and_unknown_ones_only_under_a_new_leader() {
     tracker.record_heartbeat(NodeId(1), Incarnation(1), busy, Presence::Staying, seconds(3));
     tracker.record_heartbeat(NodeId(2), Incarnation(1), full, Presence::Staying, seconds(3));
 
-    let registered = || (1..=3).map(|node| (NodeId(node), Domains::default()));
+    let registered = || (1..=3).map(|node| (NodeId(node), Domains::default(), None));
     let alive = PlacementCandidate {
+        class: None,
+        chunk_bytes: 0,
         domains: Default::default(),
         node: NodeId(1),
         available_bytes: 7,
@@ -174,6 +176,8 @@ fn live_nodes_are_candidates_and_unknown_ones_only_under_a_new_leader() {
         slow: false,
     };
     let unknown = PlacementCandidate {
+        class: None,
+        chunk_bytes: 0,
         domains: Default::default(),
         node: NodeId(3),
         available_bytes: 0,
@@ -198,7 +202,10 @@ fn a_candidate_that_several_nodes_report_as_slow_is_slow_unless_it_is_leaving() 
     // Returns whether nodes 1 and 3 count as slow.
     let slow = |tracker: &HealthTracker| -> Vec<bool> {
         tracker
-            .candidates([NodeId(1), NodeId(3)].map(|node| (node, Domains::default())), seconds(4))
+            .candidates(
+                [NodeId(1), NodeId(3)].map(|node| (node, Domains::default(), None)),
+                seconds(4),
+            )
             .iter()
             .map(|candidate| candidate.slow)
             .collect()
@@ -279,7 +286,10 @@ fn a_leaving_node_gets_no_work_and_is_dead_only_after_the_window() {
     assert_eq!(health(&tracker, [40]), [Health::Alive], "an earlier incarnation does not count");
 
     tracker.record_heartbeat(NODE, Incarnation(2), load(1), Presence::Leaving, seconds(40));
-    assert_eq!(tracker.candidates([NODE].map(|node| (node, Domains::default())), seconds(40)), []);
+    assert_eq!(
+        tracker.candidates([NODE].map(|node| (node, Domains::default(), None)), seconds(40)),
+        []
+    );
     assert_eq!(health(&tracker, [40, 69, 70]), [Health::Suspect, Health::Suspect, Health::Dead]);
 
     let changes = tracker.update([NODE], seconds(41), ClusterTime(1));

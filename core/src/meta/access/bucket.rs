@@ -2,7 +2,7 @@
 
 use super::{Access, Permit, bucket_setting, reserved_name, user};
 use crate::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
-use crate::meta::cluster::{allotment, privilege};
+use crate::meta::cluster::{allotment, privilege, query};
 use crate::meta::commit::multipart;
 use crate::meta::inode::requester::NOBODY;
 use crate::meta::inode::{account, bucket, fence, grants, inodes, mark, retention};
@@ -315,6 +315,7 @@ impl Access<'_> {
             has_grant_below,
             cors: record.settings.cors,
             public: public_grants,
+            is_encrypted: query::cluster(self.view)?.ok_or(Refusal::Unavailable)?.1.is_encrypted,
         })
     }
 

@@ -39,6 +39,7 @@ pub fn change(
         BucketChange::Lifecycle(rules) => record.settings.lifecycle = rules,
         BucketChange::Cors(rules) => record.settings.cors = rules,
         BucketChange::Tags(tags) => record.settings.tags = tags,
+        BucketChange::Encryption(encryption) => record.settings.encryption = encryption,
         BucketChange::Acl(mut acl) => {
             // The owner keeps all rights, unless that user was removed, or is the owner only
             // because a recovery lost the bucket's transfer.

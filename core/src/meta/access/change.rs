@@ -11,8 +11,8 @@ use crate::meta::table::MetadataError;
 use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::replication;
 use crate::model::{
-    DeleteFiles, ExchangeNames, FilePath, FileTarget, MakeLink, MoveName, Purge, RemoveDirectory,
-    Right, SetReplication,
+    ApplyClass, DeleteFiles, ExchangeNames, FilePath, FileTarget, MakeLink, MoveName, Purge,
+    RemoveDirectory, Right, SetReplication,
 };
 use crate::types::id::InodeId;
 
@@ -132,6 +132,17 @@ impl Access<'_> {
         } else {
             Err(self.deny(InodeId::ROOT, directory, Right::Manage))
         }
+    }
+
+    /// Checks that the caller has `manage` on the parent directory of every file.
+    pub(in crate::meta) fn may_apply_class(
+        &self,
+        request: &ApplyClass,
+    ) -> Result<Permit, MetadataError> {
+        for path in &request.files {
+            self.require_above(path, Right::Manage)?;
+        }
+        Ok(Permit::ALL)
     }
 
     /// Checks that the caller may change a replication factor.

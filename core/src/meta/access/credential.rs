@@ -240,7 +240,9 @@ impl CredentialPage<'_> {
         for (key, (holder, state)) in keys.into_iter().take(LIST_PAGE_MAX) {
             let state = if admission::is_ended(self.view, key, &holder)? {
                 CredentialState::Revoked
-            } else if issuer::is_replaced_member_key(self.view, key, &holder)? {
+            } else if state != CredentialState::Waiting
+                && issuer::is_replaced_member_key(self.view, key, &holder)?
+            {
                 CredentialState::Replaced
             } else {
                 state

@@ -13,12 +13,14 @@ use crate::meta::replica::census::CensusView;
 use crate::meta::replica::copy_count;
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateError};
+use crate::meta::tree::class;
 use crate::meta::tree::{attribute, path, replication};
 use crate::model::refusal::Refusal;
 use crate::model::{
     Event, FileInfo, FilePath, FileTarget, ListEntry, NameMatch, NodeMode, Replication, Right,
     Rights,
 };
+use crate::placement::class::ClassPreference;
 use crate::placement::location::Domains;
 use crate::repair::DegradedBlobs;
 use crate::types::id::{GroupIndex, InodeId, NodeId, Revision};
@@ -212,6 +214,15 @@ impl Access<'_> {
     pub fn show_replication(&self, target: &FileTarget) -> Result<Replication, MetadataError> {
         self.check_visible(target)?.ok_or(Refusal::NotFound)?;
         replication::show_replication(self.view, target)
+    }
+
+    /// Returns the class of disks that a directory has or inherits.
+    ///
+    /// # Errors
+    /// The caller has no right on the path, or the target is not an existing directory.
+    pub fn show_class(&self, target: &FileTarget) -> Result<ClassPreference, MetadataError> {
+        self.check_visible(target)?.ok_or(Refusal::NotFound)?;
+        class::show(self.view, target)
     }
 
     /// Returns the first page of a revision's extents in a span.

@@ -5,7 +5,7 @@
 
 use super::{Access, Permit, directory_of};
 use crate::limit::COMMIT_EXTENTS_MAX;
-use crate::meta::blob::allocation::{self, Allocation, PlacementNeed};
+use crate::meta::blob::allocation::{self, Allocation, NodeNeed, PlacementNeed};
 use crate::meta::commit::checked::{CheckedCommit, CheckedUpload};
 use crate::meta::commit::resume::{self, OpenGroup, TakeOverUpload};
 use crate::meta::commit::upload::{self, CreatedUpload};
@@ -20,7 +20,6 @@ use crate::model::refusal::Refusal;
 use crate::model::{
     AbortUpload, CommitMode, CommitTarget, FileTarget, NewInode, RangeSource, Right, UploadTarget,
 };
-use crate::placement::quorum::WriteQuorum;
 use crate::types::id::{BlobNumber, InodeId, Revision, UploadNonce};
 use crate::types::name::FileName;
 use crate::types::range::FileSpan;
@@ -41,14 +40,11 @@ impl Access<'_> {
         upload::creation_state(self.view, request)
     }
 
-    /// Returns the replication factor and the write quorum for a small blob.
+    /// Returns the storage nodes that a small blob needs.
     ///
     /// # Errors
     /// Fails if a commit to the target would fail now.
-    pub fn preparation_state(
-        &self,
-        request: &PrepareBlob,
-    ) -> Result<(u8, WriteQuorum), MetadataError> {
+    pub fn preparation_state(&self, request: &PrepareBlob) -> Result<NodeNeed, MetadataError> {
         self.may_upload(&request.target, request.replication)?;
         small_file::preparation_state(self.view, request).map_err(|error| self.conceal_error(error))
     }

@@ -7,6 +7,7 @@ use crate::meta::state::{BLOBS, GROUPS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::GroupReport;
 use crate::model::refusal::Refusal;
+use crate::placement::class::DiskClass;
 use crate::placement::quorum::WriteQuorum;
 use crate::types::id::{BlobId, BlobNumber, Epoch, GroupIndex, NodeId, UploadNonce};
 use crate::types::unit::ChunkSize;
@@ -20,12 +21,18 @@ pub enum PlacementNeed<T> {
     /// No storage nodes have to be chosen: the request was already executed, with this result.
     Done(T),
     /// The leader has to choose storage nodes.
-    Needed {
-        /// The number of storage nodes to choose: one for each replica.
-        replication: u8,
-        /// The durable replicas that a write needs before it is acknowledged.
-        write_quorum: WriteQuorum,
-    },
+    Needed(NodeNeed),
+}
+
+/// The storage nodes that a group of chunks needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeNeed {
+    /// The number of storage nodes to choose: one for each replica.
+    pub replication: u8,
+    /// The durable replicas that a write needs before it is acknowledged.
+    pub write_quorum: WriteQuorum,
+    /// The class of disks to prefer.
+    pub class: DiskClass,
 }
 
 /// Assigns storage nodes to a new group of chunks, or replaces the nodes of a group.
@@ -235,9 +242,10 @@ pub fn allocation_state(
         Some(group) if group.current().epoch >= request.epoch && !has_changes => {
             PlacementNeed::Done(allocation(view, request.blob, &record, request.group, &group)?)
         }
-        _ => PlacementNeed::Needed {
+        _ => PlacementNeed::Needed(NodeNeed {
             replication: record.copies(),
             write_quorum: query::quorum(view, record.copies())?,
-        },
+            class: record.class(),
+        }),
     })
 }

@@ -6,6 +6,7 @@
 use crate::meta::cluster::query;
 use crate::meta::record::{GroupRecord, NodeCopies, NodeRecord};
 use crate::meta::table::{StateError, StateReader};
+use crate::placement::class::DiskClass;
 use crate::placement::erasure::SpreadLimit;
 use crate::placement::location::Domains;
 use crate::types::id::NodeId;
@@ -136,6 +137,11 @@ impl StoreGenerations {
     /// Returns the failure domains of a node.
     pub fn domains(&mut self, view: &dyn StateReader, id: NodeId) -> Result<Domains, StateError> {
         Ok(self.node(view, id)?.map(|node| node.location.domains()).unwrap_or_default())
+    }
+
+    /// Returns the class of a node's disk.
+    pub fn class(&mut self, view: &dyn StateReader, id: NodeId) -> Result<DiskClass, StateError> {
+        Ok(self.node(view, id)?.map(|node| node.class).unwrap_or_default())
     }
 
     /// Returns how many shards of a stripe may share a zone, a rack or a host. Caches the result.

@@ -68,6 +68,7 @@ fn of_group(
         if let Some(verified) = generations.verified(view, holder)? {
             holders.push(GroupHolder {
                 node: holder.node,
+                class: generations.class(view, holder.node)?,
                 held: holder.held,
                 bad: holder.bad,
                 verified: verified.without(holder.bad),

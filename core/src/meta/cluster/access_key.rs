@@ -70,6 +70,7 @@ impl SecretRecord {
                 KeySecret(tokens.0).derive(&"the secret of all access keys of a cluster"),
             ),
             issuer: None,
+            wrapping_key: None,
         }
     }
 

@@ -8,9 +8,11 @@ use crate::limit::{CHANGED_MEMBERS_MAX, REPLICATION_MAX};
 use crate::meta::record::{ClusterRecord, NodeRecord, SecretRecord};
 use crate::meta::state::{CLUSTER, EXCUSED_MEMBERS, NODES, SECRETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::encryption::EncryptionKey;
 use crate::model::refusal::Refusal;
 use crate::model::token::TokenSecret;
 use crate::model::{ChangeSettings, ExcuseMembers, NodeMode, Privilege, SetNodeMode};
+use crate::placement::class::DiskClass;
 use crate::placement::location::{Domains, Location};
 use crate::placement::quorum::WriteQuorum;
 use crate::settings::{ClusterSettings, SettingKey};
@@ -34,6 +36,8 @@ pub struct Initialise {
     pub settings: ClusterSettings,
     /// The secret from which the keys of storage nodes are derived.
     pub secret: TokenSecret,
+    /// The wrapping key. It alone decides whether the cluster is encrypted.
+    pub wrapping_key: Option<EncryptionKey>,
     /// The first format level of the cluster.
     pub level: FormatLevel,
 }
@@ -53,13 +57,15 @@ pub struct RegisterNode {
     pub address: SocketAddr,
     /// The node's zone, rack and host.
     pub location: Location,
+    /// The class of the node's disk.
+    pub class: DiskClass,
     /// The program that the node runs.
     pub build: Build,
 }
 
 /// Creates the cluster. Repeating the command changes nothing.
 pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), MetadataError> {
-    let Initialise { cluster, settings, secret, level } = command.clone();
+    let Initialise { cluster, settings, secret, wrapping_key, level } = command.clone();
     if let Some(record) = tx.get(CLUSTER, ())? {
         return if record.cluster.id == cluster {
             Ok(())
@@ -74,12 +80,12 @@ pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), 
         skipped: Vec::new(),
         ancestry: Ancestry::default(),
         recovered_at: None,
-        settings,
+        settings: ClusterSettings { is_encrypted: wrapping_key.is_some(), ..settings },
         level,
     };
     tx.state.level = level;
     tx.put(CLUSTER, (), &record);
-    tx.put(SECRETS, (), &SecretRecord::new(secret));
+    tx.put(SECRETS, (), &SecretRecord { wrapping_key, ..SecretRecord::new(secret) });
     Ok(())
 }
 
@@ -125,7 +131,7 @@ pub fn register(
     tx: &mut Transaction<'_>,
     command: &RegisterNode,
 ) -> Result<Incarnation, MetadataError> {
-    let RegisterNode { node, boot, store, address, location, build } = command.clone();
+    let RegisterNode { node, boot, store, address, location, class, build } = command.clone();
     if !location.names().into_iter().all(Location::is_name) {
         return Err(Refusal::Malformed.into());
     }
@@ -178,6 +184,7 @@ pub fn register(
             discarded_before,
             mode,
             location,
+            class,
             build,
         },
     );

@@ -3,7 +3,9 @@
 use crate::limit::STATE_TIME_BEHIND_MAX_MS;
 use crate::meta::record::{ClusterRecord, Counters, NodeRecord};
 use crate::meta::state::{CLUSTER, COUNTERS, NODES, SECRETS};
-use crate::meta::table::{StateError, StateReader};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::encryption::EncryptionKey;
+use crate::model::refusal::Refusal;
 use crate::model::token::TokenSecret;
 use crate::placement::quorum::WriteQuorum;
 use crate::settings::ClusterSettings;
@@ -14,8 +16,17 @@ use std::time::Duration;
 
 /// Returns the current write quorum for a chunk that should have `replication` replicas.
 pub fn quorum(view: &dyn StateReader, replication: u8) -> Result<WriteQuorum, StateError> {
+    quorum_with(view, &counters(view)?, replication)
+}
+
+/// Like [`quorum`], for a caller that has read the counters already.
+pub fn quorum_with(
+    view: &dyn StateReader,
+    counters: &Counters,
+    replication: u8,
+) -> Result<WriteQuorum, StateError> {
     let settings = cluster(view)?.map(|(_, settings)| settings).unwrap_or_default();
-    Ok(WriteQuorum::new(replication, counters(view)?.topology, &settings))
+    Ok(WriteQuorum::new(replication, counters.topology, &settings))
 }
 
 /// Returns the record of a storage node, or `None` if the node has never registered.
@@ -48,6 +59,21 @@ pub fn ancestry(view: &dyn StateReader) -> Result<Ancestry, StateError> {
 /// Returns the secret that storage nodes' keys derive from, or `None` before initialisation.
 pub fn token_secret(view: &dyn StateReader) -> Result<Option<TokenSecret>, StateError> {
     Ok(SECRETS.get(view, ())?.map(|secrets| secrets.tokens))
+}
+
+/// Returns the wrapping key, or `None` if the cluster is not encrypted.
+///
+/// # Errors
+/// [`Refusal::Unavailable`] if the state cannot tell, so that nothing is left unencrypted by
+/// mistake.
+pub fn wrapping_key(view: &dyn StateReader) -> Result<Option<EncryptionKey>, MetadataError> {
+    let (_, settings) = cluster(view)?.ok_or(Refusal::Unavailable)?;
+    if !settings.is_encrypted {
+        return Ok(None);
+    }
+
+    let key = SECRETS.get(view, ())?.and_then(|secrets| secrets.wrapping_key);
+    Ok(Some(key.filter(|key| *key != EncryptionKey::HIDDEN).ok_or(Refusal::Unavailable)?))
 }
 
 /// Returns true if an idle leader has to write [`Tick`](crate::meta::Tick) commands.

@@ -7,6 +7,7 @@ use crate::meta::state::{HOST_DESCRIPTIONS, NODES, SECRETS};
 use crate::meta::table::{StateError, StateOverlay, StateReader};
 use crate::model::token::{StoreKey, TokenSecret};
 use crate::model::{DescribedNodes, NodeMode};
+use crate::placement::class::DiskClass;
 use crate::placement::location::{DomainKind, Domains};
 use crate::types::checksum::crc32c;
 use crate::types::id::{NodeId, StoreId};
@@ -20,6 +21,7 @@ pub struct StorageNodes {
     keys: BTreeMap<NodeId, StoreKey>,
     leader_key: Option<StoreKey>,
     staying_hosts: usize,
+    has_both_classes: bool,
     described: DescribedNodes,
     roster_checksum: u32,
 }
@@ -36,6 +38,9 @@ impl StorageNodes {
         let staying_domains =
             nodes.iter().filter(|record| record.mode.stays()).map(|record| domains[&record.node]);
         let staying_hosts = DomainKind::Host.count(&staying_domains.collect::<Vec<_>>());
+        let has_both_classes = DiskClass::are_mixed(
+            nodes.iter().filter(|record| record.mode.stays()).map(|record| record.class),
+        );
 
         let secret = query::token_secret(view)?;
         let key = |&NodeRecord { node, store, mode, .. }| {
@@ -59,6 +64,7 @@ impl StorageNodes {
             domains,
             keys,
             staying_hosts,
+            has_both_classes,
             roster_checksum,
             described: DescribedNodes::new(HOST_DESCRIPTIONS.range(..).rows(view, usize::MAX)?),
             leader_key: secret.as_ref().map(TokenSecret::leader_key),
@@ -108,6 +114,24 @@ impl StorageNodes {
         self.iter()
             .filter(|record| record.mode.stays())
             .map(|record| (record.node, self.domains(record.node)))
+    }
+
+    /// Returns true if both classes of disks occur among the nodes that stay in the cluster.
+    #[must_use]
+    pub fn has_both_classes(&self) -> bool {
+        self.has_both_classes
+    }
+
+    /// Returns the class of a node's disk, or `None` if the nodes that stay have only one class.
+    #[must_use]
+    pub fn class(&self, node: NodeId) -> Option<DiskClass> {
+        if self.has_both_classes { Some(self.get(node)?.class) } else { None }
+    }
+
+    /// Like [`StorageNodes::staying`], with the [class](StorageNodes::class) of each node.
+    #[must_use]
+    pub fn placeable(&self) -> Vec<(NodeId, Domains, Option<DiskClass>)> {
+        self.staying().map(|(node, domains)| (node, domains, self.class(node))).collect()
     }
 
     /// Returns the number of hosts with a node that is neither draining nor removed.

@@ -12,7 +12,7 @@ use crate::meta::record::{ExtentTotals, InodeBody, InodeRecord};
 use crate::meta::session::claim;
 use crate::meta::state::{BLOBS, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
-use crate::meta::tree::path;
+use crate::meta::tree::{class, path};
 use crate::model::refusal::Refusal;
 use crate::model::{
     AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileTarget,
@@ -50,6 +50,7 @@ pub fn execute(
         }
     };
 
+    let blob_number = blob.as_ref().map(|(number, _)| *number);
     let content = match map {
         Some(map) => NewContent::of_map(tx, commit, blob, map)?,
         None => NewContent::new(tx, commit, blob)?,
@@ -92,8 +93,9 @@ pub fn execute(
         CommitTarget::Part(part) => multipart::store_part(tx, &content, part),
     }?;
 
-    // Refuse a caller who has too many overwritten bytes waiting to be freed.
-    if commit.upload.is_some() {
+    if let Some(number) = blob_number {
+        class::assign(tx, number, &commit.target)?;
+        // Refuse a caller who has too many overwritten bytes waiting to be freed.
         quota::check_displaced(tx, committed.file.inode)?;
     }
     Ok(committed)

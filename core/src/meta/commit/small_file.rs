@@ -20,8 +20,7 @@ use crate::limit::{
     REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX,
 };
 use crate::meta::blob::allocation;
-use crate::meta::blob::allocation::Allocation;
-use crate::meta::cluster::query;
+use crate::meta::blob::allocation::{Allocation, NodeNeed};
 use crate::meta::cluster::storage_nodes::StorageNodes;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, PlacedNode, ReservedIds};
 use crate::meta::state::{BLOBS, Transaction};
@@ -30,6 +29,7 @@ use crate::meta::tree::{path, replication};
 use crate::model::refusal::Refusal;
 use crate::model::token::CopyProof;
 use crate::model::{ChunkReport, CommitMode, CommitTarget, ObjectKey, UploadTarget};
+use crate::placement::class::ClassPreference;
 use crate::placement::quorum::{Redundancy, WriteQuorum};
 use crate::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, NodeId};
 use crate::types::time::ClusterTime;
@@ -131,17 +131,17 @@ fn build_group(
     Ok(group)
 }
 
-/// Returns the replication and the write quorum for a small blob.
+/// Returns the storage nodes that a small blob needs.
 ///
 /// # Errors
 /// Fails if a commit to the target would fail now.
 pub fn preparation_state(
     view: &dyn StateReader,
     request: &PrepareBlob,
-) -> Result<(u8, WriteQuorum), MetadataError> {
+) -> Result<NodeNeed, MetadataError> {
     let replication = upload::copies(view, &request.target, request.replication)?;
     ChargedTarget::find(view, &request.target)?.admit(view, request.size.into())?;
-    Ok((replication, query::quorum(view, replication)?))
+    Ok(upload::node_need(view, &request.target, replication, Some(request.size.into()))?)
 }
 
 /// Checks the signed placement and the proofs that a client sends with a small file's commit.
@@ -256,6 +256,7 @@ pub fn store(tx: &mut Transaction<'_>, small: &SmallBlob) -> Result<BlobRecord, 
         random: blob.random,
         chunk_size,
         redundancy: Redundancy::Copies(replication),
+        preference: ClassPreference::Auto,
         state,
     };
     tx.put(BLOBS, blob.number, &record);

@@ -3,7 +3,7 @@
 use super::admission::ChargedTarget;
 use super::extent_map;
 use crate::limit::CHUNKS_PER_GROUP;
-use crate::meta::blob::allocation::{Allocation, PlacementNeed};
+use crate::meta::blob::allocation::{Allocation, NodeNeed, PlacementNeed};
 use crate::meta::blob::{allocation, charge, freed};
 use crate::meta::cluster::query;
 use crate::meta::inode::{description, inodes};
@@ -13,7 +13,7 @@ use crate::meta::record::{
 };
 use crate::meta::state::{BLOBS, GROUPS, OPEN_UPLOADS, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::meta::tree::{path, replication};
+use crate::meta::tree::{class, path, replication};
 use crate::model::refusal::Refusal;
 use crate::model::{AbortUpload, FileType, UploadTarget};
 use crate::placement::quorum::Redundancy;
@@ -115,11 +115,9 @@ pub fn create(
         losses: tx.counters.losses,
     };
     let redundancy = Redundancy::Copies(replication);
-    tx.put(
-        BLOBS,
-        blob,
-        &BlobRecord { random, chunk_size, redundancy, state: BlobState::Open(open.clone()) },
-    );
+    let preference = class::of_upload(&tx.state, &tx.counters, &command.target)?;
+    let state = BlobState::Open(open.clone());
+    tx.put(BLOBS, blob, &BlobRecord { random, chunk_size, redundancy, preference, state });
     if let Some(nodes) = first_nodes {
         tx.put_group(blob, GroupIndex(0), &GroupRecord::new(Epoch::FIRST, nodes), replication)?;
     }
@@ -167,7 +165,22 @@ pub fn creation_state(
     }
 
     let replication = copies(view, &request.target, request.replication)?;
-    Ok(PlacementNeed::Needed { replication, write_quorum: query::quorum(view, replication)? })
+    Ok(PlacementNeed::Needed(node_need(view, &request.target, replication, request.size_hint)?))
+}
+
+/// Returns the storage nodes that the first group of a new blob of `size` bytes needs.
+pub fn node_need(
+    view: &dyn StateReader,
+    target: &UploadTarget,
+    replication: u8,
+    size: Option<u64>,
+) -> Result<NodeNeed, StateError> {
+    let counters = query::counters(view)?;
+    Ok(NodeNeed {
+        replication,
+        write_quorum: query::quorum_with(view, &counters, replication)?,
+        class: class::of_upload(view, &counters, target)?.class_for(size),
+    })
 }
 
 /// Returns a new blob's replication: `requested_copies`, or else the target's replication.

@@ -13,15 +13,15 @@ use crate::types::id::InodeId;
 
 /// Returns true if a write of an inode changes anything that a mirror copies.
 ///
-/// Merging extents does not count. Neither does setting a directory's marks (such as a quota) or
-/// redundancy, although that also sets `is_kept`, which keeps the directory when it is empty.
+/// Merging extents does not count. Neither does setting a directory's marks (such as a quota),
+/// redundancy or class, although that also sets `is_kept`, which keeps the directory when empty.
 /// Creations and deletions return false, because the write of the directory entry reports them.
 pub fn is_change(old: Option<&InodeRecord>, new: Option<&InodeRecord>) -> bool {
     let (Some(old), Some(new)) = (old, new) else { return false };
     let content =
         |record: &InodeRecord| record.version().map(|version| (version.commit, version.size));
     let changes_is_kept = old.directory().zip(new.directory()).is_some_and(|(old, new)| {
-        old.is_kept != new.is_kept && old.marks == new.marks && old.redundancy == new.redundancy
+        old.is_kept != new.is_kept && old.marks == new.marks && old.has_storage_settings_of(&new)
     });
 
     changes_is_kept

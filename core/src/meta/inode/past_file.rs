@@ -173,12 +173,15 @@ impl PastFile {
 }
 
 /// Returns the kinds of settings that a directory has.
-fn settings_of(DirectoryState { marks, redundancy, .. }: DirectoryState) -> Vec<DirectorySetting> {
+fn settings_of(
+    DirectoryState { marks, redundancy, class, .. }: DirectoryState,
+) -> Vec<DirectorySetting> {
     let settings = [
         marks.has_grants.then_some(DirectorySetting::Grants),
         (marks.has_quota || marks.has_account).then_some(DirectorySetting::Quota),
         marks.is_bucket.then_some(DirectorySetting::Bucket),
         redundancy.map(|_| DirectorySetting::Replication),
+        class.map(|_| DirectorySetting::Class),
     ];
     settings.into_iter().flatten().collect()
 }

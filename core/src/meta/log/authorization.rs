@@ -107,6 +107,8 @@ impl Command {
             Command::MakeLink(request) => access.may_link(request),
             Command::SetAttributes(set) => access.require(&set.target, Right::Write),
             Command::SetReplication(request) => access.may_set_replication(request),
+            Command::SetClass(set) => access.require(&set.target, Right::Manage),
+            Command::ApplyClass(request) => access.may_apply_class(request),
             Command::SetReferenceCopies(request) => access.may_set_reference_copies(request),
             Command::Purge(request) => access.may_purge(request),
             Command::SetClaim(request) => access.may_claim(request),

@@ -20,7 +20,7 @@ use super::entry::Entry;
 use super::touch;
 use crate::format::FormatLevel;
 use crate::limit::{
-    CLAIMED_FILES_MAX, DELEGATED_DIRECTORIES_MAX, FREED_PARTS_PER_ENTRY_MAX,
+    CLAIMED_FILES_MAX, CLASS_ROWS_MAX, DELEGATED_DIRECTORIES_MAX, FREED_PARTS_PER_ENTRY_MAX,
     FREED_VERSIONS_PER_ENTRY_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX,
 };
 use crate::meta::access::lost_claim::TakeClaims;
@@ -66,32 +66,36 @@ use crate::meta::snapshot::schedule::RunSchedule;
 use crate::meta::snapshot::{catalog, mirror_copy, role, root, round, schedule, setup};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
-use crate::meta::tree::{attribute, deleted, directory, link, quota, removal, rename, replication};
+use crate::meta::tree::{
+    attribute, class, deleted, directory, link, quota, removal, rename, replication,
+};
 use crate::meta::upkeep::lifecycle::{self, ExpireObjects};
 use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::scan::{self, RecordScan};
 use crate::meta::upkeep::{reclaim, recovery};
+use crate::model::encryption::EncryptionKey;
 use crate::model::token::TokenSecret;
 use crate::model::{
     AbandonedReference, AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey,
-    AdvanceCoding, AdvanceMirror, BatchResult, BucketInfo, CacheClaim, ChangeBucket, ChangeGrant,
-    ChangeMirror, ChangeObject, ChangeSettings, ChangeSnapshot, ChangeUser, ChangedGrant,
-    ChangedGrants, ChangedQuota, ChangedReplication, ChangedUser, ClearHome, CommitTarget,
-    Committed, CompleteMultipart, CreateBucket, CreateMultipart, CreateSnapshot, DelegationStep,
-    DeleteFile, DeleteFiles, DeleteObject, DeleteObjects, DeletionResult, DescribeHost,
-    DirectoryInfo, DropUnusedClaims, EndSession, EventPlace, ExchangeNames, ExcuseMembers,
-    ExpireSession, FileInfo, ForgetLocks, ForgetSessions, Home, ImportKeySecret, KeySecret,
-    ListEntry, MakeDirectory, MakeLink, MapUpload, MirrorGoal, MoveName, MovedName, MultipartId,
-    ObjectVersion, OpenSession, PrepareSnapshots, PrivateKey, Purge, Purged, PutDirectory,
-    RaiseLevel, RecordMirrorCopy, RecordOriginals, RecordPrepared, RecordSetup, RemoveBucket,
-    RemoveDirectory, RemoveHost, RemoveUser, ReportStoppedQueue, RequestKey, ReserveInodes,
-    ResumeSession, RevokeAccessKey, RevokeInvitation, RevokeIssuers, RootReadiness, SetAttributes,
-    SetBucketLimit, SetBucketOwner, SetClaim, SetIssuer, SetKeyHost, SetMembership,
-    SetMirroredFacts, SetNodeMode, SetNote, SetQuota, SetReferenceCopies, SetReplication,
-    SetSnapshotSchedule, SkipRevocationLists, SnapshotInfo, StoredObject, TakeMirrorSnapshot,
-    TouchFiles,
+    AdvanceCoding, AdvanceMirror, AppliedClass, ApplyClass, BatchResult, BucketInfo, CacheClaim,
+    ChangeBucket, ChangeGrant, ChangeMirror, ChangeObject, ChangeSettings, ChangeSnapshot,
+    ChangeUser, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication, ChangedUser,
+    ClearHome, CommitTarget, Committed, CompleteMultipart, CreateBucket, CreateMultipart,
+    CreateSnapshot, DelegationStep, DeleteFile, DeleteFiles, DeleteObject, DeleteObjects,
+    DeletionResult, DescribeHost, DirectoryInfo, DropUnusedClaims, EndSession, EventPlace,
+    ExchangeNames, ExcuseMembers, ExpireSession, FileInfo, ForgetLocks, ForgetSessions, Home,
+    ImportKeySecret, KeySecret, ListEntry, MakeDirectory, MakeLink, MapUpload, MirrorGoal,
+    MoveName, MovedName, MultipartId, ObjectVersion, OpenSession, PrepareSnapshots, PrivateKey,
+    Purge, Purged, PutDirectory, RaiseLevel, RecordMirrorCopy, RecordOriginals, RecordPrepared,
+    RecordSetup, RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, ReportStoppedQueue,
+    RequestKey, ReserveInodes, ResumeSession, RevokeAccessKey, RevokeInvitation, RevokeIssuers,
+    RootReadiness, SetAttributes, SetBucketLimit, SetBucketOwner, SetClaim, SetClass, SetIssuer,
+    SetKeyHost, SetMembership, SetMirroredFacts, SetNodeMode, SetNote, SetQuota,
+    SetReferenceCopies, SetReplication, SetSnapshotSchedule, SkipRevocationLists, SnapshotInfo,
+    StoredObject, TakeMirrorSnapshot, TouchFiles,
 };
+use crate::placement::class::ClassPreference;
 use crate::settings::ClusterSettings;
 use crate::types::id::{Incarnation, InodeId, KeyId, NodeId, SessionId};
 use crate::wire::membership::DroppedCopies;
@@ -431,6 +435,12 @@ commands! {
         { root, item, is_prepared } "{} that {:?} was prepared for directory {root}",
         if *is_prepared { "remember" } else { "forget" }, item.key();
 
+    // Classes of disks.
+    once       SetClass        => ClassPreference, class::set;
+        { target, class } "set the class of {target} to {class:?}";
+    repeatable ApplyClass      => AppliedClass,    class::apply;
+        { files } "apply the class of their directories to {} files", files.len();
+
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
         { user, note } "set the note of {user:?} to {note}";
@@ -457,7 +467,10 @@ impl Command {
     /// Replaces the command's secrets with placeholders, so that it can go into a backup.
     pub fn hide_secrets(&mut self) {
         match self {
-            Command::Initialise(Initialise { secret, .. }) => *secret = TokenSecret::HIDDEN,
+            Command::Initialise(Initialise { secret, wrapping_key, .. }) => {
+                *secret = TokenSecret::HIDDEN;
+                *wrapping_key = wrapping_key.and(Some(EncryptionKey::HIDDEN));
+            }
             Command::ImportKeySecret(ImportKeySecret { secret }) => *secret = KeySecret::HIDDEN,
             Command::SetIssuer(SetIssuer { key, .. }) => *key = PrivateKey::HIDDEN,
             _ => {}
@@ -472,6 +485,7 @@ impl Command {
         let changes = match self {
             Command::DeleteFiles(DeleteFiles { files, .. }) => files.len(),
             Command::TouchFiles(TouchFiles { files }) => files.len(),
+            Command::ApplyClass(_) => CLASS_ROWS_MAX as usize,
             Command::RecordCopies(RecordCopies { reports, .. }) => reports.len(),
             Command::RecordReceipts(RecordReceipts { receipts, .. }) => receipts.len(),
             Command::UncountCopies(UncountCopies { records, .. }) => records.len(),

@@ -117,6 +117,8 @@ impl Command {
             | Command::ReclaimSpace(_)
             | Command::SetOverdraftLimit(_)
             | Command::AdvanceCensus(_)
+            | Command::SetClass(_)
+            | Command::ApplyClass(_)
             | Command::CheckedBatch(_)
             | Command::ForgetDelegations(_)
             | Command::AddLeaseHolder(_)

@@ -351,7 +351,7 @@ fn is_same_for_paths_below(old: &InodeRecord, new: &InodeRecord) -> bool {
         && old.attributes.owner == new.attributes.owner
         && old.extended == new.extended
         && old_state.marks == new_state.marks
-        && old_state.redundancy == new_state.redundancy
+        && old_state.has_storage_settings_of(&new_state)
 }
 
 fn has_read_leases(view: &dyn StateReader) -> Result<bool, StateError> {

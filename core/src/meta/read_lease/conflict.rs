@@ -234,6 +234,7 @@ impl Command {
             | Command::DeleteFiles(_)
             | Command::Purge(_)
             | Command::SetReplication(_)
+            | Command::ApplyClass(_)
             | Command::ResumeSession(_)
             | Command::RemoveBucket(_)
             | Command::PutDirectory(_)

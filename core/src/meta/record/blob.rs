@@ -5,6 +5,7 @@
 use super::{MarkedDirectories, UploadCharge, VersionId};
 use crate::limit::{CHUNKS_PER_GROUP, GROUPS_AHEAD_MAX};
 use crate::meta::table::Record;
+use crate::placement::class::{ClassPreference, DiskClass};
 use crate::placement::erasure::{GroupShape, coded_bytes};
 use crate::placement::quorum::Redundancy;
 use crate::types::id::{BlobId, BlobNumber, ChunkIndex, CommitNumber, GroupIndex, UploadNonce};
@@ -22,6 +23,8 @@ pub struct BlobRecord {
     pub chunk_size: ChunkSize,
     /// The blob's redundancy, which is at least that of every file that uses it.
     pub redundancy: Redundancy,
+    /// The disks that the blob should be stored on.
+    pub preference: ClassPreference,
     /// The blob's lifecycle stage.
     pub state: BlobState,
 }
@@ -159,6 +162,11 @@ impl BlobRecord {
     /// Returns the number of replicas that each chunk should have.
     pub fn copies(&self) -> u8 {
         self.redundancy.copies()
+    }
+
+    /// Returns the class of disks that the blob belongs on. It counts as large unless it is stored.
+    pub fn class(&self) -> DiskClass {
+        self.preference.class_for(self.length())
     }
 
     /// Returns the size of the blob in bytes, if it is stored.

@@ -22,6 +22,8 @@ pub struct CensusRecord {
     pub weak_groups: [u64; 4],
     /// The figures of `erasure status`.
     pub coding: BTreeMap<CodingSum, u64>,
+    /// True once the cluster has had both classes of disks. Only then are bytes counted by class.
+    pub counts_classes: bool,
 }
 
 impl CensusRecord {
@@ -61,4 +63,6 @@ pub struct StoreCensus {
     pub data_chunks: u64,
     /// The number of good replicas of parity chunks.
     pub parity_chunks: u64,
+    /// The size of the good replicas in bytes, indexed by the class of disks that they belong on.
+    pub class_bytes: [u64; 2],
 }

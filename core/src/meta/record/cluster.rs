@@ -3,6 +3,7 @@
 use crate::format::FormatLevel;
 use crate::format::build::Build;
 use crate::model::{NodeMode, Signer};
+use crate::placement::class::DiskClass;
 use crate::placement::location::Location;
 use crate::settings::ClusterSettings;
 use crate::types::backup::Ancestry;
@@ -69,6 +70,8 @@ pub struct NodeRecord {
     pub mode: NodeMode,
     /// The node's failure domains.
     pub location: Location,
+    /// The class of the node's disk, as its latest incarnation reported it.
+    pub class: DiskClass,
     /// The build that the node's latest incarnation runs.
     pub build: Build,
 }

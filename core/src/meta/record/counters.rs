@@ -90,6 +90,10 @@ pub struct Counters {
     pub snapshot_bytes: u64,
     /// Number of directories that are the source or the target of a mirror.
     pub mirrors: u64,
+    /// True once a directory has had a class. Until then, writes skip the search for one.
+    pub has_class_settings: bool,
+    /// Number of log entries that gave existing blobs another class. The balancer watches it.
+    pub class_changes: u64,
     /// The total sizes of the erasure-coded groups.
     pub coding: CodingTotals,
     /// The space that deleted data occupies.
@@ -179,6 +183,8 @@ impl Default for Counters {
             snapshot_roots: 0,
             snapshot_bytes: 0,
             mirrors: 0,
+            has_class_settings: false,
+            class_changes: 0,
             coding: CodingTotals::default(),
             trash: TrashTotals::default(),
             delegations: DelegationCounts::default(),

@@ -3,6 +3,7 @@
 use super::{MarkedDirectories, Marks, TrashKey, VersionRecord};
 use crate::limit::RESERVED_INODES;
 use crate::model::{EntryKind, ExtendedAttributes, FileAttributes};
+use crate::placement::class::ClassPreference;
 use crate::placement::quorum::Redundancy;
 use crate::types::id::InodeId;
 use crate::types::name::NameBytes;
@@ -94,6 +95,8 @@ pub struct DirectoryState {
     pub is_kept: bool,
     /// The redundancy of new files below the directory. If absent, it is inherited from the parent.
     pub redundancy: Option<Redundancy>,
+    /// The disks for the data below the directory. If absent, it is inherited from the parent.
+    pub class: Option<ClassPreference>,
     /// Whether the directory is a bucket, or has grants, a quota or snapshots. Each implies
     /// `is_kept`.
     pub marks: Marks,
@@ -115,6 +118,18 @@ pub enum EntryTarget {
 pub struct InodeReservation {
     /// One bit for each id, which is set when it is used.
     pub used: [u64; RESERVED_INODES as usize / 64],
+}
+
+impl DirectoryState {
+    /// Returns true if the directory has its own redundancy or class.
+    pub fn has_storage_settings(&self) -> bool {
+        self.redundancy.is_some() || self.class.is_some()
+    }
+
+    /// Returns true if both directories have the same redundancy and class of their own.
+    pub fn has_storage_settings_of(&self, other: &DirectoryState) -> bool {
+        self.redundancy == other.redundancy && self.class == other.class
+    }
 }
 
 impl InodeRecord {

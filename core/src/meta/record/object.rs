@@ -1,6 +1,7 @@
 //! The records of buckets, of the versions and multipart uploads in them, and of access keys.
 
 use super::{MarkedDirectories, TrashKey};
+use crate::model::encryption::EncryptionKey;
 use crate::model::token::TokenSecret;
 use crate::model::{
     AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, Maker, MultipartId,
@@ -168,6 +169,8 @@ pub struct SecretRecord {
     pub keys: KeySecret,
     /// The issuer's private key, if the cluster signs certificates.
     pub issuer: Option<PrivateKey>,
+    /// The key that wraps the stores' data keys and seals the backups, if the cluster is encrypted.
+    pub wrapping_key: Option<EncryptionKey>,
 }
 
 impl KeptAs {

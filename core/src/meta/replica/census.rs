@@ -5,7 +5,8 @@
 //!
 //! No command updates them. After each log entry, [`settle`] subtracts the changed groups as they
 //! were, and adds them as they are. A *recount* reads all groups, a page per log entry. It is needed
-//! only after a disk with replicas has moved to another failure domain.
+//! only after a disk with replicas has moved to another failure domain, and once when the cluster
+//! gets its second class of disks.
 //!
 //! Deliberately absent: the health of nodes, and who refers to a blob. The census counts uploads
 //! and the trash too, so it can claim too little, but never too much.

@@ -58,6 +58,7 @@ pub fn group_facts(
             blob: *number,
             group: *index,
             replication: need.copies,
+            class: record.class(),
             purpose: need.status,
             chunks,
             parity,

@@ -222,7 +222,7 @@ pub fn set_facts(
             state.is_kept = request.is_kept
                 || state.entries == 0
                 || state.marks.any()
-                || state.redundancy.is_some();
+                || state.has_storage_settings();
         }
     }
 

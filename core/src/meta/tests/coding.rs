@@ -112,10 +112,12 @@ impl Leader {
     /// Returns the leader's view of the storage nodes, with their failure domains and modes.
     fn nodes(&self) -> KnownNodes {
         let mut nodes = known_nodes(&self.machine, &self.dead);
+        let registry = StorageNodes::read(&self.machine.state).unwrap();
         for (id, facts) in &mut nodes {
             let record = node(&self.machine.state, *id).unwrap().unwrap();
             facts.domains = record.location.domains();
             facts.mode = record.mode;
+            facts.class = registry.class(*id);
             (self.fill)(*id, facts);
         }
         nodes
@@ -626,6 +628,25 @@ fn the_only_host_of_a_new_zone_gets_one_shard_of_each_stripe() {
         (leader.replica_count(), counters(&leader.machine.state).unwrap().copies_made),
         (30, copies_before + 5)
     );
+}
+
+#[test]
+fn stripes_move_to_their_class_only_as_far_as_they_keep_their_spread() {
+    use crate::placement::class::DiskClass::Hdd;
+
+    // The large file is on six SSDs. Host `a` gets three HDDs, and host `b` one.
+    let mut leader = Leader { rebalances: true, ..Leader::coded(&["a", "a", "b", "b", "c", "c"]) };
+    for (node, host) in [(7, "a"), (8, "a"), (9, "a"), (10, "b")] {
+        super::class::join_with(&mut leader.machine, node, host, Hdd);
+    }
+    leader.run();
+
+    // Each of the five stripes has two shards on the HDDs of `a`, and one on that of `b`.
+    assert_eq!((leader.replica_count(), leader.margin()), (30, HEALTHY_MARGIN));
+    let census = CensusView::open(&leader.machine.state).unwrap();
+    let wrong_bytes = census.wrong_class_bytes().unwrap().unwrap();
+    // Round down, because a parity chunk is slightly longer than a data chunk.
+    assert_eq!(wrong_bytes.map(|bytes| bytes / u64::from(CHUNK)), [15, 0]);
 }
 
 /// If one host computes wrong parity, it is noticed, and fully coded groups have only correct

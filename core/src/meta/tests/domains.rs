@@ -17,6 +17,7 @@ pub fn join_at(machine: &mut Machine, node: u64, location: Location) {
 
     machine
         .apply(RegisterNode {
+            class: Default::default(),
             node: NodeId(node),
             boot,
             store,

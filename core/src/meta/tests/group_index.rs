@@ -176,6 +176,7 @@ fn an_audit_finds_groups_without_their_index_entries() {
 pub fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
     let facts = |node: NodeRecord| {
         let facts = NodeFacts {
+            class: Default::default(),
             is_awaited: Default::default(),
             disk_hangs: false,
             chunk_bytes: 0,

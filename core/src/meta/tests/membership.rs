@@ -14,6 +14,7 @@ fn a_cluster_is_initialised_once() {
         cluster: ClusterId(cluster),
         settings: settings.clone(),
         secret: TokenSecret([2; 32]),
+        wrapping_key: None,
     };
 
     let rows_before = machine.state.pairs.clone();
@@ -32,6 +33,7 @@ fn a_cluster_is_initialised_once() {
         cluster: ClusterId(1),
         settings: invalid_settings,
         secret: SECRET,
+        wrapping_key: None,
     };
     let key = SettingKey::Replication;
     let violation = InvalidSettings::OutOfBounds { key, value: 0 };

@@ -25,7 +25,15 @@ fn restart(
     let boot = BootId(boot);
     let store = StoreId(node.into());
     let location = Default::default();
-    machine.apply(RegisterNode { node: NodeId(node), boot, store, address, location, build })
+    machine.apply(RegisterNode {
+        class: Default::default(),
+        node: NodeId(node),
+        boot,
+        store,
+        address,
+        location,
+        build,
+    })
 }
 
 /// Returns the refusal for a storage node that lacks the test-only format level `TRIAL`.

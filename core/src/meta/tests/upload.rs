@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::limit::{EDITED_FILE_BYTES_MAX, GROUPS_AHEAD_MAX, REPORT_GROUPS_MAX};
+use crate::placement::class::DiskClass;
 use crate::wire::membership::LateReport;
 
 #[test]
@@ -78,7 +79,9 @@ fn a_repeated_request_returns_the_first_result_and_changes_nothing() {
 fn the_leader_knows_which_requests_need_an_entry() {
     let mut machine = Machine::with_nodes(3);
     let request = create_request(7, "a");
-    let needed = PlacementNeed::Needed { replication: 3, write_quorum: WriteQuorum::anywhere(2) };
+    let need =
+        NodeNeed { replication: 3, write_quorum: WriteQuorum::anywhere(2), class: DiskClass::Hdd };
+    let needed = PlacementNeed::Needed(need);
     assert_eq!(query(creation_state(&machine.state, &request)), Ok(needed));
     let created = machine.create(request.clone(), &[1, 2, 3]).unwrap();
     assert_eq!(
@@ -96,7 +99,7 @@ fn the_leader_knows_which_requests_need_an_entry() {
     );
 
     request.reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
-    let needed = PlacementNeed::Needed { replication: 3, write_quorum: WriteQuorum::anywhere(2) };
+    let needed = PlacementNeed::Needed(need);
     assert_eq!(
         query(allocation_state(&machine.state, &request)),
         Ok(needed.clone()),

@@ -186,7 +186,7 @@ pub fn prune(tx: &mut Transaction<'_>, mut directory: InodeId) -> Result<(), Met
         let FileAttributes { mode, owner, .. } = record.attributes;
         let has_own_attributes = mode.is_some()
             || owner.is_some()
-            || state.redundancy.is_some()
+            || state.has_storage_settings()
             || !record.extended.0.is_empty();
         if has_own_attributes {
             unlink(tx, link, target, RemovalReason::Deleted, Parents::Implicit)?;

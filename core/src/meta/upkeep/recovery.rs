@@ -21,6 +21,7 @@ use crate::meta::session::lifetime;
 use crate::meta::snapshot::role;
 use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, SECRETS, Transaction, UPLOADS};
 use crate::meta::table::{Changes, MetadataError, StateError, StateReader};
+use crate::model::encryption::EncryptionKey;
 use crate::model::refusal::Refusal;
 use crate::model::token::TokenSecret;
 use crate::model::{Decision, Event, NodeMode, RecoveryAdmin};
@@ -134,6 +135,24 @@ pub fn begin_history(
     event::record(&mut tx, &RecordEvents { events })?;
     usage::write(&mut tx)?;
     census::settle(&mut tx)?;
+    Ok(tx.into_changes())
+}
+
+/// Returns the changes that give an encrypted cluster its wrapping key back, if a backup lacked it.
+///
+/// Call this after [`begin_history`]. A state that still has its key keeps it.
+///
+/// # Errors
+/// [`Refusal::Unavailable`] if the state belongs to no cluster.
+pub fn restore_wrapping_key(
+    view: &dyn StateReader,
+    key: EncryptionKey,
+) -> Result<Changes, MetadataError> {
+    let mut tx = Transaction::open(view)?;
+    let secrets = SecretRecord::read(view)?;
+    if tx.cluster()?.settings.is_encrypted && secrets.wrapping_key.is_none() {
+        tx.put(SECRETS, (), &SecretRecord { wrapping_key: Some(key), ..secrets });
+    }
     Ok(tx.into_changes())
 }
 

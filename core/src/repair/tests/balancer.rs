@@ -16,7 +16,7 @@ fn in_zones(zones: &[u64]) -> KnownNodes {
 }
 
 /// Lets the balancer read one page of the blobs 1, 2, and so on. Returns `None` if it wants none.
-fn search(
+pub(super) fn search(
     balancer: &mut Balancer,
     groups: &[GroupFacts],
     view: &ClusterView<'_>,

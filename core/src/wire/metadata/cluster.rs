@@ -7,6 +7,7 @@ use crate::format::build::Build;
 use crate::model::{DiskFault, HealthChange, HostDisk};
 use crate::placement::capacity::StorageLoad;
 use crate::placement::capacity::UsableSpace;
+use crate::placement::class::DiskClass;
 use crate::placement::location::Location;
 use crate::types::id::{
     ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, StoreId,
@@ -272,6 +273,8 @@ pub struct StorageNodeInfo {
     pub unreachable: Option<Unreachable>,
     /// The node's zone, rack and host.
     pub location: Location,
+    /// The class of the node's disk.
+    pub class: DiskClass,
     /// The node's disk, if its machine's service has reported it.
     pub disk: Option<HostDisk>,
 }
@@ -332,6 +335,8 @@ pub struct ClusterSummary {
     pub history: History,
     /// The cluster's format level.
     pub level: FormatLevel,
+    /// True if the data disks and the backups are encrypted.
+    pub is_encrypted: bool,
     /// Everything that is wrong with the cluster, worst first.
     pub problems: Vec<Problem>,
     /// The leader of the metadata cluster.
@@ -398,6 +403,8 @@ pub struct ClusterSummary {
     pub available_bytes: u64,
     /// The space for files with the default number of replicas.
     pub usable: UsableSpace,
+    /// The space of each class of disks. Empty if the cluster has only one class.
+    pub classes: Vec<ClassSpace>,
     /// The default number of replicas of each chunk.
     pub replication: u8,
     /// Number of replicas that live storage nodes still have to make on other nodes.
@@ -439,6 +446,23 @@ impl ClusterSummary {
     }
 }
 
+/// The disks of one class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClassSpace {
+    /// The class.
+    pub class: DiskClass,
+    /// Number of its disks that are alive, work, and are not draining.
+    pub disks: u32,
+    /// The total size of their file systems, in bytes.
+    pub capacity_bytes: u64,
+    /// Their space that is free for chunks, in bytes.
+    pub available_bytes: u64,
+    /// The size of the replicas on this class that belong on the other one, in bytes.
+    ///
+    /// Absent while the leader recounts all chunks.
+    pub wrong_class_bytes: Option<u64>,
+}
+
 /// Why the space of deleted files is not free yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FreeingWait {
@@ -475,6 +499,8 @@ pub struct UnhealthyNode {
     pub silent_ms: Option<u64>,
     /// True if the node refuses new chunks, because its disk is full or failed.
     pub refuses_chunks: bool,
+    /// True if the node is alive, and refuses chunks because it is waiting for its key.
+    pub is_waiting_for_key: bool,
     /// True if several other nodes report this node as slow. It then gets less work.
     pub slow: bool,
     /// Present if the node is alive, but other storage nodes cannot reach it.
@@ -488,8 +514,8 @@ impl UnhealthyNode {
     #[must_use]
     pub fn is_degraded(&self) -> bool {
         let is_silent = matches!(self.health, Health::Suspect | Health::Dead);
-        self.mode == NodeMode::Active
-            && (is_silent || self.refuses_chunks || self.unreachable.is_some())
+        let is_read_only = self.refuses_chunks && !self.is_waiting_for_key;
+        self.mode == NodeMode::Active && (is_silent || is_read_only || self.unreachable.is_some())
     }
 }
 

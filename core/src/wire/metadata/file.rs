@@ -2,6 +2,7 @@
 
 use super::{FileTarget, ListEntry, Rights};
 use crate::model::token::Token;
+use crate::placement::class::DiskClass;
 use crate::placement::erasure::{CodingStage, GroupShape, Holder, margin};
 use crate::types::checksum::Digest;
 use crate::types::id::{
@@ -24,6 +25,13 @@ pub struct StatFile {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowReplication {
     /// The file or directory.
+    pub target: FileTarget,
+}
+
+/// Reads the class of disks that a directory has or inherits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShowClass {
+    /// The directory.
     pub target: FileTarget,
 }
 
@@ -249,6 +257,8 @@ pub struct ChunkLocation {
 pub struct GroupHolder {
     /// The storage node that has the replicas.
     pub node: NodeId,
+    /// The class of the node's disk. Readers try SSDs first.
+    pub class: DiskClass,
     /// The chunks of which the node has a replica.
     pub held: ChunkMask,
     /// The chunks whose replica on the node is damaged or missing. None of them is in `held`.

@@ -74,6 +74,8 @@ pub struct Joined {
     pub members: Vec<NodeAddress>,
     /// The name and the certificate for each key, in the order of the request.
     pub certificates: Vec<(KeyHolder, CertificateChain)>,
+    /// True if the cluster encrypts its data disks.
+    pub is_encrypted: bool,
 }
 
 /// Asks the leader to connect to some ports, so that the sender can see whether packets arrive.

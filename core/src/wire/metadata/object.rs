@@ -120,6 +120,8 @@ pub struct FoundBucket {
     pub cors: Vec<CorsRule>,
     /// True if the caller may not list the bucket, but has a grant on a directory in it.
     pub has_grant_below: bool,
+    /// True if the cluster encrypts its data disks.
+    pub is_encrypted: bool,
 }
 
 /// Requests all settings of a bucket. Needs the `manage` right on it.

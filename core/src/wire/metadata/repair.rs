@@ -1,6 +1,7 @@
 //! What the leader reports about repair: its progress, and the reasons for each delay.
 
 use crate::model::{BalanceLeft, BalanceSummary, WaitReason};
+use crate::placement::class::DiskClass;
 use crate::placement::erasure::{CodingStage, Margin};
 use crate::placement::survival::Tolerance;
 use crate::types::id::{ChunkId, ChunkIndex, NodeId};
@@ -80,6 +81,8 @@ pub struct ChunkExplanation {
     pub waits: Option<WaitReason>,
     /// True if a replica should move to another failure domain.
     pub is_misplaced: bool,
+    /// The class of disks that the chunk belongs on; absent if the cluster has only one class.
+    pub class: Option<DiskClass>,
     /// All storage nodes, those with replicas first.
     pub nodes: Vec<(NodeVerdict, NodeId)>,
     /// The chunk's stripe, if it has parity. `replication` and `live` then count

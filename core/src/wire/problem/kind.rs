@@ -62,6 +62,7 @@ problem_kinds! {
     HostDown               "host_down"                 Degraded    Leader;
     DiskFailed             "disk_failed"               Degraded    Leader;
     StorageDisksHang       "storage_disks_hang"        Degraded    Leader;
+    StorageNodesAwaitKey   "storage_nodes_await_key"   Degraded    Leader;
     StorageDisksFull       "storage_disks_full"        Degraded    Leader;
     DrainStuck             "drain_stuck"               Degraded    Leader;
     RepairIndexIncomplete  "repair_index_incomplete"   Degraded    Leader;

@@ -2,7 +2,7 @@ use super::*;
 use crate::chunk_store::conformance::{chunk, content, open, put};
 use crate::chunk_store::record::{HEADER_BYTES, Layout, PAGE_BYTES, State};
 use crate::chunk_store::tests::machine::Machine;
-use crate::chunk_store::{BeginWrite, ChunkStore, StoreMembership};
+use crate::chunk_store::{BeginWrite, ChunkStore};
 use crate::disk::Disk;
 use bytes::Bytes;
 use dfs_core::model::token::StoreKey;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 const SIZE: u32 = 70_000;
 
 fn records(disk: &dyn Disk) -> io::Result<Vec<StoredRecord>> {
-    super::records(disk, &mut VerifiedSums::default())
+    super::records(disk, None, &mut VerifiedSums::default())
 }
 
 /// Opens a store and writes the chunks 0 to 2.
@@ -45,10 +45,7 @@ fn flip(disk: &dyn Disk, offset: u64) {
 #[tokio::test]
 async fn the_records_of_a_running_store_are_read_from_its_segments() {
     let (_world, disk, store) = store().await;
-    store
-        .join(StoreMembership { cluster: ClusterId(9).into(), key: StoreKey([9; 32]) })
-        .await
-        .unwrap();
+    store.join(ClusterId(9).into(), StoreKey([9; 32]), None).await.unwrap();
     let store_info = owner(&*disk).unwrap().unwrap();
     assert_eq!(
         (store_info.owner.store, store_info.cluster),
@@ -123,7 +120,7 @@ async fn sealed_bytes_that_are_not_those_of_the_tree_are_damaged() {
     let mut verified_sums = VerifiedSums(
         [(sums.checksum(), ChunkSums { crcs: vec![0; sums.crcs.len()], ..sums.clone() })].into(),
     );
-    let record = *super::records(&*disk, &mut verified_sums).unwrap().last().unwrap();
+    let record = *super::records(&*disk, None, &mut verified_sums).unwrap().last().unwrap();
     assert_eq!(
         (record.key.chunk, record.condition),
         (chunk(8), RecordCondition::Damaged(sums.checksum()))

@@ -118,11 +118,12 @@ proptest! {
         let trailer = trailer(&vec![7; length]);
         let bytes = [&vec![1; prefix_bytes][..], b"DFS-END\n", &trailer.encode(), &trailer.encode()].concat();
 
-        let trailers: Vec<_> = Trailer::find_all(&bytes).collect();
-        prop_assert_eq!(trailers, [trailer.clone(), trailer]);
+        let trailers: Vec<_> = TrailerSummary::find_all(&bytes).collect();
+        let summary = TrailerSummary::decode(&trailer.encode(), &Layout::of(length as u32)).unwrap();
+        prop_assert_eq!(trailers, [summary.clone(), summary]);
 
         // Cut the input 80 bytes into the first trailer, which follows the stray 8-byte magic.
-        prop_assert_eq!(Trailer::find_all(&bytes[..prefix_bytes + 8 + 80]).count(), 0);
+        prop_assert_eq!(TrailerSummary::find_all(&bytes[..prefix_bytes + 8 + 80]).count(), 0);
     }
 
     /// Random bytes decode as neither a header nor a trailer.

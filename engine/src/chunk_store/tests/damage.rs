@@ -1,5 +1,6 @@
 //! Tests with damaged disks, whose bytes differ from what was written.
 
+use super::IS_ENCRYPTED;
 use super::machine::Machine;
 use crate::chunk_store::conformance::{Place, chunk, content, get, open, open_with, put, try_open};
 use crate::chunk_store::segment::path;
@@ -29,7 +30,7 @@ async fn store_with_four_chunks(machine: &Machine, world: &World) -> ChunkStore 
 #[tokio::test]
 async fn a_flipped_bit_is_never_served() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let store = store_with_four_chunks(&machine, &world).await;
 
     let mut refusals = 0;
@@ -66,7 +67,7 @@ async fn a_lost_index_finds_everything_behind_what_is_damaged() {
         (30_000, 2),
         (12_288 + 4096 + 150_050, 2),
     ] {
-        let machine = Machine::new();
+        let machine = Machine::with_encryption(IS_ENCRYPTED);
         let store = store_with_four_chunks(&machine, &world).await;
         store.close().await;
 
@@ -93,7 +94,7 @@ async fn a_lost_index_finds_everything_behind_what_is_damaged() {
 #[tokio::test]
 async fn a_segment_that_is_cut_short_costs_only_what_is_cut() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let store = store_with_four_chunks(&machine, &world).await;
 
     // Cut the segment in the middle of chunk 2. Chunks 0 and 1 stay intact.
@@ -114,7 +115,7 @@ async fn a_segment_that_is_cut_short_costs_only_what_is_cut() {
 #[tokio::test]
 async fn a_start_finds_the_records_that_a_segment_of_full_length_lacks() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     store_with_four_chunks(&machine, &world).await.close().await;
     open(machine.place(&world)).await.close().await;
 
@@ -133,7 +134,7 @@ async fn a_start_finds_the_records_of_a_missing_or_shortened_segment() {
     let world = World::production("test");
     // Remove the segment with the chunks 0 to 3, or truncate it in the middle of chunk 2.
     for (length, lost_chunks) in [(None, &[0, 1, 2, 3][..]), (Some(50_000), &[2, 3])] {
-        let machine = Machine::new();
+        let machine = Machine::with_encryption(IS_ENCRYPTED);
         store_with_four_chunks(&machine, &world).await.close().await;
 
         let store = open(machine.place(&world)).await;
@@ -177,7 +178,7 @@ async fn a_start_finds_the_records_of_a_missing_or_shortened_segment() {
 #[tokio::test]
 async fn a_segment_that_returns_after_the_index_was_rebuilt_is_used() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     store_with_four_chunks(&machine, &world).await.close().await;
     let store = open(machine.place(&world)).await;
     put(&store, chunk(4), Epoch(1), b"in the next segment").await.unwrap();
@@ -196,7 +197,7 @@ async fn a_segment_that_returns_after_the_index_was_rebuilt_is_used() {
 #[tokio::test]
 async fn a_chunk_that_looks_like_records_is_not_taken_for_them() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let store = store_with_four_chunks(&machine, &world).await;
 
     // Store a copy of the segment as a chunk. The headers in the copy then lie on page boundaries,
@@ -215,7 +216,8 @@ async fn a_chunk_that_looks_like_records_is_not_taken_for_them() {
             .step_by(4096)
             .filter(|offset| bytes[*offset..].starts_with(b"DFS-REC\n"));
         let outer_header = headers.clone().nth(4).expect("the fifth record");
-        assert_eq!(headers.count(), 9, "four records, the chunk's own, and four in the chunk");
+        let hidden = if IS_ENCRYPTED { 4 } else { 0 };
+        assert_eq!(headers.count(), 9 - hidden, "four records, the chunk's own, and four in it");
         bytes[outer_header] ^= 1;
         outer_header
     });
@@ -232,8 +234,8 @@ async fn a_chunk_that_looks_like_records_is_not_taken_for_them() {
 #[tokio::test]
 async fn the_index_of_another_store_is_not_used() {
     let world = World::production("test");
-    let machine = Machine::new();
-    let other_machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
+    let other_machine = Machine::with_encryption(IS_ENCRYPTED);
     let store = store_with_four_chunks(&machine, &world).await;
     store.close().await;
 
@@ -286,7 +288,7 @@ impl KeyValue for DamagedIndex {
 #[tokio::test]
 async fn a_damaged_index_is_noted_for_the_next_start() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let store = store_with_four_chunks(&machine, &world).await;
     store.close().await;
     assert!(!is_index_damaged(&*machine.disk()).unwrap());
@@ -336,7 +338,7 @@ async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
         (2, 12_288 + 4096 + 149_000),
         (2, 12_288 + 4096 + 150_050),
     ] {
-        let machine = Machine::new();
+        let machine = Machine::with_encryption(IS_ENCRYPTED);
         let store = store_with_four_chunks(&machine, &world).await;
         let damaged_chunk = chunk(number);
         let size = if number == 0 { 5000 } else { 150_000 };
@@ -408,7 +410,7 @@ async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
 #[tokio::test]
 async fn a_slow_reader_of_what_was_damaged_says_nothing_of_the_record_in_its_place() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let store = store_with_four_chunks(&machine, &world).await;
     let slow_reader = store.read(chunk(2), Epoch(1)).await.unwrap();
 
@@ -432,11 +434,11 @@ async fn a_slow_reader_of_what_was_damaged_says_nothing_of_the_record_in_its_pla
 async fn a_record_that_was_written_again_survives_a_power_cut_at_any_step() {
     let world = World::production("test");
     let settings =
-        StoreSettings { reserve_bytes: Some(0), segment_bytes: 256 * 1024, disk_kind: None };
+        StoreSettings { reserve_bytes: Some(0), segment_bytes: 256 * 1024, disk_class: None };
     let mut refusals = 0;
 
     for cut in 1_u64.. {
-        let machine = Machine::new();
+        let machine = Machine::with_encryption(IS_ENCRYPTED);
         let store = store_with_four_chunks(&machine, &world).await;
         store.close().await;
         drop(store);

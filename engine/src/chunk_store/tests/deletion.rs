@@ -17,7 +17,7 @@ const SIZES: [u32; 6] = [100, 150_000, 5000, 300_000, 70_000, 1];
 /// Opens the store on `machine`, with small segments and no reserved space.
 async fn restart(machine: &Machine, world: &World) -> Result<ChunkStore, StoreError> {
     let settings =
-        StoreSettings { reserve_bytes: Some(0), segment_bytes: 512 * 1024, disk_kind: None };
+        StoreSettings { reserve_bytes: Some(0), segment_bytes: 512 * 1024, disk_class: None };
     open_with(machine.place(world), settings).await
 }
 

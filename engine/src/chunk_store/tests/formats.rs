@@ -3,18 +3,24 @@
 //! This covers records, the index and the small files. See `support/formats/README.md`.
 
 use super::machine::Machine;
-use crate::chunk_store::identity::{Identity, StoreMembership};
+use crate::chunk_store::identity::{Identity, SavedKey, StoreMembership};
 use crate::chunk_store::index::{ChunkIndex, IndexedRecord, Location, StopRecord, Totals};
-use crate::chunk_store::record::{Header, Layout, Owner, Position, RecordKey, State, Trailer};
+use crate::chunk_store::record::{
+    Header, Layout, Owner, Position, RecordKey, State, StoredChecksum, Trailer,
+};
+use crate::chunk_store::sealed::RecordSealer;
 use crate::directory_level;
 use crate::key_value::KeyValueStores;
 use crate::key_value::memory::MemoryStores;
 use crate::revocation_file;
 use dfs_core::format::FormatLevel;
 use dfs_core::model::ScanKind;
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::types::checksum::{ChunkSums, Digest};
-use dfs_core::types::id::StoreId;
+use dfs_core::types::id::{ClusterId, NodeId, StoreId};
 use dfs_formats::Catalog;
+use dfs_transport::cipher::KeyOwner;
+use dfs_transport::world::{Entropy, EntropySource};
 use std::ops::Bound::Unbounded;
 
 const OWNER: Owner = Owner { store: StoreId(1), mark: 2 };
@@ -28,6 +34,7 @@ fn encodings_are_as_recorded() {
     add_records(&mut catalog, RecordKey { chunk, epoch });
     add_index(&mut catalog, RecordKey { chunk, epoch });
     add_files(&mut catalog);
+    add_encrypted(&mut catalog, RecordKey { chunk, epoch });
     catalog.check("storage");
 }
 
@@ -60,7 +67,7 @@ fn add_index(catalog: &mut Catalog, key: RecordKey) {
         position: POSITION,
         layout: Layout::of(10),
         sequence: 4,
-        checksum: Digest([5; 32]),
+        checksum: StoredChecksum::Plain(Digest([5; 32])),
     };
     index.commit([(key, location)], &[], &Totals { chunks: 6, bytes: 7, next_segment: 8 }).unwrap();
     index.add_holes(&[IndexedRecord { key, location }]).unwrap();
@@ -87,9 +94,12 @@ fn add_index(catalog: &mut Catalog, key: RecordKey) {
 fn add_files(catalog: &mut Catalog) {
     let machine = Machine::new();
     let (cluster, key, revocations) = catalog.sample().value;
-    Identity { owner: OWNER, membership: Some(StoreMembership { cluster, key }) }
-        .save(&*machine.disk())
-        .unwrap();
+    Identity {
+        owner: OWNER,
+        membership: Some(StoreMembership { cluster, key: SavedKey::Token(key) }),
+    }
+    .save(&*machine.disk())
+    .unwrap();
     revocation_file::save(&*machine.disk(), &[revocations]).unwrap();
 
     // Write a very high level: every release must be able to read it in order to refuse the
@@ -99,4 +109,47 @@ fn add_files(catalog: &mut Catalog) {
     for path in ["STORE", "STORE.copy", "revocations", "FORMAT", "FORMAT.copy"] {
         machine.with_file(path, |bytes| catalog.bytes(format!("file {path}"), bytes));
     }
+}
+
+/// Makes all salts and keys the same in each run.
+struct FixedBytes;
+
+impl EntropySource for FixedBytes {
+    fn fill(&self, bytes: &mut [u8]) {
+        bytes.fill(7);
+    }
+}
+
+/// Adds a record, its index row and the identity file of an encrypted store to the format catalog.
+fn add_encrypted(catalog: &mut Catalog, key: RecordKey) {
+    let entropy = Entropy::new(FixedBytes);
+    let secret = EncryptionKey([6; 32]);
+    let layout = Layout::new(10, true);
+    let header =
+        Header { state: State::Live, owner: OWNER, key, layout, position: POSITION, sequence: 4 };
+
+    let mut payload = [5; 10];
+    let sums = ChunkSums::of(&payload);
+    let mut sealer = RecordSealer::new(&secret, &header, &entropy);
+    sealer.seal_block(&mut payload);
+    let (trailer, checksum) =
+        sealer.finish(&Trailer { key, sequence: 4, checksum: sums.checksum(), sums });
+    catalog
+        .bytes("encrypted record".to_owned(), [&header.encode()[..], &payload, &trailer].concat());
+
+    let pairs = MemoryStores::default().open("index").unwrap();
+    let index = ChunkIndex::new(OWNER.store, pairs.clone());
+    let location = Location { position: POSITION, layout, sequence: 4, checksum };
+    index.commit([(key, location)], &[], &Totals { chunks: 6, bytes: 7, next_segment: 8 }).unwrap();
+    assert_eq!(index.get(&key).unwrap(), Some(location));
+    for (key, value) in pairs.scan(Unbounded, Unbounded, usize::MAX).unwrap() {
+        catalog.bytes(format!("encrypted index {:02} value", key[0]), value);
+    }
+
+    let machine = Machine::new();
+    let owner = KeyOwner { cluster: ClusterId(8), node: NodeId(9), store: OWNER.store };
+    let key = SavedKey::Wrapped(owner.new_key(&secret, &entropy));
+    let membership = Some(StoreMembership { cluster: owner.cluster.into(), key });
+    Identity { owner: OWNER, membership }.save(&*machine.disk()).unwrap();
+    machine.with_file("STORE", |bytes| catalog.bytes("encrypted file STORE".to_owned(), bytes));
 }

@@ -73,7 +73,7 @@ fn chunk_records_survive_fuzzing() {
             .write_at(0, &[IoSlice::new(&bytes)])
             .unwrap();
 
-        let records = match inspect::records(&*disk, &mut Default::default()) {
+        let records = match inspect::records(&*disk, None, &mut Default::default()) {
             Err(error) if error.kind() == ErrorKind::Unsupported => return false,
             records => records.unwrap(),
         };

@@ -1,11 +1,12 @@
 //! Tests the long reads of HDDs with idle readers and with damage.
 
+use super::IS_ENCRYPTED;
 use super::machine::Machine;
 use crate::chunk_store::conformance::{chunk, content, get, open_with, put};
 use crate::chunk_store::segment::path;
 use crate::chunk_store::{RecordKey, StoreError, StoreSettings};
-use crate::disk::kind::DiskKind;
 use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES, LONG_READS_MAX};
+use dfs_core::placement::class::DiskClass;
 use dfs_core::types::id::Epoch;
 use dfs_transport::world::World;
 use std::io::IoSlice;
@@ -13,10 +14,10 @@ use std::io::IoSlice;
 #[tokio::test]
 async fn idle_readers_hold_no_turn_and_long_reads_return_no_damaged_bytes() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let settings = StoreSettings {
         reserve_bytes: Some(0),
-        disk_kind: Some(DiskKind::Hdd),
+        disk_class: Some(DiskClass::Hdd),
         ..StoreSettings::default()
     };
     let store = open_with(machine.place(&world), settings).await.unwrap();
@@ -45,7 +46,7 @@ async fn idle_readers_hold_no_turn_and_long_reads_return_no_damaged_bytes() {
 #[tokio::test]
 async fn the_first_piece_of_a_cold_chunk_is_checked() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let settings = || StoreSettings { reserve_bytes: Some(0), ..StoreSettings::default() };
     let key = RecordKey { chunk: chunk(0), epoch: Epoch(1) };
     let bytes = content(0, 700_001);

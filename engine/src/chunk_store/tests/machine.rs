@@ -54,6 +54,7 @@ struct State {
     visited_paths: BTreeSet<String>,
     defects: Defects,
     locked: bool,
+    is_encrypted: bool,
     directories: BTreeSet<String>,
     files: Vec<Inode>,
     /// Maps each path to its index in `files`.
@@ -102,6 +103,11 @@ impl CrashRng {
 
 impl Machine {
     pub fn new() -> Machine {
+        Machine::with_encryption(false)
+    }
+
+    /// Returns a machine whose chunk store is plain or encrypted.
+    pub fn with_encryption(is_encrypted: bool) -> Machine {
         Machine(Arc::new(Mutex::new(State {
             incarnation: 0,
             power: true,
@@ -119,6 +125,7 @@ impl Machine {
             visited_paths: BTreeSet::new(),
             defects: Defects::default(),
             locked: false,
+            is_encrypted,
             directories: BTreeSet::new(),
             files: Vec::new(),
             names: BTreeMap::new(),
@@ -142,8 +149,9 @@ impl Machine {
 
     /// Returns the resources for opening a store. They are valid until the next crash or restart.
     pub fn place(&self, world: &World) -> Place {
-        let incarnation = self.0.lock().incarnation;
+        let State { incarnation, is_encrypted, .. } = *self.0.lock();
         Place {
+            is_encrypted,
             scope: world.scope.clone(),
             disk: Arc::new(MachineDisk { machine: self.clone(), incarnation }),
             index: Arc::new(MachineIndex { machine: self.clone(), incarnation }),

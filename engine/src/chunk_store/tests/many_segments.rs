@@ -14,7 +14,7 @@ use dfs_transport::world::World;
 /// Opens a store, and writes `count` chunks into a segment each. A blob has four chunks.
 async fn open_and_write(machine: &Machine, world: &World, count: u64) -> ChunkStore {
     let settings =
-        StoreSettings { reserve_bytes: Some(0), segment_bytes: PAGE_BYTES, disk_kind: None };
+        StoreSettings { reserve_bytes: Some(0), segment_bytes: PAGE_BYTES, disk_class: None };
     let store = open_with(machine.place(world), settings).await.unwrap();
     for number in 0..count {
         put(&store, chunk(number), Epoch(1), b"data").await.unwrap();

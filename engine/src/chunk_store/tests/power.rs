@@ -1,5 +1,6 @@
 //! Tests power failures during each operation of a series of writes.
 
+use super::IS_ENCRYPTED;
 use super::machine::Machine;
 use crate::chunk_store::conformance::{chunk, content, get, open, open_with, put};
 use crate::chunk_store::{BeginWrite, ChunkStore, StoreError, StoreSettings};
@@ -17,7 +18,7 @@ fn bytes(number: usize) -> Vec<u8> {
 /// Opens a store whose segments hold two or three chunks each.
 async fn restart(machine: &Machine, world: &World) -> Result<ChunkStore, StoreError> {
     let settings =
-        StoreSettings { reserve_bytes: Some(0), segment_bytes: 512 * 1024, disk_kind: None };
+        StoreSettings { reserve_bytes: Some(0), segment_bytes: 512 * 1024, disk_class: None };
     open_with(machine.place(world), settings).await
 }
 
@@ -72,7 +73,7 @@ async fn check(store: &ChunkStore, acknowledged: &[bool]) {
 async fn an_acknowledged_chunk_survives_a_power_cut_at_any_step() {
     let world = World::production("test");
     for cut in 1_u64.. {
-        let machine = Machine::new();
+        let machine = Machine::with_encryption(IS_ENCRYPTED);
         machine.cut_after(cut);
         let acknowledged = match restart(&machine, &world).await {
             Ok(store) => {
@@ -137,7 +138,7 @@ async fn an_acknowledged_chunk_survives_a_power_cut_at_any_step() {
 #[tokio::test]
 async fn a_process_that_is_killed_loses_nothing() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let store = open(machine.place(&world)).await;
     let acknowledged = write_series(&store, &world).await;
     assert_eq!(acknowledged, [true; SIZES.len()]);
@@ -150,7 +151,7 @@ async fn a_process_that_is_killed_loses_nothing() {
 #[tokio::test]
 async fn a_failed_fdatasync_poisons_the_store() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let store = open(machine.place(&world)).await;
     put(&store, chunk(0), Epoch(1), &bytes(0)).await.unwrap();
 
@@ -190,7 +191,7 @@ async fn a_failed_fdatasync_poisons_the_store() {
 #[tokio::test]
 async fn a_full_disk_refuses_and_loses_nothing() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     machine.set_capacity(4 << 20);
     let store = open(machine.place(&world)).await;
 
@@ -220,7 +221,7 @@ async fn a_full_disk_refuses_and_loses_nothing() {
 #[tokio::test]
 async fn chunks_leave_the_reserve_free() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     // The default reserve is at least 1 GiB, and the machine's disk is not larger.
     let store = open_with(machine.place(&world), StoreSettings::default()).await.unwrap();
     assert_eq!(put(&store, chunk(0), Epoch(1), &[1]).await, Err(StoreError::Full));
@@ -243,7 +244,7 @@ async fn ordered_replicas_may_use_half_of_the_reserve() {
 
     // The disk has 1 GiB, which is 6 MiB more than half of the reserve.
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let reserve = (2 << 30) - (12 << 20);
     let settings = StoreSettings { reserve_bytes: Some(reserve), ..StoreSettings::default() };
     let store = open_with(machine.place(&world), settings).await.unwrap();

@@ -1,5 +1,6 @@
 //! Tests with unreadable sectors, and with an offline disk.
 
+use super::IS_ENCRYPTED;
 use super::damage::take_reports;
 use super::deletion::remove_empty_segments;
 use super::machine::Machine;
@@ -19,7 +20,7 @@ const SIZES: [u32; 4] = [5000, 3000, 150_000, 10];
 ///
 /// The next start scans all records.
 async fn killed(world: &World) -> Machine {
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let store = open(machine.place(world)).await;
     for (number, size) in (0..).zip(SIZES) {
         put(&store, chunk(number), Epoch(1), &content(number, size)).await.unwrap();
@@ -30,16 +31,20 @@ async fn killed(world: &World) -> Machine {
     machine
 }
 
+fn layout_of(length: u32) -> Layout {
+    Layout::new(length, IS_ENCRYPTED)
+}
+
 /// Returns the offset of the record with this number.
 fn start_of(number: usize) -> usize {
-    SIZES[..number].iter().map(|size| Layout::of(*size).record_length as usize).sum()
+    SIZES[..number].iter().map(|size| layout_of(*size).record_length as usize).sum()
 }
 
 /// Returns the number of the record whose header, payload or trailer overlaps `range`.
 fn hit_record(range: &Range<usize>) -> Option<usize> {
     (0..SIZES.len()).find(|number| {
         let start = start_of(*number);
-        let layout = Layout::of(SIZES[*number]);
+        let layout = layout_of(SIZES[*number]);
         let content = layout.payload_offset as usize
             ..layout.trailer_offset() as usize + layout.trailer_bytes();
         let overlaps =
@@ -89,7 +94,7 @@ async fn an_unreadable_sector_costs_one_record_and_never_the_store() {
             let is_unknown = |number: &usize| {
                 loses_index
                     && start_of(*number) == offset
-                    && Layout::of(SIZES[*number]).trailer_offset() < PAGE_BYTES
+                    && layout_of(SIZES[*number]).trailer_offset() < PAGE_BYTES
             };
             let known_record = affected_record.filter(|number| !is_unknown(number));
             let expected_reports: Vec<_> =
@@ -124,7 +129,7 @@ async fn an_unreadable_sector_costs_one_record_and_never_the_store() {
 async fn a_segment_stays_while_the_disk_cannot_read_one_of_its_records() {
     let world = World::production("test");
     let start = start_of(2);
-    let layout = Layout::of(SIZES[2]);
+    let layout = layout_of(SIZES[2]);
 
     // Break a sector in chunk 2's header, at two places in its payload, or in its trailer.
     for offset in [0, layout.payload_offset as usize, 90_000, layout.trailer_offset() as usize] {
@@ -168,7 +173,7 @@ async fn an_unreadable_sector_before_the_checkpoint_does_not_matter_to_a_start()
 #[tokio::test]
 async fn a_record_after_a_hole_is_found_if_only_its_header_can_be_read() {
     let world = World::production("test");
-    let machine = Machine::new();
+    let machine = Machine::with_encryption(IS_ENCRYPTED);
     let store = open(machine.place(&world)).await;
 
     // An unfinished write leaves a hole before the two records.
@@ -185,7 +190,7 @@ async fn a_record_after_a_hole_is_found_if_only_its_header_can_be_read() {
     machine.lose_index();
 
     // Break a sector in the payload of chunk 0, which directly follows the hole.
-    let start = Layout::of(600_000).record_length as usize;
+    let start = layout_of(600_000).record_length as usize;
     machine.break_range(&path(0), start + 1024..start + 1536);
 
     let store = open(machine.place(&world)).await;

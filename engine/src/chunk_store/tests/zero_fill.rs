@@ -31,7 +31,7 @@ async fn try_start(
     world: &World,
     segment_bytes: u64,
 ) -> Result<ChunkStore, StoreError> {
-    let settings = StoreSettings { reserve_bytes: Some(0), segment_bytes, disk_kind: None };
+    let settings = StoreSettings { reserve_bytes: Some(0), segment_bytes, disk_class: None };
     open_with(machine.place(world), settings).await
 }
 

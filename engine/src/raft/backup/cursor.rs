@@ -2,13 +2,12 @@
 //!
 //! Storage nodes and recoveries share this reader, so a node counts only what a recovery accepts.
 
-use super::{ENTRIES, FOOTER_BYTES};
+use super::sealed::{self, BackupEntry};
+use super::{ENTRIES, FOOTER_BYTES, footer};
 use crate::key_value::Pairs;
 use crate::raft::codec::{self, CodecError};
-use crate::raft::log_store::decode_entry;
-use crate::raft::snapshot::{END, Frame, HEADER, PAGE, SnapshotFile, decode_frame};
-use crate::raft::types::{LogEntry, Payload};
-use dfs_core::meta::{Command, Entry};
+use crate::raft::snapshot::{END, Frame, HEADER, PAGE, SEALED_PAGE, SnapshotFile, decode_frame};
+use dfs_core::format::FormatLevel;
 use dfs_core::types::checksum::{crc32c, crc32c_append};
 use dfs_core::wire::metadata::{BackupPage, BackupPosition};
 use serde::{Deserialize, Serialize};
@@ -26,6 +25,8 @@ pub struct BackupCursor {
     pub snapshot: Option<u64>,
     /// The snapshot's length. Zero until its last frame was read.
     pub snapshot_bytes: u64,
+    /// The bytes that the seals of the snapshot's pages take so far.
+    seal_bytes: u64,
     /// The index of the next log entry.
     pub next_index: u64,
     /// The log entries after this one only advance the cluster time.
@@ -57,7 +58,8 @@ pub(super) struct Overlap {
 /// What a frame of a backup contains.
 pub(super) enum FrameContent {
     Snapshot,
-    Entries(Vec<LogEntry>),
+    SealedPage(Vec<u8>),
+    Entries(Vec<BackupEntry>),
     Separator,
 }
 
@@ -72,6 +74,18 @@ impl BackupCursor {
     #[must_use]
     pub fn file_bytes(&self) -> u64 {
         self.offset + FOOTER_BYTES
+    }
+
+    /// Returns how many bytes of the leader's snapshot the frames so far contain.
+    #[must_use]
+    pub fn snapshot_offset(&self) -> u64 {
+        let end = if self.pairs.is_some() { self.offset } else { self.snapshot_bytes };
+        end - self.seal_bytes
+    }
+
+    /// Returns the footer of a backup whose last frame ends here.
+    pub(super) fn footer(&self, level: FormatLevel) -> io::Result<Vec<u8>> {
+        footer(level, self.snapshot_bytes.saturating_sub(self.seal_bytes))
     }
 
     /// Returns true if the log entries take more space than the snapshot.
@@ -125,6 +139,11 @@ impl BackupCursor {
             (PAGE, Some(count)) => {
                 next.pairs = Some(count + codec::decode::<Pairs>(&payload)?.len() as u64);
             }
+            (SEALED_PAGE, Some(count)) => {
+                next.pairs = Some(count + sealed::pair_count(&payload)?);
+                next.seal_bytes += sealed::PAGE_OVERHEAD_BYTES;
+                content = FrameContent::SealedPage(payload);
+            }
             (END, Some(count)) if codec::decode::<u64>(&payload)? == count => {
                 next.pairs = None;
                 next.snapshot_bytes = end;
@@ -164,20 +183,20 @@ impl BackupCursor {
 
         let mut entries = Vec::new();
         for bytes in encoded_entries {
-            let entry = decode_entry(&bytes)?;
-            if entry.log_id.index != self.next_index {
+            let entry = BackupEntry::decode(&bytes)?;
+            if entry.index != self.next_index {
                 return Err(CodecError::Damaged);
             }
 
-            match &entry.payload {
-                Payload::Blank | Payload::Normal(Entry { command: Command::Tick(_), .. }) => {}
-                _ => self.last_change = self.next_index,
+            if entry.is_change {
+                self.last_change = self.next_index;
             }
-            if matches!(entry.payload, Payload::Normal(_)) {
+            if entry.command_time.is_some() {
                 self.overlap =
                     Overlap { first_index: self.next_index, checksum: 0, has_command: true };
             }
-            self.overlap.checksum = crc32c_append(self.overlap.checksum, &bytes);
+            self.overlap.checksum =
+                crc32c_append(self.overlap.checksum, sealed::stable_bytes(&bytes));
             self.next_index += 1;
             entries.push(entry);
         }

@@ -1,6 +1,6 @@
 //! Collects the log entries that a backup lacks, and checks that they belong to its log.
 
-use super::{BackupCursor, ENTRIES, entries_frame};
+use super::{BackupCursor, ENTRIES, entries_frame, sealed};
 use crate::raft::codec;
 use crate::raft::snapshot::decode_frame;
 use dfs_core::types::checksum::crc32c_append;
@@ -36,7 +36,7 @@ impl Increment {
     #[must_use]
     pub fn within(tip: BackupCursor, plan: BackupPosition) -> Increment {
         let next = tip.overlap.first_index;
-        Increment::starting_at(tip, BackupPosition { offset: tip.snapshot_bytes, next, ..plan })
+        Increment::starting_at(tip, BackupPosition { offset: tip.snapshot_offset(), next, ..plan })
     }
 
     fn starting_at(tip: BackupCursor, position: BackupPosition) -> Increment {
@@ -77,7 +77,8 @@ impl Increment {
         let overlap_count = self.tip.next_index.saturating_sub(self.next_index) as usize;
         self.next_index += entries.len() as u64;
         for bytes in entries.drain(..overlap_count.min(entries.len())) {
-            self.overlap_checksum = crc32c_append(self.overlap_checksum, &bytes);
+            self.overlap_checksum =
+                crc32c_append(self.overlap_checksum, sealed::stable_bytes(&bytes));
         }
 
         if self.next_index < self.tip.next_index {

@@ -1,14 +1,16 @@
 //! Sends backups and increments in pages. Each page contains the position of the next one.
 
-use super::{entries_frame, footer};
+use super::{entries_frame, footer, sealed};
 use crate::raft::local_member::LocalMember;
 use crate::raft::log_store::encode_entry;
 use crate::raft::retention::LogUser;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{LogEntry, Payload};
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition};
+use dfs_transport::cipher::{Purpose, Sealer};
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -76,11 +78,16 @@ impl BackupReaders {
 }
 
 /// Returns the backup page at `position`, or starts a new backup if `position` is `None`.
+///
+/// With a `wrapping_key`, the page is sealed under a new one-time key.
 pub(in crate::raft) async fn read_page(
     local: &LocalMember,
     reader: Option<NodeId>,
     position: Option<BackupPosition>,
+    wrapping_key: Option<EncryptionKey>,
 ) -> Result<BackupPage, Refusal> {
+    let sealer =
+        wrapping_key.map(|key| Box::new(Sealer::new(&key, Purpose::Backup, &local.entropy)));
     let current_snapshot = local.network.machine.current_snapshot();
     let (applied_index, level) = local.network.machine.applied_level();
     let up_to_applied = |snapshot, next: u64| {
@@ -120,7 +127,7 @@ pub(in crate::raft) async fn read_page(
         }
         snapshot_bytes = file.length - file.header;
         if position.offset < snapshot_bytes {
-            return snapshot_page(local, file, position).await;
+            return snapshot_page(local, file, position, sealer).await;
         }
     }
 
@@ -133,7 +140,7 @@ pub(in crate::raft) async fn read_page(
     if let Some(node) = reader {
         local.network.machine.retain_log(LogUser::BackupChain(node), position.next);
     }
-    entries_page(local, position, snapshot_bytes).await
+    entries_page(local, position, snapshot_bytes, sealer).await
 }
 
 /// Returns a backup page with the next frames of the snapshot file.
@@ -143,21 +150,25 @@ async fn snapshot_page(
     local: &LocalMember,
     file: SnapshotFile,
     position: BackupPosition,
+    sealer: Option<Box<Sealer>>,
 ) -> Result<BackupPage, Refusal> {
     // `position.offset` counts from the end of the file's header, which backups omit because it
     // contains a secret.
-    let result = local
-        .network
-        .scope
-        .blocking(move || file.read_frames(file.header + position.offset, PAGE_BYTES / 4))
-        .await;
-    let bytes = result.map_err(|_| Refusal::Stopping)?.map_err(|error| {
+    let read = move || {
+        let frames = file.read_frames(file.header + position.offset, PAGE_BYTES / 4)?;
+        let offset = position.offset + frames.len() as u64;
+        let bytes = match sealer {
+            Some(mut sealer) => sealed::seal_frames(&mut sealer, &frames)?,
+            None => frames,
+        };
+        Ok(BackupPage { bytes, next: Some(BackupPosition { offset, ..position }) })
+    };
+
+    let result = local.network.scope.blocking(read).await;
+    result.map_err(|_| Refusal::Stopping)?.map_err(|error: std::io::Error| {
         local.network.machine.request_snapshot_check(&error);
         Refusal::BackupGone
-    })?;
-
-    let offset = position.offset + bytes.len() as u64;
-    Ok(BackupPage { bytes, next: Some(BackupPosition { offset, ..position }) })
+    })
 }
 
 /// Returns a page with the next log entries, or the footer if all entries were sent.
@@ -165,6 +176,7 @@ async fn entries_page(
     local: &LocalMember,
     position: BackupPosition,
     snapshot_bytes: u64,
+    mut sealer: Option<Box<Sealer>>,
 ) -> Result<BackupPage, Refusal> {
     if position.next >= position.end {
         let bytes = footer(position.level, snapshot_bytes).map_err(|_| Refusal::Internal)?;
@@ -172,7 +184,9 @@ async fn entries_page(
     }
 
     let log = local.own().log.reader().ok_or(Refusal::Stopping)?;
-    let result = log.read(position.next, position.end, PAGE_BYTES).await;
+    // Sealing can quadruple the size of small entries.
+    let bytes_max = if sealer.is_some() { PAGE_BYTES / 4 } else { PAGE_BYTES };
+    let result = log.read(position.next, position.end, bytes_max).await;
     let entries: Vec<LogEntry> = result.map_err(|error| {
         // If the log is damaged, ask for a snapshot that makes the damaged entries unnecessary.
         local.network.machine.request_snapshot_after_log_error(&error);
@@ -192,7 +206,10 @@ async fn entries_page(
         if let Payload::Normal(entry) = &mut entry.payload {
             entry.command.hide_secrets();
         }
-        encode_entry(&entry)
+        match &mut sealer {
+            Some(sealer) => sealed::seal_entry(sealer, &entry),
+            None => encode_entry(&entry),
+        }
     };
     let encoded_entries: Vec<Vec<u8>> = entries.into_iter().map(encode).collect();
     let bytes = entries_frame(encoded_entries).map_err(|_| Refusal::TooLarge)?;

@@ -4,12 +4,14 @@
 //! files without content. A recovery therefore never falls back to one by itself.
 
 use super::cursor::{BackupCursor, FrameContent};
-use super::{FOOTER_BYTES, footer, frames, is_damage, read_level, separator};
+use super::sealed::{self, EntryContent};
+use super::{FOOTER_BYTES, frames, is_damage, read_level, separator};
 use crate::directory_level;
 use crate::disk::DiskFile;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{LogEntry, Payload, StoredMembership};
 use dfs_core::format::{FormatLevel, LevelRange};
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::time::WallTime;
 use std::collections::VecDeque;
@@ -103,9 +105,23 @@ pub struct BackupContent {
     pub(in crate::raft) members: StoredMembership,
     /// The position after the snapshot.
     pub(in crate::raft) first_entries: BackupCursor,
+    /// The first sealed part, if the backup is encrypted.
+    first_sealed: Option<Vec<u8>>,
 }
 
 impl BackupContent {
+    /// Returns true if the backup has a sealed part.
+    pub(in crate::raft) fn is_encrypted(&self) -> bool {
+        self.first_sealed.is_some()
+    }
+
+    /// Returns true if the backup is plain, or was sealed with `key`.
+    ///
+    /// The tested part has passed its CRC, so a failure does not mean damage.
+    pub(in crate::raft) fn opens_with(&self, key: Option<EncryptionKey>) -> bool {
+        self.first_sealed.as_ref().is_none_or(|part| sealed::open(key, part).is_ok())
+    }
+
     fn add_point(&mut self, cursor: &BackupCursor, time: Option<WallTime>) {
         let point = cursor.last_index().map(|index| RestorePoint { index, time });
         if point != self.points.back().copied() {
@@ -189,17 +205,25 @@ impl BackupSource {
                     content.members = file.position()?.membership;
                     content.first_entries = cursor;
                 }
+                FrameContent::SealedPage(part) => {
+                    content.first_sealed.get_or_insert(part);
+                }
                 FrameContent::Separator => content.add_point(&cursor, time),
                 FrameContent::Entries(entries) => {
                     for entry in entries {
-                        let is_restored = self.until.is_none_or(|last| entry.log_id.index <= last);
-                        match entry.payload {
-                            Payload::Normal(command) => time = Some(command.wall_time),
-                            Payload::Membership(members) if is_restored => {
-                                content.members =
-                                    StoredMembership::new(Some(entry.log_id), members);
+                        time = entry.command_time.or(time);
+                        let is_restored = self.until.is_none_or(|last| entry.index <= last);
+                        match entry.content {
+                            EntryContent::Plain(LogEntry {
+                                log_id,
+                                payload: Payload::Membership(members),
+                            }) if is_restored => {
+                                content.members = StoredMembership::new(Some(log_id), members);
                             }
-                            Payload::Membership(_) | Payload::Blank => {}
+                            EntryContent::Plain(_) => {}
+                            EntryContent::Sealed(part) => {
+                                content.first_sealed.get_or_insert(part);
+                            }
                         }
                     }
                 }
@@ -211,19 +235,29 @@ impl BackupSource {
     }
 
     /// Returns the snapshot, or `None` if the backup contains only log entries.
-    pub(in crate::raft) fn snapshot(&self, content: &BackupContent) -> Option<SnapshotFile> {
+    pub(in crate::raft) fn snapshot(
+        &self,
+        content: &BackupContent,
+        key: Option<EncryptionKey>,
+    ) -> Option<SnapshotFile> {
         let length = content.first_entries.snapshot_bytes;
-        (length > 0).then(|| frames(&self.file, length))
+        (length > 0).then(|| SnapshotFile { key, ..frames(&self.file, length) })
     }
 
     /// Reads the frame at `cursor`, and returns its log entries and the position after it.
     pub(in crate::raft) fn entries_at(
         &self,
         mut cursor: BackupCursor,
+        key: Option<EncryptionKey>,
     ) -> io::Result<(Vec<LogEntry>, BackupCursor)> {
         match cursor.advance(&frames(&self.file, self.file.length()?))? {
-            FrameContent::Entries(entries) => Ok((entries, cursor)),
-            FrameContent::Snapshot | FrameContent::Separator => Ok((Vec::new(), cursor)),
+            FrameContent::Entries(entries) => {
+                let entries = entries.into_iter().map(|entry| entry.open(key));
+                Ok((entries.collect::<Result<_, _>>()?, cursor))
+            }
+            FrameContent::Snapshot | FrameContent::SealedPage(_) | FrameContent::Separator => {
+                Ok((Vec::new(), cursor))
+            }
         }
     }
 }
@@ -243,7 +277,7 @@ fn is_at_end(
 
     let rest = file.read_part(cursor.offset, FOOTER_BYTES as usize);
     let rest = unless_damaged(rest)?.unwrap_or_default();
-    let expected_footer = level.map(|level| footer(level, cursor.snapshot_bytes)).transpose()?;
+    let expected_footer = level.map(|level| cursor.footer(level)).transpose()?;
     Ok(rest.starts_with(&separator()?) || Some(rest) == expected_footer)
 }
 

@@ -11,7 +11,7 @@
 //!
 //! All functions that use the disk block the thread. After an error, open the store again.
 
-use super::{BackupCursor, FOOTER_BYTES, Increment, footer, frames, is_damage, separator};
+use super::{BackupCursor, FOOTER_BYTES, Increment, frames, is_damage, separator};
 use crate::disk::{Disk, DiskFile};
 use crate::raft::codec::{self, CodecError};
 use crate::raft::snapshot::encode_frame;
@@ -131,7 +131,7 @@ impl Chain {
     /// Durably writes frames and a footer at the tip, and reads the frames back.
     fn append(&mut self, file: &Arc<dyn DiskFile>, bytes: &[u8]) -> io::Result<()> {
         let end = self.tip.offset + bytes.len() as u64;
-        let tail = [bytes, &footer(self.level, self.tip.snapshot_bytes)?].concat();
+        let tail = [bytes, &self.tip.footer(self.level)?].concat();
         file.write_at(self.tip.offset, &[IoSlice::new(&tail)])?;
         file.set_length(end + FOOTER_BYTES)?;
         file.sync_data()?;
@@ -144,7 +144,7 @@ impl Chain {
         let reader = frames(file, file.length()?);
         let is_sealed = reader.length == self.tip.file_bytes()
             && reader.read_part(self.tip.offset, FOOTER_BYTES as usize)?
-                == footer(self.level, self.tip.snapshot_bytes)?;
+                == self.tip.footer(self.level)?;
         if is_sealed {
             return Ok(());
         }

@@ -119,6 +119,7 @@ async fn a_state_has_the_same_hash_in_whatever_batches_it_came_to_be() {
         cluster: ClusterId(7),
         settings: ClusterSettings::default(),
         secret: TokenSecret([1; 32]),
+        wrapping_key: None,
     };
     let entries = vec![entry(1, 1, initialise), entry(1, 2, Tick), entry(1, 3, Tick)];
     assert_eq!(applied(&*first_site.state()).unwrap(), None);

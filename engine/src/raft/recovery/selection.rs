@@ -59,6 +59,17 @@ impl RecoverRaft<'_> {
                 self.load_confirmed(&mut survey, backups, until).await?
             }
         };
+
+        // One backup that the key does not open may be forged. If it opens none, it is wrong.
+        let wrong_key = RecoveryError::WrongKey;
+        let has_wrong_key = |candidate: &Candidate| candidate.note == wrong_key.to_string();
+        let mut failed = survey.candidates.iter().filter(|candidate| !candidate.is_usable);
+        if matches!(state, Err(Doubt::Unusable))
+            && failed.next().is_some_and(has_wrong_key)
+            && failed.all(has_wrong_key)
+        {
+            return Err(wrong_key);
+        }
         Ok((state.map_err(|doubt| undecided(doubt, &survey))?, survey))
     }
 
@@ -173,7 +184,11 @@ impl RecoverRaft<'_> {
 
         match load.await {
             Ok(state) => Ok(Some(state)),
-            Err(error @ (RecoveryError::OtherRuns(_) | RecoveryError::Silent(_))) => Err(error),
+            Err(
+                error @ (RecoveryError::OtherRuns(_)
+                | RecoveryError::Silent(_)
+                | RecoveryError::Encrypted),
+            ) => Err(error),
             // Even a full disk can be the fault of one backup, if a stolen node has inflated it.
             Err(error) => {
                 candidate.is_usable = false;

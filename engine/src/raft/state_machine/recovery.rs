@@ -85,7 +85,7 @@ impl StateMachine {
     /// records `entry` as its last applied log entry.
     pub(in crate::raft) async fn begin_history(
         &self,
-        NewHistory { history, last_entry }: NewHistory,
+        NewHistory { history, last_entry, wrapping_key }: NewHistory,
         secret: TokenSecret,
         now: WallTime,
         admin: Option<RecoveryAdmin>,
@@ -110,6 +110,10 @@ impl StateMachine {
             ];
             write(store, history_changes.into_iter().chain(raft_changes).collect())?;
 
+            if let Some(key) = wrapping_key {
+                let changes = recovery::restore_wrapping_key(&StoreView(store), key);
+                write(store, changes.map_err(io::Error::other)?)?;
+            }
             if let Some(admin) = admin {
                 write(
                     store,

@@ -17,7 +17,7 @@ use dfs_transport::world::World;
 use std::ops::Bound;
 
 /// Returns a log entry of term 1, with a command that the cluster itself proposed.
-fn entry(index: u64, command: impl Into<Proposal>) -> LogEntry {
+pub(in crate::raft) fn entry(index: u64, command: impl Into<Proposal>) -> LogEntry {
     LogEntry {
         log_id: log_id(1, index),
         payload: Payload::Normal(Entry::new(
@@ -38,8 +38,10 @@ fn entries() -> Vec<LogEntry> {
         cluster: ClusterId(7),
         settings: ClusterSettings::default(),
         secret: TokenSecret([1; 32]),
+        wrapping_key: None,
     };
     let register = |node: u64| RegisterNode {
+        class: Default::default(),
         build: Default::default(),
         location: Default::default(),
         node: NodeId(node),

@@ -73,9 +73,15 @@ async fn the_log_stays_in_proportion_to_the_state() {
         levels: Default::default(),
     };
     let raft = RaftEngine::open(open).await.unwrap();
-    raft.initialise(BTreeMap::from([(node, address)]), CLUSTER, ClusterSettings::default(), SECRET)
-        .await
-        .unwrap();
+    raft.initialise(
+        BTreeMap::from([(node, address)]),
+        CLUSTER,
+        ClusterSettings::default(),
+        SECRET,
+        None,
+    )
+    .await
+    .unwrap();
 
     for _ in 0..30 {
         let writes = (1..=50).map(|node| raft.write(register(node)));

@@ -52,7 +52,7 @@ async fn a_sender_whose_disk_hangs_ends_the_transfer() {
     let machine = &cluster.node(1).local.network.machine;
     let (_hang, receiver) = mpsc::channel();
     let file = Arc::new(HungFile(Mutex::new(receiver)));
-    let snapshot = SnapshotFile { file, length: 1 << 20, header: 0 };
+    let snapshot = SnapshotFile { file, length: 1 << 20, header: 0, key: None };
 
     let mut read = pin!(read_frame_to_send(machine, &snapshot, 0));
     assert!(read.as_mut().now_or_never().is_none());

@@ -84,6 +84,7 @@ const PROPERTIES: Names = &[
     "x-amz-object-lock-legal-hold",
     "x-amz-object-lock-mode",
     "x-amz-object-lock-retain-until-date",
+    "x-amz-server-side-encryption",
     "x-amz-tagging",
     "x-amz-website-redirect-location",
 ];
@@ -109,6 +110,7 @@ const REPEATED: Names = &[
     "x-amz-meta-",
     "x-amz-mp-object-size",
     "x-amz-sdk-checksum-algorithm",
+    "x-amz-server-side-encryption",
 ];
 
 const ACL_XML: &Element = &element!(AccessControlPolicy [
@@ -124,6 +126,9 @@ const CORS_XML: &Element = &element!(CORSConfiguration [
 ]);
 const DELETE_XML: &Element =
     &element!(Delete [Object [ETag Key LastModifiedTime Size VersionId] Quiet]);
+const ENCRYPTION_XML: &Element = &element!(ServerSideEncryptionConfiguration [
+    Rule [ApplyServerSideEncryptionByDefault [KMSMasterKeyID SSEAlgorithm] BucketKeyEnabled]
+]);
 const HOLD_XML: &Element = &element!(LegalHold[Status]);
 /// The lifecycle rules. Transitions are listed only so that their refusal can give a reason.
 const LIFECYCLE_XML: &Element = &element!(LifecycleConfiguration [
@@ -206,6 +211,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     changes("DeleteBucket", &[], &[], Nothing),
     changes("PutBucketAcl", &["acl"], &[ACL, CHECKSUM, GRANT_WRITE], Xml(ACL_XML)),
     changes("PutBucketCors", &["cors"], &[CHECKSUM], Xml(CORS_XML)),
+    changes("PutBucketEncryption", &["encryption"], &[CHECKSUM], Xml(ENCRYPTION_XML)),
     // The header below only affects storage class transitions. It can be ignored, because the
     // gateway refuses all rules with transitions.
     changes("PutBucketLifecycleConfiguration", &["lifecycle"], &[

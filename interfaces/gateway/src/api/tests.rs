@@ -21,7 +21,7 @@ const ALIASES: [(&str, &str); 4] = [
 ];
 
 /// Prefixes of the headers and XML paths that supported operations refuse on purpose.
-const REFUSED: [&str; 19] = [
+const REFUSED: [&str; 20] = [
     "x-amz-bucket-namespace",
     "x-amz-checksum-md5",
     "x-amz-checksum-sha512",
@@ -30,7 +30,7 @@ const REFUSED: [&str; 19] = [
     "x-amz-mfa",
     "x-amz-object-lock-event-hold",
     "x-amz-object-ownership",
-    "x-amz-server-side-encryption",
+    "x-amz-server-side-encryption-",
     "x-amz-write-offset-bytes",
     "CompleteMultipartUpload/Part/ChecksumMD5",
     "CompleteMultipartUpload/Part/ChecksumSHA512",
@@ -41,6 +41,7 @@ const REFUSED: [&str; 19] = [
     "ObjectLockConfiguration/Rule/DefaultRetention/DefaultEventHold",
     "Retention/EventHold/",
     "Retention/EventHoldDuration",
+    "ServerSideEncryptionConfiguration/Rule/BlockedEncryptionTypes",
 ];
 
 /// An operation in botocore's S3 model.

@@ -11,20 +11,6 @@ use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto};
 
 impl Operations {
-    /// Reports that bucket encryption is not configured. The gateway does not support it.
-    pub(super) async fn get_bucket_encryption(
-        &self,
-        request: S3Request<dto::GetBucketEncryptionInput>,
-    ) -> S3Result<S3Response<dto::GetBucketEncryptionOutput>> {
-        not_configured(
-            Context::of(&request)?,
-            &request.input.bucket,
-            "ServerSideEncryptionConfigurationNotFoundError",
-            "encryption",
-        )
-        .await
-    }
-
     /// Reports that no public access block is configured. The gateway does not support them.
     pub(super) async fn get_public_access_block(
         &self,
@@ -102,14 +88,6 @@ impl Operations {
         &self,
         request: S3Request<dto::GetBucketNotificationConfigurationInput>,
     ) -> S3Result<S3Response<dto::GetBucketNotificationConfigurationOutput>> {
-        empty_response(Context::of(&request)?, &request.input.bucket).await
-    }
-
-    /// Checks access, but deletes nothing: bucket encryption can never be configured.
-    pub(super) async fn delete_bucket_encryption(
-        &self,
-        request: S3Request<dto::DeleteBucketEncryptionInput>,
-    ) -> S3Result<S3Response<dto::DeleteBucketEncryptionOutput>> {
         empty_response(Context::of(&request)?, &request.input.bucket).await
     }
 

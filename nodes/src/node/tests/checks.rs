@@ -124,7 +124,7 @@ impl TwoChunks {
         let role = RoleSettings::Storage {
             metadata: vec![cluster.metadata.into()],
             reserve: Some(Default::default()),
-            disk_kind: None,
+            disk_class: None,
         };
         let settings = cluster.settings(role, 1);
         let segment = settings.data.join("segments/00000000.seg");

@@ -70,7 +70,7 @@ impl TestCluster {
         let role = RoleSettings::Storage {
             metadata: vec![self.metadata.into()],
             reserve: Some(Default::default()),
-            disk_kind: None,
+            disk_class: None,
         };
         let settings = self.settings(role, 1);
         let disk = FailingDisk::open(&settings.data, failures);

@@ -213,6 +213,7 @@ async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() 
     admin.ask(&leader, &set_mode(1, NodeMode::Removed)).await.unwrap();
     assert_eq!(backup(&first).await, refused(Refusal::NotPermitted));
     let register = Register {
+        class: Default::default(),
         position: None,
         location: Default::default(),
         boot: BootId(1),
@@ -258,8 +259,11 @@ async fn a_removed_metadata_node_is_barred_until_it_is_added_again_even_at_a_nod
     }
 
     let members: BTreeMap<_, _> = (1..).map(NodeId).zip(nodes.iter().map(Node::address)).collect();
-    let new_cluster =
-        InitialiseCluster { members: members.clone(), settings: ClusterSettings::default() };
+    let new_cluster = InitialiseCluster {
+        members: members.clone(),
+        settings: ClusterSettings::default(),
+        wrapping_key: None,
+    };
     until("the cluster exists", async || {
         matches!(
             nodes[0].initialise(new_cluster.clone()).await,

@@ -76,6 +76,7 @@ mod tests {
         test.set_chunks(&[]);
 
         let record = NodeRecord {
+            class: Default::default(),
             build: Default::default(),
             location: Default::default(),
             node: NodeId(1),

@@ -93,6 +93,7 @@ impl TestEvidence {
 
 fn node_record(node: u64, store: u128) -> NodeRecord {
     NodeRecord {
+        class: Default::default(),
         build: Default::default(),
         location: Default::default(),
         node: NodeId(node),

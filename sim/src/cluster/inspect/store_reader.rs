@@ -3,7 +3,9 @@
 
 use super::{InspectedNode, RecordKey, StorageNodeView, VERIFIED};
 use crate::check::verdict::Failure;
+use crate::cluster::WRAPPING_KEY;
 use crate::world::disk::{DurableDisk, DurableFile, JournalPosition};
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_engine::chunk_store::inspect::{
     Owner, Position, SegmentReader, StoredRecord, owner, segment_path, segments,
 };
@@ -13,7 +15,8 @@ use std::ops::Range;
 
 #[derive(Default)]
 pub(super) struct StoreReader {
-    owner: Option<Owner>,
+    /// The store, and its data key if it is encrypted.
+    owner: Option<(Owner, Option<EncryptionKey>)>,
     segments: BTreeMap<u32, Segment>,
 }
 
@@ -49,14 +52,14 @@ impl StoreReader {
     /// Updates `view` from the segment files that changed since the last read.
     fn read_disk(&mut self, disk: &DurableDisk, view: &mut StorageNodeView) -> io::Result<()> {
         // Start over if the disk now has a different store.
-        let current_owner = owner(disk)?.map(|store_file| store_file.owner);
+        let current_owner = owner(disk)?.map(|file| (file.owner, file.data_key(&WRAPPING_KEY)));
         if current_owner != self.owner {
             *self = StoreReader { owner: current_owner, ..StoreReader::default() };
             view.records.clear();
         }
 
-        view.store = current_owner.map(|owner| owner.store);
-        let Some(owner) = current_owner else { return Ok(()) };
+        view.store = current_owner.map(|(owner, _)| owner.store);
+        let Some((owner, data_key)) = current_owner else { return Ok(()) };
 
         // Forget deleted segments. Then read the others, from scratch if a file is new or was
         // replaced.
@@ -73,7 +76,7 @@ impl StoreReader {
                 .filter(|cached_segment| cached_segment.file.is_same_file(&file));
             has_changed |= cached_segment.is_none();
             let mut segment = cached_segment.unwrap_or_else(|| Segment::new(file));
-            has_changed |= segment.read(owner, number, &mut view.new_records)?;
+            has_changed |= segment.read(owner, data_key, number, &mut view.new_records)?;
             self.segments.insert(number, segment);
         }
 
@@ -111,6 +114,7 @@ impl Segment {
     fn read(
         &mut self,
         owner: Owner,
+        data_key: Option<EncryptionKey>,
         segment: u32,
         new_records: &mut Vec<StoredRecord>,
     ) -> io::Result<bool> {
@@ -154,7 +158,7 @@ impl Segment {
             let from = Position { segment, offset };
             let reader = match &mut reader {
                 Some(reader) => reader,
-                none => none.insert(SegmentReader::new(&self.file, owner, from)?),
+                none => none.insert(SegmentReader::new(&self.file, owner, data_key, from)?),
             };
             let Some(record) = VERIFIED.with_borrow_mut(|verified| reader.next_record(verified))?
             else {

@@ -53,6 +53,7 @@ impl InspectedStore {
             disk: disk.mount(),
             index: stores.mount().open("chunks").unwrap(),
             entropy: machine.world.entropy.clone(),
+            is_encrypted: false,
         };
 
         let node = InspectedNode { name: NodeName::storage(NodeId(1)), disk, stores, runs: true };
@@ -260,6 +261,7 @@ fn only_changed_pairs_of_a_state_are_read() {
             cluster: ClusterId(1),
             settings: ClusterSettings::default(),
             secret: TokenSecret([1; 32]),
+            wrapping_key: None,
         }
         .into(),
     );
@@ -382,6 +384,7 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
             "kept-files-have-rows",
             "retentions-hold",
             "snapshots-reach-their-age",
+            "moves-keep-hosts",
             "stripes-keep-their-margin",
             "parity-is-backed-up",
             "quarantined-chunks-are-kept",

@@ -216,6 +216,7 @@ impl System for SimSystem {
             device,
             space: DiskSpace { size, free: size },
             disks: [format!("disk{device}").into()].into(),
+            class: Default::default(),
         })
     }
 

@@ -38,6 +38,7 @@ pub enum Feature {
     CachedLocks,
     WriteBack,
     Races,
+    Classes,
 }
 
 /// What a cluster must have for a feature.
@@ -57,7 +58,7 @@ pub(super) struct Needs {
 
 impl Feature {
     /// All features, in the order in which they act.
-    pub const ALL: [Feature; 18] = [
+    pub const ALL: [Feature; 19] = [
         Feature::Files,
         Feature::Mounts,
         Feature::Locks,
@@ -76,6 +77,7 @@ impl Feature {
         Feature::CachedLocks,
         Feature::WriteBack,
         Feature::Races,
+        Feature::Classes,
     ];
 
     /// Returns the name that selects the feature in `--with`.
@@ -100,6 +102,7 @@ impl Feature {
             Feature::CachedLocks => "cached-locks",
             Feature::WriteBack => "write-back",
             Feature::Races => "races",
+            Feature::Classes => "classes",
         }
     }
 
@@ -125,6 +128,7 @@ impl Feature {
             Feature::CachedLocks => "Mounts keep their claims. Only held locks conflict.",
             Feature::WriteBack => "Mounts queue changes and get killed. A prefix stays.",
             Feature::Races => "Mounts race for names. One wins, and old paths are gone.",
+            Feature::Classes => "Data moves between SSDs and HDDs. The moves come to an end.",
         }
     }
 
@@ -146,7 +150,7 @@ impl Feature {
             Feature::Leases => Needs { admins: 2, gateways: 1, ..nothing },
             Feature::Certificates => Needs { root_authority: true, ..nothing },
             // Three replicas need a fourth disk to move to.
-            Feature::Drains | Feature::Zones => Needs { disks: 4, ..nothing },
+            Feature::Drains | Feature::Zones | Feature::Classes => Needs { disks: 4, ..nothing },
             Feature::Coding => Needs { stripes: true, ..nothing },
             // After a switch of sites, two more machines compete to run the mirror.
             Feature::Mirror => Needs { admins: 3, ..nothing },
@@ -204,9 +208,11 @@ impl FeatureSet {
     /// Draws at least two features that can be combined.
     pub(super) fn draw(random: &mut Random) -> FeatureSet {
         loop {
-            let enabled = Feature::ALL.into_iter().filter(|_| random.chance(ENABLED_PPM));
-            let features = FeatureSet(enabled.collect());
+            let others = Feature::ALL.into_iter().filter(|feature| *feature != Feature::Classes);
+            let mut features = FeatureSet(others.filter(|_| random.chance(ENABLED_PPM)).collect());
             if features.0.len() >= 2 && features.check().is_ok() {
+                // Draw this one last, so that it does not change the other features of a seed.
+                features.0.extend(random.chance(ENABLED_PPM).then_some(Feature::Classes));
                 return features;
             }
         }

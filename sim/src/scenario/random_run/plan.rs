@@ -425,6 +425,7 @@ impl fmt::Display for RunPlan {
         write!(f, "{}", if *changes_settings { "changing settings, " } else { "" })?;
         write!(f, "{}", if *keeps_holes { "disks that keep holes, " } else { "" })?;
         write!(f, "{}", if self.has_hdds { "HDDs, " } else { "" })?;
+        write!(f, "{}", if self.settings.is_encrypted { "encryption, " } else { "" })?;
         write!(f, "{}", if self.is_nearly_full { "nearly full disks, " } else { "" })?;
         write!(f, "{}", if self.has_sleeper { "a client that stands still, " } else { "" })?;
         write!(f, "a session lease of {} ms, ", self.settings.session_lease_ms)?;

@@ -64,7 +64,13 @@ impl SyntheticCluster {
         let partitions = (0..=u16::MAX).map(|_| BTreeSet::new()).collect();
         let mut state = SyntheticState { partitions };
         let settings = ClusterSettings { replication: self.replication(), ..settings };
-        state.apply(Initialise { cluster, settings, secret, level: FormatLevel::NEWEST })?;
+        state.apply(Initialise {
+            cluster,
+            settings,
+            secret,
+            level: FormatLevel::NEWEST,
+            wrapping_key: None,
+        })?;
         for node in self.nodes() {
             self.register(&mut state, node)?;
         }
@@ -89,6 +95,7 @@ impl SyntheticCluster {
     /// Adds a storage node whose first process has yet to start.
     fn register(self, state: &mut SyntheticState, node: NodeId) -> Result<(), MetadataError> {
         state.apply(RegisterNode {
+            class: Default::default(),
             node,
             boot: BootId(0),
             store: self.store(node),

@@ -14,10 +14,10 @@ use dfs_core::types::checksum::ChunkSums;
 use dfs_core::types::id::{ClusterId, Epoch, NodeId};
 use dfs_engine::chunk_store::index::{ChunkIndex, Location, Totals};
 use dfs_engine::chunk_store::record::{
-    Header, Layout, Owner, PAGE_BYTES, Position, RecordKey, State, Trailer,
+    Header, Layout, Owner, PAGE_BYTES, Position, RecordKey, State, StoredChecksum, Trailer,
 };
 use dfs_engine::chunk_store::{
-    DIRECTORY, Identity, SEGMENT_BYTES_DEFAULT, StoreMembership, segment_path,
+    DIRECTORY, Identity, SEGMENT_BYTES_DEFAULT, SavedKey, StoreMembership, segment_path,
 };
 use dfs_engine::directory_level;
 use dfs_engine::disk::Disk;
@@ -61,8 +61,10 @@ impl SyntheticStore {
         }
 
         // The node gets its real key when it registers.
-        let membership =
-            cluster.map(|id| StoreMembership { cluster: id.into(), key: StoreKey([0; 32]) });
+        let membership = cluster.map(|id| StoreMembership {
+            cluster: id.into(),
+            key: SavedKey::Token(StoreKey([0; 32])),
+        });
         directory_level::write(disk, FormatLevel::NEWEST)?;
         disk.create_directory(DIRECTORY)?;
         Identity { owner: self.owner(), membership }.save(disk)
@@ -146,19 +148,20 @@ impl SyntheticStore {
             segment: (record / SEGMENT_RECORDS) as u32,
             offset: record % SEGMENT_RECORDS * PAGE_BYTES,
         };
-        let checksum = synthetic::checksum(self.file(record));
+        let checksum = StoredChecksum::Plain(synthetic::checksum(self.file(record)));
         Location { position, layout: Layout::of(FILE_BYTES), sequence: record, checksum }
     }
 
     /// Returns a record's bytes: its header, payload, trailer and padding.
     fn page(self, record: u64) -> Vec<u8> {
         let key = self.key(record);
-        let Location { position, layout, sequence, checksum } = self.location(record);
+        let Location { position, layout, sequence, .. } = self.location(record);
         assert_eq!(layout.record_length, PAGE_BYTES);
 
         let owner = self.owner();
         let header = Header { state: State::Live, owner, key, layout, position, sequence };
         let payload = synthetic::content(self.file(record));
+        let checksum = synthetic::checksum(self.file(record));
         let trailer = Trailer { key, sequence, sums: ChunkSums::of(&payload), checksum };
 
         let mut page = [&header.encode()[..], &payload[..], &trailer.encode()[..]].concat();

@@ -183,6 +183,7 @@ impl Hosts<'_> {
                 let settings = ClusterSettings {
                     replication: shape.replication(),
                     host_repair_delay_ms: 0,
+                    is_encrypted: shape.is_encrypted(),
                     ..ClusterSettings::default()
                 };
                 let admin = client.joining().credentials().clone();

@@ -38,6 +38,8 @@ struct RecordFile {
     cluster: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     hosts: Option<u16>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    encrypted: bool,
     ports: BTreeMap<String, u16>,
 }
 
@@ -83,6 +85,7 @@ impl ClusterRecord {
             |role| u16::try_from(ports.keys().filter(|name| name.role == role).count()).ok();
         let shape = Shape::new(count(Role::Metadata)?, count(Role::Storage)?).ok()?;
         let shape = shape
+            .with_encryption(file.encrypted)
             .with_gateways(count(Role::Gateway)?)
             .ok()?
             .with_hosts(file.hosts.unwrap_or(1))
@@ -101,8 +104,10 @@ impl ClusterRecord {
         let cluster = self.cluster.map(|cluster| cluster.to_string());
         let ports = self.ports.iter().map(|(name, port)| (name.to_string(), *port)).collect();
         let hosts = if self.shape.hosts() > 1 { Some(self.shape.hosts()) } else { None };
+        let encrypted = self.shape.is_encrypted();
 
-        let text = toml::to_string(&RecordFile { format: FORMAT, cluster, hosts, ports });
+        let text =
+            toml::to_string(&RecordFile { format: FORMAT, cluster, hosts, encrypted, ports });
         let text = text.map_err(|error| Failure::new(FailureKind::Other, error))?;
         local_file::replace(path, format!("{HEADING}{text}").as_bytes(), 0o644)
     }

@@ -20,6 +20,8 @@ pub struct Shape {
     storage: u16,
     gateways: u16,
     hosts: u16,
+    /// True if the cluster encrypts its chunks and backups.
+    is_encrypted: bool,
 }
 
 /// The numbers of nodes that a user requested.
@@ -35,12 +37,15 @@ pub struct RequestedShape {
     pub gateways: Option<u16>,
     /// Number of hosts.
     pub hosts: Option<u16>,
+    /// True if the cluster must be encrypted. An existing cluster stays encrypted without it.
+    pub is_encrypted: bool,
 }
 
 impl RequestedShape {
     /// Fills in the absent numbers from `other`, and validates the result.
     pub fn or(self, other: Shape) -> Result<Shape, Failure> {
         Shape::new(self.metadata.unwrap_or(other.metadata), self.storage.unwrap_or(other.storage))?
+            .with_encryption(self.is_encrypted || other.is_encrypted)
             .with_gateways(self.gateways.unwrap_or(other.gateways))?
             .with_hosts(self.hosts.unwrap_or(other.hosts))
     }
@@ -75,7 +80,7 @@ impl Shape {
                 format!("{many} storage nodes are too many for one machine"),
                 format!("use at most -s {STORAGE_NODES_MAX}"),
             ),
-            _ => Ok(Shape { metadata, storage, gateways: 0, hosts: 1 }),
+            _ => Ok(Shape { metadata, storage, gateways: 0, hosts: 1, is_encrypted: false }),
         }
     }
 
@@ -101,6 +106,17 @@ impl Shape {
             format_args!("{} storage nodes cannot be on {hosts} hosts", self.storage),
         )
         .hint("give each host a storage node, as in --hosts 4 -s 8"))
+    }
+
+    /// Sets whether the cluster encrypts its chunks and backups.
+    #[must_use]
+    pub fn with_encryption(self, is_encrypted: bool) -> Shape {
+        Shape { is_encrypted, ..self }
+    }
+
+    /// Returns true if the cluster encrypts its chunks and backups.
+    pub fn is_encrypted(self) -> bool {
+        self.is_encrypted
     }
 
     /// Returns the number of hosts.
@@ -172,7 +188,7 @@ impl Shape {
 
 impl Default for Shape {
     fn default() -> Self {
-        Shape { metadata: 3, storage: 3, gateways: 1, hosts: 1 }
+        Shape { metadata: 3, storage: 3, gateways: 1, hosts: 1, is_encrypted: false }
     }
 }
 

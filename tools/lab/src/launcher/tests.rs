@@ -24,7 +24,7 @@ fn start_one(launcher: &Launcher) -> NodeName {
 }
 
 fn shape(metadata: Option<u16>, storage: Option<u16>) -> RequestedShape {
-    RequestedShape { metadata, storage, gateways: Some(0), hosts: None }
+    RequestedShape { metadata, storage, gateways: Some(0), hosts: None, is_encrypted: false }
 }
 
 #[tokio::test]

@@ -55,13 +55,14 @@ work again once you run `dfs-cli s3 secret import`.";
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct RecoverArgs {
-    /// The root key written by `dfs-cli init`, used to give the cluster a new signing key
+    /// The root key written by `dfs-cli init`, used to give the cluster a new signing key, and to
+    /// decrypt an encrypted backup
     #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,
     #[command(flatten)]
     machine: MachineArgs,
     /// TOML settings file, for a node that is not run by the service
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "recovery_key"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "client_file"])]
     config: Option<PathBuf>,
     /// Metadata to recover: a node, NODE:FILE as listed by --dry-run, a backup file, or a directory
     /// of backups [default: the newest]

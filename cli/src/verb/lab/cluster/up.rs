@@ -57,6 +57,9 @@ pub async fn up(
         Err(failure) => note(failure_text(failure).trim_end()),
     }
 
+    if shape.is_encrypted() {
+        note("it is encrypted, but only for trials: its keys are in the same directory");
+    }
     if !is_current {
         note(format_args!("to use it: export DFS_CLUSTER={selector}"));
     } else if let Some(joined) = ClusterChoice::default().joined_default() {

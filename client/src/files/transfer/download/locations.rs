@@ -294,6 +294,7 @@ mod tests {
             holders: vec![1, 2]
                 .into_iter()
                 .map(|node| GroupHolder {
+                    class: Default::default(),
                     node: NodeId(node),
                     held: ChunkMask(1),
                     bad: ChunkMask(0),

@@ -16,7 +16,7 @@ const BLOBS_PER_TURN: u64 = 256;
 /// Returns the storage nodes that hold a chunk, in the order in which to try them.
 ///
 /// Good nodes come first, then slow nodes, then nodes that failed recently. Replicas that are
-/// known to be damaged come last among equal nodes.
+/// known to be damaged come last among equal nodes. Otherwise, SSDs come before HDDs.
 pub(super) fn order_replicas(
     blob: BlobNumber,
     index: ChunkIndex,
@@ -37,8 +37,12 @@ pub(super) fn order_replicas(
     let first =
         (blob.0 / BLOBS_PER_TURN + u64::from(index.0)).checked_rem(nodes.len() as u64).unwrap_or(0);
     nodes.rotate_left(first as usize);
-    let is_bad = |node| holders.iter().any(|holder| holder.node == node && holder.bad.has(slot));
-    nodes.sort_by_key(|node| (ranks.get(node).copied().unwrap_or_default(), is_bad(*node)));
+    nodes.sort_by_key(|node| {
+        let records = || holders.iter().filter(|holder| holder.node == *node);
+        let is_bad = records().any(|holder| holder.bad.has(slot));
+        let class = records().next().map(|holder| holder.class);
+        (ranks.get(node).copied().unwrap_or_default(), is_bad, class)
+    });
     nodes
 }
 
@@ -60,12 +64,14 @@ pub(super) struct ReadableNode {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dfs_core::placement::class::DiskClass;
     use dfs_core::types::mask::ChunkMask;
 
     /// Returns a node that holds the chunks whose bits are set in `held`.
     fn holder(node: u64, held: u16) -> GroupHolder {
         GroupHolder {
             node: NodeId(node),
+            class: DiskClass::Ssd,
             held: ChunkMask(held),
             bad: ChunkMask(0),
             verified: ChunkMask::EMPTY,
@@ -111,6 +117,19 @@ mod tests {
             order(0, &[(1, PeerRank::Slow), (2, PeerRank::Slow), (3, PeerRank::Slow)]),
             [1, 2, 3]
         );
+    }
+
+    #[test]
+    fn an_ssd_is_asked_first_unless_it_is_slow() {
+        let hdd = |node| GroupHolder { class: DiskClass::Hdd, ..holder(node, 0xffff) };
+        let holders = [hdd(1), holder(2, 0xffff), hdd(3)];
+        let first =
+            |index, ranks| order_replicas(BlobNumber(1), ChunkIndex(index), &holders, ranks)[0];
+
+        let no_ranks = BTreeMap::new();
+        let slow_ssd = BTreeMap::from([(NodeId(2), PeerRank::Slow)]);
+        assert_eq!([0, 1, 2].map(|index| first(index, &no_ranks)), [NodeId(2); 3]);
+        assert_eq!(first(0, &slow_ssd), NodeId(1));
     }
 
     #[test]

@@ -82,7 +82,13 @@ pub(super) type Failures = BTreeMap<NodeId, TransferFailure>;
 pub(super) fn is_fault_of_node(failure: &TransferFailure) -> bool {
     match failure {
         TransferFailure::Call(CallError::Refused(refusal)) => {
-            matches!(refusal, Refusal::Stopping | Refusal::StoreFailed | Refusal::Internal)
+            matches!(
+                refusal,
+                Refusal::Stopping
+                    | Refusal::StoreFailed
+                    | Refusal::WaitingForKey
+                    | Refusal::Internal
+            )
         }
         TransferFailure::Call(CallError::Rerouted) => false,
         TransferFailure::Call(_) | TransferFailure::Stalled => true,

@@ -320,6 +320,7 @@ impl<'v> SetupListing<'v> {
             place.entry(SetupItem::Bucket { directory, owner: has_owner.then_some(bucket.owner) }),
         );
 
+        // Leave out the default encryption, because only one of the sites may be encrypted.
         let mut settings = vec![
             BucketChange::Policy(self.policy(directory, &record)?),
             BucketChange::Lifecycle(record.settings.lifecycle),

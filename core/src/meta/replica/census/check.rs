@@ -30,7 +30,8 @@ pub fn find_census_error(state: &dyn StateReader) -> Result<Option<String>, Stat
     }
 
     let goal = spread_goal(state)?;
-    let mut true_record = CensusRecord { uncounted: record.uncounted, goal, ..Default::default() };
+    let CensusRecord { uncounted, counts_classes, .. } = record;
+    let mut true_record = CensusRecord { uncounted, goal, counts_classes, ..Default::default() };
     let mut true_stores = BTreeMap::<(NodeId, u32), StoreCensus>::new();
     let mut ids = GROUPS.range(..).keys(state, usize::MAX)?;
     ids.retain(|id| !id.1.is_parity() && record.covers(*id));
@@ -65,6 +66,10 @@ pub fn find_census_error(state: &dyn StateReader) -> Result<Option<String>, Stat
                     if is_parity { &mut store.parity_chunks } else { &mut store.data_chunks };
                 *chunks += u64::from(holder.held.count());
             }
+        }
+        for (holder, bytes) in group.held_bytes().filter(|_| counts_classes) {
+            let store = true_stores.entry((holder.node, holder.generation)).or_default();
+            store.class_bytes[group.disk_class() as usize] += bytes;
         }
     }
 

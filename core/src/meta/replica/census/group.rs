@@ -1,8 +1,10 @@
 //! Reads a data group together with its parity, and classifies its chunks.
 
+use crate::limit::CHUNKS_PER_GROUP;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, NodeCopies};
 use crate::meta::state::GROUPS;
 use crate::meta::table::{StateError, StateReader};
+use crate::placement::class::DiskClass;
 use crate::placement::erasure::Holder;
 use crate::placement::location::Domains;
 use crate::placement::survival::ChunkClass;
@@ -11,7 +13,7 @@ use crate::types::id::{ChunkIndex, GroupId};
 /// All that the classes of a group's chunks depend on, apart from the failure domains.
 pub struct CountedGroup {
     id: GroupId,
-    replication: u8,
+    blob: BlobRecord,
     pub data: GroupRecord,
     pub parity: Option<GroupRecord>,
 }
@@ -30,7 +32,9 @@ impl CountedGroup {
         id: GroupId,
         blob: Option<&BlobRecord>,
     ) -> Result<Option<CountedGroup>, StateError> {
-        let Some(replication) = counted_replication(blob) else { return Ok(None) };
+        let Some(blob) = blob.filter(|_| counted_replication(blob).is_some()) else {
+            return Ok(None);
+        };
         let Some(data) = GROUPS.get(view, id)?.filter(|data| !data.known().is_empty()) else {
             return Ok(None);
         };
@@ -40,12 +44,38 @@ impl CountedGroup {
             Some(_) => GROUPS.get(view, (number, index.parity()))?,
             None => None,
         };
-        Ok(Some(CountedGroup { id, replication, data, parity }))
+        Ok(Some(CountedGroup { id, blob: blob.clone(), data, parity }))
     }
 
     /// Returns the replicas of the parity chunks.
     pub fn parity_holders(&self) -> &[NodeCopies] {
         self.parity.as_ref().map(GroupRecord::holders).unwrap_or_default()
+    }
+
+    /// Returns the class of disks that the group belongs on.
+    pub fn disk_class(&self) -> DiskClass {
+        self.blob.class()
+    }
+
+    /// Returns each holder of data or parity, with the size of its good replicas in bytes.
+    ///
+    /// Only a stored blob has a length. So any other blob counts only with its full groups, and a
+    /// commit or a deletion changes the result only for the last group.
+    pub fn held_bytes(&self) -> impl Iterator<Item = (&NodeCopies, u64)> {
+        let (_, index) = self.id;
+        let chunk_bytes = move |chunk: ChunkIndex| match self.data.coding {
+            Some(coding) => coding.shape.chunk_length(chunk),
+            None if self.blob.length().is_some() => self.blob.chunk_length(chunk),
+            None if self.data.known().count() == CHUNKS_PER_GROUP => self.blob.chunk_size.bytes(),
+            None => 0,
+        };
+
+        let data = self.data.holders().iter().map(move |holder| (holder, index));
+        let parity = self.parity_holders().iter().map(move |holder| (holder, index.parity()));
+        data.chain(parity).map(move |(holder, group)| {
+            let lengths = holder.held.slots().map(|slot| chunk_bytes(group.chunk(slot)));
+            (holder, lengths.map(u64::from).sum())
+        })
     }
 
     /// Returns the class of each data chunk. A replica counts if `domains_of` knows its store.
@@ -63,7 +93,9 @@ impl CountedGroup {
         let (_, index) = self.id;
         let Some(coding) = self.data.coding else {
             let holders = self.data.known().slots().map(|slot| holders_of(index.chunk(slot)));
-            return holders.map(|nodes| ChunkClass::of_replicas(nodes, self.replication)).collect();
+            return holders
+                .map(|nodes| ChunkClass::of_replicas(nodes, self.blob.copies()))
+                .collect();
         };
 
         let mut classes = Vec::new();
@@ -72,7 +104,7 @@ impl CountedGroup {
             let shards: Vec<Vec<Holder>> = chunks.clone().map(holders_of).collect();
 
             for (shard, _) in chunks.enumerate().filter(|(_, chunk)| !chunk.group().is_parity()) {
-                classes.push(ChunkClass::of_shard(&shards, shard, coding, self.replication));
+                classes.push(ChunkClass::of_shard(&shards, shard, coding, self.blob.copies()));
             }
         }
         classes

@@ -70,6 +70,26 @@ impl<'v> CensusView<'v> {
         self.is_complete().then(|| survey::from_sums(&self.record.coding))
     }
 
+    /// Returns for each class of disks the bytes on it that belong on the other class.
+    ///
+    /// Returns `None` during a recount, and if the cluster has never had both classes.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn wrong_class_bytes(&self) -> Result<Option<[u64; 2]>, StateError> {
+        if !self.is_complete() || !self.record.counts_classes {
+            return Ok(None);
+        }
+
+        let mut bytes = [0; 2];
+        for node in query::all_nodes(self.state)? {
+            if let Some(store) = STORE_CENSUS.get(self.state, (node.node, node.generation))? {
+                bytes[node.class as usize] += store.class_bytes[node.class.other() as usize];
+            }
+        }
+        Ok(Some(bytes))
+    }
+
     /// Reads all stores with counted replicas.
     pub(in crate::meta) fn stores(&self) -> Result<CountedStores, StateError> {
         // Look up each row. A scan would pass over their many overwritten versions.

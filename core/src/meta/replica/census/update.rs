@@ -8,6 +8,7 @@ use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, CensusRecord, NodeCopies, StoreCensus};
 use crate::meta::state::{BLOBS, CENSUS, GROUPS, STORE_CENSUS, WEAK_GROUPS};
 use crate::meta::table::{Changes, Key, StateError, StateOverlay, StateReader};
+use crate::placement::class::DiskClass;
 use crate::placement::location::Domains;
 use crate::placement::survival::{ChunkClass, SpreadGoal, Weakness};
 use crate::types::id::{BlobNumber, GroupId, GroupIndex, NodeId};
@@ -90,7 +91,9 @@ impl<'v> CensusUpdate<'v> {
         }
 
         let goal = spread_goal(self.state)?;
-        self.record = CensusRecord { uncounted: Some(FIRST), goal, ..CensusRecord::default() };
+        let counts_classes = self.record.counts_classes || has_both_classes(self.state)?;
+        self.record =
+            CensusRecord { uncounted: Some(FIRST), goal, counts_classes, ..Default::default() };
         self.stores.clear();
         Ok(())
     }
@@ -111,15 +114,20 @@ impl<'v> CensusUpdate<'v> {
             let old_blob = BLOBS.get(before, number)?;
             let new_blob = BLOBS.get(self.state, number)?;
 
-            // A new replication factor changes the classes of groups whose records stay the same.
+            // A change of the blob can change the counts of groups whose records stay the same.
             let data_groups = (number, GroupIndex(0))..(number, GroupIndex(0).parity());
             let mut ids: BTreeSet<GroupId> =
                 changes.groups.range(data_groups.clone()).copied().collect();
-            if old_blob.is_some()
-                && new_blob.is_some()
-                && counted_replication(old_blob.as_ref()) != counted_replication(new_blob.as_ref())
-            {
-                ids.extend(GROUPS.range(data_groups).keys(self.state, usize::MAX)?);
+            if let Some((old, new)) = old_blob.as_ref().zip(new_blob.as_ref()) {
+                let counts_classes = self.record.counts_classes;
+                if counted_replication(Some(old)) != counted_replication(Some(new))
+                    || (counts_classes && old.class() != new.class())
+                {
+                    ids.extend(GROUPS.range(data_groups).keys(self.state, usize::MAX)?);
+                } else if counts_classes && old.length() != new.length() {
+                    let last_group = old.groups().max(new.groups()).saturating_sub(1);
+                    ids.insert((number, GroupIndex(last_group)));
+                }
             }
 
             let mut affects_coding = changes.blobs.contains(&number);
@@ -141,17 +149,22 @@ impl<'v> CensusUpdate<'v> {
     }
 
     /// Adapts the goal to a changed node, and starts a recount if its replicas have moved with it.
+    ///
+    /// The first disk of a second class starts a recount too.
     fn follow_node(&mut self, before: &dyn StateReader, id: NodeId) -> Result<(), StateError> {
         let Some(node) = query::node(self.state, id)? else { return Ok(()) };
         let is_unchanged = query::node(before, id)?.is_some_and(|old| {
-            old.location == node.location && old.mode.stays() == node.mode.stays()
+            old.location == node.location
+                && old.mode.stays() == node.mode.stays()
+                && old.class == node.class
         });
         if is_unchanged {
             return Ok(());
         }
 
         let store = STORE_CENSUS.get(&self.rows, (id, node.generation))?;
-        if store.is_some_and(|store| store.domains != node.location.domains()) {
+        let has_moved = store.is_some_and(|store| store.domains != node.location.domains());
+        if has_moved || (!self.record.counts_classes && has_both_classes(self.state)?) {
             return self.restart();
         }
         self.record.goal = spread_goal(self.state)?;
@@ -265,6 +278,13 @@ impl<'v> CensusUpdate<'v> {
             sign.apply(&mut store.groups, 1);
             sign.apply(&mut store.parity_chunks, holder.held.count().into());
         }
+
+        if self.record.counts_classes {
+            let class = group.disk_class() as usize;
+            for (holder, bytes) in group.held_bytes() {
+                sign.apply(&mut self.store(holder)?.class_bytes[class], bytes);
+            }
+        }
         Ok(())
     }
 
@@ -326,6 +346,12 @@ pub fn listing(
 
 fn possible_weakness(classes: &[ChunkClass]) -> Option<Weakness> {
     classes.iter().map(|class| class.possible_weakness()).min()
+}
+
+/// Returns true if the staying disks have both classes.
+fn has_both_classes(state: &dyn StateReader) -> Result<bool, StateError> {
+    let staying_nodes = query::all_nodes(state)?.into_iter().filter(|node| node.mode.stays());
+    Ok(DiskClass::are_mixed(staying_nodes.map(|node| node.class)))
 }
 
 /// Computes the spread that the staying disks allow.

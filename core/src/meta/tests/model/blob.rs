@@ -514,6 +514,7 @@ impl Upload {
 
             let slot = ChunkMask::of(ChunkIndex(*index).slot());
             let new_holder = |node| GroupHolder {
+                class: Default::default(),
                 node,
                 held: ChunkMask::default(),
                 bad: ChunkMask::default(),

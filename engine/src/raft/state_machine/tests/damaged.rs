@@ -117,6 +117,7 @@ async fn any_damaged_file_of_the_store_is_restored_from_snapshot_and_log() {
         cluster: ClusterId(7),
         settings: ClusterSettings::default(),
         secret: TokenSecret([1; 32]),
+        wrapping_key: None,
     };
     let log = std::iter::once(entry(1, initialise)).chain((2..=LAST).map(create)).collect();
     let mut site = Site {

@@ -344,7 +344,13 @@ pub fn extent(range: Range<u64>, blob: u64, from: u64, commit: u64) -> ExtentRec
 }
 
 pub fn blob(state: BlobState) -> BlobRecord {
-    BlobRecord { random: 0, chunk_size: chunk_size(), redundancy: THREE_REPLICAS, state }
+    BlobRecord {
+        preference: Default::default(),
+        random: 0,
+        chunk_size: chunk_size(),
+        redundancy: THREE_REPLICAS,
+        state,
+    }
 }
 
 /// Returns the metadata of an empty file.

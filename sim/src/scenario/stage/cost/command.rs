@@ -131,6 +131,11 @@ impl<'c> CommandRunner<'c> {
             "undelete" => _ = tree.restore(&file, new_name, Replace::Never).await?,
             "purge" => _ = tree.purge(&file, NameMatch::Whole).await?,
             "replication" => _ = tree.set_replication(file, Some(3)).await?,
+            "class" => {
+                let directory = FileName::new(self.directory.as_str())?;
+                tree.set_class(directory.clone(), None).await?;
+                tree.apply_class(directory.prefix(), drop).await?;
+            }
             "du" => _ = tree.usage(large_directory).await?,
             "grant" => _ = client.grants().grant(large_directory, everyone, Rights::ALL).await?,
             "revoke" => _ = client.grants().revoke(large_directory, everyone, Rights::ALL).await?,

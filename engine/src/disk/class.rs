@@ -1,31 +1,22 @@
 //! Tells HDDs from disks without a seek time, by what Linux shows in sysfs.
 
+use dfs_core::placement::class::DiskClass;
+
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Parts of the sysfs paths of virtual disks, which claim to rotate whatever is behind them.
 const VIRTUAL_DEVICES: [&str; 4] = ["/virtio", "/vbd-", "/VMBUS", "/virtual/"];
 
-/// Whether seeks are expensive on a disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskKind {
-    /// The disk has one head, and should get few, long reads.
-    Hdd,
-    /// The disk serves many reads at once.
-    Ssd,
-}
+/// Detects the class of the device below `directory`. An unknown device counts as an SSD.
+#[must_use]
+pub fn detect(directory: &Path) -> DiskClass {
+    let Ok(metadata) = std::fs::metadata(directory) else { return DiskClass::Ssd };
+    let major = rustix::fs::major(metadata.dev());
+    let minor = rustix::fs::minor(metadata.dev());
 
-impl DiskKind {
-    /// Detects the kind of the device below `directory`. An unknown device counts as an SSD.
-    #[must_use]
-    pub fn detect(directory: &Path) -> DiskKind {
-        let Ok(metadata) = std::fs::metadata(directory) else { return DiskKind::Ssd };
-        let major = rustix::fs::major(metadata.dev());
-        let minor = rustix::fs::minor(metadata.dev());
-
-        let device = format!("/sys/dev/block/{major}:{minor}");
-        if is_hdd(Path::new(&device)) { DiskKind::Hdd } else { DiskKind::Ssd }
-    }
+    let device = format!("/sys/dev/block/{major}:{minor}");
+    if is_hdd(Path::new(&device)) { DiskClass::Hdd } else { DiskClass::Ssd }
 }
 
 /// Returns true if the block device with this sysfs directory is an HDD, or is built on one.

@@ -17,7 +17,8 @@ use dfs_core::wire::metadata::{Credential, CredentialInfo, Maker};
 #[derive(Args, Clone, Copy, Debug)]
 pub struct DescentArgs {
     /// Also revoke all credentials derived from it since this time: a UTC time such as "2026-11-22
-    /// 08:30", or an age such as 12h
+    /// 08:30", or an age such as 12h. For an administrator, that includes all credentials that
+    /// anybody has created in the console since
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     made_since: Option<Moment>,
 }
@@ -62,6 +63,7 @@ pub async fn finish(client: &Client, prepared: PreparedDescent) -> Result<(), Fa
         is_user_key && info.made.is_none() && !info.state.has_ended()
     };
     let unknown_count = prepared.credentials().filter(has_unknown_maker).count() as u64;
+    let untraced = prepared.untraced();
 
     let descendants = client.admin().end_descendants(prepared).await;
     let add_hint = |error| {
@@ -70,6 +72,14 @@ pub async fn finish(client: &Client, prepared: PreparedDescent) -> Result<(), Fa
     };
     report(&descendants.map_err(add_hint)?, "revoked");
 
+    if !untraced.is_empty() {
+        note(
+            "others have given these rights since then; a thief can act under another name, so check them:",
+        );
+        for info in &untraced {
+            note(format_args!("  kept: {}", describe(info)));
+        }
+    }
     if unknown_count > 0 {
         let keys = count(unknown_count, "user key has", "user keys have");
         note(format_args!("{keys} no known creator: check `dfs-cli certs list`"));
@@ -91,18 +101,7 @@ pub fn report(descendants: &[Descendant], revoked_label: &str) {
             Fate::RunningNode => "kept, because its node may be running",
             Fate::PresentIssuer => "kept until `dfs-cli certs rotate`",
         };
-        let maker = match &info.maker {
-            Maker::Unknown => "creator unknown".to_owned(),
-            Maker::RecoveryKey => "created with the recovery key".to_owned(),
-            Maker::Issuer(_) => "created outside the cluster with its signing key".to_owned(),
-            Maker::Key { name, .. } => format!("created by {name}"),
-        };
-
-        let creation_time = info
-            .made
-            .map(|creation_time| format!(", {} UTC", utc(creation_time)))
-            .unwrap_or_default();
-        note(format_args!("  {outcome}: {} ({maker}{creation_time})", info.credential));
+        note(format_args!("  {outcome}: {}", describe(info)));
     }
 
     if descendants.iter().any(|descendant| descendant.fate == Fate::Stays) {
@@ -111,4 +110,18 @@ pub fn report(descendants: &[Descendant], revoked_label: &str) {
              or everything created since a theft with --made-since TIME",
         );
     }
+}
+
+/// Names a credential, its creator and its creation time.
+fn describe(info: &CredentialInfo) -> String {
+    let maker = match &info.maker {
+        Maker::Unknown => "creator unknown".to_owned(),
+        Maker::RecoveryKey => "created with the recovery key".to_owned(),
+        Maker::Issuer(_) => "created outside the cluster with its signing key".to_owned(),
+        Maker::Key { name, .. } => format!("created by {name}"),
+    };
+
+    let creation_time =
+        info.made.map(|creation_time| format!(", {} UTC", utc(creation_time))).unwrap_or_default();
+    format!("{} ({maker}{creation_time})", info.credential)
 }

@@ -8,9 +8,10 @@
 //! invitations and access keys of a revoked key or removed user, and the keys of a removed host.
 //! This module predicts those, and decides which other credentials to revoke.
 
+use crate::model::{ADMINISTRATORS, Maker, Principal};
 use crate::types::id::{KeyId, NodeName, Role};
 use crate::types::time::WallTime;
-use crate::wire::metadata::{Credential, CredentialInfo};
+use crate::wire::metadata::{Credential, CredentialInfo, Grant};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What an operator revokes or removes.
@@ -69,6 +70,8 @@ pub struct Descent {
     /// What is revoked or removed.
     pub ancestor: Ancestor,
     /// Descendants that were created at or after this time are revoked too.
+    ///
+    /// If the ancestor is an administrator, so is all that anybody has made in the console since.
     pub made_since: Option<WallTime>,
     /// The key of the operator.
     pub caller: KeyId,
@@ -96,13 +99,30 @@ impl Descent {
         }
 
         // Find the credentials whose creator (`maker`) is one of these keys, or descends from one.
-        let lineage = match &self.ancestor {
+        let mut makers = match &self.ancestor {
             Ancestor::SignIns(user) => lineage(all, &[KeyId::of_sign_in(user)].into()),
             _ => lineage(all, &roots),
         };
+
+        // An administrator can sign in as anybody, and then erase the trace: only the latest maker
+        // of a password is known. So after such a theft, no sign-in can be trusted.
+        let has_administrator = all.iter().any(|info| is_administrator_among(info, &makers));
+        let is_suspect = |info: &CredentialInfo| {
+            has_administrator
+                && self.is_recent(info)
+                && is_made_in_console(info)
+                && !is_own_grant(info)
+        };
+        let suspects = all.iter().filter(|info| is_suspect(info));
+        makers.extend(lineage(
+            all,
+            &suspects.filter_map(|info| Some(info.credential.held_key()?.0)).collect(),
+        ));
+
         let descends = |info: &&CredentialInfo| {
             self.belongs_to_ancestor(info)
-                || info.maker.key().is_some_and(|maker| lineage.contains(&maker))
+                || is_suspect(info)
+                || info.maker.key().is_some_and(|maker| makers.contains(&maker))
         };
         let mut descendants: Vec<Descendant> = (all.iter().filter(descends))
             .map(|info| Descendant { fate: self.fate(info, &roots), info: info.clone() })
@@ -123,6 +143,35 @@ impl Descent {
 
         descendants.retain(|descendant| !descendant.info.state.has_ended());
         descendants
+    }
+
+    /// Lists the rights and ways to sign in that were given since [`Self::made_since`], and that
+    /// [`Self::plan`] omits.
+    ///
+    /// A thief can pass a right on, use it under another name, and withdraw it. No record then
+    /// leads to the ancestor, so only the operator can judge these.
+    #[must_use]
+    pub fn untraced(&self, all: &[CredentialInfo]) -> Vec<CredentialInfo> {
+        let planned: BTreeSet<_> =
+            self.plan(all).iter().map(|descendant| descendant.info.credential.id()).collect();
+        let is_right = |credential: &Credential| {
+            matches!(
+                credential,
+                Credential::Grant(_)
+                    | Credential::Membership(_)
+                    | Credential::Provider(_)
+                    | Credential::Password(_)
+                    | Credential::Binding(..)
+            )
+        };
+
+        let rights = all.iter().filter(|info| self.is_recent(info) && is_right(&info.credential));
+        rights.filter(|info| !planned.contains(&info.credential.id())).cloned().collect()
+    }
+
+    /// Returns true if the credential was created at or after [`Self::made_since`].
+    fn is_recent(&self, info: &CredentialInfo) -> bool {
+        self.made_since.is_some_and(|since| info.made >= Some(since))
     }
 
     /// Returns true if the credential is one of the removed user's or host's own.
@@ -178,12 +227,38 @@ impl Descent {
             protection
         } else if self.belongs_to_ancestor(info) || ends_with_maker(info, roots) {
             Fate::EndsWithAncestor
-        } else if self.made_since.is_some_and(|since| info.made >= Some(since)) {
+        } else if self.is_recent(info) {
             Fate::EndsByTime
         } else {
             Fate::Stays
         }
     }
+}
+
+/// Returns true if the credential makes one of `keys` an administrator's.
+fn is_administrator_among(info: &CredentialInfo, keys: &BTreeSet<KeyId>) -> bool {
+    match &info.credential {
+        Credential::UserKey(key, holder) => holder.role == Role::Admin && keys.contains(key),
+        Credential::Membership(membership) => {
+            membership.group == ADMINISTRATORS
+                && keys.contains(&KeyId::of_sign_in(&membership.user))
+        }
+        _ => false,
+    }
+}
+
+/// Returns true if a session of the console made the credential, or the invitation that led to it.
+fn is_made_in_console(info: &CredentialInfo) -> bool {
+    matches!(&info.maker, Maker::Key { key, name } if *key == KeyId::of_sign_in(name))
+}
+
+/// Returns true for a grant that a user has given themselves, as the creator of a bucket does.
+fn is_own_grant(info: &CredentialInfo) -> bool {
+    matches!(
+        (&info.credential, &info.maker),
+        (Credential::Grant(Grant { principal: Principal::User(user), .. }), Maker::Key { name, .. })
+            if user == name
+    )
 }
 
 /// Returns true for an invitation or access key that one of `revoked_keys` created.

@@ -52,7 +52,10 @@ fn what_a_stolen_key_has_made_is_listed_and_ends() {
     // With `--made-since`, the revocation also covers that administrator, with its access key and
     // its grant.
     site.admin("certs revoke carol.toml --made-since 2999-01-01").fails(2, "in the future");
-    site.admin("certs revoke carol.toml --made-since 1h").succeeds();
+    let report = site.admin("certs revoke carol.toml --made-since 1h").succeeds().stderr;
+    // Recent rights from other keys stay, but are listed.
+    let is_listed = |line: &str| line.contains("kept: grant") && line.contains("user alice");
+    assert!(report.lines().any(is_listed), "{report}");
     site.as_user("ghost", "ls").fails(11, "revoked");
     assert!(
         !has_key(&indirect_key)

@@ -31,7 +31,14 @@ const ROUNDS_MAX: usize = 16;
 #[derive(Clone, Debug)]
 pub struct PreparedDescent {
     descent: Descent,
-    credentials: BTreeMap<CredentialId, CredentialInfo>,
+    credentials: BTreeMap<Creation, CredentialInfo>,
+}
+
+/// A credential, and when it was created. A password or a grant can be created again and again.
+type Creation = (CredentialId, Option<WallTime>);
+
+fn creation_of(info: &CredentialInfo) -> Creation {
+    (info.credential.id(), info.made)
 }
 
 impl PreparedDescent {
@@ -40,6 +47,13 @@ impl PreparedDescent {
     pub fn plan(&self) -> Vec<Descendant> {
         let credentials: Vec<_> = self.credentials.values().cloned().collect();
         self.descent.plan(&credentials)
+    }
+
+    /// Returns the recent rights that are not known to descend from the ancestor.
+    #[must_use]
+    pub fn untraced(&self) -> Vec<CredentialInfo> {
+        let credentials: Vec<_> = self.credentials.values().cloned().collect();
+        self.descent.untraced(&credentials)
     }
 
     /// Returns all credentials.
@@ -66,12 +80,8 @@ impl Admin<'_> {
         ancestor: Ancestor,
         made_since: Option<WallTime>,
     ) -> Result<PreparedDescent, ClientError> {
-        let credentials = self
-            .credentials()
-            .await?
-            .into_iter()
-            .map(|info| (info.credential.id(), info))
-            .collect();
+        let credentials =
+            self.credentials().await?.into_iter().map(|info| (creation_of(&info), info)).collect();
 
         let nodes = self.nodes().await?;
         let mut running = BTreeSet::new();
@@ -100,14 +110,14 @@ impl Admin<'_> {
         for _ in 0..ROUNDS_MAX {
             // List the credentials again: a thief may have created more before its key was revoked.
             for info in self.credentials().await? {
-                prepared.credentials.entry(info.credential.id()).or_insert(info);
+                prepared.credentials.entry(creation_of(&info)).or_insert(info);
             }
 
             // The plan gives each descendant a `fate`: it either ends (is revoked) or stays valid.
             let mut descendants = prepared.plan();
             let mut is_done = true;
             for Descendant { info, fate } in &mut descendants {
-                let id = info.credential.id();
+                let id = creation_of(info);
                 // A user, node or host key needs a request only if its creation time selected it.
                 // Otherwise the cluster already revoked it with the ancestor.
                 let needs_request = *fate == Fate::EndsByTime

@@ -190,6 +190,21 @@ pub(super) fn record_block(
     privilege::record_change(tx, (&binding.identity).into(), is_blocked, !is_blocked)
 }
 
+/// Keeps out the person of a user who is being removed. Only the revocation list will know them.
+///
+/// # Errors
+/// [`Refusal::TooManyRevocations`] if the list has no room for that.
+pub(super) fn block_for_good(tx: &mut Transaction<'_>, user: &str) -> Result<(), MetadataError> {
+    record_block(tx, user, true)?;
+
+    if let Some(binding) = USERS.get(&tx.state, user.to_owned())?.and_then(|record| record.binding)
+        && !privilege::is_withdrawn(&tx.state, &(&binding.identity).into())?
+    {
+        return Err(Refusal::TooManyRevocations.into());
+    }
+    Ok(())
+}
+
 fn add_binding(
     tx: &mut Transaction<'_>,
     user: &str,

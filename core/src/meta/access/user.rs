@@ -172,7 +172,7 @@ pub fn remove(
 ) -> Result<(), MetadataError> {
     check_name(name)?;
     revocation::revoke(tx, &Revoked::User(name.clone()))?;
-    sign_on::record_block(tx, name, true)?;
+    sign_on::block_for_good(tx, name)?;
     delete(tx, name)
 }
 

@@ -39,10 +39,12 @@ pub struct PasswordArgs {
 impl PasswordArgs {
     pub async fn run(&self, client: &Client) -> Result<(), Failure> {
         let name = &self.name;
-        let descendants = match self.descent.is_given() {
-            true => Some(self.descent.prepare(client, Ancestor::SignIns(name.clone())).await?),
-            false => None,
-        };
+        // Lock the thief out first. The new password comes last, so that it is not revoked too.
+        if self.descent.is_given() {
+            let descendants = self.descent.prepare(client, Ancestor::SignIns(name.clone())).await?;
+            client.sign_on().remove_password(name).await?;
+            descent::finish(client, descendants).await?;
+        }
 
         if self.remove {
             client.sign_on().remove_password(name).await?;
@@ -54,11 +56,7 @@ impl PasswordArgs {
             print(client.sign_on().new_password(name).await?.0 + "\n")?;
             note(format_args!("{name} signs in to the console with this password"));
         }
-
-        match descendants {
-            Some(descendants) => descent::finish(client, descendants).await,
-            None => Ok(()),
-        }
+        Ok(())
     }
 }
 

@@ -117,6 +117,22 @@ fn what_a_session_makes_survives_a_new_password_and_is_found_by_its_time() {
 }
 
 #[test]
+fn a_thief_does_not_escape_by_setting_the_password_again() {
+    let mut machine = with_password();
+    machine.once(administration(true)).unwrap();
+    machine.wait(1000);
+    let caller = machine.open_console(50, "first").unwrap();
+    let entry = machine.entry(machine.key(77).of(set_password("own")));
+    machine.execute(Entry { caller, ..entry }).unwrap();
+
+    let fate = |ancestor, since| machine.plan(ancestor, since, 99).get("password").copied();
+    assert_eq!(fate(Ancestor::Key(key(ROOT)), Some(500)), Some(Fate::EndsByTime));
+    assert_eq!(fate(Ancestor::Key(key(ROOT)), Some(5000)), None);
+    assert_eq!(fate(Ancestor::Key(key(ROOT)), None), None);
+    assert_eq!(fate(Ancestor::SignIns("bob".into()), Some(500)), None, "bob is no administrator");
+}
+
+#[test]
 fn a_second_promotion_does_not_revive_a_session() {
     let mut machine = with_password();
     machine.once(administration(true)).unwrap();

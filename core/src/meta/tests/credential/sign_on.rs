@@ -188,6 +188,18 @@ fn a_person_stays_out_after_a_recovery_that_loses_their_user() {
 }
 
 #[test]
+fn a_person_is_not_removed_if_they_could_come_back() {
+    let mut machine = with_provider();
+    machine.sign_in("1", "late", &[]).unwrap();
+    let revocations = crate::limit::ADMIN_REVOCATIONS_MAX;
+    let full = record::Counters { revocations, ..counters(&machine.state).unwrap() };
+    machine.tamper(|state| COUNTERS.put(state, (), &full));
+
+    let removal = machine.once_with_key(ROOT, RemoveUser { name: "late".into() });
+    assert_eq!(removal, Err(Refusal::TooManyRevocations));
+}
+
+#[test]
 fn a_password_does_not_keep_the_administration_that_a_provider_gave() {
     let mut machine = with_provider();
     machine.sign_in("1", "dave", &[ADMINISTRATORS]).unwrap();

@@ -2,6 +2,7 @@
 //!
 //! This replaces `axum::serve`, which would spawn its tasks outside of any supervised scope.
 
+use crate::transfer::SILENCE_MAX;
 use axum::{Extension, Router};
 use dfs_transport::world::Scope;
 use hyper::server::conn::http1;
@@ -25,8 +26,6 @@ const CONNECTIONS_MAX: usize = 1500;
 const ADDRESS_CONNECTIONS_MAX: usize = 600;
 /// Maximum number of sign-ins from one address that are checked at once.
 const ADDRESS_SIGN_INS_MAX: usize = 3;
-/// How long a browser may leave a response unread.
-const UNREAD_MAX: Duration = Duration::from_secs(60);
 /// How long a connection may take to complete its handshake, or to send its next request.
 const IDLE_MAX: Duration = Duration::from_secs(20);
 /// The size of a connection's buffer, which also limits a request's head, in bytes.
@@ -57,7 +56,7 @@ pub(crate) async fn serve(
             continue;
         };
         let _ = stream.set_nodelay(true);
-        let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD_MAX));
+        let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(SILENCE_MAX));
 
         addresses.retain(|_, address| Arc::strong_count(address) > 1);
         let address = Arc::clone(addresses.entry(peer.ip()).or_insert_with(|| {

@@ -40,8 +40,10 @@ const RECHECK_PAUSE: Duration = Duration::from_secs(10);
 /// What all sessions of one user may use, so that nobody can starve the others.
 #[derive(Clone)]
 pub struct UserShare {
-    /// The memory for uploads and downloads, with one permit for each MiB.
+    /// The memory for large uploads and downloads, with one permit for each MiB.
     pub memory: Arc<Semaphore>,
+    /// The same for small ones.
+    pub small_memory: Arc<Semaphore>,
     pub pages: Arc<Semaphore>,
 }
 
@@ -49,6 +51,7 @@ impl Default for UserShare {
     fn default() -> UserShare {
         UserShare {
             memory: Arc::new(Semaphore::new(crate::transfer::USER_MEMORY_MIB)),
+            small_memory: Arc::new(Semaphore::new(crate::transfer::USER_SMALL_MEMORY_MIB)),
             pages: Arc::new(Semaphore::new(PAGES_MAX)),
         }
     }

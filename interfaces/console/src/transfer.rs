@@ -31,8 +31,12 @@ use tokio::time::timeout;
 
 /// The memory for all transfers, in MiB.
 pub const MEMORY_MIB: usize = 640;
-/// The part of it that one user can take: three large transfers, and some previews beside them.
-pub const USER_MEMORY_MIB: usize = 64;
+/// The part of it that one user's large transfers can take. That is enough for three.
+pub const USER_MEMORY_MIB: usize = 60;
+/// The part that one user's small transfers can take. They do not queue behind the large ones.
+pub const USER_SMALL_MEMORY_MIB: usize = 16;
+/// The most memory that a small transfer needs, in MiB.
+const SMALL_TRANSFER_MIB: u32 = 4;
 /// How long a transfer waits while other users have all the memory.
 const MEMORY_WITHIN: Duration = Duration::from_secs(30);
 /// Number of chunks that one transfer has in flight.
@@ -40,7 +44,10 @@ const PARALLEL_CHUNKS: usize = 3;
 /// The memory that a large transfer needs, in MiB.
 const TRANSFER_MIB: u64 = 20;
 /// How long a browser may neither send nor read.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+///
+/// TCP doubles its retransmission timeout (RFC 6298, section 5.5), so an outage of a minute can
+/// cause two minutes of silence.
+pub const SILENCE_MAX: Duration = Duration::from_secs(150);
 /// How long the rest of a refused upload is read, so that the browser gets to see the refusal.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 /// The size of the pieces of a download, in bytes.
@@ -65,7 +72,9 @@ async fn reserve(
     size: u64,
 ) -> Result<[Option<OwnedSemaphorePermit>; 2], ClientError> {
     let mib = (size >> 20).saturating_add(1).min(TRANSFER_MIB) as u32;
-    let own = Arc::clone(&connection.share.memory).acquire_many_owned(mib).await;
+    let share = &connection.share;
+    let own = if mib <= SMALL_TRANSFER_MIB { &share.small_memory } else { &share.memory };
+    let own = Arc::clone(own).acquire_many_owned(mib).await;
     let shared = timeout(MEMORY_WITHIN, Arc::clone(memory).acquire_many_owned(mib)).await;
     Ok([own.ok(), shared.map_err(|_| ClientError::Refused(Refusal::Overloaded))?.ok()])
 }
@@ -146,15 +155,16 @@ pub async fn upload(
     let mut source =
         BodySource { stream: body.into_data_stream(), piece: Bytes::new(), missing_bytes: size };
 
-    let memory = Arc::clone(&site.memory);
+    // Wait here, where a disconnect ends the wait. Waiting tasks would pile up without a bound.
+    let permits = connection.while_open(reserve(&site.memory, &connection, size)).await;
     let task = site.world.scope.spawn_request(async move {
         let store = async {
+            let _permits = permits?;
             let (client, name) = (&connection.client, upload_path(&inputs)?);
             if inputs.text("path").ends_with('/') {
                 return client.tree().make_directory(name, modified).await.map(drop);
             }
 
-            let _permits = reserve(&memory, &connection, size).await?;
             let request = UploadRequest {
                 size_hint: Some(size),
                 parallel: Some(PARALLEL_CHUNKS),
@@ -173,7 +183,22 @@ pub async fn upload(
             .await;
         result
     });
-    reply(task.await.unwrap_or(Err(ClientError::Stopped)).map_err(Failure::from))
+    reply(task.await.unwrap_or(Err(ClientError::Stopped)).map_err(upload_failure))
+}
+
+/// Explains why an upload failed, and whether the file may exist all the same.
+fn upload_failure(error: ClientError) -> Failure {
+    let outcome = match error {
+        ClientError::Source(_) => {
+            return Failure::new(FailureKind::Unavailable, "the connection stalled or broke");
+        }
+        ClientError::Unreachable { .. } | ClientError::Unavailable { .. } => {
+            "; the file may have been stored all the same"
+        }
+        _ => "",
+    };
+    let failure = Failure::from(error);
+    Failure { message: failure.message + outcome, ..failure }
 }
 
 /// Sends a file, or one of its versions, as an attachment that the browser never runs.

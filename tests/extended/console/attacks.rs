@@ -189,3 +189,36 @@ fn a_form_that_is_cut_off_or_repeated_does_nothing_unexpected() {
     console.cluster.put("target/file", b"unrelated");
     assert_eq!(send("move?name=source/file", "to=target"), 422);
 }
+
+#[test]
+fn a_stolen_session_of_an_administrator_leaves_no_way_in() {
+    let console = Console::start();
+    let cluster = &console.cluster;
+    let [bob, carol] = ["bob", "carol"].map(|name| console.add_user(name));
+    cluster.run(&["groups", "add", "administrators", "bob", "carol"]).succeeds();
+
+    // The thief has dev's password. It replaces that, and works on as bob, whose password it knows.
+    for (user, password, victim) in [("dev", &console.password, "dev"), ("bob", &bob, "carol")] {
+        let session = console.session(user, password);
+        session.change("POST", &format!("password?name={victim}")).body("").send();
+    }
+    assert!(console.send_password("carol", &carol).header("set-cookie").is_none());
+
+    let result = cluster.run(&["users", "password", "dev", "--made-since", "1h"]).succeeds();
+    assert!(result.stderr.contains("revoked: password of carol"), "{}", result.stderr);
+    console.session("dev", result.stdout.trim());
+}
+
+#[test]
+fn a_bucket_does_not_get_its_old_public_grants_back_unasked() {
+    let console = Console::start();
+    let session = console.session("dev", &console.password);
+    let set = |access: &str| {
+        session.change("POST", "bucket-access?name=photos").body(format!("access={access}")).send()
+    };
+    console.cluster.run(&["s3", "bucket", "create", "photos"]).succeeds();
+    console.cluster.run(&["grant", "photos", "--group", "everyone", "--allow", "write"]).succeeds();
+
+    assert_eq!(set("private").status, 303);
+    assert!(set("public").text().contains("earlier public grants apply again"));
+}

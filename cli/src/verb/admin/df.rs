@@ -64,7 +64,7 @@ impl DfArgs {
                     }
                     summary => summary?,
                 };
-                let storage_nodes = summary.storage_nodes;
+                let copies = summary.usable_copies();
                 let mut report = SpaceReport::from(summary);
 
                 // `references` is the option `--references`: break the usage down into files, old
@@ -78,7 +78,7 @@ impl DfArgs {
                     );
                 }
 
-                show(self.json, || &report, || text(&report, storage_nodes))
+                show(self.json, || &report, || text(&report, copies))
             },
         )
     }
@@ -118,9 +118,7 @@ fn table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a SpaceFigures)>) -> Tab
 }
 
 /// Formats the output of `df`: the space, a summary of the contents, and any breakdown of it.
-fn text(report: &SpaceReport, storage_nodes: u32) -> String {
-    // A node holds at most one copy of a chunk.
-    let copies = u32::from(report.replication).min(storage_nodes).max(1);
+fn text(report: &SpaceReport, copies: u32) -> String {
     // "4+2" is the erasure code: four data shards and two parity shards.
     let stripes = if report.coded_bytes > 0 { ", or 4+2" } else { "" };
     let files_label = format!("for files ({}{stripes})", count(copies.into(), "copy", "copies"));

@@ -444,6 +444,12 @@ impl ClusterSummary {
     pub fn label(&self, node: NodeId) -> String {
         HostDisk::label(self.disks.get(&node), node)
     }
+
+    /// Returns the number of copies that [`Self::usable`] assumes: at most one per live node.
+    #[must_use]
+    pub fn usable_copies(&self) -> u32 {
+        u32::from(self.replication).min(self.storage_alive).max(1)
+    }
 }
 
 /// The disks of one class.

@@ -93,6 +93,14 @@ pub async fn set_access(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     };
     form.submit("Save", command)?;
 
+    if wants_public && found.info.public_access_block.is_some() {
+        let lines = vec![
+            "The bucket's policy and its earlier public grants apply again, also those on its folders.".to_owned(),
+            format!("They may allow writing. `dfs-cli grants {name}` shows the grants."),
+        ];
+        form.confirm("Remove the block on public access", lines)?;
+    }
+
     // The block also covers a policy, and grants on subdirectories.
     let block = (!wants_public).then_some(PublicAccessBlock::FULL);
     call.client.buckets().change(directory, BucketChange::PublicAccess(block)).await?;

@@ -333,6 +333,9 @@ pub fn trash(context: Context<'_>, route: &Route, page: &DeletedPage) -> Markup 
                 div.toolbar { (button(Action::Undelete.on(directory).with("kind", "directory"), "Undo the last deletion")) }
             }
             (table("Trash", &headings, rows))
+            @if context.viewer.is_admin && subject(route).is_none() {
+                p.soft { "To free the space now, delete all of these for good: " (command("dfs-cli purge --all")) }
+            }
         }
         @else if next_page.is_none() { (empty("Nothing to restore", "Deleted and replaced files stay here for a while.")) }
         (pager([("First items", Some(page_after(None)).filter(|first| first != route)), ("Next items", next_page)]))

@@ -128,11 +128,9 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
     let total = summary.usable.total_bytes;
     let free = summary.usable.free_bytes;
     let used = total.saturating_sub(free);
-    // A node holds at most one copy of a chunk.
-    let copies = u32::from(summary.replication).min(summary.storage_nodes).max(1);
     let space_note = html! {
         (ByteCount(used)) " used of " (ByteCount(total))
-        " with " (counted(copies.into(), "copy", "copies"))
+        " with " (counted(summary.usable_copies().into(), "copy", "copies"))
         @if let Some(node) = summary.usable.limited_by.first() { "; limited by " (node_link(NodeName::storage(*node))) }
         @if let Some(Forecast { full_in, observed }) = forecast {
             br;

@@ -483,6 +483,24 @@ pub fn is_service_stopped(directory: &Path) -> bool {
     directory.join(FILE).exists() && is_unlocked()
 }
 
+/// Returns true if the packaged systemd unit can run the service of `directory`.
+///
+/// That unit uses the default directory. So does a container, which has no systemd (sd_booted(3)).
+#[must_use]
+pub fn runs_under_systemd(directory: &Path) -> bool {
+    directory == Path::new(DEFAULT) && Path::new("/run/systemd/system").is_dir()
+}
+
+/// Returns the command that starts the service of `directory`.
+#[must_use]
+pub fn start_command(directory: &Path) -> String {
+    if runs_under_systemd(directory) {
+        "systemctl enable --now dfs".to_owned()
+    } else {
+        format!("dfs-cli serve --dir {}", directory.display())
+    }
+}
+
 fn not_joined(path: &Path) -> Failure {
     Failure::new(
         FailureKind::NotFound,

@@ -4,11 +4,13 @@
 mod cluster;
 mod disk;
 mod gateway;
+mod health;
 mod nodes;
 mod system;
 
 pub use cluster::{check_client, check_machine};
 pub use disk::check as check_disk;
+pub use health::check as check_health;
 pub use system::check as check_system;
 
 use dfs_client::failure::Failure;

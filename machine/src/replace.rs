@@ -15,10 +15,13 @@ use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::{Health, StorageNodeInfo};
 use dfs_transport::world::World;
 use std::path::PathBuf;
-use tokio::time::{Instant, sleep};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
 
 /// A storage node that has been silent this long may have exited, even if it counts as alive.
 const WORKING_SILENCE_MS: u64 = 5000;
+/// How long to wait for the cluster's settings. `--force` must also work without a leader.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request to give a node another disk.
 #[derive(Debug)]
@@ -59,7 +62,7 @@ impl Replacement {
             )
             .hint("see `dfs-cli disks list`"));
         };
-        let (disk, warnings) = self.check_disk(directory, &file, old_node)?;
+        let (disk, mut warnings) = self.check_disk(directory, &file, old_node)?;
 
         // Unless forced, check that the cluster no longer needs the old disk. Hold a stopped node's
         // lock, so that it cannot start meanwhile.
@@ -90,6 +93,10 @@ impl Replacement {
         file.nodes[index] = MachineNode { data, replacements, class, ..old_node.clone() };
         directory.write(&file)?;
 
+        let settings = timeout(SETTINGS_TIMEOUT, client.admin().settings()).await;
+        if matches!(settings, Ok(Ok(settings)) if settings.is_encrypted) {
+            warnings.extend(crate::encryption::unprotected_disks(directory, &file));
+        }
         for warning in warnings {
             directory.note(format_args!("warning: {warning}"));
         }

@@ -70,28 +70,6 @@ pub fn prepare(directory: &MachineDirectory) -> Result<MachineFile, Failure> {
     Ok(file)
 }
 
-/// Fails unless the service and all of its nodes run, and the cluster has a leader.
-pub async fn check(world: &World, directory: &MachineDirectory) -> Result<(), Failure> {
-    let file = directory.read()?;
-    let nodes =
-        file.nodes.iter().map(|node| (node.name.to_string(), directory.node_lock(node.name)));
-    for (name, lock) in
-        [("the service".to_owned(), directory.service_lock())].into_iter().chain(nodes)
-    {
-        if !lock.is_held()? {
-            return Err(Failure::new(
-                FailureKind::Unavailable,
-                format_args!("{name} is not running"),
-            ));
-        }
-    }
-
-    let client = directory.client(world, &file)?;
-    let members = client.admin().members().await;
-    client.close().await;
-    Ok(members.map(drop)?)
-}
-
 /// Runs the machine's nodes and mirrors.
 ///
 /// Returns when the machine leaves its cluster, a stop is requested, or all nodes of a local

@@ -160,4 +160,7 @@ fn the_files_come_back_with_only_the_recovery_key_and_the_data_disks() {
     site.until_nodes_healthy(1, 1);
     site.check_test_file(1);
     site.admin("users add alice").fails(6, "removed");
+
+    let replaced = site.run(1, "disks replace a --keep-data --same-disk --force").succeeds();
+    assert!(replaced.stderr.contains("encryption does not protect"), "{}", replaced.stderr);
 }

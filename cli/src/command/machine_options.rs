@@ -4,7 +4,7 @@ use crate::command::build;
 use clap::Args;
 use dfs_client::failure::{CHECK_CLUSTER, Failure, FailureKind};
 use dfs_core::types::unit::ByteCount;
-use dfs_machine::directory::{DEFAULT, FILE, MachineDirectory, is_service_stopped};
+use dfs_machine::directory::{DEFAULT, FILE, MachineDirectory, is_service_stopped, start_command};
 use dfs_machine::enrolment::{HostOptions, Waivers, domain_name};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -53,12 +53,10 @@ impl MachineArgs {
             return failure;
         }
 
-        let mut hint = "this machine's service is not running: start it with `systemctl enable \
-                        --now dfs`"
-            .to_owned();
-        if path.as_os_str() != DEFAULT {
-            hint += &format!(" or `dfs-cli serve --dir {}`", path.display());
-        }
+        let mut hint = format!(
+            "this machine's service is not running: start it with `{}`",
+            start_command(&path)
+        );
         if let Some(other_hint) = failure.hint.as_deref().filter(|hint| *hint != CHECK_CLUSTER) {
             hint = format!("{other_hint}; {hint}");
         }

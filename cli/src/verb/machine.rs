@@ -12,7 +12,7 @@ pub mod set_address;
 
 use crate::view::output::note;
 use dfs_client::failure::Failure;
-use dfs_machine::directory::{DEFAULT, MachineDirectory};
+use dfs_machine::directory::{MachineDirectory, runs_under_systemd, start_command};
 use dfs_machine::file::MachineFile;
 use dfs_machine::network;
 
@@ -26,8 +26,6 @@ const NAME_WIDTH_MIN: usize = 11;
 ///
 /// `file` is the machine's configuration.
 fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failure> {
-    // The packaged systemd unit uses the default directory.
-    let runs_under_systemd = directory.root() == std::path::Path::new(DEFAULT);
     let name_lengths = file.nodes.iter().map(|node| node.name.to_string().len());
     let width = name_lengths.fold(NAME_WIDTH_MIN, usize::max);
 
@@ -60,7 +58,7 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
             file.address_of(node),
             data.display()
         ));
-        if runs_under_systemd
+        if runs_under_systemd(directory.root())
             && let Some(protected) = PROTECTED.iter().find(|protected| data.starts_with(protected))
         {
             note(format_args!(
@@ -76,13 +74,8 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
     ));
     if directory.service_lock().is_held()? {
         note("the service is running and will start new nodes automatically");
-    } else if runs_under_systemd {
-        note("now start the service: systemctl enable --now dfs");
     } else {
-        note(format_args!(
-            "now start the service: dfs-cli serve --dir {}",
-            directory.root().display()
-        ));
+        note(format_args!("now start the service: {}", start_command(directory.root())));
     }
     Ok(())
 }

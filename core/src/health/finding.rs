@@ -281,8 +281,9 @@ impl ClusterSummary {
     /// Returns the problems of chunk replication and repair.
     fn copy_problems(&self) -> Vec<Problem> {
         let repair = &self.repair;
-        // `lacking` counts the under-replicated chunks by their number of live replicas.
-        let last_replica_chunks = repair.lacking.0[1];
+        // `lacking` counts the under-replicated chunks by their number of live replicas. With a
+        // single storage node, one replica is no emergency: there never was room for a second.
+        let last_replica_chunks = if self.storage_nodes > 1 { repair.lacking.0[1] } else { 0 };
         let under_replicated_chunks =
             repair.chunks_below.saturating_sub(repair.chunks_unavailable + last_replica_chunks);
 

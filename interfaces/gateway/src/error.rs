@@ -8,11 +8,12 @@
 //! goes to the log.
 
 use crate::overload::slow_down;
-use dfs_client::ClientError;
+use dfs_client::{ClientError, TransferFailure};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::InvalidName;
 use dfs_core::wire::metadata::{BucketRefusal, SignOnRefusal, SnapshotRefusal};
 use dfs_core::wire::problem::GatewayLimit;
+use dfs_transport::exchange::CallError;
 use http::StatusCode;
 use s3s::{S3Error, S3ErrorCode, s3_error};
 use std::fmt::Display;
@@ -66,6 +67,10 @@ pub(crate) fn of_client(error: ClientError) -> S3Error {
             tracing::error!(cause = %error, "a request failed");
             s3_error!(InternalError, "the object's data is damaged; upload it again")
         }
+        ClientError::ChunkUnwritable {
+            cause: TransferFailure::Call(CallError::Refused(Refusal::StoreFull)),
+            ..
+        } => disks_full(),
         ClientError::Unreachable { .. }
         | ClientError::Unavailable { .. }
         | ClientError::TooFewNodes { .. }
@@ -76,6 +81,10 @@ pub(crate) fn of_client(error: ClientError) -> S3Error {
         | ClientError::Stopped => unavailable(&error),
         _ => internal(&error),
     }
+}
+
+fn disks_full() -> S3Error {
+    custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, "the cluster's disks are full")
 }
 
 /// Converts the cluster's reason for refusing a request into an S3 error.
@@ -118,11 +127,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         Refusal::QuotaExceeded(_) => quota_exceeded("the request would exceed a quota"),
         Refusal::DisksFull { .. }
         | Refusal::DisksFullWithSnapshots { .. }
-        | Refusal::MetadataFull => custom(
-            "InsufficientStorage",
-            StatusCode::INSUFFICIENT_STORAGE,
-            "the cluster's disks are full",
-        ),
+        | Refusal::MetadataFull => disks_full(),
         Refusal::UnknownUser { .. }
         | Refusal::UserRemoved { .. }
         | Refusal::TooManyGrants
@@ -313,7 +318,7 @@ mod tests {
         let status_after = |refusal| {
             let blob = BlobId { number: BlobNumber(7), random: 1 };
             let chunk = ChunkId { blob, index: ChunkIndex(0) };
-            let cause = dfs_transport::exchange::CallError::Refused(refusal);
+            let cause = CallError::Refused(refusal);
             let attempts = vec![(NodeId(1), dfs_client::TransferFailure::Call(cause))];
             let error = of_client(ClientError::ChunkUnreadable { chunk, attempts });
             error.status_code().map(|status| status.as_u16())

@@ -1,7 +1,7 @@
 //! Checks the service, and the network path between this machine and the cluster.
 
 use super::{Finding, REPLACE_KEYS, disk, gateway, nodes};
-use crate::directory::{HOST, MachineDirectory};
+use crate::directory::{HOST, MachineDirectory, start_command};
 use crate::file::MachineFile;
 use crate::network::PORT_DEFAULT;
 use crate::{encryption, network, original};
@@ -48,7 +48,9 @@ pub async fn check_machine(
 
     findings.push(match directory.service_lock().is_held() {
         Ok(true) => Finding::ok("service", format_args!("it is running on {}", file.name)),
-        Ok(false) => Finding::problem("service", "it is not running", "systemctl enable --now dfs"),
+        Ok(false) => {
+            Finding::problem("service", "it is not running", start_command(directory.root()))
+        }
         Err(failure) => Finding::failure("service", failure),
     });
 
@@ -261,7 +263,7 @@ async fn check_connection(
 }
 
 /// Checks that this machine can reach all `nodes`. Each node gets two tries.
-async fn check_outbound_ports(client: &Client, nodes: &[(Role, NodeAddress)]) -> Finding {
+pub async fn check_outbound_ports(client: &Client, nodes: &[(Role, NodeAddress)]) -> Finding {
     // `call` returns the node's name and address if both attempts fail.
     let call = async |&(role, NodeAddress { node, address }): &(Role, NodeAddress)| {
         let describe = || client.admin().describe_node(address, role);

@@ -1,9 +1,10 @@
 //! Tests `serve --init`, which makes a cluster of one machine in an empty directory.
 
-use dfs_tests::cluster::{CommandResult, wait_until};
+use dfs_tests::cluster::{CommandResult, TIMEOUT, wait_until, wait_within};
 use dfs_tests::s3::signature::Key;
 use dfs_tests::s3::{Connection, Request};
-use dfs_tests::site::Site;
+use dfs_tests::site::{Site, process_of};
+use rustix::process::{Signal, kill_process};
 use std::fs::{self, File};
 use std::process::Command;
 
@@ -81,6 +82,36 @@ fn the_first_start_shows_the_way_in_and_the_second_changes_nothing() {
     assert_eq!(s3(&site, &key, "GET", "/photos/first").send().succeeds().text(), "content");
     assert!(can_sign_in(&site, "admin", &output));
     wait_until("status no longer warns", || !warns());
+}
+
+#[test]
+fn a_single_copy_is_a_warning_and_no_emergency() {
+    let site = Site::new();
+    start(&site, serve(&site));
+    fs::write(site.path("file"), "content").unwrap();
+    site.admin("put file --cluster m1").succeeds();
+
+    let status = || site.admin("status --cluster m1").stdout;
+    wait_within(2 * TIMEOUT, "status advises more machines", || {
+        status().contains("add machines or disks")
+    });
+    assert!(status().starts_with("degraded"), "{}", status());
+}
+
+#[test]
+fn the_health_check_notices_a_frozen_node() {
+    let site = Site::new();
+    start(&site, serve(&site));
+
+    for role in ["storage", "gateway"] {
+        let process = process_of(&site, 1, role, 1);
+        kill_process(process, Signal::STOP).unwrap();
+        let check = site.run(1, "serve --check");
+        kill_process(process, Signal::CONT).unwrap();
+
+        check.fails(5, &format!("{role}-1"));
+        wait_until("the health check passes", || site.run(1, "serve --check").code == 0);
+    }
 }
 
 #[test]

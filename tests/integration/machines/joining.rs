@@ -134,7 +134,7 @@ fn mistakes_while_setting_up_a_machine_get_the_next_step_as_advice() {
     init("/dev/sdb").fails(2, "format the disk");
     init("a").succeeds();
 
-    site.run(1, "invite storage --timeout 200ms").fails(5, "systemctl enable --now dfs");
+    site.run(1, "invite storage --timeout 200ms").fails(5, "start it with `dfs-cli serve --dir ");
 
     let mut other_user = site.command(1, "fsck");
     other_user.env("HOME", site.path("other-home"));

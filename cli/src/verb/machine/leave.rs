@@ -6,6 +6,7 @@ use crate::command::runtime::run_interruptible;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_machine::directory::runs_under_systemd;
 use dfs_machine::disks::Removal;
 use dfs_machine::leave::{Departure, LeftData, last_gateways, leave};
 
@@ -66,10 +67,12 @@ impl LeaveArgs {
             } else {
                 "has left the cluster"
             };
-            note(format_args!(
-                "{} {outcome}, and its service will exit; disable it: systemctl disable dfs",
-                file.name
-            ));
+            let advice = if runs_under_systemd(directory.root()) {
+                "; disable it: systemctl disable dfs"
+            } else {
+                ""
+            };
+            note(format_args!("{} {outcome}, and its service will exit{advice}", file.name));
 
             for LeftData { node, directory, removal } in remaining_data {
                 let advice =

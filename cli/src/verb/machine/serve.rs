@@ -6,9 +6,10 @@ use crate::command::machine_options::MachineArgs;
 use crate::command::runtime;
 use clap::Args;
 use dfs_client::failure::Failure;
+use dfs_machine::doctor::check_health;
 use dfs_machine::interrupt::Interrupt;
 use dfs_machine::node::background::report_repeats;
-use dfs_machine::serve::{check, prepare, serve};
+use dfs_machine::serve::{prepare, serve};
 use dfs_nodes::logging;
 use dfs_nodes::settings::{LogFilter, LogFormat};
 use std::path::PathBuf;
@@ -34,7 +35,7 @@ pub struct ServeArgs {
     /// Serve from this directory, and first create a cluster of one machine there if it is empty
     #[arg(long, value_name = "DIR", conflicts_with = "dir")]
     init: Option<PathBuf>,
-    /// Only check that the service and its nodes are running, and that the cluster has a leader
+    /// Only check that the service runs, its nodes respond, and the cluster has a leader
     #[arg(long, conflicts_with = "init")]
     check: bool,
     /// Exit when the parent process with this id exits
@@ -57,7 +58,9 @@ impl ServeArgs {
             None => self.first_start.check_absent().and_then(|()| self.machine.open())?,
         };
         if self.check {
-            return runtime::run_interruptible(async |world| check(&world, &directory).await);
+            return runtime::run_interruptible(async |world| {
+                check_health(&world, &directory).await
+            });
         }
 
         let file = prepare(&directory)?;

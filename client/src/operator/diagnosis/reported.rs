@@ -791,6 +791,10 @@ fn missing_copies(summary: &ClusterSummary) -> Remedy {
         };
     }
 
+    if all_nodes_alive && summary.storage_nodes < summary.replication.into() {
+        return advise("each copy needs a storage node of its own: add machines or disks");
+    }
+
     let advice = match reason {
         None => "wait for repair, and do not stop any other node".to_owned(),
         Some(WaitReason::Maintenance) => {

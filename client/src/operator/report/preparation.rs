@@ -65,7 +65,7 @@ const NOT_COPIED: [&str; 5] = [
     "access key secrets",
     "older versions, retention periods and legal holds",
     "administrators, snapshotters and observers, and permissions for new buckets and object lock",
-    "redundancy, snapshot schedules, and the quotas and buckets above the tree",
+    "encryption at rest, redundancy, snapshot schedules, and the quotas and buckets above the tree",
 ];
 
 impl From<&Preparation> for PreparationReport {

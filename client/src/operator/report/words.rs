@@ -52,7 +52,7 @@ pub fn verdict_text(verdict: NodeVerdict) -> &'static str {
         NodeVerdict::Free => "could take a copy",
         NodeVerdict::SameDomain => "not chosen: it shares a failure domain with a copy",
         NodeVerdict::Failed => "not chosen: it failed to handle this chunk in the last minute",
-        NodeVerdict::NoSpace => "not chosen: its disk is full or has failed",
+        NodeVerdict::NoSpace => "not chosen: its disk is full, has failed, or waits for its key",
         NodeVerdict::Unusable => "not chosen in this state",
     }
 }

@@ -239,26 +239,21 @@ pub fn add(
     // Links and other keys have separate limits.
     let is_link = info.id.is_link();
     let limit = if is_link { LINKS_PER_USER_MAX } else { ACCESS_KEYS_PER_USER_MAX };
-    let similar_ids = |view: &dyn StateReader| {
-        let mut ids = of_user(view, &info.user)?;
-        ids.retain(|id| id.parse::<AccessKeyId>().is_ok_and(|id| id.is_link() == is_link));
-        Ok::<_, StateError>(ids)
-    };
+    let mut own_ids = of_user(&tx.state, &info.user)?;
+    own_ids.retain(|id| id.parse::<AccessKeyId>().is_ok_and(|id| id.is_link() == is_link));
+    let mut own_count = own_ids.len();
 
     // Keys that have ended must not block the id, and give way when the user is at the limit.
-    let own_ids = Some(similar_ids(&tx.state)?).filter(|ids| ids.len() >= limit);
-    let now = tx.request.received;
-    for other_id in own_ids.into_iter().flatten().chain([id.clone()]) {
-        if let Some(AccessKeyRecord { info, .. }) = tx.get(ACCESS_KEYS, other_id.clone())?
-            && (has_ended(&tx.state, &info.id)? || info.expires.is_some_and(|time| time <= now))
-        {
-            remove(tx, &other_id)?;
+    if own_count >= limit {
+        for other_id in &own_ids {
+            own_count -= usize::from(remove_if_ended(tx, other_id)?);
         }
     }
+    remove_if_ended(tx, &id)?;
 
     if ACCESS_KEYS.contains(&tx.state, id.clone())? {
         return Err(BucketRefusal::AccessKeyExists.into());
-    } else if similar_ids(&tx.state)?.len() >= limit {
+    } else if own_count >= limit {
         let refusal =
             if is_link { BucketRefusal::TooManyLinks } else { BucketRefusal::TooManyAccessKeys };
         return Err(refusal.into());
@@ -271,6 +266,20 @@ pub fn add(
     tx.put(ACCESS_KEYS, id, &AccessKeyRecord { info: info.clone(), ..record.clone() });
     origin::set_to_caller(tx, CredentialId::AccessKey(info.id.clone()))?;
     Ok(info)
+}
+
+/// Deletes an access key if it has expired, or its creator was revoked. Returns true if it did.
+fn remove_if_ended(tx: &mut Transaction<'_>, id: &str) -> Result<bool, MetadataError> {
+    let Some(AccessKeyRecord { info, .. }) = tx.get(ACCESS_KEYS, id.to_owned())? else {
+        return Ok(false);
+    };
+
+    let has_expired = info.expires.is_some_and(|time| time <= tx.request.received);
+    let is_over = has_expired || has_ended(&tx.state, &info.id)?;
+    if is_over {
+        remove(tx, id)?;
+    }
+    Ok(is_over)
 }
 
 /// Deletes an access key that exists.

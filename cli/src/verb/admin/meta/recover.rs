@@ -242,8 +242,8 @@ fn report_administrator(outcome: &Recovered) {
             }
 
             note(format_args!(
-                "{name} has immediate access with --cluster {path}; other clients wait until all \
-                 storage nodes have returned their revocation lists"
+                "{name} has immediate access with --cluster {path}; other clients and encrypted disks \
+                 wait until all storage nodes have returned their revocation lists"
             ));
             note(
                 "keys that the recovered metadata does not know are refused; `dfs-cli certs \

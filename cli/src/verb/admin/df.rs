@@ -168,7 +168,7 @@ mod tests {
         };
 
         assert_eq!(
-            text(&report, 4).lines().collect::<Vec<_>>(),
+            text(&report, 3).lines().collect::<Vec<_>>(),
             [
                 "SPACE                  SIZE   USED   FREE  FULL",
                 "for files (3 copies)  4 GiB  1 GiB  3 GiB  25 %",

@@ -2,6 +2,7 @@
 
 use super::Console;
 use dfs_tests::cluster::bytes;
+use dfs_tests::s3::Connection;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::thread;
@@ -94,22 +95,25 @@ fn a_long_directory_is_paged() {
 fn abandoned_uploads_do_not_pile_up() {
     let console = Console::start();
     let session = console.session("dev", &console.password);
-    let begin = |query: &str, size: usize| {
+    let head = |query: &str, size: usize| {
         let request = session.change("PUT", &format!("upload?{query}")).body(vec![0; size]).bytes();
-        let mut connection = TcpStream::connect(&console.address).unwrap();
-        connection.write_all(&request[..request.len() - size]).unwrap();
+        request[..request.len() - size].to_vec()
+    };
+    let begin = |head: &[u8]| {
+        let mut connection = Connection::open(&console.address);
+        connection.write(head);
         connection
     };
 
     // Large uploads that stall do not hold up small ones.
-    let _large = ["a", "b", "c", "d"].map(|name| begin(&format!("path={name}"), 20 << 20));
+    let _large = ["a", "b", "c", "d"].map(|name| begin(&head(&format!("path={name}"), 20 << 20)));
     assert_eq!(session.change("PUT", "upload?path=note").body("text").send().status, 204);
 
     // These take the rest of the user's memory, so all others must wait.
-    let _small = ["e", "f", "g", "h"].map(|name| begin(&format!("path={name}"), 3 << 20));
-    let query = format!("path=small&padding={}", "x".repeat(60_000));
+    let _small = ["e", "f", "g", "h"].map(|name| begin(&head(&format!("path={name}"), 3 << 20)));
+    let long_head = head(&format!("path=small&padding={}", "x".repeat(60_000)), 0);
     for _ in 0..60 {
-        let _abandoned = Vec::from_iter((0..100).map(|_| begin(&query, 0)));
+        let _abandoned = Vec::from_iter((0..100).map(|_| begin(&long_head)));
         // The console has accepted them when it answers a later connection.
         session.get("buckets");
     }

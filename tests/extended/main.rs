@@ -30,6 +30,7 @@ mod permissions;
 mod placement;
 mod recovery;
 mod repair;
+mod repository;
 mod restoring;
 mod retiring;
 mod rights;

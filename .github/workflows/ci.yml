@@ -20,7 +20,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The checks install Debian packages, and mount as root.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     timeout-minutes: ${{ github.event_name == 'schedule' && 300 || 90 }}
     steps:

@@ -24,10 +24,11 @@ pub fn this_build() -> &'static str {
     static PATH: LazyLock<String> = LazyLock::new(|| {
         let path = std::env::var("DFS_CLI").or_else(|_| std::env::var("CARGO_BIN_EXE_dfs-cli"));
         path.unwrap_or_else(|_| {
-            // The test runs without Cargo, for example in a debugger. Its executable is in the
-            // directory `deps`, which is next to the program.
+            // The test runs without Cargo, for example in a debugger. Its executable is below
+            // the directory `build`, which is next to the program.
             let test = std::env::current_exe().expect("the path of this test");
-            test.parent().expect("a directory").with_file_name("dfs-cli").display().to_string()
+            let build = test.ancestors().find(|path| path.ends_with("build"));
+            build.expect("Cargo's layout").with_file_name("dfs-cli").display().to_string()
         })
     });
     &PATH

@@ -302,7 +302,7 @@ fn config(snapshot_entries: u64) -> Result<Config, openraft::ConfigError> {
         replication_lag_threshold: snapshot_entries / LAG_PART,
         max_payload_entries: APPEND_ENTRIES,
         max_append_entries: Some(APPEND_ENTRIES),
-        backoff: BACKOFF.to_owned(),
+        backoff: Some(BACKOFF.to_owned()),
         ..Config::default()
     };
 

@@ -112,7 +112,10 @@ impl Initialisation<'_> {
                     return Err(InitialiseError::OtherLogs);
                 }
             }
-            Err(RaftError::APIError(InitializeError::NotInMembers(_))) => {
+            // Every node is a voter, so the membership is invalid only if it is empty.
+            Err(RaftError::APIError(
+                InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_),
+            )) => {
                 return Err(InitialiseError::NotAMember);
             }
             Err(RaftError::Fatal(fatal)) => return Err(RaftFailure::from(&fatal).into()),

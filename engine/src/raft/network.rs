@@ -31,8 +31,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, WatchReceiverOf};
 use std::collections::BTreeMap;
@@ -235,11 +235,11 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         debug_assert!(request.entries.is_empty(), "entries go through the stream");
         let answer =
             self.call_timed(&Append::heartbeat(&request, self.member), option.soft_ttl()).await?;
-        Ok(StreamAppendResult::<TypeConfig>::from(answer).into())
+        Ok(answer.into())
     }
 
     /// Sends append requests on a pipelined stream, or as single calls if they are heartbeats.
@@ -250,7 +250,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
     ) -> BoxFuture<
         's,
         Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>,
             RPCError<TypeConfig>,
         >,
     >

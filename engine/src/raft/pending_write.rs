@@ -14,6 +14,7 @@ use dfs_core::types::checksum::Digest;
 use dfs_transport::lock::Mutex;
 use futures_util::StreamExt;
 use openraft::errors::RaftError;
+use openraft::raft::WriteOption;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +92,9 @@ pub(super) async fn propose(
     let (entries, waiters): (Vec<Entry>, Vec<_>) =
         writes.into_iter().map(|write| (write.entry, (write.sender, write.audited))).unzip();
     // An early return drops the remaining senders, so their callers get `Refusal::Stopping`.
-    let Ok(mut results) = raft.client_write_many(entries).await else { return };
+    let Ok(mut results) = raft.client_write_many(entries, WriteOption::default()).await else {
+        return;
+    };
 
     for (sender, audited_change) in waiters {
         let Some(Ok(outcome)) = results.next().await else { return };

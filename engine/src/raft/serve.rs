@@ -24,7 +24,7 @@ use dfs_core::wire::Request;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, Exchange, ReceiveHalf, SendHalf};
 use futures_util::stream::{self, Stream, StreamExt};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use serde::Serialize;
 use std::pin::pin;
 use std::sync::Arc;
@@ -258,7 +258,8 @@ impl RaftServer {
     /// Serves a candidate's vote request. Granting the vote restarts this member's election timer.
     async fn vote(&self, own: OwnMember, ask: AskVote) -> Result<Timed<VoteAnswer>, Refusal> {
         self.check_candidate(&ask)?;
-        let response = own.raft.vote(ask.into()).await.map_err(|_| Refusal::Stopping)?;
+        let request = ask.into_request(own.log.extent().and_then(|log| log.vote));
+        let response = own.raft.vote(request).await.map_err(|_| Refusal::Stopping)?;
         if response.vote_granted {
             self.local.elections.postpone();
         }
@@ -273,7 +274,9 @@ impl RaftServer {
         ask: AskPreVote,
     ) -> Result<Timed<VoteAnswer>, Refusal> {
         self.check_candidate(&ask.0)?;
-        let response = own.raft.pre_vote(ask.0.into()).await.map_err(|_| Refusal::Stopping)?;
+        // A pre-vote is never part of a transfer, so this member's vote does not matter.
+        let request = ask.0.into_request(None);
+        let response = own.raft.pre_vote(request).await.map_err(|_| Refusal::Stopping)?;
         Ok(self.local.network.clocks.stamp(response))
     }
 
@@ -293,19 +296,13 @@ impl RaftServer {
         check_append(&self.local, &own, &request)?;
         raise_format_level(&self.local, &request).await?;
 
-        let previous = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id);
         let response = own.raft.append_entries(request).await.map_err(|_| Refusal::Stopping)?;
         // Restart the election timer, unless the sender was rejected as an outdated leader.
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, Err(AppendError::HigherVote(_))) {
             self.local.elections.heard_leader();
         }
 
-        Ok(self
-            .local
-            .network
-            .clocks
-            .stamp(response.into_stream_result(previous, last.or(previous))))
+        Ok(self.local.network.clocks.stamp(response))
     }
 
     /// Serves a leadership transfer. A node whose state has diverged refuses to take over.

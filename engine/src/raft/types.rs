@@ -38,7 +38,7 @@ openraft::declare_raft_types!(
 pub(super) type LogId = LogIdOf<TypeConfig>;
 pub(super) type Vote = VoteOf<TypeConfig>;
 pub(super) type LogEntry = EntryOf<TypeConfig>;
-pub(super) type Payload = openraft::EntryPayload<Entry, MemberId, Member>;
+pub(super) type Payload = openraft::EntryPayload<Entry, Membership>;
 pub(super) type Membership = openraft::Membership<MemberId, Member>;
 pub(super) type StoredMembership = StoredMembershipOf<TypeConfig>;
 pub(super) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;

@@ -15,8 +15,8 @@ use dfs_core::types::id::{ClusterIdentity, NodeId};
 use dfs_core::types::position::LogPosition;
 use dfs_core::types::time::WallTime;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -263,16 +263,24 @@ impl AskVote {
             to,
             vote: request.vote.into(),
             last: request.last_log_id.map(LogIdForm::from),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
         }
     }
-}
 
-impl From<AskVote> for VoteRequest<TypeConfig> {
-    fn from(ask: AskVote) -> Self {
-        let mut request = VoteRequest::new(ask.vote.into(), ask.last.map(LogId::from));
-        request.leadership_transfer = ask.transfer;
-        request
+    /// Converts this to openraft's request, for a receiver whose latest vote is `own_vote`.
+    ///
+    /// openraft ignores its lease only for a transfer that names the receiver's leader. The message
+    /// names no leader, but a successor always stands in the next term, and a term has one leader.
+    pub(super) fn into_request(self, own_vote: Option<VoteForm>) -> VoteRequest<TypeConfig> {
+        let has_handed_over = |leader: &VoteForm| {
+            self.transfer && leader.committed && self.vote.term.checked_sub(1) == Some(leader.term)
+        };
+
+        VoteRequest {
+            vote: self.vote.into(),
+            last_log_id: self.last.map(LogId::from),
+            leadership_transfer_from: own_vote.filter(has_handed_over).map(Vote::from),
+        }
     }
 }
 
@@ -334,22 +342,25 @@ impl TryFrom<Append> for AppendEntriesRequest<TypeConfig> {
     }
 }
 
-impl From<StreamAppendResult<TypeConfig>> for AppendAnswer {
-    fn from(result: StreamAppendResult<TypeConfig>) -> Self {
+impl From<AppendResult<TypeConfig>> for AppendAnswer {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
         match result {
             Ok(matched) => AppendAnswer::Matched(matched.map(LogIdForm::from)),
-            Err(StreamAppendError::Conflict(at)) => AppendAnswer::Conflict(at.into()),
-            Err(StreamAppendError::HigherVote(vote)) => AppendAnswer::HigherVote(vote.into()),
+            // The message has no field for the hint, so the leader finds the match by bisection.
+            Err(AppendError::Conflict { log_id, hint: _ }) => AppendAnswer::Conflict(log_id.into()),
+            Err(AppendError::HigherVote(vote)) => AppendAnswer::HigherVote(vote.into()),
         }
     }
 }
 
-impl From<AppendAnswer> for StreamAppendResult<TypeConfig> {
+impl From<AppendAnswer> for AppendResult<TypeConfig> {
     fn from(answer: AppendAnswer) -> Self {
         match answer {
             AppendAnswer::Matched(matched) => Ok(matched.map(LogId::from)),
-            AppendAnswer::Conflict(at) => Err(StreamAppendError::Conflict(at.into())),
-            AppendAnswer::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+            AppendAnswer::Conflict(at) => {
+                Err(AppendError::Conflict { log_id: at.into(), hint: None })
+            }
+            AppendAnswer::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
         }
     }
 }

@@ -14,7 +14,7 @@ use dfs_transport::world::OwnedTask;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream, Stream};
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -33,7 +33,7 @@ const STEP_WAIT: Duration = Duration::from_secs(5);
 /// take its place.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(25);
 
-type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type Answers<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// Opens the network stream, sends all `requests`, and returns the responses.
 ///
@@ -72,7 +72,7 @@ where
         match answers.next().await? {
             Ok(answer) => {
                 let answer = network.clocks.record(member, answer);
-                let answer = StreamAppendResult::<TypeConfig>::from(answer);
+                let answer = AppendResult::<TypeConfig>::from(answer);
                 let next = if answer.is_ok() { Some(answers) } else { None };
                 Some((Ok(answer), next))
             }

@@ -75,8 +75,7 @@ impl CachedStore {
     /// Puts an empty cache in front of `store`.
     #[must_use]
     pub fn new(store: Arc<dyn KeyValue>) -> CachedStore {
-        let values =
-            Cache::with_weighter((CACHE_BYTES / ENTRY_BYTES) as usize, CACHE_BYTES, ByBytes);
+        let values = Cache::with_weighter(CACHE_BYTES, ByBytes);
         CachedStore {
             store,
             cache: Arc::new(RwLock::new(ValueCache { values, begun: 0, ended: 0 })),

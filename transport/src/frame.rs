@@ -194,7 +194,8 @@ pub(crate) fn encode_message<T: Serialize>(
 pub(crate) fn serialize<const N: usize, T: Serialize>(message: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(USUAL_BYTES_MAX);
     bytes.resize(N, 0);
-    postcard::to_extend(message, bytes).expect("every protocol type has a postcard encoding")
+    postcard::serialize_with_flavor(message, bytes)
+        .expect("every protocol type has a postcard encoding")
 }
 
 /// Writes the header into the first `N` bytes. `header` builds it from the message's length.

@@ -4,28 +4,32 @@
 //! Only the functions that take a level include [added fields](crate::format::Added).
 
 use crate::format::{FormatLevel, at_level};
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::convert::Infallible;
 
 const HAS_FORM: &str = "messages and stored values have a postcard form";
+
+/// Why bytes are not exactly one value of the expected type.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+// postcard's own messages are single words, such as "Pop".
+#[error("invalid encoding: {0:?}")]
+pub struct DecodeError(DeserializerError<UnexpectedEnd, Infallible>);
 
 /// Decodes a value from bytes.
 ///
 /// # Errors
 /// The bytes are not exactly one `T`; trailing bytes are an error too.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::Error> {
-    let (value, rest) = postcard::take_from_bytes(bytes)?;
-    if rest.is_empty() { Ok(value) } else { Err(postcard::Error::DeserializeBadEncoding) }
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    postcard::from_bytes_exact(bytes).map_err(DecodeError)
 }
 
 /// Decodes a value, including the fields that were added up to format level `level`.
 ///
 /// # Errors
 /// The bytes are not exactly one `T`.
-pub fn decode_at<T: DeserializeOwned>(
-    level: FormatLevel,
-    bytes: &[u8],
-) -> Result<T, postcard::Error> {
+pub fn decode_at<T: DeserializeOwned>(level: FormatLevel, bytes: &[u8]) -> Result<T, DecodeError> {
     at_level(level, || decode(bytes)).0
 }
 
@@ -58,7 +62,7 @@ pub fn encode_after<T: Serialize>(prefix: &[u8], value: &T) -> Vec<u8> {
     // Reserve enough for most values: growing the vector costs more than the encoding.
     let mut bytes = Vec::with_capacity(256);
     bytes.extend_from_slice(prefix);
-    postcard::to_extend(value, bytes).expect(HAS_FORM)
+    postcard::serialize_with_flavor(value, bytes).expect(HAS_FORM)
 }
 
 /// Returns the number of bytes that [`encode`] returns, without allocating them.
@@ -67,7 +71,7 @@ pub fn encode_after<T: Serialize>(prefix: &[u8], value: &T) -> Vec<u8> {
 /// If postcard cannot represent `T`.
 #[must_use]
 pub fn size<T: Serialize>(value: &T) -> usize {
-    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).expect(HAS_FORM)
+    postcard::serialized_size(value).expect(HAS_FORM)
 }
 
 /// For `#[serde(with)]`: encodes a `Vec<u8>` with a single copy.

@@ -194,10 +194,10 @@ mod tests {
 
     #[test]
     fn decoded_names_are_checked_too() {
-        let bytes = postcard::to_stdvec("a/../b").unwrap();
+        let bytes = postcard::to_vec("a/../b").unwrap();
         assert!(postcard::from_bytes::<FileName>(&bytes).is_err());
 
-        let bytes = postcard::to_stdvec("a/b…/c").unwrap();
+        let bytes = postcard::to_vec("a/b…/c").unwrap();
         let name: FileName = postcard::from_bytes(&bytes).unwrap();
         assert_eq!(name.components().collect::<Vec<_>>(), ["a", "b…", "c"].map(str::as_bytes));
         assert_eq!(name.base(), b"c");

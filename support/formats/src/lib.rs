@@ -242,7 +242,7 @@ fn declared_types(path: &Path) -> Vec<String> {
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("the type has a postcard form")
+    postcard::to_vec(value).expect("the type has a postcard form")
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {

@@ -4,7 +4,6 @@
 //! on these values: do not change them.
 
 use crate::{Sample, encode};
-use postcard::Error;
 use serde::de::value::U32Deserializer;
 use serde::de::{
     DeserializeOwned, DeserializeSeed, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
@@ -12,6 +11,9 @@ use serde::de::{
 use serde::{Deserializer, Serialize};
 use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+
+type Error = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
 
 /// The names of a struct's fields or of an enum's variants, as serde passes them.
 type Names = &'static [&'static str];

@@ -130,7 +130,7 @@ impl<'b> Input<'b> {
             3 => overwrite(&mut bytes[offset - offset % 4..], &self.number().to_le_bytes()[..4]),
             4 => overwrite(&mut bytes[offset..], &self.number().to_le_bytes()),
             5 | 6 => {
-                let varint = postcard::to_stdvec(&self.number()).expect("a number can be encoded");
+                let varint = postcard::to_vec(&self.number()).expect("a number can be encoded");
                 bytes.splice(offset..=offset, varint);
             }
             // Delete a range, duplicate it, or cut off the tail.

@@ -116,7 +116,7 @@ pub fn message<T: Serialize + DeserializeOwned, E>(
     }
     let value = decode(&bytes).ok()?;
 
-    let encode = |value: &T| postcard::to_stdvec(value).expect("a decoded value can be encoded");
+    let encode = |value: &T| postcard::to_vec(value).expect("a decoded value can be encoded");
     let encoded = encode(&value);
     assert_eq!(
         decode(&encoded).ok().as_ref().map(encode),

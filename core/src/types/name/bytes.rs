@@ -178,7 +178,7 @@ mod tests {
             let name = NameBytes::from(bytes);
             prop_assert!(!name.to_string().chars().any(char::is_control));
             prop_assert_eq!(&NameBytes::from_escaped(&name.to_string()), &name);
-            prop_assert_eq!(postcard::from_bytes::<NameBytes>(&postcard::to_stdvec(&name).unwrap()).unwrap(), name);
+            prop_assert_eq!(postcard::from_bytes::<NameBytes>(&postcard::to_vec(&name).unwrap()).unwrap(), name);
         }
     }
 }

@@ -102,7 +102,6 @@ use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use flush::WriteWorkers;
 use records::StoredRecords;
 use sealed::KeyState;
-use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::ops::Range;
@@ -768,13 +767,13 @@ impl ChunkStore {
 }
 
 /// Background task that refreshes the free space and saves index checkpoints when they are due.
-async fn run_housekeeping(workers: Weak<WriteWorkers>) -> Infallible {
+async fn run_housekeeping(workers: Weak<WriteWorkers>) -> ! {
     let mut last_checkpoint = Instant::now();
 
     loop {
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
         // If the store was dropped, wait to be aborted: this task must never return.
-        let Some(workers) = workers.upgrade() else { return pending().await };
+        let Some(workers) = workers.upgrade() else { pending().await };
         let stored = &workers.stored;
         let now = Instant::now();
 

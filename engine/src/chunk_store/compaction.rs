@@ -13,7 +13,6 @@ use super::scan::{Scan, ScanItem};
 use super::writer::ChunkWriter;
 use super::{StoreError, WritePurpose, scope_blocking};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::sync::{Arc, Weak};
@@ -44,14 +43,14 @@ struct Candidate {
 }
 
 /// Background task of a chunk store: moves the records out of segments that are mostly unused.
-pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
+pub async fn compact(workers: Weak<WriteWorkers>) -> ! {
     let mut stuck = StuckSegments::new();
     let mut has_probed = false;
 
     loop {
         sleep(INTERVAL).await;
         // If the store was dropped, wait to be aborted: this task must never return.
-        let Some(workers) = workers.upgrade() else { return pending().await };
+        let Some(workers) = workers.upgrade() else { pending().await };
         let stored = &workers.stored;
 
         // Find out once whether the file system can punch holes into files.

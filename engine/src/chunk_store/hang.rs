@@ -9,7 +9,6 @@
 use super::flush::WriteWorkers;
 use dfs_core::limit::DISK_HANGS_AFTER_MS;
 use dfs_transport::gauge::Gauge;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Weak;
 use std::time::Duration;
@@ -43,16 +42,16 @@ impl WatchedJobs {
 /// Periodically checks whether disk jobs still finish, and marks the disk as hanging if not.
 ///
 /// This task never returns. Once the store is dropped, it waits to be aborted.
-pub async fn watch(workers: Weak<WriteWorkers>) -> Infallible {
+pub async fn watch(workers: Weak<WriteWorkers>) -> ! {
     let Some(gauges) = workers.upgrade().map(|workers| job_gauges(&workers)) else {
-        return pending().await;
+        pending().await
     };
     let mut job_kinds =
         gauges.map(|unfinished| WatchedJobs { unfinished, ended: 0, idle_checks: 0 });
 
     loop {
         tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
-        let Some(workers) = workers.upgrade() else { return pending().await };
+        let Some(workers) = workers.upgrade() else { pending().await };
 
         // Check every kind without stopping early, because a check also updates its counters.
         let mut hangs = false;

@@ -348,8 +348,8 @@ impl Trailer {
         let (crcs, digests) = content[80..].split_at(4 * blocks);
         let sums = ChunkSums {
             length: payload_length,
-            crcs: crcs.chunks_exact(4).map(|crc| u32_at(crc, 0)).collect(),
-            digests: digests.chunks_exact(32).map(|digest| Digest(array_at(digest, 0))).collect(),
+            crcs: crcs.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect(),
+            digests: digests.as_chunks().0.iter().copied().map(Digest).collect(),
         };
 
         let checksum = Digest(array_at(content, 48));

@@ -145,7 +145,7 @@ impl SealedTrailer<'_> {
             sequence: u64_at(content, 36),
             length,
             checksum: StoredChecksum::Sealed(SealedValue::from_bytes(&content[CHECKSUM_OFFSET..])?),
-            crcs: crcs.chunks_exact(4).map(|crc| u32_at(crc, 0)).collect(),
+            crcs: crcs.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect(),
         };
         Some(SealedTrailer { summary, tags: tags.as_chunks().0, block_sums })
     }
@@ -162,11 +162,11 @@ impl SealedTrailer<'_> {
             return None;
         }
 
-        let blocks = || block_sums.chunks_exact(BLOCK_SUMS_BYTES);
+        let (blocks, _) = block_sums.as_chunks::<BLOCK_SUMS_BYTES>();
         let sums = ChunkSums {
             length,
-            crcs: blocks().map(|block| u32_at(block, 0)).collect(),
-            digests: blocks().map(|block| Digest(array_at(block, 4))).collect(),
+            crcs: blocks.iter().map(|block| u32_at(block, 0)).collect(),
+            digests: blocks.iter().map(|block| Digest(array_at(block, 4))).collect(),
         };
         let blocks = Some(Box::new(BlockOpener { opener, context, tags: self.tags.to_vec() }));
         Some(OpenTrailer { key, sequence, sums, blocks })

@@ -46,7 +46,6 @@ use dfs_transport::endpoint::InboundRequest;
 use futures_util::future::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -586,7 +585,7 @@ impl RaftHandle {
     ///
     /// The future may be replacing the log or the state at any time, so it cannot be dropped and
     /// started again.
-    pub async fn watch_members(self) -> Infallible {
+    pub async fn watch_members(self) -> ! {
         self.members.watch_members().await
     }
 

@@ -30,7 +30,6 @@ use dfs_core::wire::metadata::{MemberFault, MetadataNodeInfo};
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -116,7 +115,7 @@ impl MemberUpdater {
 
     /// Runs the background loops for the membership, this node's log and disk, its snapshot, and
     /// rebuilds of a diverged state.
-    pub(super) async fn watch_members(&self) -> Infallible {
+    pub(super) async fn watch_members(&self) -> ! {
         let rebuilder =
             StateRebuilder { local: self.local.clone(), introductions: self.introductions.clone() };
         let machine = &self.local.network.machine;
@@ -206,7 +205,7 @@ impl MemberUpdater {
     }
 
     /// Finishes this node's start, and then checks the members at regular intervals.
-    async fn update_members(&self) -> Infallible {
+    async fn update_members(&self) -> ! {
         self.introductions.finish_start().await;
         if !self.local.is_initialised() || self.has_moved() {
             // Announce a new log or address at once, so that the leader stops counting on the vote
@@ -285,7 +284,7 @@ impl MemberUpdater {
 
     /// Replaces this node's log when it is marked as outdated, and detects a hung disk and stalled
     /// members.
-    async fn watch_own_member(&self) -> Infallible {
+    async fn watch_own_member(&self) -> ! {
         let mut changes = self.local.participation.subscribe();
         let mut was_overdue = false;
 
@@ -301,7 +300,7 @@ impl MemberUpdater {
                         .states
                         .send_modify(|state| state.running = Err(RaftFailure::Storage));
                     // The failure is published, so wait here until the process exits.
-                    return std::future::pending().await;
+                    std::future::pending::<!>().await;
                 }
                 self.introductions.introduce_to_all().await;
             }

@@ -17,7 +17,6 @@ use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::DescribeNode;
 use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::future::join_all;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +58,7 @@ pub(super) struct StateRebuilder {
 
 impl StateRebuilder {
     /// Checks for divergence at regular intervals, and rebuilds the state when it finds one.
-    pub(super) async fn run(&self) -> Infallible {
+    pub(super) async fn run(&self) -> ! {
         let machine = &self.local.network.machine;
         loop {
             if machine.has_diverged() || self.is_outlier().await {
@@ -196,7 +195,7 @@ impl StateRebuilder {
             tracing::error!(%error, "cannot continue with the leader's state");
             self.local.states.send_modify(|state| state.running = Err(RaftFailure::Storage));
             // The failure is published, so wait here until the process exits.
-            return pending().await;
+            pending().await
         }
 
         // The state is still diverged if this node's own snapshot was newer, so that nothing was

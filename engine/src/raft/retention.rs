@@ -13,7 +13,6 @@ use dfs_core::types::id::NodeId;
 use dfs_transport::lock::Mutex;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -120,7 +119,7 @@ impl StateMachine {
 
 impl LocalMember {
     /// Frees the disk space of obsolete log entries, snapshots and stores, at regular intervals.
-    pub(super) async fn purge_regularly(&self) -> Infallible {
+    pub(super) async fn purge_regularly(&self) -> ! {
         let machine = &self.network.machine;
         loop {
             sleep(PURGE_INTERVAL).await;

@@ -13,7 +13,6 @@ use dfs_core::wire::metadata::{BackupPage, BackupPosition};
 use dfs_transport::cipher::{Purpose, Sealer};
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -53,7 +52,7 @@ impl BackupReaders {
     }
 
     /// Closes the snapshots that nobody reads any more, which frees the space of replaced ones.
-    pub(in crate::raft) async fn close_idle(&self) -> Infallible {
+    pub(in crate::raft) async fn close_idle(&self) -> ! {
         loop {
             sleep(IDLE_TIME).await;
             self.0.lock().retain(|_, snapshot| snapshot.read_at.elapsed() < IDLE_TIME);

@@ -161,11 +161,11 @@ pub(super) fn is_zero(bytes: &[u8]) -> bool {
 fn mask_for(payload: &[u8]) -> u32 {
     // Only sectors that contain nothing but payload matter, because the header and the padding are
     // never all zeros.
-    let sectors =
-        payload.get(SECTOR_BYTES - HEADER_BYTES..).unwrap_or_default().chunks_exact(SECTOR_BYTES);
+    let (sectors, _) =
+        payload.get(SECTOR_BYTES - HEADER_BYTES..).unwrap_or_default().as_chunks::<SECTOR_BYTES>();
 
     // A sector that repeats one four-byte word would become zero with that word as the mask.
-    let uniform_sectors = sectors.filter(|sector| sector[4..] == sector[..SECTOR_BYTES - 4]);
+    let uniform_sectors = sectors.iter().filter(|sector| sector[4..] == sector[..SECTOR_BYTES - 4]);
     let bad_masks: BTreeSet<&[u8]> = uniform_sectors.map(|sector| &sector[..4]).collect();
 
     (0..u32::MAX)

@@ -12,7 +12,6 @@ use dfs_core::repair::scan::{PacedScan, ScanPace, ScanRecord};
 use dfs_core::types::checksum::crc32c;
 use dfs_core::types::time::WallTime;
 use serde::{Deserialize, Serialize};
-use std::convert::Infallible;
 use std::io::{self, IoSlice};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -52,7 +51,7 @@ impl StateMachine {
     }
 
     /// Scrubs from the stored position on, pass after pass. `wall_time` is the current time.
-    pub(in crate::raft) async fn scrub_regularly(&self, wall_time: WallTime) -> Infallible {
+    pub(in crate::raft) async fn scrub_regularly(&self, wall_time: WallTime) -> ! {
         let start = Instant::now();
         sleep(START_DELAY).await;
 

@@ -7,7 +7,6 @@ use super::{SnapshotBuilder, StateMachine};
 use crate::raft::pace::{Pace, Pacer};
 use crate::raft::snapshot::STEP_BYTES;
 use openraft::storage::RaftSnapshotBuilder;
-use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -80,7 +79,7 @@ impl StateMachine {
     }
 
     /// Serves the requests to check or to replace the snapshot file.
-    pub(in crate::raft) async fn watch_snapshot(&self) -> Infallible {
+    pub(in crate::raft) async fn watch_snapshot(&self) -> ! {
         loop {
             self.0.requests.check.notified().await;
             self.check_snapshot().await;

@@ -24,7 +24,8 @@ use crate::disk::known_files::LostFile;
 use ::fjall::compaction::Leveled;
 use ::fjall::config::PartitioningPolicy;
 use ::fjall::{
-    AnyTree, Database, Guard, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot,
+    AbstractTree, AnyTree, Database, Guard, Keyspace, KeyspaceCreateOptions, PersistMode, Readable,
+    Snapshot,
 };
 use dfs_core::types::unit::ByteCount;
 use dfs_transport::lock::Mutex;
@@ -40,9 +41,12 @@ use std::sync::{Arc, Weak};
 
 /// Default size of the block cache of each store.
 const CACHE_DEFAULT: ByteCount = ByteCount(64 * 1024 * 1024);
-/// Size of the write buffer of each store, in bytes. A few full buffers may wait until they are
-/// written to the disk.
+/// Size of the write buffer of each store, in bytes.
 const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
+/// Maximum number of full write buffers that wait for fjall's worker to write them to the disk.
+///
+/// With one more, fjall would halt commits in a loop that never ends if its worker fails.
+const SEALED_MEMTABLES_MAX: usize = 3;
 /// Maximum size of the journals of each store, in bytes. fjall does not accept a lower limit.
 const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Size of a sorted table in bytes.
@@ -377,7 +381,11 @@ impl FjallStore {
             // With more workers, the first one spins while compactions wait for the others.
             .worker_threads(1)
             .open()?;
+        FjallStore::in_database(database, path)
+    }
 
+    /// Opens the store's keyspace in `database`, whose directory is `path`.
+    fn in_database(database: Database, path: &Path) -> Result<FjallStore, KeyValueError> {
         let options = || {
             // Partition the filters and indexes of all files except the newest.
             let partitioning = PartitioningPolicy::new([false, true]);
@@ -394,6 +402,26 @@ impl FjallStore {
         let marker = open_to_read(&path.join(CREATED))?;
         let directory = Arc::new(StoreDirectory { path: path.to_owned(), marker });
         Ok(FjallStore { database, keyspace, directory })
+    }
+
+    /// Starts a new write buffer if the current one is full, because fjall's worker is busy.
+    ///
+    /// Each commit to a full buffer adds a request for a new one to the worker's bounded queue. The
+    /// worker also sends to that queue, so it blocks forever once the requests have filled it
+    /// (<https://github.com/fjall-rs/fjall/pull/323>).
+    fn replace_full_memtable(&self) -> Result<(), KeyValueError> {
+        if self.keyspace.tree.active_memtable().size() <= MEMTABLE_BYTES {
+            return Ok(());
+        }
+
+        // Write the waiting buffers on this thread, which slows commits to the speed of the disk.
+        if self.keyspace.sealed_memtable_count() >= SEALED_MEMTABLES_MAX {
+            let includes_active = false;
+            self.keyspace.flush(includes_active)?;
+        }
+
+        self.keyspace.rotate_memtable()?;
+        Ok(())
     }
 
     fn view(&self) -> FjallSnapshot {
@@ -428,6 +456,8 @@ impl KeyValue for FjallStore {
                 Durability::Synced => self.persist(),
             };
         }
+
+        self.replace_full_memtable()?;
 
         // All changes in a fjall batch have the same sequence number, so a batch may contain only
         // one change per key.
@@ -577,7 +607,6 @@ mod tests {
     use super::*;
     use crate::key_value::cached::CachedStore;
     use crate::key_value::conformance;
-    use ::fjall::AbstractTree;
     use std::ops::Range;
 
     #[test]
@@ -629,6 +658,34 @@ mod tests {
         assert!(
             pairs.into_iter().eq((0..3100_u16).map(|key| (key.to_be_bytes().into(), vec![0; 100])))
         );
+    }
+
+    /// A database without a worker stands in for one whose worker waits for a slow disk.
+    #[test]
+    fn commits_neither_flood_a_busy_worker_nor_pile_up_in_memory() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("s.kv");
+        let database = Database::builder(&path).worker_threads_unchecked(0).open().unwrap();
+        let store = FjallStore::in_database(database, &path).unwrap();
+        let pair = |number: u16| (number.to_be_bytes().to_vec(), vec![number as u8; 16 * 1024]);
+
+        // Fill six write buffers. Each commit that leaves one full sends a request to the worker.
+        let numbers = 0..6 * 256;
+        let mut requests = 0;
+        for (key, value) in numbers.clone().map(pair) {
+            let changes = vec![Change::Put(key, value)];
+            store.commit(Batch { changes }, Durability::Buffered).unwrap();
+
+            requests += usize::from(store.keyspace.tree.active_memtable().size() > MEMTABLE_BYTES);
+            assert!(store.keyspace.sealed_memtable_count() <= SEALED_MEMTABLES_MAX);
+        }
+        assert!(requests <= 6, "the worker's queue has {requests} requests for a new buffer");
+        assert!(store.disk_bytes() > 2 * MEMTABLE_BYTES);
+
+        drop(store);
+        let store = FjallStores::new(directory.path()).open("s").unwrap();
+        let pairs = store.scan(Bound::Unbounded, Bound::Unbounded, usize::MAX).unwrap();
+        assert!(pairs.into_iter().eq(numbers.map(pair)));
     }
 
     #[test]

@@ -5,7 +5,6 @@ use super::super::types::{LogEntry, LogId, TypeConfig, Vote};
 use super::LogStore;
 use super::recovery::mark_read_failure;
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
-use futures_util::stream::{self, BoxStream, Stream, TryStreamExt};
 use openraft::storage::RaftLogReader;
 use std::fmt::Debug;
 use std::io;
@@ -153,29 +152,5 @@ impl RaftLogReader<TypeConfig> for LogStore {
         end: u64,
     ) -> Result<Vec<LogEntry>, io::Error> {
         self.read(start, end, RAFT_APPEND_BYTES_MAX).await
-    }
-
-    /// Reads the entries in pages, so that they need not all fit into memory at once.
-    async fn entries_stream<R>(
-        &mut self,
-        range: R,
-    ) -> impl Stream<Item = Result<LogEntry, io::Error>> + openraft::OptionalSend
-    where
-        R: RangeBounds<u64> + Clone + Debug + openraft::OptionalSend,
-    {
-        let log = self.clone();
-        let pages = stream::try_unfold(bounds(&range), move |(start, end)| {
-            let log = log.clone();
-            async move {
-                let page = log.read(start, end, RAFT_APPEND_BYTES_MAX).await?;
-                let Some(last) = page.last() else { return Ok::<_, io::Error>(None) };
-
-                let remaining_range = (last.log_id.index + 1, end);
-                Ok(Some((stream::iter(page.into_iter().map(Ok)), remaining_range)))
-            }
-        });
-
-        let entries: BoxStream<'static, io::Result<LogEntry>> = Box::pin(pages.try_flatten());
-        entries
     }
 }

@@ -88,8 +88,6 @@ use wire::Introduction;
 pub const DIRECTORY: &str = "raft";
 /// Interval of the leader's heartbeats to the other members, in milliseconds.
 const HEARTBEAT_MS: u64 = 100;
-/// openraft's time limit for a heartbeat, in milliseconds. The reply gets three quarters of it.
-const HEARTBEAT_WAIT_MS: u64 = 280;
 /// How long a member refuses to vote after a message from the leader, in milliseconds.
 const LEASE_MS: u64 = 450;
 /// After a snapshot, the last `snapshot_entries / KEPT_PART` entries stay in the log, for members
@@ -284,17 +282,14 @@ fn open_directory(disk: &dyn Disk) -> io::Result<()> {
 fn config(snapshot_entries: u64) -> Result<Config, openraft::ConfigError> {
     let config = Config {
         cluster_name: "dfs-metadata".to_owned(),
-        // openraft also uses this interval as a heartbeat's time limit. So our module `local_member`
-        // triggers the heartbeats, and a round trip may be longer than their interval.
-        heartbeat_interval: HEARTBEAT_WAIT_MS,
-        enable_heartbeat: false,
+        heartbeat_interval: HEARTBEAT_MS,
         // These timeouts only set the leader's lease, which openraft derives from the maximum.
         election_timeout_min: LEASE_MS * 2 / 3,
         election_timeout_max: LEASE_MS,
         enable_pre_vote: Some(true),
         // Our module `elections` starts elections, instead of openraft.
         enable_elect: false,
-        // A restarted leader must win a new election, because it may have lost the end of its log.
+        // Otherwise a restarted leader would stand at once, before it knows if its log is outdated.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
         // Our module `retention` purges the log, instead of openraft.

@@ -32,7 +32,8 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(300);
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// Average time between a metadata node's start and its first election.
 ///
-/// If there already is a leader, the other members reject the candidate.
+/// If there already is a leader, the other members reject the candidate. openraft skips this
+/// election on a former follower, which assumes for one lease that its leader is still there.
 const FIRST_TIMEOUT: Duration = Duration::from_millis(100);
 /// The number of consecutive log flushes that one election may need.
 ///

@@ -109,8 +109,8 @@ impl LocalMember {
         Ok(local)
     }
 
-    /// Makes `own` the current openraft instance, and spawns the tasks that publish its state, and
-    /// start elections and heartbeats.
+    /// Makes `own` the current openraft instance, and spawns the tasks that publish its state and
+    /// start elections.
     fn watch(&self, own: OwnMember) {
         *self.own.lock() = own.clone();
 
@@ -122,19 +122,12 @@ impl LocalMember {
         let state_task =
             watch_raft(metrics, server, machine, clock, participation.clone(), self.states.clone());
 
-        let elections = self.elections.clone().run(
-            own.clone(),
+        let election_task = self.elections.clone().run(
+            own,
             self.network.machine.clone(),
             participation,
             Duration::from_millis(LEASE_MS),
         );
-        let election_task = async move {
-            tokio::select! {
-                biased;
-                () = elections => {}
-                () = own.send_heartbeats() => {}
-            }
-        };
 
         // Both tasks return only when Raft stops, which `RaftHandle::failed` reports.
         let tasks = [

@@ -1,9 +1,11 @@
 //! Requests to the other metadata nodes. Votes and heartbeats are single calls. Log entries use one
 //! pipelined stream for each node. Snapshots are sent on a separate connection for bulk data.
 //!
-//! Heartbeats are separate from entries, so that a large batch of entries does not delay them. The
-//! response to entries waits for the receiver's disk, which may take long under load. Its time
-//! limit is therefore that of the stream, not the heartbeat interval that openraft suggests.
+//! Heartbeats are separate from entries, so that a large batch of entries does not delay them.
+//!
+//! openraft waits until a call ends, so each needs a time limit. The limits that openraft suggests
+//! are too short for votes, heartbeats and entries, whose responses may wait for the receiver's
+//! disk.
 
 mod stream;
 
@@ -44,6 +46,8 @@ use tokio::time::{Instant, sleep};
 
 /// Maximum time to wait for a vote. The other node writes its vote to its disk before it responds.
 const VOTE_WAIT: Duration = Duration::from_secs(10);
+/// Maximum time to wait for the response to a heartbeat. The next heartbeat waits meanwhile.
+const HEARTBEAT_WAIT: Duration = Duration::from_millis(210);
 /// Maximum time to begin a snapshot transfer.
 const ANNOUNCE_WAIT: Duration = Duration::from_secs(10);
 /// How often a running snapshot transfer is recorded.
@@ -234,11 +238,11 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         debug_assert!(request.entries.is_empty(), "entries go through the stream");
         let answer =
-            self.call_timed(&Append::heartbeat(&request, self.member), option.soft_ttl()).await?;
+            self.call_timed(&Append::heartbeat(&request, self.member), HEARTBEAT_WAIT).await?;
         Ok(answer.into())
     }
 

@@ -1,15 +1,12 @@
 //! Starts an openraft instance on this node's log.
 
+use super::RaftOpenError;
 use super::log_store::{LogStore, WeakLog};
 use super::network::RaftNetwork;
 use super::state_machine::StateMachine;
 use super::types::{MemberId, TypeConfig};
-use super::{HEARTBEAT_MS, RaftOpenError};
-use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Config, ServerState};
+use openraft::Config;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::sleep;
 
 /// A running openraft instance, with its log and the member id that belongs to this log.
 #[derive(Clone)]
@@ -51,16 +48,5 @@ impl OwnMember {
         *metrics.lock() = Some(raft.metrics());
 
         Ok(OwnMember { id, raft, log: Arc::new(weak_log) })
-    }
-
-    /// Triggers a heartbeat at each interval while this member leads. Returns when Raft stops.
-    pub(super) async fn send_heartbeats(&self) {
-        let mut server = self.raft.server_metrics();
-
-        while server.wait_until(|metrics| metrics.state == ServerState::Leader).await.is_ok()
-            && self.raft.trigger().heartbeat().await.is_ok()
-        {
-            sleep(Duration::from_millis(HEARTBEAT_MS)).await;
-        }
     }
 }

@@ -11,9 +11,6 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
-/// Replaces openraft's shorter timeouts for network calls, so that our own timeouts apply first.
-const CALL_WAIT_MAX: Duration = Duration::from_secs(20);
-
 /// The tokio runtime, but each new task belongs to the scope of the task that spawned it.
 #[derive(Debug)]
 pub(super) struct ScopedRuntime(TokioRuntime);
@@ -49,15 +46,11 @@ impl AsyncRuntime for ScopedRuntime {
         TokioRuntime::sleep_until(deadline)
     }
 
-    /// Extends the timeout that openraft sets for a network call, which is too short for slow
-    /// disks.
-    ///
-    /// The calls have their own timeouts: see [`network`](super::network).
     fn timeout<R, F: Future<Output = R> + openraft::OptionalSend>(
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration.max(CALL_WAIT_MAX), future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + openraft::OptionalSend>(

@@ -259,6 +259,7 @@ impl RaftEngine {
             clocks: Arc::new(MemberClocks::new(world.wall_clock.clone())),
             metrics: Arc::default(),
             transfers: Arc::default(),
+            stopped: Arc::default(),
         };
         let config = Arc::new(
             config(snapshot_entries).map_err(|error| RaftOpenError::Start(Box::new(error)))?,

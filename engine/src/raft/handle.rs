@@ -768,8 +768,7 @@ impl RaftHandle {
     /// All later calls on any handle fail. A [`StateView`] that is still in use keeps the state's
     /// key-value store open.
     pub async fn shutdown(&self) {
-        // This fails only if Raft has already stopped.
-        let _ = self.local.raft().shutdown().await;
+        self.local.shut_down().await;
         let store = self.local.network.machine.close();
 
         // `store` is a weak reference to the state's key-value store, which closes when its last

@@ -422,12 +422,20 @@ impl LocalMember {
         }
     }
 
+    /// Stops openraft, and ends its streams of entries.
+    ///
+    /// openraft would wait for their outstanding responses, and keep the log open meanwhile.
+    pub(super) async fn shut_down(&self) {
+        // This fails only if Raft has already stopped.
+        let _ = self.raft().shutdown().await;
+        self.network.stopped.notify_waiters();
+    }
+
     /// Stops openraft, waits until it has closed the log, and returns the stopped instance.
     async fn stop_raft(&self) -> OwnMember {
         let old = self.own();
         self.stop_watching();
-        // This fails only if Raft has already stopped.
-        let _ = old.raft.shutdown().await;
+        self.shut_down().await;
 
         while !old.log.is_closed() {
             sleep(RELEASE_POLL).await;

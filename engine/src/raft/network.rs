@@ -38,10 +38,10 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::{SnapshotOf, WatchReceiverOf};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 /// Maximum time to wait for a vote. The other node writes its vote to its disk before it responds.
@@ -72,6 +72,8 @@ pub(super) struct RaftNetwork {
     pub(super) metrics: Arc<Mutex<Option<MetricsReceiver>>>,
     /// When a snapshot transfer to each member was last seen running.
     pub(super) transfers: Arc<Mutex<BTreeMap<MemberId, Instant>>>,
+    /// Notified when an openraft instance was shut down.
+    pub(super) stopped: Arc<Notify>,
 }
 
 type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
@@ -98,7 +100,7 @@ impl RaftNetwork {
     }
 
     /// Records a running transfer, and keeps the log from `next_index` on for its receiver.
-    async fn track_transfer(self, member: MemberId, next_index: u64) -> Infallible {
+    async fn track_transfer(self, member: MemberId, next_index: u64) -> ! {
         loop {
             self.machine.retain_log(LogUser::Member(member.node), next_index);
             sleep(TRANSFER_TICK).await;
@@ -309,7 +311,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
 
         tokio::select! {
             biased;
-            never = tracking => match never {},
+            never = tracking => never,
             sent = self.send_snapshot(vote, last, snapshot.snapshot) => sent,
             closed = cancel => Err(StreamingError::Closed(closed)),
         }

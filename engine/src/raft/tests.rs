@@ -494,6 +494,26 @@ async fn a_leader_without_a_quorum_serves_neither_reads_nor_writes() {
 }
 
 #[tokio::test]
+async fn a_leader_shuts_down_without_waiting_for_a_silent_follower() {
+    let cluster = Cluster::start(3).await;
+    cluster.write(register(1)).await;
+    cluster.wait_for_equal_states().await;
+
+    // A starting member ends the leader's stream of entries, and leaves the next one unanswered.
+    let leader = cluster.pinned_leader().await;
+    let (_, follower) = cluster.nodes.iter().find(|(id, _)| **id != leader).unwrap();
+    follower.raft.local.participation.send_replace(participation::Participation::Starting);
+    for node in 2..5 {
+        cluster.write(register(node)).await;
+    }
+
+    // The stream would time out after five seconds.
+    let raft = &cluster.nodes[&leader].raft;
+    let shutdown = tokio::time::timeout(Duration::from_secs(3), raft.shutdown()).await;
+    assert!(shutdown.is_ok() && raft.local.own().log.is_closed());
+}
+
+#[tokio::test]
 async fn a_single_node_on_fjall_keeps_everything_over_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::create(&World::production("authority")).unwrap();

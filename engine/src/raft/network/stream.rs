@@ -35,11 +35,28 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(25);
 
 type Answers<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
-/// Opens the network stream, sends all `requests`, and returns the responses.
-///
-/// The network stream is opened only when the first request is available, because openraft delays
-/// this request after errors. Otherwise an unreachable node would be retried in a busy loop.
+/// Sends all `requests`, and returns the responses. They end early if Raft is shut down.
 pub(super) async fn append<'s, S>(
+    network: &'s RaftNetwork,
+    to: &'s Destination,
+    member: MemberId,
+    requests: S,
+) -> Result<Answers<'s>, RPCError<TypeConfig>>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+{
+    let mut stopped = Box::pin(network.stopped.notified());
+    tokio::select! {
+        biased;
+        () = &mut stopped => Ok(Box::pin(stream::empty())),
+        answers = open(network, to, member, requests) => Ok(Box::pin(answers?.take_until(stopped))),
+    }
+}
+
+/// Opens the network stream, starts sending `requests`, and returns the responses.
+///
+/// Waits for the first request, because the stream's opening message names its term.
+async fn open<'s, S>(
     network: &'s RaftNetwork,
     to: &'s Destination,
     member: MemberId,

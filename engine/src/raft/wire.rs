@@ -384,3 +384,27 @@ impl From<TransferLeadership> for TransferLeaderRequest<TypeConfig> {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_leader_that_handed_over() {
+        let vote = |term, committed, node: u64| VoteForm { term, committed, node: node.into() };
+        // Node 2 asks node 3 for its vote in term 8.
+        let overridden_leader = |transfer, own_vote| {
+            let ask = AskVote { to: 3.into(), vote: vote(8, false, 2), last: None, transfer };
+            ask.into_request(own_vote).leadership_transfer_from.map(VoteForm::from)
+        };
+
+        let leader = Some(vote(7, true, 1));
+        assert_eq!(overridden_leader(true, leader), leader);
+        assert_eq!(overridden_leader(false, leader), None);
+
+        for own_vote in [vote(6, true, 1), vote(7, false, 1), vote(8, true, 1)] {
+            assert_eq!(overridden_leader(true, Some(own_vote)), None, "{own_vote:?}");
+        }
+        assert_eq!(overridden_leader(true, None), None);
+    }
+}

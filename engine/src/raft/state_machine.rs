@@ -231,7 +231,8 @@ impl StateMachine {
     /// Takes a snapshot if the state is ahead of the log, which ends at index `last`.
     ///
     /// This happens if the log lost its end in a failed fsync. openraft then purges the log up to
-    /// the last applied entry, so a snapshot is needed to restore the state up to that entry.
+    /// the last applied entry. It would take the snapshot only afterwards, and a power failure in
+    /// between would leave no way to restore the state up to that entry.
     pub(super) async fn snapshot_if_ahead_of_log(&self, last: Option<u64>) -> io::Result<()> {
         if last >= self.applied() {
             return Ok(());

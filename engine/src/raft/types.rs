@@ -10,7 +10,7 @@ use openraft::type_config::alias::{
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 
 /// The result of applying a log entry.
 ///
@@ -70,10 +70,11 @@ pub(super) struct Member {
     pub address: SocketAddr,
 }
 
-/// An unreachable placeholder, which openraft uses for a voter without an address.
+/// An unreachable placeholder, which openraft's storage tests need.
+#[cfg(test)]
 impl Default for Member {
     fn default() -> Self {
-        Member { address: SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0)) }
+        Member { address: ([0, 0, 0, 0], 0).into() }
     }
 }
 

@@ -84,29 +84,34 @@ hexadecimal_id!(
     /// Identifies a cluster.
     ///
     /// A random number that is stored in the Raft state and in every node's data directory.
-    ClusterId, "cluster id"
+    ClusterId,
+    "cluster id"
 );
 hexadecimal_id!(
     /// Identifies the data directory of a storage node. A random number.
-    StoreId, "store id"
+    StoreId,
+    "store id"
 );
 hexadecimal_id!(
     /// Identifies one upload.
     ///
     /// The client chooses it at random. It makes the upload's requests idempotent.
-    UploadNonce, "upload nonce"
+    UploadNonce,
+    "upload nonce"
 );
 hexadecimal_id!(
     /// Identifies an administrative request: a delete, a move or a change of settings.
     ///
     /// The client chooses it at random. A retry has the same id and gets the same result.
-    RequestId, "request id"
+    RequestId,
+    "request id"
 );
 hexadecimal_id!(
     /// Identifies one start of a storage node's process.
     ///
     /// The node chooses it at random. It makes the node's registration idempotent.
-    BootId, "boot id"
+    BootId,
+    "boot id"
 );
 
 /// Identifies the key of a certificate.
@@ -217,71 +222,85 @@ impl ClusterIdentity {
 
 decimal_id!(
     /// Identifies a node among the nodes of the same role. The node's certificate contains this id.
-    NodeId(u64), "node id"
+    NodeId(u64),
+    "node id"
 );
 decimal_id!(
     /// Identifies a blob: the bytes of one upload.
     ///
     /// The number comes from a replicated counter and is never reused.
-    BlobNumber(u64), "blob number"
+    BlobNumber(u64),
+    "blob number"
 );
 decimal_id!(
     /// Identifies a file or directory, independently of its names.
     ///
     /// An id is never reused, even after a recovery.
-    InodeId(u64), "inode number"
+    InodeId(u64),
+    "inode number"
 );
 decimal_id!(
     /// Identifies a change to a file's contents.
     ///
     /// All files share one counter, which a recovery advances.
-    CommitNumber(u64), "commit number"
+    CommitNumber(u64),
+    "commit number"
 );
 decimal_id!(
     /// A random id that groups the requests of one user action, such as removing a tree.
-    OperationId(u64), "operation id"
+    OperationId(u64),
+    "operation id"
 );
 decimal_id!(
     /// The position of a chunk in its blob, counted from zero.
-    ChunkIndex(u32), "chunk index"
+    ChunkIndex(u32),
+    "chunk index"
 );
 decimal_id!(
     /// The position of a group of up to 16 chunks in its blob, counted from zero.
-    GroupIndex(u32), "group index"
+    GroupIndex(u32),
+    "group index"
 );
 decimal_id!(
     /// The version of a group's placement.
     ///
     /// It starts at 1, and increases each time the group is assigned to other storage nodes.
-    Epoch(u32), "epoch"
+    Epoch(u32),
+    "epoch"
 );
 decimal_id!(
     /// Identifies a session, in which a client holds locks and files.
     ///
     /// An id is never reused, even after a recovery.
-    SessionId(u64), "session id"
+    SessionId(u64),
+    "session id"
 );
 decimal_id!(
     /// Identifies a holder of read leases. The leader draws it at random.
     ///
     /// It is also the epoch of the leases: a mount gets a new id after an election or an expiry.
-    HolderId(u64), "lease holder id"
+    HolderId(u64),
+    "lease holder id"
 );
 decimal_id!(
     /// Identifies a running mount across the epochs of its leases. The mount draws it at random.
-    MountId(u64), "mount id"
+    MountId(u64),
+    "mount id"
 );
 decimal_id!(
     /// Identifies a delegation. It is also its generation: later delegations have higher ids.
-    DelegationId(u64), "delegation id"
+    DelegationId(u64),
+    "delegation id"
 );
 decimal_id!(
     /// Identifies a snapshot. The id is pseudorandom, and unique across clusters.
-    SnapshotId(u64), "snapshot id"
+    SnapshotId(u64),
+    "snapshot id"
 );
 decimal_id!(
     /// Counts the process starts of a storage node. Zero if the node has not registered yet.
-    Incarnation(u64), "number of starts"
+    Incarnation(u64),
+    "number of starts"
 );
 
 impl CommitNumber {

@@ -19,7 +19,7 @@ use http::{HeaderMap, HeaderValue};
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::dto::{CopySource, PostObjectInput};
-use s3s::{S3Request, S3Result, s3_error};
+use s3s::{S3Error, S3Request, S3Result, s3_error};
 use std::sync::Arc;
 
 /// The header, query parameter or form field with the token of a temporary key.
@@ -52,6 +52,8 @@ pub(crate) struct AdmissionRecord {
     is_trusted: bool,
     /// Counts the request against its user's limit on concurrent requests.
     pub(crate) permit: Option<PoolPermit>,
+    /// The error with which a hook has refused the request.
+    refusal: Option<S3Error>,
 }
 
 impl Admission {
@@ -113,18 +115,34 @@ impl Admission {
         self.record.lock().is_trusted = true;
     }
 
+    /// Returns true if s3s has got a secret to verify the signature, and has called no hook since.
+    pub(crate) fn is_verifying(&self) -> bool {
+        let record = self.record.lock();
+        record.key.is_some() && record.operation.is_none() && !record.is_trusted
+    }
+
+    /// Keeps a hook's error for [`Admission::take_refusal`], and returns a substitute for s3s.
+    ///
+    /// s3s would drop the code and the message if the request is a HEAD.
+    fn refuse(&self, error: S3Error) -> S3Error {
+        self.record.lock().refusal = Some(error);
+        s3_error!(AccessDenied)
+    }
+
+    /// Takes the error with which a hook has refused the request, if any.
+    pub(crate) fn take_refusal(&self) -> Option<S3Error> {
+        self.record.lock().refusal.take()
+    }
+
     /// Consumes the hooks, and returns the access key, operation and permit that they recorded.
     pub(crate) fn finish(self) -> AdmissionRecord {
         std::mem::take(&mut *self.record.lock())
     }
-}
 
-#[async_trait::async_trait]
-impl S3Auth for Admission {
     /// Returns the secret of an access key, from the cache or else from the metadata leader.
     ///
     /// Also records the key, which later tells the access check who signed the request.
-    async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
+    async fn secret_of(&self, id: &str) -> S3Result<SecretKey> {
         let id: AccessKeyId =
             id.parse().map_err(|cause| s3_error!(InvalidAccessKeyId, "{cause}"))?;
 
@@ -140,14 +158,11 @@ impl S3Auth for Admission {
             AdmissionRecord { key: Some(key), is_cached, ..AdmissionRecord::default() };
         Ok(secret)
     }
-}
 
-#[async_trait::async_trait]
-impl S3Access for Admission {
     /// Decides whether a request may run. The s3s library calls this after the signature check.
     ///
     /// The user's permissions are not checked here: the metadata leader does that.
-    async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
+    async fn admit(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         // `is_trusted` means that the signature was verified earlier, and then stripped from the
         // request.
         let is_signed = request.credentials().is_some() || self.record.lock().is_trusted;
@@ -196,10 +211,10 @@ impl S3Access for Admission {
     }
 
     /// Checks an upload from an HTML form, and prepares it to run as a PutObject request.
-    async fn post_object(&self, request: &mut S3Request<PostObjectInput>) -> S3Result<()> {
+    async fn admit_form(&self, request: &mut S3Request<PostObjectInput>) -> S3Result<()> {
         let context = Context::of(request)?;
         let input = &mut request.input;
-        // s3s has seen only a placeholder for the uploaded file, so attach the real one.
+        // s3s has seen the form without its file, so attach that.
         if let Some(form) = &self.form {
             form.apply(&self.input, input)?;
         }
@@ -228,6 +243,24 @@ impl S3Access for Admission {
 
         check_owners(&context, &input.bucket, &request.headers).await?;
         check_encryption(&context, &input.bucket, &request.headers).await
+    }
+}
+
+#[async_trait::async_trait]
+impl S3Auth for Admission {
+    async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
+        self.secret_of(id).await.map_err(|error| self.refuse(error))
+    }
+}
+
+#[async_trait::async_trait]
+impl S3Access for Admission {
+    async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
+        self.admit(request).await.map_err(|error| self.refuse(error))
+    }
+
+    async fn post_object(&self, request: &mut S3Request<PostObjectInput>) -> S3Result<()> {
+        self.admit_form(request).await.map_err(|error| self.refuse(error))
     }
 }
 

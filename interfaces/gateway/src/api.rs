@@ -130,6 +130,8 @@ impl Operation {
             || (query.is_presigned() && is_presigned_parameter);
 
         match self.effect {
+            // MinIO's clients subscribe to a bucket's notifications with this parameter.
+            Effect::Reads if self.name == "ListObjects" && name == "events" => false,
             Effect::Reads => is_listed || is_signature_or_header || !is_subresource(name, value),
             Effect::Changes { .. } => is_listed || is_signature_or_header,
         }

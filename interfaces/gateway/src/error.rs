@@ -26,6 +26,16 @@ pub(crate) fn custom(code: &'static str, status: StatusCode, message: impl Displ
     error
 }
 
+/// Replaces the control characters in an error's message, which can quote the request.
+///
+/// s3s would respond with status 500 instead, because XML cannot contain them.
+pub(crate) fn printable(mut error: S3Error) -> S3Error {
+    if let Some(message) = error.message().filter(|message| message.contains(char::is_control)) {
+        error.set_message(message.replace(char::is_control, "\u{fffd}"));
+    }
+    error
+}
+
 /// Returns true if the error says that a key is unknown, revoked or expired.
 pub(crate) fn has_key_ended(error: &S3Error) -> bool {
     matches!(error.code(), S3ErrorCode::InvalidAccessKeyId | S3ErrorCode::ExpiredToken)

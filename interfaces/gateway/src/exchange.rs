@@ -6,10 +6,7 @@ use crate::cors;
 use crate::guard::lenient::{self, CheckedTrailers, SignatureCheck, VerbatimHeaders};
 use crate::guard::{self, Form, Framing, Query, RequestInput, Version2Signature};
 use crate::host::Addressing;
-use crate::limit::{
-    CLOCK_SKEW_SECONDS_MAX, DOCUMENT_BYTES_MAX, FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX,
-    PRESIGNED_SECONDS_MAX, UNSIGNED_PERMIT_TIME,
-};
+use crate::limit::UNSIGNED_PERMIT_TIME;
 use crate::operation::Operations;
 use crate::overload::slow_down;
 use crate::server::{RunningRequest, Server};
@@ -17,9 +14,11 @@ use crate::sts::{self, StsRequest};
 use dfs_core::wire::metadata::{CorsRule, FetchAccessKey, InvalidBucketName};
 use dfs_core::wire::problem::GatewayLimit;
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use hyper::body::Incoming;
-use s3s::config::{S3Config, S3ConfigProvider, StaticConfigProvider};
+use quick_xml::escape::escape;
+use s3s::auth::SimpleAuth;
+use s3s::config::S3ConfigProvider;
 use s3s::service::S3ServiceBuilder;
 use s3s::{Body, HttpResponse, S3Error, S3ErrorCode, S3Result, s3_error};
 use std::pin::pin;
@@ -39,41 +38,10 @@ const CONDITIONS: [&str; 10] = [
     "x-amz-if-match-last-modified-time",
     "x-amz-if-match-initiated-time",
 ];
+/// The beginning of the message with which s3s refuses the region of a valid signature.
+const REFUSED_REGION: &str = "invalid credential region";
 const WRONG_SIGNATURE: &str = "the signature does not match; check the secret key, and that no \
                                proxy changes the host or the path";
-
-/// The settings of s3s, the library that parses S3 requests and verifies their signatures.
-pub(crate) struct LibrarySettings {
-    /// The settings for all requests except POST forms.
-    usual: Arc<dyn S3ConfigProvider>,
-    /// The settings for POST forms, with a relaxed limit on clock skew.
-    ///
-    /// s3s applies that limit to forms too, although their policy says when they expire.
-    for_forms: Arc<dyn S3ConfigProvider>,
-}
-
-impl LibrarySettings {
-    /// Configures the s3s library with the gateway's limits.
-    ///
-    /// POST forms get a much larger clock skew limit, because s3s would otherwise refuse a form
-    /// that was signed days ago but has not expired.
-    pub(crate) fn new() -> LibrarySettings {
-        let with_skew = |seconds| {
-            let mut config = S3Config::default();
-            config.xml_max_body_size = DOCUMENT_BYTES_MAX;
-            config.post_object_max_file_size = FORM_FILE_BYTES_MAX;
-            config.form_max_field_size = FORM_FIELDS_BYTES_MAX;
-            config.form_max_fields_size = FORM_FIELDS_BYTES_MAX;
-            config.presigned_url_max_skew_time_secs = seconds;
-            Arc::new(StaticConfigProvider::new(Arc::new(config)))
-        };
-
-        LibrarySettings {
-            usual: with_skew(CLOCK_SKEW_SECONDS_MAX),
-            for_forms: with_skew(PRESIGNED_SECONDS_MAX),
-        }
-    }
-}
 
 /// Serves one request.
 pub(crate) async fn serve(
@@ -212,7 +180,7 @@ impl Exchange {
         let now = self.server.world.wall_clock.now();
         let framing = guard::check(&mut self.head, now)?;
         let form = match framing {
-            Framing::Form => Some(Form::read(&self.input, now).await?),
+            Framing::Form => Some(Form::read(&self.head.headers, &self.input, now).await?),
             _ => None,
         };
 
@@ -273,10 +241,9 @@ impl Exchange {
             addressing,
             &self.head,
         );
-        let settings = if form.is_some() {
-            &self.server.library.for_forms
-        } else {
-            &self.server.library.usual
+        let settings = &match form {
+            Some(_) => self.server.library.for_form(),
+            None => self.server.library.for_request(&self.head),
         };
 
         let version_2_signature = match form {
@@ -289,12 +256,13 @@ impl Exchange {
         if let Some(signature) = &version_2_signature
             && let Err(error) = signature.verify(&admission).await
         {
+            let error = admission.take_refusal().unwrap_or(error);
             self.record.admission = admission.finish();
             return Ok(error_response(error));
         }
 
         // s3s gets a verified link without its signature.
-        let head = if form.is_none() && version_2_signature.is_some() {
+        let mut head = if form.is_none() && version_2_signature.is_some() {
             admission.trust_key();
             lenient::without_signature(&self.head, &self.original_headers)
         } else {
@@ -309,7 +277,7 @@ impl Exchange {
         let needs_two_passes = form.is_none() && lenient::is_needed(&head);
         let check = needs_two_passes.then(SignatureCheck::default);
         let body = match form {
-            Some(form) => form.placeholder_body(),
+            Some(form) => form.without_file(&mut head.headers),
             None => self.input.body(framing),
         };
         let mut response = call(head, body, check.clone()).await;
@@ -317,9 +285,7 @@ impl Exchange {
         // s3s refuses regions with capitals, such as s3cmd's `US`. It checks the region after the
         // signature, so this error also proves that the signature is valid.
         let is_region_refused = framing == Framing::Plain
-            && response
-                .as_ref()
-                .is_ok_and(|response| has_error_message(response, "invalid credential region"));
+            && response.as_ref().is_ok_and(|response| has_error_message(response, REFUSED_REGION));
         let second_pass_input = match check.and_then(|check| check.take_verified_request()) {
             Some(request) => Some((request.input, request.trailing_headers)),
             None if is_region_refused => Some((self.input.body(framing), None)),
@@ -360,17 +326,73 @@ impl Exchange {
         check: Option<SignatureCheck>,
     ) -> S3Result<HttpResponse> {
         // Build a new service each time, because the hooks hold the state of this request.
-        let mut service = S3ServiceBuilder::new(Operations);
-        service.set_config(Arc::clone(settings));
-        service.set_host(self.server.gateway.domains.clone());
+        let mut service = self.library_service(settings);
         service.set_auth(admission.clone());
         service.set_access(admission.clone());
         if let Some(check) = check {
             service.set_route(check);
         }
 
+        // s3s strips the error from its own refusal of a HEAD request, so prepare to restore it.
+        let head_uri = (request.method() == Method::HEAD).then(|| request.uri().clone());
         let response = service.build().call(request).await;
-        response.map_err(|_| s3_error!(InternalError, "the response cannot be encoded"))
+        if let Some(refusal) = admission.take_refusal() {
+            return Ok(error_response(refusal));
+        }
+
+        let response =
+            response.map_err(|_| s3_error!(InternalError, "the response cannot be encoded"))?;
+        match head_uri {
+            Some(uri) if error_text(&response).is_some_and(|text| text.is_empty()) => {
+                Ok(self.restore_error(response.status(), uri, settings, admission).await)
+            }
+            _ => Ok(response),
+        }
+    }
+
+    /// Returns the response with which s3s has refused a HEAD request, with its error.
+    ///
+    /// The client gets no body, but the access log and the retries need the code.
+    async fn restore_error(
+        &self,
+        status: StatusCode,
+        uri: Uri,
+        settings: &Arc<dyn S3ConfigProvider>,
+        admission: &Admission,
+    ) -> HttpResponse {
+        let mut error = match status {
+            StatusCode::FORBIDDEN if admission.is_verifying() => s3_error!(SignatureDoesNotMatch),
+            // Once s3s has the secret, it refuses a signature only with 403 or 501. So this
+            // signature is valid. An upgrade of s3s must check that this still holds.
+            StatusCode::BAD_REQUEST if admission.is_verifying() => {
+                s3_error!(InvalidRequest, "{REFUSED_REGION}")
+            }
+            StatusCode::NOT_IMPLEMENTED => s3_error!(NotImplemented),
+            _ => {
+                // An error before the key lookup does not depend on the method, so ask again with
+                // GET. This service knows no key and refuses anonymous requests, so nothing runs.
+                let mut service = self.library_service(settings);
+                service.set_auth(SimpleAuth::new());
+                let mut request = Request::new(Body::empty());
+                *request.uri_mut() = uri;
+                *request.headers_mut() = self.head.headers.clone();
+
+                match Box::pin(service.build().call(request)).await {
+                    Ok(response) if response.status() == status => return response,
+                    _ => s3_error!(InvalidArgument, "a header or a parameter is invalid"),
+                }
+            }
+        };
+        error.set_status_code(status);
+        error_response(error)
+    }
+
+    /// Starts building an s3s service, which has no hooks yet.
+    fn library_service(&self, settings: &Arc<dyn S3ConfigProvider>) -> S3ServiceBuilder {
+        let mut service = S3ServiceBuilder::new(Operations);
+        service.set_config(Arc::clone(settings));
+        service.set_host(self.server.gateway.domains.clone());
+        service
     }
 
     /// Returns true for a POST that names no bucket, which has no meaning in S3.
@@ -398,7 +420,7 @@ impl Exchange {
             if self.head.headers.contains_key(header::AUTHORIZATION) {
                 let check = SignatureCheck::default();
                 let signed = Request::from_parts(self.head.clone(), Body::from(body));
-                let settings = &self.server.library.usual;
+                let settings = &self.server.library.for_request(&self.head);
                 let response =
                     self.call_library(signed, settings, &admission, Some(check.clone())).await?;
                 if check.take_verified_request().is_none_or(|request| request.credentials.is_none())
@@ -473,24 +495,33 @@ impl Exchange {
 
     /// Adds the request id to the XML body of an error response.
     ///
-    /// Also adds the conditional header's name to `PreconditionFailed`, and advice to
-    /// `SignatureDoesNotMatch` and `InvalidBucketName`.
+    /// Also adds the conditional header's name to `PreconditionFailed`, and replaces the default
+    /// message of `SignatureDoesNotMatch` and `InvalidBucketName` with advice.
     fn add_error_details(&self, response: &mut HttpResponse, code: Option<&str>) {
-        let Some(text) = error_text(response) else { return };
+        let Some(mut text) = error_text(response) else { return };
 
-        let condition = CONDITIONS.into_iter().find(|name| self.head.headers.contains_key(*name));
-        let details = match (code, condition) {
-            (Some("PreconditionFailed"), Some(condition)) => {
-                format!("<Condition>{condition}</Condition>")
+        let mut advise = |code: S3ErrorCode, advice: &str| {
+            if let Some(message) = code.default_message() {
+                text = text.replace(&*escape(message), advice);
             }
-            (Some("SignatureDoesNotMatch"), _) if !text.contains("<Message>") => {
-                format!("<Message>{WRONG_SIGNATURE}</Message>")
-            }
-            (Some("InvalidBucketName"), _) if !text.contains("<Message>") => {
-                format!("<Message>{InvalidBucketName}</Message>")
-            }
-            _ => String::new(),
         };
+        let mut details = String::new();
+        match code {
+            Some("SignatureDoesNotMatch") => {
+                advise(S3ErrorCode::SignatureDoesNotMatch, WRONG_SIGNATURE);
+            }
+            Some("InvalidBucketName") => {
+                advise(S3ErrorCode::InvalidBucketName, &InvalidBucketName.to_string());
+            }
+            Some("PreconditionFailed") => {
+                let headers = &self.head.headers;
+                if let Some(name) = CONDITIONS.into_iter().find(|name| headers.contains_key(*name))
+                {
+                    details = format!("<Condition>{name}</Condition>");
+                }
+            }
+            _ => {}
+        }
 
         let id = &self.record.id;
         *response.body_mut() = text
@@ -514,7 +545,7 @@ fn escape_carriage_returns(response: &mut HttpResponse) {
 }
 
 fn error_response(error: S3Error) -> HttpResponse {
-    error
+    crate::error::printable(error)
         .to_http_response()
         .unwrap_or_else(|_| plain(StatusCode::INTERNAL_SERVER_ERROR, String::new()))
 }

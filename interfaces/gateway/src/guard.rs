@@ -27,11 +27,13 @@ mod form;
 mod input;
 pub(crate) mod lenient;
 mod replay;
+mod setting;
 mod version_2;
 
 pub(crate) use form::Form;
 pub(crate) use input::{BodyUse, RequestInput};
 pub(crate) use replay::FailedReplays;
+pub(crate) use setting::LibrarySettings;
 pub(crate) use version_2::Version2Signature;
 
 use crate::api::PRESIGNED_HEADERS;
@@ -122,7 +124,11 @@ pub(crate) fn check(request: &mut Parts, now: WallTime) -> S3Result<Framing> {
 
     // Check that the signature covers all headers and parameters that affect the request.
     if let Some(authorization) = text(headers, "authorization") {
-        check_signed_headers(headers, signed_headers_of(authorization, "s3")?)?;
+        let list = signed_headers_of(authorization, "s3")?;
+        check_signed_headers(headers, list)?;
+        if let Some(sorted) = with_sorted_list(authorization, list) {
+            request.headers.insert(header::AUTHORIZATION, sorted);
+        }
     } else if query.has("Signature") {
         // A presigned URL with Signature Version 2.
         query.check_version_2(now)?;
@@ -206,9 +212,10 @@ fn check_version_2_headers(headers: &HeaderMap) -> S3Result<()> {
 /// Refuses an empty body with a wrong SHA-256, for which s3s would return status 500.
 fn check_empty_body_digest(headers: &HeaderMap) -> S3Result<()> {
     let is_empty = text(headers, "content-length").is_some_and(|length| length.parse() == Ok(0));
-    // A value of another length is not a digest, but a keyword such as `UNSIGNED-PAYLOAD`.
-    let is_other_digest =
-        |digest: &str| digest.len() == EMPTY_SHA256.len() && digest != EMPTY_SHA256;
+    // s3s takes a digest in hexadecimal digits or in Base64. Any other value is a keyword, such as
+    // `UNSIGNED-PAYLOAD`.
+    let is_digest = |value: &str| value.len() == EMPTY_SHA256.len() || value.ends_with('=');
+    let is_other_digest = |value: &str| is_digest(value) && value != EMPTY_SHA256;
     if is_empty && text(headers, CONTENT_SHA256).is_some_and(is_other_digest) {
         return Err(sha256_mismatch());
     }
@@ -262,6 +269,21 @@ fn signed_headers_of<'a>(authorization: &'a str, service: &str) -> S3Result<&'a 
     signed_headers.strip_prefix("SignedHeaders=").ok_or_else(malformed)
 }
 
+/// Returns an `Authorization` header with its `SignedHeaders` list sorted, unless it already is.
+///
+/// A signature covers the headers in sorted order, but s3s takes them in the order of the list.
+fn with_sorted_list(authorization: &str, list: &str) -> Option<HeaderValue> {
+    if list.split(';').is_sorted() {
+        return None;
+    }
+
+    let mut names: Vec<&str> = list.split(';').collect();
+    names.sort_unstable();
+    let mut text = authorization.to_owned();
+    text.replace_range(authorization.substr_range(list)?, &names.join(";"));
+    text.try_into().ok()
+}
+
 /// Returns true if a credential (`KEY/DATE/REGION/SERVICE/aws4_request`) is for `service`.
 ///
 /// s3s accepts signatures for S3 and STS in any request, but treats their bodies differently.
@@ -271,13 +293,15 @@ fn is_for(credential: &str, service: &str) -> bool {
 
 /// Checks that the `SignedHeaders` list covers `host` and the request's `x-amz-*` headers.
 fn check_signed_headers(headers: &HeaderMap, list: &str) -> S3Result<()> {
-    // Refuse repeated names, because s3s copies a header's value each time it is listed.
+    // Refuse repeated names, because s3s copies a header's value each time it is listed. It would
+    // also find a header by a name with capitals.
+    let is_lower_case = list.bytes().all(|byte| matches!(byte, b'!'..=b'@' | b'['..=b'~'));
     let mut signed_names = BTreeSet::new();
     let are_unique = list.split(';').all(|name| signed_names.insert(name));
-    if !are_unique || !signed_names.contains("host") {
+    if !is_lower_case || !are_unique || !signed_names.contains("host") {
         return Err(s3_error!(
             AccessDenied,
-            "the signed headers must include host and must not contain duplicates"
+            "the signed headers must be in lower case, include host and not contain duplicates"
         ));
     }
 

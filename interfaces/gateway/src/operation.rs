@@ -35,6 +35,7 @@ pub(crate) use encryption::{ENCRYPTION_HEADER, check_encryption, report_encrypti
 pub(crate) use listing::order_versions;
 pub(crate) use policy::parse_session_policy;
 
+use crate::error;
 use crate::guard::RequestInput;
 use s3s::{S3Request, S3Response, S3Result, dto};
 
@@ -57,7 +58,7 @@ macro_rules! serve {
                         request.input.$field = document.parse::<dto::$document>()?.into();
                     }
                 )?
-                Operations::$name(self, request).await
+                Operations::$name(self, request).await.map_err(error::printable)
             })*
         }
 

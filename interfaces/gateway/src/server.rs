@@ -6,8 +6,9 @@ mod socket;
 pub(crate) use connection::{Activity, RunningRequest};
 
 use crate::context::Context;
-use crate::exchange::{LibrarySettings, plain};
+use crate::exchange::plain;
 use crate::gateway::Gateway;
+use crate::guard::LibrarySettings;
 use crate::limit::{EVICTION_IDLE_TIME, HEAD_BYTES_MAX, STALL_TIMEOUT, STOP_TIME};
 use crate::metrics;
 use crate::tls::TlsCertificate;

@@ -63,8 +63,8 @@ impl XmlDocument {
             match reader.read_event().map_err(malformed)? {
                 Event::Start(start) | Event::Empty(start) => writer.begin(&start)?,
                 Event::End(_) => writer.end()?,
-                Event::Text(text) => writer.add_text(&text.xml10_content().map_err(malformed)?)?,
-                Event::CData(text) => writer.add_text(&text.xml10_content().map_err(malformed)?)?,
+                Event::Text(text) => writer.add_text(&text.xml10_content())?,
+                Event::CData(text) => writer.add_text(&text.xml10_content())?,
                 Event::GeneralRef(reference) => writer.add_text(&resolve(&reference)?)?,
                 Event::Decl(declaration) => check_encoding(&declaration, source)?,
                 Event::Comment(_) | Event::PI(_) => {}
@@ -96,7 +96,7 @@ struct DocumentWriter {
 impl DocumentWriter {
     /// Checks an XML start tag against the schema, and copies it to the output.
     fn begin(&mut self, start: &BytesStart<'_>) -> S3Result<()> {
-        let name = String::from_utf8_lossy(start.name().into_inner());
+        let name = start.name().into_inner();
         // Find the element among its parent's allowed children. Without a parent it must be the
         // root, which `take` allows only once.
         let (schema, parent_name) = match self.open.last() {
@@ -111,17 +111,11 @@ impl DocumentWriter {
         self.output.extend(["<", element.name]);
         for attribute in start.attributes() {
             let attribute = attribute.map_err(malformed)?;
-            let key = String::from_utf8_lossy(attribute.key.as_ref());
+            let key = attribute.key.into_inner();
             let value = &attribute.value;
             let is_grantee_type = element.name == "Grantee" && key == TYPE_ATTRIBUTE;
-            if is_grantee_type && value.iter().all(u8::is_ascii_alphabetic) {
-                self.output.extend([
-                    " ",
-                    TYPE_ATTRIBUTE,
-                    "=\"",
-                    &String::from_utf8_lossy(value),
-                    "\"",
-                ]);
+            if is_grantee_type && value.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+                self.output.extend([" ", TYPE_ATTRIBUTE, "=\"", value, "\""]);
             } else if attribute.key.as_namespace_binding().is_none() {
                 return Err(malformed(format_args!(
                     "the attribute {key} is not supported in {name}"
@@ -183,8 +177,8 @@ fn resolve(reference: &BytesRef<'_>) -> S3Result<String> {
         return Ok(character.into());
     }
 
-    let name = reference.decode().map_err(malformed)?;
-    resolve_xml_entity(&name)
+    let name = &**reference;
+    resolve_xml_entity(name)
         .map(str::to_owned)
         .ok_or_else(|| malformed(format_args!("the entity {name} is unknown")))
 }
@@ -194,8 +188,7 @@ fn check_encoding(declaration: &BytesDecl<'_>, source: &str) -> S3Result<()> {
     let Some(encoding) = declaration.encoding().transpose().map_err(malformed)? else {
         return Ok(());
     };
-    let is_utf8 =
-        ["utf-8", "utf8"].iter().any(|name| encoding.eq_ignore_ascii_case(name.as_bytes()));
+    let is_utf8 = ["utf-8", "utf8"].iter().any(|name| encoding.eq_ignore_ascii_case(name));
     if is_utf8 || source.is_ascii() { Ok(()) } else { Err(malformed("its encoding is not UTF-8")) }
 }
 

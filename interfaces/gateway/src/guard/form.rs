@@ -1,65 +1,67 @@
 //! Reads a POST form: streams its file, and handles the fields that s3s ignores.
 //!
 //! A form's signature is one of its fields. So the fields are read before authentication, and the
-//! file only after it. s3s checks the signature and the policy on a copy of the form that has a
-//! placeholder for the file.
+//! file only after it. s3s checks the signature and the policy on a form that this module writes
+//! from those fields, so both always see the same ones. s3s can stream a file too, but it refuses
+//! fields after the file, and boundaries that other servers accept.
 
 use super::input::InputReader;
 use super::{RequestInput, Version2Signature};
 use crate::api::{Operation, TAGGING_XML, XmlDocument};
+use crate::checksum;
 use crate::limit::{FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX};
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use dfs_core::types::time::WallTime;
-use futures_util::StreamExt;
-use futures_util::stream::iter;
+use dfs_core::wire::metadata::ChecksumAlgorithm;
+use http::HeaderMap;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http_body::SizeHint;
 use memchr::memmem;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::dto::{PostObjectInput, Tagging};
 use s3s::post_policy::{PostPolicy, PostPolicyCondition};
 use s3s::{S3Error, S3Result, s3_error};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// Maximum size of an unsigned form's placeholder file, in bytes.
-const UNSIGNED_PLACEHOLDER_BYTES_MAX: u64 = 1 << 20;
+/// The variable in a form's key that stands for the name of its file.
+const FILE_NAME_VARIABLE: &str = "${filename}";
 
 /// The beginning of a form, with all fields and the headers of the file.
 #[derive(Clone)]
 pub(crate) struct Form {
-    /// All bytes before the file's content.
-    fields: Bytes,
-    /// The bytes after `fields` that were already read from the connection.
+    /// The bytes from the start of the file that were already read from the connection.
     rest: Bytes,
     /// The boundary that ends the file, with its leading CRLF.
     delimiter: Bytes,
     /// The sizes that the policy allows for the file, in bytes.
     sizes: RangeInclusive<u64>,
-    /// The number of bytes after `fields`.
+    /// The number of bytes from the start of the file to the end of the form.
     length: u64,
-    extras: FormExtras,
+    fields: FormFields,
 }
 
-/// The fields of a POST form that the s3s library drops, so the gateway parses them itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct FormExtras {
-    /// The number of fields before the file.
+/// The fields before the file of a POST form.
+#[derive(Clone, Debug, Default)]
+struct FormFields {
+    /// The number of fields, including repeated ones.
     count: usize,
-    acl: Option<String>,
-    tagging: Option<String>,
-    policy: Option<String>,
-    file_name: Option<String>,
-    /// All other fields, with their names in lower case.
-    others: Vec<(String, String)>,
+    /// The values by their names in lower case. If a field is repeated, the last value counts.
+    values: BTreeMap<String, String>,
 }
 
 impl Form {
     /// Reads and parses the fields of a POST form, up to the start of the uploaded file.
     ///
     /// The unread part of the body stays in `input`, to be streamed after authentication.
-    pub(crate) async fn read(input: &Arc<RequestInput>, now: WallTime) -> S3Result<Form> {
+    pub(crate) async fn read(
+        headers: &HeaderMap,
+        input: &Arc<RequestInput>,
+        now: WallTime,
+    ) -> S3Result<Form> {
         let mut reader = input.reader()?;
         let length = reader.length().ok_or_else(|| s3_error!(MissingContentLength))?;
         if length > FORM_FILE_BYTES_MAX + FORM_FIELDS_BYTES_MAX as u64 {
@@ -72,34 +74,31 @@ impl Form {
         // Buffer enough of the body to hold all fields, parse them, and find where the file starts.
         let mut rest = reader.buffer(FORM_FIELDS_BYTES_MAX.min(length as usize)).await?;
         reader.put_back();
-        let extras = FormExtras::of(&String::from_utf8_lossy(&rest)).ok_or_else(malformed)?;
-        let (delimiter, file_start) = find_file(&rest, extras.count).ok_or_else(malformed)?;
+        let fields = FormFields::of(&String::from_utf8_lossy(&rest)).ok_or_else(malformed)?;
+        let (delimiter, file_start) = find_file(&rest, fields.count).ok_or_else(malformed)?;
+        let boundary =
+            boundary_of(headers).ok_or_else(|| s3_error!(InvalidRequest, "missing boundary"))?;
+        let has_stated_boundary = delimiter.strip_prefix(b"\r\n--") == Some(boundary.as_bytes());
+        if !has_stated_boundary || str::from_utf8(&rest.split_to(file_start)).is_err() {
+            return Err(malformed());
+        }
 
         // Ignore an invalid policy here, because s3s reports it later.
-        let policy = extras.policy.as_ref().and_then(|policy| PostPolicy::from_base64(policy).ok());
+        let policy = fields.get("policy").and_then(|policy| PostPolicy::from_base64(policy).ok());
         // Only a form with Signature Version 2 has a field named `signature`.
         if let Some(policy) = &policy
-            && extras.has("signature")
+            && fields.get("signature").is_some()
         {
-            extras.check_version_2_expiration(policy, now)?;
+            fields.check_version_2_expiration(policy, now)?;
         }
 
         let sizes = allowed_file_sizes(policy.as_ref());
-        let fields = rest.split_to(file_start);
-        Ok(Form {
-            fields: extras.insert_file_name(fields, &delimiter).ok_or_else(malformed)?,
-            rest,
-            delimiter,
-            sizes,
-            length: length - file_start as u64,
-            extras,
-        })
+        Ok(Form { rest, delimiter, sizes, length: length - file_start as u64, fields })
     }
 
-    /// Returns the field with this lower-case name. If it is repeated, the last counts, as in s3s.
-    pub(crate) fn field(&self, field: &str) -> Option<String> {
-        let (_, value) = self.extras.others.iter().rfind(|(name, _)| name == field)?;
-        Some(value.clone())
+    /// Returns the field with this lower-case name.
+    pub(crate) fn field(&self, name: &str) -> Option<String> {
+        self.fields.get(name).map(str::to_owned)
     }
 
     /// Returns the form's signature if it has version 2. s3s refuses one that lacks a field.
@@ -107,36 +106,34 @@ impl Form {
         Some(Version2Signature {
             key_id: self.field("awsaccesskeyid")?,
             signature: self.field("signature")?,
-            texts: vec![self.extras.policy.clone()?],
+            texts: vec![self.field("policy")?],
         })
     }
 
-    /// Returns a copy of the form for s3s, with zeros in place of the file.
+    /// Returns a form for s3s that ends where its file would start, and describes it in `headers`.
     ///
-    /// The s3s library reads a whole form into memory to check its signature and policy, so it
-    /// never gets the real file. The placeholder is as short as the policy allows.
-    pub(crate) fn placeholder_body(&self) -> s3s::Body {
-        static ZEROS: [u8; 32 * 1024] = [0; _];
+    /// s3s derives the file's size from `Content-Length`, and does not read the file. The size is
+    /// the smallest that the policy allows. [`FormFile`] checks the real one.
+    pub(crate) fn without_file(&self, headers: &mut HeaderMap) -> s3s::Body {
+        // No field can contain a digest of all fields, so that is a safe boundary.
+        let digest =
+            checksum::of(ChecksumAlgorithm::Sha256, format!("{:?}", self.fields).as_bytes());
+        let boundary = URL_SAFE_NO_PAD.encode(digest);
 
-        // Use the smallest size that the policy allows. Cap it for an unsigned form, whose sender
-        // could demand any minimum size.
-        let is_signed = self.extras.has("signature") || self.extras.has("x-amz-signature");
-        let size_max = if is_signed { u64::MAX } else { UNSIGNED_PLACEHOLDER_BYTES_MAX };
-        let size = self.length.min(*self.sizes.start()).min(size_max) as usize;
+        let part = format!("--{boundary}\r\nContent-Disposition: form-data; name=");
+        let mut form = String::new();
+        for (name, value) in &self.fields.values {
+            form.extend([&part, "\"", name, "\"\r\n\r\n", value, "\r\n"]);
+        }
+        // The key is already final. With this file name, s3s replaces the variable with itself.
+        form.extend([&part, "\"file\"; filename=\"", FILE_NAME_VARIABLE, "\"\r\n\r\n"]);
 
-        let file = (0..size).step_by(ZEROS.len()).map(move |offset| {
-            let length = ZEROS.len().min(size - offset);
-            Bytes::from_static(&ZEROS[..length])
-        });
-        let closing_delimiter = Bytes::from([&self.delimiter[..], b"--\r\n"].concat());
-        let pieces = [self.fields.clone()].into_iter().chain(file).chain([closing_delimiter]);
-
-        // The pieces are always ready, so yield to other tasks from time to time.
-        let pieces = iter(pieces).then(async |piece| {
-            tokio::task::coop::consume_budget().await;
-            Ok(piece)
-        });
-        super::input::body_of(pieces.boxed(), SizeHint::default())
+        let size = self.length.min(*self.sizes.start());
+        let ending = format!("\r\n--{boundary}--\r\n");
+        headers.insert(CONTENT_LENGTH, (size + (form.len() + ending.len()) as u64).into());
+        let content_type = format!("multipart/form-data; boundary={boundary}").try_into();
+        headers.insert(CONTENT_TYPE, content_type.expect("Base64 is valid in a header"));
+        form.into()
     }
 
     /// Checks the fields, and completes `input` with the real file and the fields s3s ignores.
@@ -145,7 +142,7 @@ impl Form {
         body: &Arc<RequestInput>,
         input: &mut PostObjectInput,
     ) -> S3Result<()> {
-        self.extras.apply(input)?;
+        self.fields.apply(input)?;
 
         // The file's exact size is unknown until it ends. The remaining length of the form is an
         // upper bound.
@@ -154,6 +151,15 @@ impl Form {
         input.body = Some(body.form_file(self.clone(), size).into());
         Ok(())
     }
+}
+
+/// Returns the parameter `boundary` of a form's `Content-Type`.
+fn boundary_of(headers: &HeaderMap) -> Option<&str> {
+    let mut parameters = super::text(headers, "content-type")?.split(';');
+    parameters.find_map(|parameter| {
+        let (name, value) = parameter.trim_ascii().split_once('=')?;
+        name.eq_ignore_ascii_case("boundary").then(|| value.trim_matches('"'))
+    })
 }
 
 /// Returns the file sizes that satisfy all `content-length-range` conditions of a policy.
@@ -291,7 +297,10 @@ fn parse_disposition(head: &str) -> Option<(&str, Option<&str>)> {
     let [disposition] = dispositions[..] else { return None };
     match disposition.trim_ascii().split('"').collect::<Vec<_>>()[..] {
         ["form-data; name=", name, ""] => Some((name, None)),
-        ["form-data; name=", name, "; filename=", file_name, ""] => Some((name, Some(file_name))),
+        // A browser sends an empty file name if its user has chosen no file.
+        ["form-data; name=", name, "; filename=", file_name, ""] if !file_name.is_empty() => {
+            Some((name, Some(file_name)))
+        }
         _ => None,
     }
 }
@@ -317,83 +326,49 @@ fn check_content_types(types: &str, policy: &str) -> S3Result<()> {
     Ok(())
 }
 
-impl FormExtras {
-    /// Parses the fields before the file. Returns `None` if the form is malformed or ambiguous.
+impl FormFields {
+    /// Parses the fields before the file, and puts the file's name into the key.
     ///
-    /// s3s checks the fields against the policy, so both parsers must find the same fields.
-    fn of(form: &str) -> Option<FormExtras> {
-        let mut extras = FormExtras::default();
+    /// Returns `None` if the form is malformed or ambiguous.
+    fn of(form: &str) -> Option<FormFields> {
+        let mut values = BTreeMap::<_, String>::new();
         let (boundary, parts) = form.strip_prefix("\r\n").unwrap_or(form).split_once("\r\n")?;
         // Refuse a lone LF, where another parser might end the first line.
         if boundary.contains('\n') {
             return None;
         }
 
-        for (field_count, part) in parts.split(&format!("\r\n{boundary}\r\n")).enumerate() {
+        for (count, part) in parts.split(&format!("\r\n{boundary}\r\n")).enumerate() {
             let (head, value) = part.split_once("\r\n\r\n")?;
             let (name, path) = parse_disposition(head)?;
-            match name.to_ascii_lowercase().as_str() {
-                "file" => {
-                    // Some browsers send the whole path.
-                    let file_name =
-                        path.and_then(|path| path.rsplit(['/', '\\']).next()).map(str::to_owned);
-                    return Some(FormExtras { count: field_count, file_name, ..extras });
+            if name.eq_ignore_ascii_case("file") {
+                // Some browsers send the whole path, which s3s would put into the key.
+                let file_name = path.and_then(|path| path.rsplit(['/', '\\']).next());
+                if let Some(key) = values.get_mut("key") {
+                    *key = key.replacen(FILE_NAME_VARIABLE, file_name.unwrap_or_default(), 1);
                 }
-                // Refuse a value that contains the boundary, where another parser might split the
-                // form.
-                _ if value.contains(boundary) => return None,
-                "acl" => extras.acl = Some(value.to_owned()),
-                "tagging" => extras.tagging = Some(value.to_owned()),
-                "policy" => extras.policy = Some(value.to_owned()),
-                other => extras.others.push((other.to_owned(), value.to_owned())),
+                return Some(FormFields { count, values });
             }
+
+            // Refuse a value that contains the boundary, where another parser might split the form.
+            if value.contains(boundary) {
+                return None;
+            }
+            values.insert(name.to_ascii_lowercase(), value.to_owned());
         }
 
         // The form has no file.
         None
     }
 
-    fn has(&self, field: &str) -> bool {
-        self.others.iter().any(|(name, _)| name == field)
-    }
-
-    /// Replaces `${filename}` in the key, so that s3s checks the real key against the policy.
-    ///
-    /// `fields` is the form up to the file's content. Returns `None` if it would become ambiguous.
-    fn insert_file_name(&self, fields: Bytes, delimiter: &[u8]) -> Option<Bytes> {
-        const VARIABLE: &str = "${filename}";
-        if !self.others.iter().any(|(name, value)| name == "key" && value.contains(VARIABLE)) {
-            return Some(fields);
-        }
-
-        let delimiter = str::from_utf8(delimiter).ok()?;
-        let boundary = delimiter.strip_prefix("\r\n")?;
-        let text = format!("\r\n{}", str::from_utf8(&fields).ok()?.trim_start_matches("\r\n"));
-
-        let mut form = String::new();
-        for part in text.split(&format!("{delimiter}\r\n")).skip(1) {
-            let (head, value) = part.split_once("\r\n\r\n")?;
-            let value = if parse_disposition(head)?.0.eq_ignore_ascii_case("key") {
-                value.replacen(VARIABLE, self.file_name.as_deref().unwrap_or_default(), 1)
-            } else {
-                value.to_owned()
-            };
-            if value.contains(boundary) {
-                return None;
-            }
-            form += &format!("{delimiter}\r\n{head}\r\n\r\n{value}");
-        }
-        Some(form.into())
+    fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str)
     }
 
     /// Checks the expiration in the policy of a form with Signature Version 2.
     fn check_version_2_expiration(&self, policy: &PostPolicy, now: WallTime) -> S3Result<()> {
         // Refuse a space between the date and the time, as Amazon S3 does. s3s accepts it.
-        let text = self
-            .policy
-            .as_ref()
-            .and_then(|policy| STANDARD.decode(policy).ok())
-            .unwrap_or_default();
+        let text = STANDARD.decode(self.get("policy").unwrap_or_default()).unwrap_or_default();
         let document: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
         if document["expiration"].as_str().is_some_and(|time| time.contains(' ')) {
             return Err(s3_error!(
@@ -410,10 +385,10 @@ impl FormExtras {
 
     /// Checks the fields, and adds the ACL and the tags to `input`.
     fn apply(&self, input: &mut PostObjectInput) -> S3Result<()> {
-        for (name, value) in &self.others {
+        for (name, value) in &self.values {
             Operation::check_field(name, value)?;
         }
-        if let (Some(types), Some(policy)) = (&input.content_type, &self.policy) {
+        if let (Some(types), Some(policy)) = (&input.content_type, self.get("policy")) {
             check_content_types(types, policy)?;
         }
 
@@ -421,12 +396,12 @@ impl FormExtras {
             return Err(s3_error!(KeyTooLongError));
         }
 
-        if let Some(acl) = &self.acl {
-            input.acl = Some(acl.clone().into());
+        if let Some(acl) = self.get("acl") {
+            input.acl = Some(acl.to_owned().into());
         }
 
         // Convert the tags from XML to the query string format of `x-amz-tagging`.
-        if let Some(document) = &self.tagging {
+        if let Some(document) = self.get("tagging") {
             let tags =
                 XmlDocument::read(document.as_bytes(), TAGGING_XML)?.parse::<Tagging>()?.tag_set;
             let encode = |text: Option<String>| {

@@ -140,7 +140,7 @@ impl RequestInput {
             }
         });
 
-        body_of(pieces.boxed(), size)
+        s3s::Body::http_body_unsync(GuardedBody { pieces: pieces.boxed(), size })
     }
 
     /// Takes the body for reading. Fails if another reader took it and did not put it back.
@@ -262,11 +262,6 @@ impl BodyFlow {
             BodyFlow::Document(document) => Ok(std::mem::take(document)),
         }
     }
-}
-
-/// Wraps a stream of pieces as an s3s body with this size hint.
-pub(super) fn body_of(pieces: BoxStream<'static, io::Result<Bytes>>, size: SizeHint) -> s3s::Body {
-    s3s::Body::http_body_unsync(GuardedBody { pieces, size })
 }
 
 struct GuardedBody {

@@ -78,6 +78,7 @@ impl Operations {
         }
         Ok(S3Response::new(dto::CreateBucketOutput {
             location: Some(format!("/{}", input.bucket)),
+            bucket_arn: None,
         }))
     }
 
@@ -160,6 +161,7 @@ impl Operations {
             name: Some(bucket.name.to_string()),
             creation_date: Some(SystemTime::from(bucket.created).into()),
             bucket_region: Some(context.region().to_owned()),
+            bucket_arn: None,
         });
         Ok(S3Response::new(dto::ListBucketsOutput {
             buckets: Some(buckets.collect()),

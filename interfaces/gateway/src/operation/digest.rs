@@ -3,7 +3,7 @@
 use crate::checksum;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{ChecksumAlgorithm, ChecksumKind, Digests};
-use s3s::dto::{self, ChecksumType, ETag, Timestamp};
+use s3s::dto::{self, ChecksumType, ETag, Timestamp, TimestampFormat};
 use s3s::{S3Result, s3_error};
 use time::{Duration, OffsetDateTime};
 
@@ -49,6 +49,7 @@ pub(super) fn checksum(digests: &Digests) -> dto::Checksum {
         checksum_sha1: field(ChecksumAlgorithm::Sha1),
         checksum_sha256: field(ChecksumAlgorithm::Sha256),
         checksum_type: Some(checksum_type(checksum.kind)),
+        ..dto::Checksum::default()
     }
 }
 
@@ -103,4 +104,13 @@ pub(super) fn parse_kind(
 /// Returns a time in whole seconds, so that a listing and the header `Last-Modified` agree.
 pub(super) fn timestamp(time: FileTime) -> Timestamp {
     (OffsetDateTime::UNIX_EPOCH + Duration::seconds(time.0.div_euclid(1_000_000_000))).into()
+}
+
+/// Formats a time as an HTTP date.
+pub(super) fn http_date(time: &Timestamp) -> String {
+    let mut text = Vec::new();
+    match time.format(TimestampFormat::HttpDate, &mut text) {
+        Ok(()) => String::from_utf8(text).unwrap_or_default(),
+        Err(_) => String::new(),
+    }
 }

@@ -42,6 +42,7 @@ impl Operations {
             dto::ServerSideEncryptionRule {
                 apply_server_side_encryption_by_default: Some(default),
                 bucket_key_enabled,
+                blocked_encryption_types: None,
             },
         ] = &rules[..]
         else {
@@ -84,6 +85,7 @@ impl Operations {
                 kms_master_key_id: None,
             }),
             bucket_key_enabled: Some(encryption.has_bucket_key),
+            blocked_encryption_types: None,
         };
         let configuration = dto::ServerSideEncryptionConfiguration { rules: vec![rule] };
         Ok(S3Response::new(dto::GetBucketEncryptionOutput {

@@ -304,7 +304,7 @@ fn describe(
         content_range: selection.is_partial.then(content_range),
         content_type: input.response_content_type.clone().or_else(|| Some(default_type.to_owned())),
         e_tag: Some(digest::etag(&version.digests)),
-        expires: input.response_expires.clone(),
+        expires: input.response_expires.as_ref().map(digest::http_date),
         last_modified: Some(digest::timestamp(object.summary.modified)),
         metadata: Some(metadata),
         missing_meta: nonzero(omitted_count),

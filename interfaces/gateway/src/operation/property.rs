@@ -4,7 +4,7 @@
 //! valid in a header.
 
 use super::acl::AclHeaders;
-use super::{acl, lock, tagging};
+use super::{acl, digest, lock, tagging};
 use crate::context::Context;
 use crate::guard::lenient::VerbatimHeaders;
 use dfs_core::limit::OBJECT_PROPERTIES_BYTES_MAX;
@@ -23,7 +23,7 @@ pub(super) struct StatedProperties<'a> {
     pub(super) key: &'a str,
     /// The name and the value of each header that is stored with the object.
     pub(super) headers: [(&'static str, Option<&'a str>); 6],
-    pub(super) expires: Option<&'a Timestamp>,
+    pub(super) expires: Option<&'a str>,
     pub(super) metadata: Option<&'a Metadata>,
     pub(super) tagging: Option<&'a str>,
     pub(super) lock_mode: Option<&'a dto::ObjectLockMode>,
@@ -48,7 +48,7 @@ macro_rules! stated_properties {
                 ("content-type", $input.content_type.as_deref()),
                 ("x-amz-website-redirect-location", $input.website_redirect_location.as_deref()),
             ],
-            expires: $input.expires.as_ref(),
+            expires: $input.expires.as_deref(),
             metadata: $input.metadata.as_ref(),
             tagging: $input.tagging.as_deref(),
             lock_mode: $input.object_lock_mode.as_ref(),
@@ -106,11 +106,15 @@ impl StatedProperties<'_> {
             }
         }
 
-        if let Some(expires) = self.expires {
-            let mut text = Vec::new();
-            let result = expires.format(TimestampFormat::HttpDate, &mut text);
-            result.map_err(|_| s3_error!(InvalidArgument, "expires is invalid"))?;
-            extended.0.insert(format!("{HEADER_ATTRIBUTE}expires"), text);
+        // Store a date in its standard spelling, and any other text as it is.
+        if let Some(text) = self.expires.filter(|text| !text.is_empty()) {
+            HeaderValue::from_str(text)
+                .map_err(|_| s3_error!(InvalidArgument, "expires is invalid"))?;
+            let value = match Timestamp::parse(TimestampFormat::HttpDate, text) {
+                Ok(time) => digest::http_date(&time),
+                Err(_) => text.to_owned(),
+            };
+            extended.0.insert(format!("{HEADER_ATTRIBUTE}expires"), value.into());
         }
 
         Ok(())

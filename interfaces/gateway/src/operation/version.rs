@@ -8,7 +8,6 @@ use dfs_core::wire::metadata::{
     BucketRefusal, Digests, OpenObject, OpenedObject, PartRange, Versioning,
 };
 use http::header::{ALLOW, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, LAST_MODIFIED};
-use s3s::dto::TimestampFormat;
 use s3s::header::{X_AMZ_DELETE_MARKER, X_AMZ_VERSION_ID};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 
@@ -76,11 +75,7 @@ impl OpenedVersion {
 
 /// Returns a version's modification time as an HTTP date.
 pub(super) fn last_modified(object: &OpenedObject) -> String {
-    let mut text = Vec::new();
-    match digest::timestamp(object.summary.modified).format(TimestampFormat::HttpDate, &mut text) {
-        Ok(()) => String::from_utf8(text).unwrap_or_default(),
-        Err(_) => String::new(),
-    }
+    digest::http_date(&digest::timestamp(object.summary.modified))
 }
 
 /// Attaches response headers to an error. Invalid values are skipped.

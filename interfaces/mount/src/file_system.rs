@@ -462,19 +462,10 @@ impl FileSystem {
         &self,
         directory: InodeNumber,
         name: &OsStr,
+        file_type: FileType,
         mode: u32,
-        device: u64,
         owner: FileOwner,
     ) -> Result<Entry, Errno> {
-        let file_type = match mode & libc::S_IFMT {
-            0 | libc::S_IFREG => FileType::Regular,
-            libc::S_IFIFO => FileType::Fifo,
-            libc::S_IFSOCK => FileType::Socket,
-            libc::S_IFCHR => FileType::CharacterDevice(device),
-            libc::S_IFBLK => FileType::BlockDevice(device),
-            _ => return Err(Errno::INVAL),
-        };
-
         let directory = self.mutable(directory).await?;
         let attributes =
             self.volume.writing.begin_creation(self.caller, &directory, file_type, mode, owner);

@@ -43,7 +43,7 @@ pub const STREAM_BYTES_MIN: u64 = 4 * MIB as u64;
 pub const SHARED_BYTES_MIN: u64 = 64 * 1024;
 /// Maximum number of bytes that one copy_file_range(2) call copies.
 ///
-/// It fits the 32-bit count in the kernel's reply, and lets the next copy start at a round offset.
+/// It fits the 32-bit count that older kernels expect, and lets the next copy start at a round offset.
 pub const COPIED_BYTES_MAX: u32 = (4096 - 64) * MIB as u32;
 /// Number of data bytes after which a copy_file_range(2) call that cannot share them returns.
 pub const SPARSE_COPY_BYTES_MAX: u64 = 64 * MIB as u64;

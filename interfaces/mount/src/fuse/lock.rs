@@ -3,7 +3,7 @@
 use super::reply::Reply;
 use crate::LockRequest;
 use dfs_core::wire::metadata::{Lock, LockKind, LockMode};
-use fuser::{LockOwner, ReplyLock};
+use fuser::{LockOwner, LockType, ReplyLock};
 use rustix::io::Errno;
 use std::ops::RangeInclusive;
 
@@ -17,18 +17,18 @@ pub enum IfLocked {
     Fail,
 }
 
-/// Converts the kernel's lock request. `mode` is `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
+/// Converts the kernel's lock request.
 pub fn request(
     kind: LockKind,
     owner: LockOwner,
     offsets: RangeInclusive<u64>,
-    mode: i32,
+    mode: LockType,
     if_locked: IfLocked,
 ) -> LockRequest {
     let mode = match mode {
-        libc::F_RDLCK => Some(LockMode::Shared),
-        libc::F_WRLCK => Some(LockMode::Exclusive),
-        _ => None,
+        LockType::Read => Some(LockMode::Shared),
+        LockType::Write => Some(LockMode::Exclusive),
+        LockType::Unlock => None,
     };
 
     LockRequest {
@@ -45,12 +45,12 @@ impl Reply<Option<Lock>> for ReplyLock {
     fn send(self, outcome: Result<Option<Lock>, Errno>) {
         match outcome {
             Ok(Some(Lock { mode, range, process, .. })) => {
-                let mode = if mode == LockMode::Shared { libc::F_RDLCK } else { libc::F_WRLCK };
+                let mode = if mode == LockMode::Shared { LockType::Read } else { LockType::Write };
                 self.locked(range.start, range.end - 1, mode, process);
             }
             // `F_UNLCK` means that there is no conflict. The range and the process id are then
             // unused.
-            Ok(None) => self.locked(0, 0, libc::F_UNLCK, 0),
+            Ok(None) => self.locked(0, 0, LockType::Unlock, 0),
             Err(error) => self.error(fuser::Errno::from_i32(error.raw_os_error())),
         }
     }

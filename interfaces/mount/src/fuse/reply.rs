@@ -5,9 +5,9 @@ use crate::{Attributes, DirectoryPage, Entry, FileKind, HandleNumber, Opened, Sp
 use bytes::Bytes;
 use dfs_core::limit::COMPONENT_BYTES_MAX;
 use fuser::{
-    FileAttr, FileHandle, FileType, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs,
-    ReplyStatx, ReplyWrite, ReplyXattr, StatxAttr,
+    FileAttr, FileHandle, FileType, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyCopyFileRange,
+    ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen,
+    ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, StatxAttr,
 };
 use rustix::io::Errno;
 
@@ -48,7 +48,8 @@ replies! {
     ReplyEmpty: () => |reply, ()| reply.ok();
     ReplyData: Bytes => |reply, bytes| reply.data(&bytes);
     ReplyWrite: u32 => ReplyWrite::written;
-    ReplyLseek: u64 => |reply, offset| reply.offset(offset.cast_signed());
+    ReplyCopyFileRange: u32 => |reply, length| reply.copied(length.into());
+    ReplyLseek: u64 => ReplyLseek::offset;
     ReplyOpen: Opened => |reply, file| reply.opened(FileHandle(file.handle.0), flags(file));
     ReplyOpen: HandleNumber => |reply, directory| reply.opened(FileHandle(directory.0), FopenFlags::empty());
     ReplyAttr: Attributes => |reply, inode| reply.attr(&inode.valid, &attributes(inode));
@@ -132,7 +133,6 @@ fn send_entries(mut reply: ReplyDirectoryPlus, page: DirectoryPage) {
         let cache_time = entry.name_valid.min(entry.attributes_valid);
         let attributes = attributes(entry.attributes);
         reply.add(
-            attributes.ino,
             next_offset,
             name,
             &cache_time,

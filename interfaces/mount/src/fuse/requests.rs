@@ -15,19 +15,19 @@ use dfs_client::SpanKind;
 use dfs_client::mount_point::{FAILED_STATUS, SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE};
 use dfs_core::model::{EntryKind, IfExists};
 use dfs_core::types::range::FileSpan;
-use dfs_core::wire::metadata::{ACCESS_ACL, ExtendedChange, FileOwner, LockKind};
+use dfs_core::wire::metadata::{ACCESS_ACL, ExtendedChange, FileOwner, FileType, LockKind};
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, INodeNo, InitFlags,
-    KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs,
-    ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
+    AccessFlags, CopyFileRangeFlags, FallocateFlags, FileHandle, Filesystem, INodeNo, InitFlags,
+    KernelConfig, LockOwner, LockType, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr,
+    ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
+    ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request,
+    RequestId, SecurityContext, SetAttr, StatxMask, TimeOrNow, Whence, WriteFlags, XattrFlags,
 };
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 /// The most background requests, such as read-ahead, that the kernel may have in flight.
 const BACKGROUND_REQUESTS_MAX: u16 = 64;
@@ -42,6 +42,10 @@ fn handle_number(handle: FileHandle) -> HandleNumber {
 
 fn file_owner(owner: Owner) -> FileOwner {
     FileOwner { user: owner.uid, group: owner.gid }
+}
+
+fn mode_bits(mode: Mode) -> u32 {
+    mode.bits().into()
 }
 
 fn attribute_name(name: &OsStr) -> Result<String, Errno> {
@@ -96,6 +100,10 @@ impl Filesystem for KernelRequests {
         let flags = required_flags | (optional_flags & config.capabilities());
         config.add_capabilities(flags).map_err(|_| io::ErrorKind::Unsupported)?;
 
+        // With this flag, the parts of a large direct write arrive at once and in any order. One
+        // part could then fail while later ones are stored.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
+
         let _ = config.set_max_write(REQUEST_BYTES_MAX as u32);
         let _ = config.set_max_background(BACKGROUND_REQUESTS_MAX);
         Ok(())
@@ -129,7 +137,6 @@ impl Filesystem for KernelRequests {
         request: &Request,
         number: INodeNo,
         handle: Option<FileHandle>,
-        _flags: u32,
         _mask: StatxMask,
         reply: ReplyStatx,
     ) {
@@ -146,21 +153,13 @@ impl Filesystem for KernelRequests {
         &self,
         request: &Request,
         number: INodeNo,
-        mode: Option<u32>,
-        user: Option<u32>,
-        group: Option<u32>,
-        size: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        SetAttr { mode, uid: user, gid: group, size, atime: accessed, mtime: modified, .. }: SetAttr,
         handle: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         clears_set_id: bool,
         reply: ReplyAttr,
     ) {
+        let mode = mode.map(mode_bits);
+
         // Treat an empty request as "clear the set-ID bits". The kernel sends one for `fallocate`,
         // and for a `chown` without ids.
         let is_empty =
@@ -195,15 +194,30 @@ impl Filesystem for KernelRequests {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: fuser::FileType,
+        mode: Mode,
+        umask: Mode,
         device: u32,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
+        let file_type = match kind {
+            fuser::FileType::RegularFile => FileType::Regular,
+            fuser::FileType::NamedPipe => FileType::Fifo,
+            fuser::FileType::Socket => FileType::Socket,
+            fuser::FileType::CharDevice => FileType::CharacterDevice(device.into()),
+            fuser::FileType::BlockDevice => FileType::BlockDevice(device.into()),
+            fuser::FileType::Directory | fuser::FileType::Symlink => {
+                return reply.error(fuser::Errno::EINVAL);
+            }
+        };
+
         let name = name.to_owned();
-        self.serve_creation(request, umask, reply, async move |files| {
-            files.make_node(inode(parent), &name, mode, device.into(), file_owner(owner)).await
+        self.serve_creation(request, mode_bits(umask), reply, async move |files| {
+            files
+                .make_node(inode(parent), &name, file_type, mode_bits(mode), file_owner(owner))
+                .await
         });
     }
 
@@ -212,14 +226,15 @@ impl Filesystem for KernelRequests {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        self.serve_creation(request, umask, reply, async move |files| {
-            files.make_directory(inode(parent), &name, mode, file_owner(owner)).await
+        self.serve_creation(request, mode_bits(umask), reply, async move |files| {
+            files.make_directory(inode(parent), &name, mode_bits(mode), file_owner(owner)).await
         });
     }
 
@@ -244,6 +259,7 @@ impl Filesystem for KernelRequests {
         name: &OsStr,
         target: &Path,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
@@ -301,16 +317,17 @@ impl Filesystem for KernelRequests {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let name = name.to_owned();
-        self.serve_creation(request, umask, reply, async move |files| {
-            files.create(inode(parent), &name, mode, file_owner(owner), flags).await
+        self.serve_creation(request, mode_bits(umask), reply, async move |files| {
+            files.create(inode(parent), &name, mode_bits(mode), file_owner(owner), flags.0).await
         });
     }
 
@@ -318,15 +335,16 @@ impl Filesystem for KernelRequests {
         &self,
         request: &Request,
         parent: INodeNo,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        self.serve_creation(request, umask, reply, async move |files| {
-            files.create_nameless(inode(parent), mode, file_owner(owner), flags).await
+        self.serve_creation(request, mode_bits(umask), reply, async move |files| {
+            files.create_nameless(inode(parent), mode_bits(mode), file_owner(owner), flags.0).await
         });
     }
 
@@ -412,14 +430,14 @@ impl Filesystem for KernelRequests {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         const PUNCH_HOLE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
 
         // The kernel has asked to clear the bits that it knows. Another machine may have set more.
         let set_id = if request.uid() == Some(0) { SetId::Keep } else { SetId::Clear };
-        self.serve_with_process(request, set_id, reply, async move |files| match mode {
+        self.serve_with_process(request, set_id, reply, async move |files| match mode.bits() {
             // Extend the file, although this reserves no space. If we returned an error, the C
             // library would fall back to writing a byte into each block.
             0 => files.extend(handle_number(handle), offset + length).await,
@@ -440,7 +458,7 @@ impl Filesystem for KernelRequests {
         target_offset: u64,
         length: u64,
         _: CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         let set_id = if request.uid() == Some(0) { SetId::Keep } else { SetId::Clear };
         self.serve_with_process(request, set_id, reply, async move |files| {
@@ -460,14 +478,16 @@ impl Filesystem for KernelRequests {
         request: &Request,
         _: INodeNo,
         handle: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: Whence,
         reply: ReplyLseek,
     ) {
-        // The kernel sends only `SEEK_DATA` and `SEEK_HOLE`.
-        let kind = if whence == libc::SEEK_DATA { SpanKind::Data } else { SpanKind::Hole };
+        let kind = match whence {
+            Whence::Data => SpanKind::Data,
+            Whence::Hole => SpanKind::Hole,
+        };
         self.serve(request, reply, async move |files| {
-            files.find_next(handle_number(handle), offset.cast_unsigned(), kind).await
+            files.find_next(handle_number(handle), offset, kind).await
         });
     }
 
@@ -569,16 +589,18 @@ impl Filesystem for KernelRequests {
         number: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
         let change =
             attribute_name(name).map(|name| ExtendedChange { name, value: Some(value.to_vec()) });
-        let must_exist = if flags == 0 { None } else { Some(flags & libc::XATTR_REPLACE != 0) };
+        let must_exist = (!flags.is_empty()).then(|| flags.contains(XattrFlags::XATTR_REPLACE));
 
         // Setting an access control list clears the set-group-ID bit unless the caller is in the
-        // file's group, as chmod(2) does. The kernel leaves that to the file system.
+        // file's group, as chmod(2) does. The kernel leaves that to the file system, and says
+        // when only from Linux 5.13 on.
         let sets_acl = name == ACCESS_ACL;
 
         self.serve_with_process(request, SetId::Keep, reply, async move |files| {
@@ -664,8 +686,7 @@ impl Filesystem for KernelRequests {
         owner: LockOwner,
         first: u64,
         last: u64,
-        mode: i32,
-        _: u32,
+        mode: LockType,
         reply: ReplyLock,
     ) {
         let lock = lock::request(LockKind::Record, owner, first..=last, mode, IfLocked::Fail);
@@ -682,7 +703,7 @@ impl Filesystem for KernelRequests {
         owner: LockOwner,
         first: u64,
         last: u64,
-        mode: i32,
+        mode: LockType,
         _: u32,
         waits: bool,
         reply: ReplyEmpty,
@@ -698,7 +719,7 @@ impl Filesystem for KernelRequests {
         _: INodeNo,
         handle: FileHandle,
         owner: LockOwner,
-        mode: i32,
+        mode: LockType,
         _: u32,
         waits: bool,
         reply: ReplyEmpty,

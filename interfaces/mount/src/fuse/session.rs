@@ -181,8 +181,7 @@ fn fuse_config(settings: &MountSettings) -> Config {
 
     config.mount_options = vec![
         MountOption::FSName(settings.source.clone()),
-        // `MountOption::Subtype` has no effect for root.
-        MountOption::CUSTOM("subtype=dfs".to_owned()),
+        MountOption::Subtype("dfs".to_owned()),
         MountOption::NoAtime,
         MountOption::NoDev,
         MountOption::NoSuid,

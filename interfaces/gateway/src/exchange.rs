@@ -184,17 +184,7 @@ impl Exchange {
             _ => None,
         };
 
-        let has_signed_chunks = matches!(framing, Framing::Chunked { is_signed: true, .. });
-        if has_signed_chunks {
-            self.server.gateway.failed_replays.check(&self.head.headers)?;
-        }
-
-        let result = self.attempt(framing, form.as_ref()).await;
-        let has_failed = !result.as_ref().is_ok_and(|response| response.status().is_success());
-        if has_signed_chunks && has_failed && self.record.admission.operation.is_some() {
-            self.server.gateway.failed_replays.add(&self.head.headers);
-        }
-        let response = result?;
+        let response = self.attempt(framing, form.as_ref()).await?;
 
         // The response is final, unless authentication failed with a cached key.
         let AdmissionRecord { key: Some(key), is_cached: true, .. } = &self.record.admission else {

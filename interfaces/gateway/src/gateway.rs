@@ -2,7 +2,6 @@
 
 use crate::body::SpoolDirectory;
 use crate::context::{CachedBucket, CachedOwner};
-use crate::guard::FailedReplays;
 use crate::health::HealthCheck;
 use crate::host::Domains;
 use crate::keys::KeyCache;
@@ -63,7 +62,6 @@ pub struct Gateway {
     pub(crate) region: String,
     pub(crate) domains: Domains,
     pub(crate) keys: KeyCache,
-    pub(crate) failed_replays: FailedReplays,
     /// The MD5s that were computed for s3cmd, by the digest in the ETag of each revision.
     pub(crate) computed_md5s: Cache<[u8; 16], u128>,
     pub(crate) buckets: Cache<String, CachedBucket>,
@@ -103,7 +101,6 @@ impl Gateway {
             region: options.region,
             domains: Domains::new(options.domains),
             keys: KeyCache::new(),
-            failed_replays: FailedReplays::new(),
             computed_md5s: Cache::new(CACHED_MD5S_MAX),
             buckets: Cache::new(CACHED_BUCKETS_MAX),
             owners: Cache::new(CACHED_BUCKETS_MAX),

@@ -6,7 +6,6 @@
 //! | skips headers that are repeated or not UTF-8 | refuses them where that would skip a check |
 //! | accepts Signature Version 2 in a header, where it never expires | refuses that |
 //! | compares signatures of version 2 in variable time | verifies them first: [`version_2`] |
-//! | compares signatures of chunks in variable time | limits the guesses: [`replay`] |
 //! | accepts links and forms of any lifetime | allows seven days |
 //! | lets parameters that version 2 does not sign choose the operation | refuses them |
 //! | refuses regions, dates, ranges and characters that other servers accept | see [`lenient`] |
@@ -26,13 +25,11 @@ mod chunk;
 mod form;
 mod input;
 pub(crate) mod lenient;
-mod replay;
 mod setting;
 mod version_2;
 
 pub(crate) use form::Form;
 pub(crate) use input::{BodyUse, RequestInput};
-pub(crate) use replay::FailedReplays;
 pub(crate) use setting::LibrarySettings;
 pub(crate) use version_2::Version2Signature;
 

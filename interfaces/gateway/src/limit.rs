@@ -115,8 +115,3 @@ pub(crate) const COMPUTED_MD5_BYTES_MAX: u64 = 1 << 30;
 pub(crate) const COMPUTED_MD5_TIME_MAX: Duration = Duration::from_secs(20);
 /// The number of computed MD5s that are cached. Each takes less than 100 bytes.
 pub(crate) const CACHED_MD5S_MAX: usize = 100_000;
-
-/// How often a request with signed chunks may fail before its signature is refused.
-pub(crate) const FAILED_REPLAYS_MAX: u32 = 100;
-/// The number of such requests whose failures are counted.
-pub(crate) const REPLAYED_REQUESTS_MAX: usize = 10_000;

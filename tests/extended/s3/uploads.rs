@@ -246,6 +246,24 @@ fn a_chunked_body_needs_all_its_bytes_its_last_chunk_and_a_right_trailer() {
     }
 }
 
+/// Replays of a captured head with other bytes all fail, and do not lock out the real request.
+#[test]
+fn only_the_replays_of_a_request_with_forged_chunks_are_refused() {
+    let s3 = S3::shared();
+    s3.bucket("replayed-chunks");
+    let upload = ChunkedUpload::new(&s3, "/replayed-chunks/a", 4, true).chunk(b"text");
+    let last_letter = upload.body.len() - 3;
+    let upload = upload.trailer(b"text");
+
+    for letter in 0..b't' {
+        let mut body = upload.body.clone();
+        body[last_letter] = letter;
+        let replay = ChunkedUpload { s3: &s3, head: upload.head.clone(), chain: None, body };
+        replay.send().fails(403, "SignatureDoesNotMatch");
+    }
+    upload.send().succeeds();
+}
+
 #[test]
 fn a_slow_signed_chunk_keeps_no_other_upload_waiting() {
     const CHUNK_BYTES_MAX: usize = 16 << 20;

@@ -236,13 +236,8 @@ impl Exchange {
             None => self.server.library.for_request(&self.head),
         };
 
-        let version_2_signature = match form {
-            Some(form) => form.version_2_signature(),
-            None => {
-                let host_bucket = self.server.gateway.domains.bucket_of_host(&self.head);
-                Version2Signature::of_link(&self.head, host_bucket)?
-            }
-        };
+        let host_bucket = self.server.gateway.domains.bucket_of_host(&self.head);
+        let version_2_signature = Version2Signature::of_link(&self.head, host_bucket)?;
         if let Some(signature) = &version_2_signature
             && let Err(error) = signature.verify(&admission).await
         {
@@ -252,7 +247,7 @@ impl Exchange {
         }
 
         // s3s gets a verified link without its signature.
-        let mut head = if form.is_none() && version_2_signature.is_some() {
+        let mut head = if version_2_signature.is_some() {
             admission.trust_key();
             lenient::without_signature(&self.head, &self.original_headers)
         } else {

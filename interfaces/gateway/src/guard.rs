@@ -5,7 +5,7 @@
 //! | accepts `x-amz-*` headers that are not signed | refuses them, except `x-amz-content-sha256` |
 //! | skips headers that are repeated or not UTF-8 | refuses them where that would skip a check |
 //! | accepts Signature Version 2 in a header, where it never expires | refuses that |
-//! | compares signatures of version 2 in variable time | verifies them first: [`version_2`] |
+//! | refuses some valid links with Signature Version 2 | verifies all of them: [`version_2`] |
 //! | accepts links and forms of any lifetime | allows seven days |
 //! | lets parameters that version 2 does not sign choose the operation | refuses them |
 //! | refuses regions, dates, ranges and characters that other servers accept | see [`lenient`] |

@@ -5,8 +5,8 @@
 //! from those fields, so both always see the same ones. s3s can stream a file too, but it refuses
 //! fields after the file, and boundaries that other servers accept.
 
+use super::RequestInput;
 use super::input::InputReader;
-use super::{RequestInput, Version2Signature};
 use crate::api::{Operation, TAGGING_XML, XmlDocument};
 use crate::checksum;
 use crate::limit::{FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX};
@@ -99,15 +99,6 @@ impl Form {
     /// Returns the field with this lower-case name.
     pub(crate) fn field(&self, name: &str) -> Option<String> {
         self.fields.get(name).map(str::to_owned)
-    }
-
-    /// Returns the form's signature if it has version 2. s3s refuses one that lacks a field.
-    pub(crate) fn version_2_signature(&self) -> Option<Version2Signature> {
-        Some(Version2Signature {
-            key_id: self.field("awsaccesskeyid")?,
-            signature: self.field("signature")?,
-            texts: vec![self.field("policy")?],
-        })
     }
 
     /// Returns a form for s3s that ends where its file would start, and describes it in `headers`.

@@ -1,7 +1,8 @@
-//! Verifies the signatures of links and forms with Signature Version 2, in constant time.
+//! Verifies the signatures of links with Signature Version 2, in constant time.
 //!
-//! s3s compares them byte by byte, so it must never see a wrong one. Source: the Amazon S3 User
-//! Guide, "Signing and authenticating REST requests (AWS signature version 2)".
+//! s3s refuses two kinds of links that clients make: those of boto3 to a bucket, and those whose
+//! signature is escaped twice. Source: the Amazon S3 User Guide, "Signing and authenticating REST
+//! requests (AWS signature version 2)".
 
 use super::{Query, is_signed_by_version_2, text};
 use base64::Engine;
@@ -15,11 +16,11 @@ use std::collections::BTreeMap;
 
 /// A signature that is not verified yet.
 pub(crate) struct Version2Signature {
-    pub(super) key_id: String,
+    key_id: String,
     /// An HMAC-SHA1 in Base64.
-    pub(super) signature: String,
+    signature: String,
     /// The strings to sign that describe the request. The signature must match one of them.
-    pub(super) texts: Vec<String>,
+    texts: Vec<String>,
 }
 
 impl Version2Signature {

@@ -425,7 +425,6 @@ impl Exchange {
     /// Corrects the output of s3s, adds the common headers, and attaches the access record.
     async fn complete(mut self, response: S3Result<HttpResponse>) -> Response<LoggedBody> {
         let mut response = response.unwrap_or_else(error_response);
-        crate::operation::unquote_etag(&mut response);
         crate::operation::order_versions(&mut response);
         escape_carriage_returns(&mut response);
         if let Some(operation) = &self.record.admission.operation {

@@ -30,7 +30,6 @@ mod setting;
 mod tagging;
 mod version;
 
-pub(crate) use attribute::unquote_etag;
 pub(crate) use encryption::{ENCRYPTION_HEADER, check_encryption, report_encryption};
 pub(crate) use listing::order_versions;
 pub(crate) use policy::parse_session_policy;

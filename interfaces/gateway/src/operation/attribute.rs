@@ -6,7 +6,7 @@ use super::{Operations, multipart};
 use crate::context::Context;
 use dfs_core::wire::metadata::{PartInfo, PartRange};
 use s3s::dto::{self, ObjectAttributes, StorageClass};
-use s3s::{HttpResponse, S3Request, S3Response, S3Result, s3_error};
+use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 const ATTRIBUTES: [&str; 5] = [
     ObjectAttributes::CHECKSUM,
@@ -15,24 +15,6 @@ const ATTRIBUTES: [&str; 5] = [
     ObjectAttributes::OBJECT_SIZE,
     ObjectAttributes::STORAGE_CLASS,
 ];
-
-/// Marks a response whose XML body must have its ETag without quotes.
-#[derive(Clone, Copy)]
-struct BareEtag;
-
-/// Removes the quotes that s3s writes around the ETag in a GetObjectAttributes response.
-///
-/// S3 has an unquoted ETag only in that response, which carries the `BareEtag` marker.
-pub(crate) fn unquote_etag(response: &mut HttpResponse) {
-    if response.extensions().get::<BareEtag>().is_some()
-        && let Some(document) = response.body().bytes()
-    {
-        let text = String::from_utf8_lossy(&document)
-            .replace("<ETag>\"", "<ETag>")
-            .replace("\"</ETag>", "</ETag>");
-        *response.body_mut() = text.into();
-    }
-}
 
 impl Operations {
     /// Returns the attributes of an object that the request names, such as its size or its parts.
@@ -72,7 +54,7 @@ impl Operations {
         };
         let class = StorageClass::from_static(StorageClass::STANDARD);
 
-        let mut response = S3Response::new(dto::GetObjectAttributesOutput {
+        Ok(S3Response::new(dto::GetObjectAttributesOutput {
             checksum: has_checksum.then(|| digest::checksum(digests)),
             e_tag: wants(ObjectAttributes::ETAG).then(|| digest::etag(digests)),
             last_modified: Some(digest::timestamp(object.summary.modified)),
@@ -81,10 +63,7 @@ impl Operations {
             storage_class: wants(ObjectAttributes::STORAGE_CLASS).then_some(class),
             version_id: version.version_id(),
             ..dto::GetObjectAttributesOutput::default()
-        });
-        // Mark the response, so that the quotes around its ETag are removed after serialization.
-        response.extensions.insert(BareEtag);
-        Ok(response)
+        }))
     }
 }
 

@@ -426,7 +426,6 @@ impl Exchange {
     async fn complete(mut self, response: S3Result<HttpResponse>) -> Response<LoggedBody> {
         let mut response = response.unwrap_or_else(error_response);
         crate::operation::order_versions(&mut response);
-        escape_carriage_returns(&mut response);
         if let Some(operation) = &self.record.admission.operation {
             crate::operation::report_encryption(&self.server.gateway, operation, &mut response);
         }
@@ -511,20 +510,6 @@ impl Exchange {
         *response.body_mut() = text
             .replace("</Error>", &format!("{details}<RequestId>{id}</RequestId></Error>"))
             .into();
-    }
-}
-
-/// Escapes the carriage returns in an XML response, which object keys can contain.
-///
-/// s3s writes them unescaped, and a parser would read them as line feeds (XML 1.0, section 2.11).
-fn escape_carriage_returns(response: &mut HttpResponse) {
-    // The content of a downloaded object is never altered: it is streamed, so `bytes()` returns
-    // `None`.
-    if let Some(document) = response.body().bytes()
-        && document.starts_with(b"<?xml")
-        && document.contains(&b'\r')
-    {
-        *response.body_mut() = String::from_utf8_lossy(&document).replace('\r', "&#13;").into();
     }
 }
 

@@ -58,7 +58,7 @@ impl Operations {
             s3cmd::add_md5(&context, &input.bucket, &version, metadata).await;
         }
 
-        let mut response = response_to_head(output);
+        let mut response = S3Response::new(output_of_head(output));
         response.headers.extend(stored_headers(&version, &input));
         response.headers.extend(overrides);
         Ok(response)
@@ -347,9 +347,9 @@ fn input_of_head(head: dto::HeadObjectInput) -> GetObjectInput {
     }
 }
 
-/// Converts a GetObject output into the response to HeadObject.
-fn response_to_head(get: GetObjectOutput) -> S3Response<dto::HeadObjectOutput> {
-    let output = dto::HeadObjectOutput {
+/// Converts a GetObject output into the equivalent HeadObject output.
+fn output_of_head(get: GetObjectOutput) -> dto::HeadObjectOutput {
+    dto::HeadObjectOutput {
         accept_ranges: get.accept_ranges,
         cache_control: get.cache_control,
         checksum_crc32: get.checksum_crc32,
@@ -374,12 +374,9 @@ fn response_to_head(get: GetObjectOutput) -> S3Response<dto::HeadObjectOutput> {
         object_lock_mode: get.object_lock_mode,
         object_lock_retain_until_date: get.object_lock_retain_until_date,
         parts_count: get.parts_count,
+        tag_count: get.tag_count,
         version_id: get.version_id,
         website_redirect_location: get.website_redirect_location,
         ..dto::HeadObjectOutput::default()
-    };
-
-    // `HeadObjectOutput` has no field for the tag count, so set its header directly.
-    let tag_count = get.tag_count.map(|count| (s3s::header::X_AMZ_TAGGING_COUNT, count.into()));
-    S3Response::with_headers(output, tag_count.into_iter().collect())
+    }
 }

@@ -7,8 +7,8 @@ use super::digest;
 use crate::error;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{BucketRefusal, Etag, EtagPattern, ObjectCondition};
-use http::header::{IF_MATCH, IF_NONE_MATCH};
-use http::{HeaderMap, HeaderName};
+use http::HeaderMap;
+use http::header::IF_NONE_MATCH;
 use s3s::dto::{ETag, ETagCondition, Timestamp};
 use s3s::{S3Error, S3Result, s3_error};
 use time::OffsetDateTime;
@@ -67,24 +67,19 @@ pub(super) fn of_write(
     }
 }
 
-/// Parses the raw `If-Match` and `If-None-Match` headers into a condition on an object's ETag.
+/// Parses the header `If-None-Match`, which s3s ignores in DeleteObject.
 ///
-/// Fails if one of them is malformed or repeated.
-pub(super) fn of_headers(headers: &HeaderMap) -> S3Result<ObjectCondition> {
-    let parse = |name: HeaderName| {
-        let mut values = headers.get_all(&name).iter();
-        let condition = values
-            .next()
-            .map(|value| ETagCondition::parse_http_header(value.as_bytes()))
-            .transpose();
-        let is_repeated = values.next().is_some();
-        match condition {
-            Ok(condition) if !is_repeated => Ok(condition),
-            _ => Err(s3_error!(InvalidArgument, "{name} is invalid")),
-        }
-    };
+/// Fails if it is malformed or repeated.
+pub(super) fn if_none_match(headers: &HeaderMap) -> S3Result<Option<EtagPattern>> {
+    let mut values = headers.get_all(IF_NONE_MATCH).iter();
+    let Some(value) = values.next() else { return Ok(None) };
 
-    Ok(of_write(parse(IF_MATCH)?.as_ref(), parse(IF_NONE_MATCH)?.as_ref()))
+    match ETagCondition::parse_http_header(value.as_bytes()) {
+        Ok(condition) if values.next().is_none() => {
+            Ok(of_write(None, Some(&condition)).if_none_match)
+        }
+        _ => Err(s3_error!(InvalidArgument, "{IF_NONE_MATCH} is invalid")),
+    }
 }
 
 /// Returns the whole seconds since 1970. HTTP dates have no finer resolution.

@@ -39,7 +39,8 @@ impl Operations {
             replaces(input.metadata_directive.as_ref().map(MetadataDirective::as_str))?;
         let replaces_tags =
             replaces(input.tagging_directive.as_ref().map(TaggingDirective::as_str))?;
-        let mut condition = condition::of_headers(&request.headers)?;
+        let mut condition =
+            condition::of_write(input.if_match.as_ref(), input.if_none_match.as_ref());
         let mut properties = stated_properties!(input).check(&request, &input.bucket).await?;
 
         let source_condition = ReadCondition {

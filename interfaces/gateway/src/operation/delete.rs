@@ -31,7 +31,7 @@ impl Operations {
             input.if_match_size,
             &input.if_match_last_modified_time,
         )?;
-        let if_none_match = condition::of_headers(&request.headers)?.if_none_match;
+        let if_none_match = condition::if_none_match(&request.headers)?;
         let condition = &ObjectCondition { if_none_match, ..match_condition };
 
         // Delete the object as a batch of one, given the bucket's directory.

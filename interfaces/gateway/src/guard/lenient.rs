@@ -27,7 +27,7 @@ const STORED_HEADERS: [&str; 6] = [
 const COPY_DATES: [&str; 2] =
     ["x-amz-copy-source-if-modified-since", "x-amz-copy-source-if-unmodified-since"];
 
-/// The original values of object headers, such as `Expires`, that the s3s library cannot parse.
+/// The original values of the object headers that s3s cannot parse, because they are not ASCII.
 ///
 /// They bypass s3s as a request extension, and are stored with the object unchanged.
 #[derive(Clone, Debug, Default)]
@@ -117,9 +117,8 @@ fn header_fix(name: &HeaderName, value: &HeaderValue, is_read: bool) -> Option<H
     let is_date_condition = name == IF_MODIFIED_SINCE || name == IF_UNMODIFIED_SINCE;
 
     match name.as_str() {
-        // Remove an unparsable `Expires` or a non-ASCII object header from the request that s3s
-        // sees. Its value is saved separately, and still stored with the object.
-        "expires" if !is_date() => Some(HeaderFix::Remove),
+        // Remove a non-ASCII object header from the request that s3s sees. Its value is saved
+        // separately, and still stored with the object.
         name if STORED_HEADERS.contains(&name) && text.is_none() => Some(HeaderFix::Remove),
         // A server may ignore a range, and must ignore an invalid date: RFC 9110, sections 14.2 and
         // 13.1.3.

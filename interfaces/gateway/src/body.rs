@@ -30,6 +30,8 @@ use http::StatusCode;
 use http_body::SizeHint;
 use s3s::dto::StreamingBlob;
 use s3s::stream::ByteStream;
+use s3s::stream::aws_chunked_stream::AwsChunkedStreamError;
+use s3s::stream::upload_stream::UploadStreamError;
 use s3s::{S3Error, S3Request, S3Result, StdError, TrailingHeaders, s3_error};
 use std::collections::VecDeque;
 use std::io;
@@ -351,11 +353,9 @@ pub(crate) fn sha256_mismatch() -> S3Error {
 ///
 /// Anything but a wrong digest or signature is reported as an incomplete body.
 fn convert_stream_error(cause: &StdError) -> S3Error {
-    // Match on the message, because s3s does not export the error types.
-    let message = cause.to_string();
-    if message.ends_with("Sha256Mismatch") {
+    if let Some(UploadStreamError::Sha256Mismatch) = cause.downcast_ref() {
         sha256_mismatch()
-    } else if message.ends_with("SignatureMismatch") {
+    } else if let Some(AwsChunkedStreamError::SignatureMismatch) = cause.downcast_ref() {
         s3_error!(SignatureDoesNotMatch, "a chunk has an invalid signature")
     } else {
         incomplete()

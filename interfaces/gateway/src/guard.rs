@@ -1,20 +1,24 @@
-//! Checks each request before s3s does, and closes the gaps in s3s 0.14.1.
+//! Checks each request before s3s does, and closes the gaps in s3s 0.17.0.
 //!
-//! | s3s 0.14.1 | the guard |
+//! | s3s 0.17.0 | the guard |
 //! |---|---|
-//! | accepts `x-amz-*` headers that are not signed | refuses them, except `x-amz-content-sha256` |
+//! | ignores the `x-amz-*` parameters of a presigned URL | turns them into headers |
+//! | would take those headers for unsigned ones | refuses unsigned headers first, and then exempts the copies: [`setting`] |
+//! | accepts a list of signed headers without `host`, or with repetitions | refuses it |
+//! | does not sort that list | sorts it |
 //! | skips headers that are repeated or not UTF-8 | refuses them where that would skip a check |
-//! | accepts Signature Version 2 in a header, where it never expires | refuses that |
-//! | refuses some valid links with Signature Version 2 | verifies all of them: [`version_2`] |
-//! | accepts links and forms of any lifetime | allows seven days |
+//! | accepts a signature for STS in an S3 request, and the reverse | refuses it |
+//! | allows Signature Version 2 everywhere or nowhere | allows it only in links and forms |
+//! | refuses some valid links of version 2 | verifies all of them: [`version_2`] |
+//! | accepts links and forms of version 2 with any lifetime | allows seven days |
+//! | refuses a link of version 4 for over seven days with 400 | responds with 403 |
 //! | lets parameters that version 2 does not sign choose the operation | refuses them |
 //! | refuses regions, dates, ranges and characters that other servers accept | see [`lenient`] |
-//! | ignores the `x-amz-*` parameters of a presigned URL | turns them into headers |
 //! | stores the framing of `aws-chunked` unless a header signs the request | refuses that |
-//! | reads the file of a form into memory | gives it a placeholder, and streams the file: [`form`] |
-//! | checks the policy of a form before `${filename}` is replaced | replaces it first |
+//! | refuses fields after the file of a form, and some boundaries | parses the form, and streams the file: [`form`] |
+//! | puts the whole path of a form's file into its key | inserts only the name |
 //! | compares only the first of a list of content types with the policy of a form | compares each |
-//! | holds each chunk whole, and accepts a body that ends between two | cuts or bounds chunks, and requires the last: [`chunk`] |
+//! | holds signed chunks without a total limit, and accepts a body without its last chunk | reserves their memory, and requires the last: [`chunk`] |
 //! | fails with 500 if an empty body has another SHA-256 | responds with 400 |
 //! | compares no digest of an XML body | compares them, and bounds the body: [`input`] |
 //! | takes an unknown request for a known one, and skips parts of XML | leaves that to [`crate::api`] |
@@ -196,7 +200,7 @@ fn check_single_headers(headers: &HeaderMap) -> S3Result<()> {
 
 /// Refuses `x-amz-*` headers that are not UTF-8.
 ///
-/// Signature Version 2 signs all `x-amz-*` headers, but s3s would leave these out of its check.
+/// Signature Version 2 signs all `x-amz-*` headers, and its string to sign is UTF-8.
 fn check_version_2_headers(headers: &HeaderMap) -> S3Result<()> {
     for (name, value) in headers {
         if name.as_str().starts_with("x-amz-") && !is_utf8(value) {
@@ -289,6 +293,8 @@ fn is_for(credential: &str, service: &str) -> bool {
 }
 
 /// Checks that the `SignedHeaders` list covers `host` and the request's `x-amz-*` headers.
+///
+/// s3s refuses unsigned headers too, but not in a presigned URL: see [`LibrarySettings`].
 fn check_signed_headers(headers: &HeaderMap, list: &str) -> S3Result<()> {
     // Refuse repeated names, because s3s copies a header's value each time it is listed. It would
     // also find a header by a name with capitals.
@@ -394,7 +400,7 @@ impl Query {
                 ));
             }
 
-            // Refuse a repeated parameter, because s3s leaves it out of the signature.
+            // Refuse a repeated parameter, because the signature covers only one of its values.
             self.single_value(name)?;
         }
 

@@ -39,8 +39,7 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
         .fails(403, "AccessDenied");
     put().unsigned_header(source, "unsigned/secret").send().fails(403, "AccessDenied");
 
-    // The S3 library leaves a non-UTF-8 header out of the signature, even if the request lists it
-    // as signed.
+    // A header that is not UTF-8 cannot be signed, even if the request lists it as signed.
     let binary_header_request = put().unsigned_header("x-amz-meta-a", b"\xff");
     s3.connect()
         .finish(&altered(binary_header_request, ";x-amz-date,", ";x-amz-date;x-amz-meta-a,"))

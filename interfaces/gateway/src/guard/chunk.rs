@@ -1,8 +1,10 @@
-//! Rewrites an `aws-chunked` body to bound the size of the chunks, which s3s buffers whole.
+//! Checks the chunks of an `aws-chunked` body, and bounds the memory that s3s needs for them.
 //!
-//! Unsigned chunks are split into pieces, because some SDKs send a whole object as one chunk. A
-//! signed chunk cannot be split, so it has a maximum size and must reserve memory. A large one
-//! arrives in a spool file first, so that a slow client does not hold that memory.
+//! s3s buffers a signed chunk whole, so that has a maximum size and must reserve memory. A large
+//! one arrives in a spool file first, so that a slow client does not hold that memory.
+//!
+//! Unsigned chunks are split into pieces. Some SDKs send a whole object as one chunk, and s3s
+//! misreads a size of 4 GiB or more.
 
 use super::input::InputReader;
 use crate::body::{SpoolFile, incomplete};

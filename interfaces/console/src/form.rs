@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{ClientError, Deletion, FileName, NameBytes, SnapshotError};
 use dfs_core::types::checksum::Digest;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -69,7 +69,7 @@ pub enum Outcome {
     /// The browser goes back to the form's origin, which shows this message.
     Done(String),
     /// The browser shows this once, because it contains a secret.
-    Show(Markup),
+    Show(Html),
 }
 
 /// Why a form is shown, or shown again.
@@ -176,7 +176,7 @@ pub struct Form<'i> {
     pub title: String,
     /// The page from which the form was opened.
     pub back: Route,
-    pub introduction: Markup,
+    pub introduction: Html,
     pub fields: Vec<Field>,
     /// The command that does the same.
     pub command: String,

@@ -12,7 +12,7 @@ use crate::usage_map::UsageMap;
 use dfs_client::{Client, ClientError, ErrorKind, FileName, NodeReport, WallTime, World};
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::{DeletedPage, Health, ListDeleted, RootInfo, SnapshotInfo};
-use maud::Markup;
+use maud::Html;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub enum PageData {
     Snapshots(Option<FileName>, Vec<SnapshotInfo>),
     Usage(UsageMap),
     /// The content of a page that does not depend on the time or on the cluster's state.
-    Content(Markup),
+    Content(Html),
 }
 
 /// The data that was fetched for one page, or the error, and the time at which it arrived.

@@ -1,6 +1,6 @@
 //! Renders the pages from the polled cluster state, each page's own data, and the current time.
 //!
-//! `maud` escapes all text. Nothing here uses `PreEscaped`, so no name can become markup.
+//! `maud` escapes all text. Nothing here uses `from_already_escaped`, so no name can become markup.
 
 pub mod account;
 pub mod buckets;
@@ -37,7 +37,7 @@ use super::session::Viewer;
 use command::capitalised;
 use dfs_core::types::time::WallTime;
 use element::{banner, button, empty, rounded, time_of_day};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use std::time::Duration;
 use tone::Tone;
 
@@ -56,12 +56,12 @@ pub struct Context<'a> {
 
 impl Context<'_> {
     /// Greys out `content` if there is no leader, because its data is then stale.
-    fn grey_if_stale(self, content: Markup) -> Markup {
+    fn grey_if_stale(self, content: Html) -> Html {
         html! { div.stack.old[!self.observation.has_leader] { (content) } }
     }
 
     /// Renders a banner that reports the missing leader and the age of the page's data.
-    fn age_notice(self, received_at: Option<WallTime>) -> Markup {
+    fn age_notice(self, received_at: Option<WallTime>) -> Html {
         let text = html! {
             b { "No metadata leader is responding. " }
             @if let Some(at) = received_at {
@@ -74,7 +74,7 @@ impl Context<'_> {
     }
 
     /// If there is no leader, renders a banner with the age of the last leader's data.
-    fn outage_notice(self) -> Markup {
+    fn outage_notice(self) -> Html {
         let received_at = self.observation.report.as_ref().map(|report| report.at);
         html! { @if !self.observation.has_leader { (self.age_notice(received_at)) } }
     }
@@ -83,7 +83,7 @@ impl Context<'_> {
 /// Renders the HTML document for `route`. `lookup` is the data that was fetched for this page.
 ///
 /// Only observers (users who may monitor the cluster) see the pages about the cluster's state.
-pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Markup {
+pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Html {
     let plain = |title: &str, tab| {
         let content = html! { h1 { (element::name(title)) } (page_data(context, route, lookup)) };
         (title.to_owned(), tab, content)
@@ -148,7 +148,7 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> M
 }
 
 /// Renders the notice for users who may not see the cluster's state.
-fn not_observer() -> Markup {
+fn not_observer() -> Html {
     let text = html! {
         "Only members of the group " code { "observers" } " can see nodes and events. "
         a href=(Route::ROOT) { "Browse your files" } "."
@@ -158,7 +158,7 @@ fn not_observer() -> Markup {
 
 /// Renders the data that was fetched for a page, such as a directory listing. Greys it out if
 /// stale.
-fn page_data(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Markup {
+fn page_data(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Html {
     // Without a lookup, there has been no leader to ask, so show only the banner that says so.
     let Some(Lookup { at, subject }) = lookup else { return context.age_notice(None) };
 
@@ -209,7 +209,7 @@ fn tabs(context: Context<'_>) -> impl Iterator<Item = (&'static str, Route)> {
 }
 
 /// Wraps `content` in a document with a header and a footer, and highlights `tab`.
-fn frame(context: Context<'_>, title: &str, tab: &Route, is_live: bool, content: Markup) -> Markup {
+fn frame(context: Context<'_>, title: &str, tab: &Route, is_live: bool, content: Html) -> Html {
     let Context { observation, viewer, .. } = context;
     let verdict = capitalised(&observation.diagnosis.verdict.to_string());
     let full_title =

@@ -14,9 +14,9 @@ use axum::extract::{Request, State};
 use axum::http::header::{ALLOW, CONTENT_TYPE, HOST, SET_COOKIE};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
-use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use dfs_client::{Client, ClientError, World};
-use maud::Markup;
+use maud::Html;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -320,6 +320,6 @@ fn not_found() -> Response {
     html(StatusCode::NOT_FOUND, notice::not_found())
 }
 
-pub fn html(status: StatusCode, page: Markup) -> Response {
-    (status, Html(page.into_string())).into_response()
+pub fn html(status: StatusCode, page: Html) -> Response {
+    (status, axum::response::Html(page.into_string())).into_response()
 }

@@ -12,7 +12,7 @@ use dfs_client::home::check_default_home;
 use dfs_client::input::{byte_limit, principal_name};
 use dfs_client::{MembershipChange, Principal, SessionId};
 use dfs_core::wire::metadata::{ChangeUser, HOMES, LimitChange, Quota, QuotaChange, UserSettings};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const QUOTA_HINT: &str = "For the home folder and all buckets, such as 100GiB, or none";
 
@@ -25,7 +25,7 @@ fn begin(call: Call<'_>, form: &mut Form<'_>, title: &str) -> Result<String, Sto
 }
 
 /// Gives a user a new password, and shows it.
-async fn show_password(call: Call<'_>, name: &str) -> Result<Markup, Stop> {
+async fn show_password(call: Call<'_>, name: &str) -> Result<Html, Stop> {
     let password = call.client.sign_on().new_password(name).await?;
     Ok(html! {
         p { "Send the password to " (name) " over a secure channel. It is shown only once." }

@@ -8,7 +8,7 @@ use crate::session::Viewer;
 use crate::usage_map::UsageMap;
 use dfs_client::{Client, ClientError, FileName, WallTime};
 use dfs_core::wire::metadata::{AccessKeyInfo, Quota, UserInfo};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Returns the page with which a session begins: the overview, or else the user's home.
 pub async fn start(client: &Client, viewer: &Viewer) -> Route {
@@ -29,7 +29,7 @@ fn key_label(key: &AccessKeyInfo) -> String {
 }
 
 /// Renders the access keys of `user`, and then the share links.
-pub async fn key_cards(client: &Client, user: &str, now: WallTime) -> Result<Markup, ClientError> {
+pub async fn key_cards(client: &Client, user: &str, now: WallTime) -> Result<Html, ClientError> {
     let mut keys = client.access_keys().list(Some(user)).await?;
     keys.sort_by_key(|key| std::cmp::Reverse(key.created));
 
@@ -72,13 +72,13 @@ pub async fn key_cards(client: &Client, user: &str, now: WallTime) -> Result<Mar
     })
 }
 
-pub async fn keys(client: &Client, viewer: &Viewer, now: WallTime) -> Result<Markup, ClientError> {
+pub async fn keys(client: &Client, viewer: &Viewer, now: WallTime) -> Result<Html, ClientError> {
     let cards = key_cards(client, &viewer.name, now).await?;
     Ok(html! { div.toolbar { (main_button(Action::NewKey, "New access key")) } (cards) })
 }
 
 /// Returns the facts about a user that both the user and administrators see.
-pub fn limits(user: &UserInfo) -> [(&'static str, Markup); 3] {
+pub fn limits(user: &UserInfo) -> [(&'static str, Html); 3] {
     let quota = user.settings.quota;
     [
         (
@@ -94,7 +94,7 @@ pub fn limits(user: &UserInfo) -> [(&'static str, Markup); 3] {
 }
 
 /// Renders the grants that a user has, directly or through groups.
-pub async fn grant_card(client: &Client, user: &UserInfo) -> Result<Markup, ClientError> {
+pub async fn grant_card(client: &Client, user: &UserInfo) -> Result<Html, ClientError> {
     let grants = client.grants().usable_by(user).await?;
     let rows = html! {
         @for grant in &grants {
@@ -109,7 +109,7 @@ pub async fn grant_card(client: &Client, user: &UserInfo) -> Result<Markup, Clie
     Ok(card("Access", "", table_or("Grants", &headings, rows, "No grant applies.")))
 }
 
-pub async fn page(client: &Client, viewer: &Viewer) -> Result<Markup, ClientError> {
+pub async fn page(client: &Client, viewer: &Viewer) -> Result<Html, ClientError> {
     let user = client.users().who_am_i().await?.user;
     let grants = grant_card(client, &user).await?;
     // An administrator would see everybody's quotas.

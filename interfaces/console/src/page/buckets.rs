@@ -17,7 +17,7 @@ use dfs_core::wire::metadata::{
     BucketName, FoundBucket, KeyItem, KeySelection, LifecycleRule, ObjectExpiry, PublicAccessBlock,
     Versioning,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub fn files_of(bucket: &BucketName) -> Route {
     Route::directory(FileName::new(bucket.as_str()).ok())
@@ -29,7 +29,7 @@ pub fn is_public(bucket: &FoundBucket) -> bool {
         && bucket.info.public_access_block != Some(PublicAccessBlock::FULL)
 }
 
-pub async fn list(client: &Client) -> Result<Markup, ClientError> {
+pub async fn list(client: &Client) -> Result<Html, ClientError> {
     let buckets = client.buckets().list().await?;
     let rows = html! {
         @for bucket in &buckets {
@@ -59,7 +59,7 @@ pub async fn list(client: &Client) -> Result<Markup, ClientError> {
     })
 }
 
-pub async fn one(client: &Client, bucket: &BucketName) -> Result<Markup, ClientError> {
+pub async fn one(client: &Client, bucket: &BucketName) -> Result<Html, ClientError> {
     let found = client.buckets().find(bucket).await?;
     let info = &found.info;
     let may_manage = found.rights.has(Right::Manage);
@@ -151,7 +151,7 @@ pub async fn versions(
     path: &FileName,
     after: Option<NameBytes>,
     from: u64,
-) -> Result<Markup, ClientError> {
+) -> Result<Html, ClientError> {
     let bucket =
         bucket_of(client, Some(path)).await.filter(|bucket| bucket.versioning != Versioning::Off);
     let Some(bucket) = bucket else {

@@ -5,7 +5,7 @@
 
 use crate::history::HISTORY_SPAN;
 use dfs_core::types::unit::ByteCount;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::time::Duration;
 
 /// Number of divisions of the time axis.
@@ -58,7 +58,7 @@ impl Unit {
 }
 
 /// Draws one or two series, with their latest values in the legend.
-pub fn chart(title: &str, unit: Unit, series: &[Series]) -> Markup {
+pub fn chart(title: &str, unit: Unit, series: &[Series]) -> Html {
     let points = || series.iter().flat_map(|series| &series.points);
     let peak = points().filter_map(|(_, value)| *value).max();
     let axis_end = unit.axis_end(peak.unwrap_or(0));

@@ -8,7 +8,7 @@ use crate::session::Viewer;
 use dfs_client::report::{DelegationReport, SessionReport, words};
 use dfs_client::{Client, ClientError};
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Maximum number of sessions whose locks are fetched.
 const LOCKING_SESSIONS_MAX: usize = 16;
@@ -17,7 +17,7 @@ pub async fn page(
     client: &Client,
     viewer: &Viewer,
     observation: &Observation,
-) -> Result<Markup, ClientError> {
+) -> Result<Html, ClientError> {
     let sessions = client.sessions();
     let (mounts, delegations, requests) = tokio::try_join!(
         sessions.list(),

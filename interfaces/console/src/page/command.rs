@@ -1,16 +1,16 @@
 //! Shows commands for the user to copy.
 
 use super::tone::Icon;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::fmt::Write;
 
 /// Shows a command with a button that copies it. Names in it must be [`quoted`].
-pub fn command(line: &str) -> Markup {
+pub fn command(line: &str) -> Html {
     copyable("the command", line)
 }
 
 /// Shows any text with a button that copies it. `label` names it for screen readers.
-pub fn copyable(label: &str, text: &str) -> Markup {
+pub fn copyable(label: &str, text: &str) -> Html {
     html! {
         span.command {
             code { (text) } button type="button" aria-label={ "Copy " (label) } { (Icon::COPY) (Icon::DONE) }
@@ -24,14 +24,14 @@ pub fn remote(path: &[u8]) -> String {
 }
 
 /// Renders a list of commands, given as pairs of purpose and command line.
-pub fn actions<'a>(actions: impl IntoIterator<Item = (&'a str, String)>) -> Markup {
+pub fn actions<'a>(actions: impl IntoIterator<Item = (&'a str, String)>) -> Html {
     html! { ul.actions { @for (purpose, line) in actions { li { span { (purpose) } (command(&line)) } } } }
 }
 
 /// Renders a `dfs-cli` message, capitalised, with its backtick spans as commands or code.
 ///
 /// The message must not contain file names, because a crafted name could then suggest a command.
-pub fn advice(message: &str) -> Markup {
+pub fn advice(message: &str) -> Html {
     // After splitting at backticks, the parts with even indexes are plain text.
     html! {
         @for (index, part) in capitalised(message).split('`').enumerate() {

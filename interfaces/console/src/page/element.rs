@@ -7,12 +7,12 @@ use dfs_client::report::rfc3339;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::name::FileName;
 use dfs_core::types::time::FileTime;
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 use std::fmt::Display;
 use std::time::Duration;
 
 /// Renders a section of a page. `aside` is a short note to the right of the title.
-pub fn card(title: &str, aside: impl Render, body: Markup) -> Markup {
+pub fn card(title: &str, aside: impl ToHtml, body: Html) -> Html {
     html! { section.card { header { h2 { (title) } small { (aside) } } (body) } }
 }
 
@@ -20,7 +20,7 @@ pub fn card(title: &str, aside: impl Render, body: Markup) -> Markup {
 ///
 /// Each heading is a pair of its text and its CSS classes. Narrow screens hide the `minor` columns,
 /// and very narrow ones also the `optional` columns.
-pub fn table(title: &str, headings: &[(&str, &str)], rows: Markup) -> Markup {
+pub fn table(title: &str, headings: &[(&str, &str)], rows: Html) -> Html {
     html! {
         div.scroll tabindex="0" role="region" aria-label=(title) {
             table {
@@ -32,33 +32,34 @@ pub fn table(title: &str, headings: &[(&str, &str)], rows: Markup) -> Markup {
 }
 
 /// Renders a list of labels and their values.
-pub fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, Markup)>) -> Markup {
+pub fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, Html)>) -> Html {
     html! { dl.facts { @for (label, value) in facts { dt { (label) } dd { (value) } } } }
 }
 
 /// Renders the placeholder for an empty list.
-pub fn empty(title: &str, explanation: impl Render) -> Markup {
+pub fn empty(title: &str, explanation: impl ToHtml) -> Html {
     html! { p.empty { strong { (title) } (explanation) } }
 }
 
 /// Renders a link that looks like a button.
-pub fn button(link: impl Display, text: &str) -> Markup {
+pub fn button(link: impl Display, text: &str) -> Html {
     html! { a.button href=(link.to_string()) { (text) } }
 }
 
 /// Renders the button for the main action of a page.
-pub fn main_button(link: impl Display, text: &str) -> Markup {
+pub fn main_button(link: impl Display, text: &str) -> Html {
     html! { a.button.primary href=(link.to_string()) { (text) } }
 }
 
 /// Renders the last cell of a row, with a link to an action on `subject`.
-pub fn row_action(link: impl Display, text: &str, subject: impl Display) -> Markup {
+pub fn row_action(link: impl Display, text: &str, subject: impl Display) -> Html {
     html! { td.number { a href=(link.to_string()) aria-label={ (text) " " (subject.to_string()) } { (text) } } }
 }
 
 /// Renders a table, or `placeholder` if it has no rows.
-pub fn table_or(title: &str, headings: &[(&str, &str)], rows: Markup, placeholder: &str) -> Markup {
-    if rows.0.is_empty() {
+pub fn table_or(title: &str, headings: &[(&str, &str)], rows: Html, placeholder: &str) -> Html {
+    // `Html` does not tell whether it is empty.
+    if rows.clone().into_string().is_empty() {
         html! { p.soft { (placeholder) } }
     } else {
         table(title, headings, rows)
@@ -66,17 +67,17 @@ pub fn table_or(title: &str, headings: &[(&str, &str)], rows: Markup, placeholde
 }
 
 /// Renders a message above a page's content.
-pub fn banner(tone: Tone, body: Markup) -> Markup {
+pub fn banner(tone: Tone, body: Html) -> Html {
     html! { div class={ "banner " (tone.class()) } { (tone.icon()) p { (body) } } }
 }
 
 /// Renders links to other pages of a long list. Omits a link that has no route.
-pub fn pager(links: [(&str, Option<Route>); 2]) -> Markup {
+pub fn pager(links: [(&str, Option<Route>); 2]) -> Html {
     html! { div.more { @for (text, route) in links { @if let Some(route) = route { a href=(route) { (text) } } } } }
 }
 
 /// Renders `part` of `whole` as a horizontal bar. A non-zero part is always visible.
-pub fn bar(part: u64, whole: u64, tone: Tone) -> Markup {
+pub fn bar(part: u64, whole: u64, tone: Tone) -> Html {
     let width = if part == 0 { 0.0 } else { percent(part, whole).max(1.0) };
     html! {
         svg class={ "bar " (tone.class()) } aria-hidden="true" { rect width=(format!("{width:.1}%")) height="100%" {} }
@@ -84,7 +85,7 @@ pub fn bar(part: u64, whole: u64, tone: Tone) -> Markup {
 }
 
 /// Renders a bar of used space, which changes its colour when free space runs low.
-pub fn space_bar(used: u64, total: u64) -> Markup {
+pub fn space_bar(used: u64, total: u64) -> Html {
     let tone = match percent(used, total) {
         95.0.. => Tone::Critical,
         85.0.. => Tone::Warning,
@@ -98,17 +99,17 @@ pub fn percent(part: u64, whole: u64) -> f64 {
     (100.0 * part as f64 / whole.max(1) as f64).min(100.0)
 }
 
-pub fn node_link(name: NodeName) -> Markup {
+pub fn node_link(name: NodeName) -> Html {
     html! { a href=(Route::Node(name)) { (name) } }
 }
 
 /// Renders a file name, isolated so that it cannot change the surrounding text's direction.
-pub fn name(name: impl Display) -> Markup {
+pub fn name(name: impl Display) -> Html {
     html! { bdi { (name.to_string()) } }
 }
 
 /// Renders a date and time in UTC.
-pub fn time(at: impl Into<FileTime> + Copy) -> Markup {
+pub fn time(at: impl Into<FileTime> + Copy) -> Html {
     html! { time datetime=(rfc3339(at)) { (utc(at)) } }
 }
 

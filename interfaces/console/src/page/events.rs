@@ -6,13 +6,13 @@ use super::tone::Tone;
 use crate::route::Route;
 use dfs_client::report::{DiskLabels, EventReport};
 use dfs_core::wire::metadata::{Decision, Event, Health};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Maximum number of events on the page.
 const ROWS_MAX: usize = 100;
 
 /// Renders the newest events whose numbers are below `before`.
-pub fn page(context: Context<'_>, before: Option<u64>) -> Markup {
+pub fn page(context: Context<'_>, before: Option<u64>) -> Html {
     let newest_first = context.observation.events.iter().rev();
     let mut older_events =
         newest_first.filter(|(number, _)| before.is_none_or(|before| *number < before));
@@ -34,10 +34,7 @@ pub fn page(context: Context<'_>, before: Option<u64>) -> Markup {
 }
 
 /// Renders numbered events in the given order.
-pub fn list<'a>(
-    context: Context<'_>,
-    events: impl IntoIterator<Item = &'a (u64, Event)>,
-) -> Markup {
+pub fn list<'a>(context: Context<'_>, events: impl IntoIterator<Item = &'a (u64, Event)>) -> Html {
     let mut events = events.into_iter().peekable();
     if events.peek().is_none() {
         return empty("No events", "");

@@ -17,7 +17,7 @@ use dfs_client::report::words::type_text;
 use dfs_core::types::id::{ChunkIndex, NodeId, NodeName};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{ChunkExplanation, Health, Versioning};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::BTreeSet;
 
 /// Maximum number of nodes in the explanation of a chunk.
@@ -28,7 +28,7 @@ const COLUMNS_MIN: usize = 16;
 const CELL_FILL: f64 = 0.86;
 
 /// Renders a file with its actions. Observers also see its chunks, and the least healthy one.
-pub fn page(context: Context<'_>, view: &FileView) -> Markup {
+pub fn page(context: Context<'_>, view: &FileView) -> Html {
     let FileView { file, preview, chunks: map, bucket } = view;
     let path = &file.name;
     let download = Link::new("download").with("name", path);
@@ -72,7 +72,7 @@ pub fn page(context: Context<'_>, view: &FileView) -> Markup {
     }
 }
 
-fn details(file: &FileInfo) -> Markup {
+fn details(file: &FileInfo) -> Html {
     facts([
         ("Type", html! { (type_text(file.attributes.file_type)) }),
         (
@@ -112,14 +112,14 @@ fn count_live_replicas(context: Context<'_>, chunk: &MappedChunk, replication: u
 }
 
 /// Renders one entry of the chunk map's legend.
-fn legend_entry(class: &str, text: &str) -> Markup {
+fn legend_entry(class: &str, text: &str) -> Html {
     html! {
         li { svg aria-hidden="true" { rect class=(class) x="1" y="1" width="14" height="10" rx="2" {} } (text) }
     }
 }
 
 /// Draws a column for each chunk, and a row for each node that has a replica of one.
-fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
+fn chunks(context: Context<'_>, map: &ChunkMap) -> Html {
     let ChunkMap { file, bytes, chunks, .. } = map;
     let page_from = |from| Route::File { name: file.name.clone(), from };
     let pager = pager([
@@ -209,7 +209,7 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
 }
 
 /// Explains a chunk's state, and why each node has or lacks a replica of it.
-fn explanation(context: Context<'_>, chunk: &ChunkExplanation) -> Markup {
+fn explanation(context: Context<'_>, chunk: &ChunkExplanation) -> Html {
     let rows = html! {
         @for (verdict, node) in chunk.nodes.iter().take(NODES_MAX) {
             @let info = context.observation.storage_node(*node);

@@ -15,7 +15,7 @@ use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     DeletedFile, DeletedPage, ListEntry, ReferenceKind, RemovalReason, Versioning,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::time::Duration;
 
 /// Returns the file or directory that a page shows, unless it is the root.
@@ -44,7 +44,7 @@ pub fn title(route: &Route) -> String {
 }
 
 /// Renders the title, its breadcrumbs, and the links to the other lists.
-pub fn heading(context: Context<'_>, route: &Route) -> Markup {
+pub fn heading(context: Context<'_>, route: &Route) -> Html {
     // The other lists are those of the directory, as it is today.
     let directory = match route {
         Route::File { name, .. } => parent(name),
@@ -114,12 +114,12 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
 }
 
 /// Renders a path's last component.
-fn base(path: &FileName) -> Markup {
+fn base(path: &FileName) -> Html {
     name(NameBytes::from(path.base()))
 }
 
 /// Renders one page of a directory, with the controls that the viewer can use there.
-pub fn directory(route: &Route, listing: &Listing) -> Markup {
+pub fn directory(route: &Route, listing: &Listing) -> Html {
     let Route::Directory { name: directory, after, view } = route else { return html! {} };
     let snapshot = directory.as_ref().and_then(SnapshotPath::parse);
     let may_write = listing.may_write && snapshot.is_none();
@@ -184,7 +184,7 @@ fn entries(
     listing: &Listing,
     may_select: bool,
     may_restore: bool,
-) -> Markup {
+) -> Html {
     let heading = |text: &str, order: Order, class: &str| {
         let link = Route::Directory {
             name: directory.cloned(),
@@ -236,7 +236,7 @@ fn entries(
 }
 
 /// Renders the hidden parts that `files.js` shows during uploads.
-fn uploader(directory: Option<&FileName>) -> Markup {
+fn uploader(directory: Option<&FileName>) -> Html {
     html! {
         section.card #uploads hidden data-url=(Link::new("upload").with_some("name", directory)) aria-label="Uploads" {
             header { p role="status" {} button type="button" { "Cancel" } }
@@ -257,7 +257,7 @@ fn uploader(directory: Option<&FileName>) -> Markup {
 }
 
 /// Renders the files that lack replicas, from the leader's last report.
-pub fn at_risk(context: Context<'_>) -> Markup {
+pub fn at_risk(context: Context<'_>) -> Html {
     let Some(report) = &context.observation.report else { return html! {} };
     let Some(degraded) = &report.degraded else {
         return context
@@ -307,7 +307,7 @@ pub fn at_risk(context: Context<'_>) -> Markup {
 }
 
 /// Renders one page of the trash.
-pub fn trash(context: Context<'_>, route: &Route, page: &DeletedPage) -> Markup {
+pub fn trash(context: Context<'_>, route: &Route, page: &DeletedPage) -> Html {
     let span = |milliseconds| rounded(Duration::from_millis(milliseconds));
     let rows = html! {
         @for item in &page.files {

@@ -7,10 +7,10 @@ use super::{Context, frame};
 use crate::form::{Control, Field, Form, Stop};
 use crate::route::Route;
 use dfs_client::failure::Failure;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Wraps a form's content in a page of the section from which the form was opened.
-fn page(context: Context<'_>, title: &str, back: &Route, content: Markup) -> Markup {
+fn page(context: Context<'_>, title: &str, back: &Route, content: Html) -> Html {
     let tab = match back {
         Route::Buckets | Route::Bucket(_) => Route::Buckets,
         Route::Users(_) | Route::User(_) => Route::USERS,
@@ -27,7 +27,7 @@ fn page(context: Context<'_>, title: &str, back: &Route, content: Markup) -> Mar
 }
 
 /// Renders a form with what was typed, and with the reason why it was refused, if it was.
-pub fn render(context: Context<'_>, form: &Form<'_>, stop: &Stop) -> Markup {
+pub fn render(context: Context<'_>, form: &Form<'_>, stop: &Stop) -> Html {
     let (refused_key, failure) = match stop {
         Stop::Unsubmitted => (None, None),
         Stop::Refused(key, failure) => (*key, Some(failure)),
@@ -59,14 +59,14 @@ pub fn render(context: Context<'_>, form: &Form<'_>, stop: &Stop) -> Markup {
 }
 
 /// Renders a failure in the words of the command line. Its hint is plain text, as it can have names.
-fn refusal(failure: &Failure) -> Markup {
+fn refusal(failure: &Failure) -> Html {
     // An option of the command line means nothing here without its command.
     let hint =
         failure.hint.as_ref().filter(|hint| !hint.contains("--") || hint.contains("dfs-cli"));
     html! { b { (name(&failure.message)) } @if let Some(hint) = hint { br; (name(hint)) } }
 }
 
-fn control(field: &Field, failure: Option<&Failure>, is_focused: bool) -> Markup {
+fn control(field: &Field, failure: Option<&Failure>, is_focused: bool) -> Html {
     let Field { key, label, value, control } = field;
     let note = format!("{key}-note");
 
@@ -98,7 +98,7 @@ fn control(field: &Field, failure: Option<&Failure>, is_focused: bool) -> Markup
 }
 
 /// Renders the result of a form that has made a secret.
-pub fn result(context: Context<'_>, form: &Form<'_>, result: Markup) -> Markup {
+pub fn result(context: Context<'_>, form: &Form<'_>, result: Html) -> Html {
     page(
         context,
         &form.title,
@@ -108,7 +108,7 @@ pub fn result(context: Context<'_>, form: &Form<'_>, result: Markup) -> Markup {
 }
 
 /// Renders the page that stands in for any form while nothing can be changed.
-pub fn without_leader(context: Context<'_>) -> Markup {
+pub fn without_leader(context: Context<'_>) -> Html {
     let text = html! { b { "No metadata leader is responding. " } "Nothing was changed. Reload this page to try again." };
     page(context, "Changes have to wait", &Route::ROOT, banner(Tone::Warning, text))
 }

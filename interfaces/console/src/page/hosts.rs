@@ -9,7 +9,7 @@ use dfs_client::report::words::{gateway_state, storage_state};
 use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::{GatewayInfo, MetadataNodeInfo, StorageNodeInfo};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::BTreeMap;
 
 /// The nodes that run on one host.
@@ -21,7 +21,7 @@ struct Host<'n> {
 }
 
 /// Renders a table with one row for each host.
-pub fn list(nodes: &ClusterNodes) -> Markup {
+pub fn list(nodes: &ClusterNodes) -> Html {
     let mut hosts: BTreeMap<&str, Host<'_>> = BTreeMap::new();
     for node in &nodes.storage {
         hosts.entry(&node.location.host).or_default().disks.push(node);
@@ -41,7 +41,7 @@ pub fn list(nodes: &ClusterNodes) -> Markup {
 }
 
 /// Renders a host's table row: its disks, their combined usage, its metadata nodes and gateways.
-fn row(name: &str, host: &Host<'_>) -> Markup {
+fn row(name: &str, host: &Host<'_>) -> Html {
     let sum = |bytes: fn(StorageLoad) -> u64| {
         host.disks.iter().filter_map(|disk| disk.load).map(bytes).sum()
     };
@@ -69,7 +69,7 @@ fn row(name: &str, host: &Host<'_>) -> Markup {
 }
 
 /// Renders a disk as a badge that links to its node. Names the state unless it is healthy.
-fn disk_link(node: &StorageNodeInfo) -> Markup {
+fn disk_link(node: &StorageNodeInfo) -> Html {
     let name = NodeName::storage(node.address.node);
     let tone = storage_tone(node);
     let label = node
@@ -82,7 +82,7 @@ fn disk_link(node: &StorageNodeInfo) -> Markup {
 }
 
 /// Renders a gateway's name and state.
-fn gateway_line(gateway: &GatewayInfo) -> Markup {
+fn gateway_line(gateway: &GatewayInfo) -> Html {
     let tone = match gateway.is_running {
         Some(true) => Tone::Good,
         Some(false) => Tone::Critical,

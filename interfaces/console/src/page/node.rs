@@ -13,14 +13,14 @@ use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     Decision, Health, MetadataNodeInfo, NodeDescription, NodeMode, StorageNodeInfo,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::time::Duration;
 
 /// Maximum number of events in the history.
 const EVENTS_MAX: usize = 30;
 
 /// Renders a node's page. `report` is `None` if the cluster has no such node.
-pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -> Markup {
+pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -> Html {
     let Some(report) = report else {
         let unknown = empty("Unknown node", "It may have been removed.");
         return html! { div.title { h1 { (name) } } (context.outage_notice()) div.card { (unknown) } };
@@ -84,12 +84,12 @@ fn is_about(decision: &Decision, name: NodeName) -> bool {
 }
 
 /// Renders the time since the leader last heard from a node.
-fn ago(silent_ms: Option<u64>) -> Markup {
+fn ago(silent_ms: Option<u64>) -> Html {
     html! { @if let Some(silent_ms) = silent_ms { (span_ms(silent_ms)) " ago" } @else { "none under this leader" } }
 }
 
 /// Renders the leader's view of a storage node.
-fn storage_facts(node: &StorageNodeInfo) -> Markup {
+fn storage_facts(node: &StorageNodeInfo) -> Html {
     let mut rows = vec![("Last heartbeat", ago(node.silent_ms))];
     if let Some(load) = &node.load {
         let pending = counted(load.pending_copies, "copy", "copies");
@@ -110,7 +110,7 @@ fn storage_facts(node: &StorageNodeInfo) -> Markup {
 }
 
 /// Renders the leader's view of a metadata node.
-fn member_facts(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
+fn member_facts(context: Context<'_>, node: &MetadataNodeInfo) -> Html {
     let mut rows = vec![
         ("Term", html! { (node.term) }),
         ("Log index", html! { (node.matched.map_or("unknown".to_owned(), with_commas)) }),
@@ -127,7 +127,7 @@ fn member_facts(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
 }
 
 /// Renders a node's own report about its process.
-fn process(context: Context<'_>, node: &NodeDescription) -> Markup {
+fn process(context: Context<'_>, node: &NodeDescription) -> Html {
     let readiness =
         if node.ready { Tone::Good.badge("ready") } else { Tone::Warning.badge("not ready") };
     let mut rows = vec![
@@ -149,7 +149,7 @@ fn process(context: Context<'_>, node: &NodeDescription) -> Markup {
 }
 
 /// Renders a node's actors with their states and restarts.
-fn supervision_tree(node: &NodeDescription) -> Markup {
+fn supervision_tree(node: &NodeDescription) -> Html {
     html! {
         b { (node.role) " supervisor" }
         ul.tree {
@@ -169,7 +169,7 @@ fn supervision_tree(node: &NodeDescription) -> Markup {
 
 /// Renders the commands that are useful in the node's current state. `storage` is `None` for a
 /// metadata node.
-fn commands(name: NodeName, storage: Option<&StorageNodeInfo>) -> Markup {
+fn commands(name: NodeName, storage: Option<&StorageNodeInfo>) -> Html {
     let show = ("Show it in the terminal", format!("dfs-cli nodes {name}"));
     let Some(node) = storage else {
         return actions([show, ("Replace or remove it", "dfs-cli meta --help".to_owned())]);

@@ -13,13 +13,13 @@ use dfs_core::types::id::NodeName;
 use dfs_core::types::time::WallTime;
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{Health, MetadataNodeInfo, NodeMode, StorageNodeInfo};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// A table with more rows than this gets a list of its unhealthy nodes above it.
 const LONG_TABLE_ROWS: usize = 20;
 
 /// Renders the nodes page: the metadata nodes, the hosts and the storage nodes.
-pub fn page(context: Context<'_>) -> Markup {
+pub fn page(context: Context<'_>) -> Html {
     let nodes = context.observation.report.as_ref().map(|report| &report.nodes);
     html! {
         div.title { h1 { "Nodes" } }
@@ -32,7 +32,7 @@ pub fn page(context: Context<'_>) -> Markup {
 }
 
 /// Renders the table of metadata nodes. Without a leader, uses only their own reports.
-pub fn members(context: Context<'_>) -> Markup {
+pub fn members(context: Context<'_>) -> Html {
     let observation = context.observation;
     // In each row, `info` is the leader's view of the node, and `description` is the node's own
     // report. Either may be missing.
@@ -88,14 +88,14 @@ pub fn members(context: Context<'_>) -> Markup {
 }
 
 /// Renders the placeholder for an unknown value.
-fn unknown() -> Markup {
+fn unknown() -> Html {
     html! { span.soft aria-label="unknown" { "–" } }
 }
 
 /// Renders a metadata node's Raft role, or its problem if it has a critical one.
 ///
 /// `differs` means that the node's metadata has diverged from that of the other nodes.
-pub fn member_badge(node: &MetadataNodeInfo) -> Markup {
+pub fn member_badge(node: &MetadataNodeInfo) -> Html {
     if !node.responds() {
         Tone::Critical.badge("no response")
     } else if node.differs {
@@ -108,7 +108,7 @@ pub fn member_badge(node: &MetadataNodeInfo) -> Markup {
 }
 
 /// Renders how far a metadata node's replicated log index (`matched`) is behind the highest one.
-pub fn lag(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
+pub fn lag(context: Context<'_>, node: &MetadataNodeInfo) -> Html {
     let members = context.observation.report.iter().flat_map(|report| &report.nodes.metadata);
     let highest_index = members.filter_map(|member| member.matched).max();
 
@@ -121,7 +121,7 @@ pub fn lag(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
 }
 
 /// Renders the table of storage nodes, grouped by zone.
-fn storage_nodes(nodes: &[StorageNodeInfo], now: WallTime) -> Markup {
+fn storage_nodes(nodes: &[StorageNodeInfo], now: WallTime) -> Html {
     if nodes.is_empty() {
         return card(
             "Storage nodes",
@@ -186,10 +186,10 @@ fn alive(nodes: &[&StorageNodeInfo]) -> String {
 
 /// Renders a storage node's table row: its name, state, location, disk usage, certificate and
 /// version.
-fn storage_row(node: &StorageNodeInfo, now: WallTime) -> Markup {
+fn storage_row(node: &StorageNodeInfo, now: WallTime) -> Html {
     // Renders a value from the node's usage report (`load`), or a dash if it has not reported yet.
     let of_load =
-        |show: &dyn Fn(&StorageLoad) -> Markup| node.load.as_ref().map_or_else(unknown, show);
+        |show: &dyn Fn(&StorageLoad) -> Html| node.load.as_ref().map_or_else(unknown, show);
 
     html! {
         tr {
@@ -223,19 +223,19 @@ pub fn storage_tone(node: &StorageNodeInfo) -> Tone {
     }
 }
 
-pub fn storage_badge(node: &StorageNodeInfo) -> Markup {
+pub fn storage_badge(node: &StorageNodeInfo) -> Html {
     storage_tone(node).badge(storage_state(node))
 }
 
 /// Renders how full a node is, relative to the space that its chunks can use.
-pub fn fill(load: &StorageLoad) -> Markup {
+pub fn fill(load: &StorageLoad) -> Html {
     let capacity = load.chunk_bytes.saturating_add(load.available_bytes);
     let label = format!("{:.0} %", percent(load.chunk_bytes, capacity));
     html! { span.fill { (space_bar(load.chunk_bytes, capacity)) (label) } }
 }
 
 /// Shows the day on which a certificate expires, with a warning if that is soon.
-pub fn certificate(expires: WallTime, now: WallTime) -> Markup {
+pub fn certificate(expires: WallTime, now: WallTime) -> Html {
     let day = utc(expires).split(' ').next().unwrap_or_default().to_owned();
     let time_left = dfs_client::report::moment::remaining(expires, now);
 

@@ -5,10 +5,10 @@ use super::element::{banner, main_button};
 use super::tone::Tone;
 use crate::form::Inputs;
 use crate::route::Link;
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 /// Renders the `<head>` elements that all pages share.
-pub fn head(title: &str) -> Markup {
+pub fn head(title: &str) -> Html {
     html! {
         meta charset="utf-8";
         meta name="viewport" content="width=device-width, initial-scale=1";
@@ -19,7 +19,7 @@ pub fn head(title: &str) -> Markup {
 }
 
 /// Renders a page with one message. With `forward_to`, the browser goes there at once.
-fn notice(title: &str, forward_to: Option<&str>, body: Markup) -> Markup {
+fn notice(title: &str, forward_to: Option<&str>, body: Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -37,12 +37,12 @@ fn notice(title: &str, forward_to: Option<&str>, body: Markup) -> Markup {
 }
 
 /// Renders the page that forwards a browser to `home` after it has used the token.
-pub fn entry(home: &str) -> Markup {
+pub fn entry(home: &str) -> Html {
     notice("Opening the dashboard", Some(home), html! { a href=(home) { "Continue" } })
 }
 
 /// Renders the page for a browser that has neither a valid token nor a session.
-pub fn unauthenticated() -> Markup {
+pub fn unauthenticated() -> Html {
     let body = html! {
         div { "Each dashboard link works only once. You can find a new one in the terminal where \
                the dashboard is running. To start the dashboard:" }
@@ -51,11 +51,11 @@ pub fn unauthenticated() -> Markup {
     notice("You need a new link", None, body)
 }
 
-pub fn not_found() -> Markup {
+pub fn not_found() -> Html {
     notice("Page not found", None, html! { a href="start" { "Go to the start page" } })
 }
 
-pub fn failed_download(reason: &str) -> Markup {
+pub fn failed_download(reason: &str) -> Html {
     notice(
         "The download failed",
         None,
@@ -64,7 +64,7 @@ pub fn failed_download(reason: &str) -> Markup {
 }
 
 /// Renders the page for a browser whose session is over, or that never had one.
-pub fn ended(reason: &str) -> Markup {
+pub fn ended(reason: &str) -> Html {
     notice(
         "You are signed out",
         None,
@@ -73,7 +73,7 @@ pub fn ended(reason: &str) -> Markup {
 }
 
 /// Renders the form for a password, and a button for each provider.
-pub fn sign_in(issuers: &[String], user: &str, refusal: Option<&str>) -> Markup {
+pub fn sign_in(issuers: &[String], user: &str, refusal: Option<&str>) -> Html {
     let body = html! {
         @if let Some(text) = refusal { div #refusal role="alert" { (banner(Tone::Critical, html! { (text) })) } }
         @for issuer in issuers {
@@ -92,12 +92,12 @@ pub fn sign_in(issuers: &[String], user: &str, refusal: Option<&str>) -> Markup 
     notice("Sign in to dfs", None, body)
 }
 
-fn script() -> Markup {
+fn script() -> Html {
     html! { script src="/assets/sign-in.js" type="module" {} }
 }
 
 /// Renders the page whose script remembers the verifier, and goes on to the provider.
-pub fn forward(url: &Link, issuer: &str, verifier: &str) -> Markup {
+pub fn forward(url: &Link, issuer: &str, verifier: &str) -> Html {
     let body = html! {
         a #provider href=(url) data-issuer=(issuer) data-verifier=(verifier) { "Continue" }
         noscript { "This needs JavaScript." }
@@ -107,7 +107,7 @@ pub fn forward(url: &Link, issuer: &str, verifier: &str) -> Markup {
 }
 
 /// Renders the page whose script sends the provider's response to `path`, with the verifier.
-pub fn callback(path: &str, response: &Inputs) -> Markup {
+pub fn callback(path: &str, response: &Inputs) -> Html {
     let body = html! {
         form #callback method="post" action=(path) {
             @for key in ["code", "state", "iss"] { input type="hidden" name=(key) value=(response.text(key)); }

@@ -15,13 +15,13 @@ use dfs_core::types::id::NodeName;
 use dfs_core::types::traffic::{TrafficRates, TransferRate};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::ClusterSummary;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Number of events on the page.
 const EVENTS_SHOWN: usize = 6;
 
 /// Renders the cluster's health and statistics. Without a leader, also lists the metadata nodes.
-pub fn page(context: Context<'_>) -> Markup {
+pub fn page(context: Context<'_>) -> Html {
     let observation = context.observation;
     html! {
         (verdict(&observation.diagnosis))
@@ -31,7 +31,7 @@ pub fn page(context: Context<'_>) -> Markup {
 }
 
 /// Renders the cluster's overall health, and each problem with its advice.
-fn verdict(diagnosis: &Diagnosis) -> Markup {
+fn verdict(diagnosis: &Diagnosis) -> Html {
     let tone = Tone::from(diagnosis.verdict);
     let meaning = match diagnosis.verdict {
         Verdict::Healthy => "The leader has checked everything, and nothing needs your attention.",
@@ -65,7 +65,7 @@ fn verdict(diagnosis: &Diagnosis) -> Markup {
 }
 
 /// Renders everything below the verdict: tiles, repair, charts, mirrors and events.
-fn figures(context: Context<'_>, report: &LeaderReport) -> Markup {
+fn figures(context: Context<'_>, report: &LeaderReport) -> Html {
     let latest_events = context.observation.events.iter().rev().take(EVENTS_SHOWN);
     let is_new = report.summary.files == 0 && report.summary.restorable_bytes == 0;
     html! {
@@ -82,7 +82,7 @@ fn figures(context: Context<'_>, report: &LeaderReport) -> Markup {
 }
 
 /// Greets the administrator of a cluster that has no files yet.
-fn first_steps() -> Markup {
+fn first_steps() -> Html {
     let steps = [
         (Action::NewUser, "Add a user", "Each person gets a home folder, a quota and a password."),
         (Action::NewBucket, "Create a bucket", "Then drop files into it, here in the browser."),
@@ -98,7 +98,7 @@ fn first_steps() -> Markup {
     card("Your cluster is ready", "Three first steps", list)
 }
 
-fn mirrors(summary: &ClusterSummary) -> Markup {
+fn mirrors(summary: &ClusterSummary) -> Html {
     let rows = html! {
         @for status in summary.mirrors.iter() {
             tr { th scope="row" { (mirror_name(status)) } td.wide { (capitalised(&mirror_line(status))) } }
@@ -112,19 +112,19 @@ fn mirrors(summary: &ClusterSummary) -> Markup {
 }
 
 /// Renders one key figure, with a drawing and a note below it.
-fn tile(title: &str, figure: Markup, drawing: Markup, note: Markup) -> Markup {
+fn tile(title: &str, figure: Html, drawing: Html, note: Html) -> Html {
     html! { section.card.tile { h2 { (title) } strong { (figure) } (drawing) small { (note) } } }
 }
 
 /// Renders a tile that shows how many nodes of one kind are up.
-fn node_count_tile(title: &str, live_nodes: u32, all_nodes: u32, note: Markup) -> Markup {
+fn node_count_tile(title: &str, live_nodes: u32, all_nodes: u32, note: Html) -> Html {
     let tone = if live_nodes < all_nodes { Tone::Warning } else { Tone::Good };
     let figure = html! { (live_nodes) " " small { "of " (all_nodes) } };
     tile(title, figure, bar(live_nodes.into(), all_nodes.into(), tone), note)
 }
 
 /// Renders the key figures: usable space, files, storage nodes and metadata nodes.
-fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
+fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Html {
     let total = summary.usable.total_bytes;
     let free = summary.usable.free_bytes;
     let used = total.saturating_sub(free);
@@ -168,7 +168,7 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
 }
 
 /// Renders a duration in the largest unit that fits into it at least twice, or in minutes.
-fn rough_duration(time: std::time::Duration) -> Markup {
+fn rough_duration(time: std::time::Duration) -> Html {
     let minutes = time.as_secs() / 60;
     let hours = minutes / 60;
     let days = hours / 24;
@@ -190,7 +190,7 @@ struct TransferKind {
 }
 
 /// Renders the throughput and latency charts for clients and for repair.
-fn charts(context: Context<'_>) -> Markup {
+fn charts(context: Context<'_>) -> Html {
     // Draws one chart with a line for each kind of transfer. The unit selects throughput or
     // latency.
     let draw = |title: &str, unit: Unit, kinds: &[TransferKind]| {

@@ -10,10 +10,10 @@ use dfs_core::types::time::{WallTime, whole_milliseconds};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::ClusterSummary;
 use dfs_core::wire::problem::ProblemKind;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Renders a histogram of the chunks by their number of live replicas.
-pub fn copies(summary: &ClusterSummary) -> Markup {
+pub fn copies(summary: &ClusterSummary) -> Html {
     let repair = &summary.repair;
     let total_chunks = summary.chunks;
     let row = |label: &str, chunks: u64, tone: Tone| {
@@ -66,7 +66,7 @@ pub fn copies(summary: &ClusterSummary) -> Markup {
 }
 
 /// Renders whether repair is idle, running or waiting, and when it is expected to finish.
-fn state_badge(report: &LeaderReport) -> Markup {
+fn state_badge(report: &LeaderReport) -> Html {
     let summary = &report.summary;
     let repair = &summary.repair;
 
@@ -95,7 +95,7 @@ fn state_badge(report: &LeaderReport) -> Markup {
 }
 
 /// Renders the state of repair, its backlog, and the work that it has done.
-pub fn progress(report: &LeaderReport) -> Markup {
+pub fn progress(report: &LeaderReport) -> Html {
     let summary = &report.summary;
     let repair = &summary.repair;
     let mut rows = vec![("State", state_badge(report))];

@@ -7,14 +7,14 @@ use crate::session::Viewer;
 use dfs_client::{Client, ClientError, FileName, Principal, Right};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{Grant, Quota};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Fetches and renders the page. It leaves out what the viewer may not see.
 pub async fn page(
     client: &Client,
     viewer: &Viewer,
     directory: Option<&FileName>,
-) -> Result<Markup, ClientError> {
+) -> Result<Html, ClientError> {
     let (tree, snapshots) = (client.tree(), client.snapshots(directory.cloned()));
     let (found, usage, class, schedule, grants) = tokio::join!(
         tree.find_with_rights(target(directory)),

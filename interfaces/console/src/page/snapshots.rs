@@ -11,7 +11,7 @@ use crate::route::Route;
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{RootInfo, SNAPSHOTS_DIRECTORY, SnapshotAuthor, SnapshotInfo};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::cmp::Reverse;
 
 /// Maximum number of directories on the page.
@@ -19,7 +19,7 @@ const ROOTS_MAX: usize = 200;
 
 /// Renders the directories with snapshots, sorted by the bytes that only snapshots keep
 /// (`kept_bytes`).
-pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Markup {
+pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Html {
     if roots.is_empty() {
         let suggestion = html! { "Take one each day with " (command("dfs-cli snapshot schedule DIRECTORY --daily 7")) };
         return html! { div.card { (empty("No snapshots", suggestion)) } };
@@ -60,7 +60,7 @@ pub fn list(
     root: Option<&FileName>,
     directory: Option<&FileName>,
     snapshots: &[SnapshotInfo],
-) -> Markup {
+) -> Html {
     let Some(newest) = snapshots.last() else {
         return html! { div.card { (empty("No snapshots", "An administrator can take or schedule them.")) } };
     };

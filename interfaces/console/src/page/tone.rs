@@ -3,7 +3,7 @@
 
 use dfs_client::diagnosis::Verdict;
 use dfs_core::wire::problem::Severity;
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use std::fmt::Display;
 use strum::IntoStaticStr;
 
@@ -48,7 +48,7 @@ impl Tone {
     }
 
     /// Renders `text` as a coloured label with this tone's icon.
-    pub fn badge(self, text: impl Display) -> Markup {
+    pub fn badge(self, text: impl Display) -> Html {
         html! { span class={ "badge " (self.class()) } { (self.icon()) (text.to_string()) } }
     }
 }
@@ -84,8 +84,9 @@ impl Icon {
     pub const FILE: Icon = Icon("M3.3 1.8h6l3.4 3.4v9H3.3zM9 2v3.5h3.5");
 }
 
-impl Render for Icon {
-    fn render(&self) -> Markup {
-        html! { svg.icon viewBox="0 0 16 16" aria-hidden="true" { path d=(self.0) {} } }
+impl ToHtml for Icon {
+    fn append_html_to(&self, output: &mut Output) {
+        output
+            .push(html! { svg.icon viewBox="0 0 16 16" aria-hidden="true" { path d=(self.0) {} } });
     }
 }

@@ -11,7 +11,7 @@ use crate::usage_map::UsageMap;
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{Quota, QuotaInfo, Usage};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The treemap's size in pixels on a wide screen. It is stretched to the page's width.
 const PICTURE: Tile = Tile { x: 0.0, y: 0.0, width: 1000.0, height: 340.0 };
@@ -27,7 +27,7 @@ pub fn title(directory: Option<&FileName>) -> String {
 }
 
 /// Renders the title and its breadcrumbs.
-pub fn heading(directory: Option<&FileName>) -> Markup {
+pub fn heading(directory: Option<&FileName>) -> Html {
     let path = directory.map(FileName::as_bytes).unwrap_or_default();
     html! {
         div.title {
@@ -47,7 +47,7 @@ pub fn heading(directory: Option<&FileName>) -> Markup {
 }
 
 /// Renders a directory's largest subdirectories and its quotas, and warns of nearly full ones.
-pub fn page(map: &UsageMap) -> Markup {
+pub fn page(map: &UsageMap) -> Html {
     let nearly_full = map.quotas.iter().filter(|info| info.is_nearly_full()).count() as u64;
 
     // Only the fullest quotas were fetched. If all of them are nearly full, others may be too.
@@ -79,7 +79,7 @@ fn link(directory: &FileName) -> Route {
 }
 
 /// Renders the largest subdirectories as a treemap and a table.
-fn directories(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
+fn directories(total: &Usage, largest: &[(FileName, Usage)]) -> Html {
     let rows = html! {
         @for (directory, usage) in largest {
             tr {
@@ -112,12 +112,12 @@ fn directories(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
 }
 
 /// Renders `part` of `whole` as a bar with its percentage.
-fn share(part: u64, whole: u64) -> Markup {
+fn share(part: u64, whole: u64) -> Html {
     html! { span.fill { (bar(part, whole, Tone::Notice)) small { (format!("{:.0} %", percent(part, whole))) } } }
 }
 
 /// Draws a treemap with a tile for each of the largest directories, and one for the rest.
-fn picture(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
+fn picture(total: &Usage, largest: &[(FileName, Usage)]) -> Html {
     let mut parts: Vec<_> =
         largest.iter().map(|(directory, usage)| (Some(directory), usage.stored_bytes)).collect();
 
@@ -154,7 +154,7 @@ fn picture(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
 }
 
 /// Renders a table of quotas and how much of each is used.
-pub fn quotas(quotas: &[QuotaInfo]) -> Markup {
+pub fn quotas(quotas: &[QuotaInfo]) -> Html {
     let rows = html! {
         @for info in quotas {
             @let directory = FileName::new(&info.directory).ok();

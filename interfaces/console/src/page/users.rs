@@ -12,15 +12,15 @@ use dfs_client::report::{GroupMembersReport, UserReport};
 use dfs_client::{Client, ClientError, WallTime};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::UserInfo;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Renders a badge if the user is disabled or paused.
-fn suspension(user: &UserInfo) -> Markup {
+fn suspension(user: &UserInfo) -> Html {
     html! { @if let Some(state) = UserReport::from(user.clone()).suspension() { " " (Tone::Warning.badge(state)) } }
 }
 
 /// Lists the users whose name contains `filter`, or who are in the group with that name.
-pub async fn list(client: &Client, filter: &str) -> Result<Markup, ClientError> {
+pub async fn list(client: &Client, filter: &str) -> Result<Html, ClientError> {
     let all = client.users().list().await?;
     let is_shown = |user: &&UserInfo| {
         user.name.contains(filter) || user.groups.iter().any(|group| group == filter)
@@ -62,7 +62,7 @@ pub async fn list(client: &Client, filter: &str) -> Result<Markup, ClientError> 
     })
 }
 
-pub async fn one(client: &Client, name: &str, now: WallTime) -> Result<Markup, ClientError> {
+pub async fn one(client: &Client, name: &str, now: WallTime) -> Result<Html, ClientError> {
     let user = client.users().show(name).await?;
     let (grants, keys) = tokio::try_join!(grant_card(client, &user), key_cards(client, name, now))?;
 

@@ -3,6 +3,7 @@
 #[cfg(simulator)]
 mod interposition;
 
+use dfs_features as _;
 use std::process::ExitCode;
 
 #[global_allocator]

@@ -42,7 +42,7 @@ enum Violation {
     #[error("the reply of {0} is not the digest of what it was sent")]
     WrongReply(Destination),
     #[error("the network is healthy, but {from} cannot call {to}: {error}")]
-    Unreachable { from: u64, to: Destination, error: CallError },
+    Unreachable { from: u64, to: Destination, error: Box<CallError> },
 }
 
 /// A request for the digest of the payload that follows it.
@@ -106,6 +106,7 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
     for node in &nodes {
         for to in destinations.iter().copied() {
             let outcome = call(&node.peers, &to, ConnectionClass::Control, vec![7; 100]).await?;
+            let outcome = outcome.map_err(Box::new);
             outcome.map_err(|error| Violation::Unreachable { from: node.number, to, error })?;
         }
     }

@@ -60,7 +60,6 @@ enum Verb {
 }
 
 /// Runs `dfs-bench` with the command line of this process. Returns the exit code.
-#[must_use]
 pub fn main() -> ExitCode {
     // Cache the umask before any thread starts, because reading it changes it for a moment.
     local_file::umask();

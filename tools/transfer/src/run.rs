@@ -56,7 +56,6 @@ impl<'a> Transfer<'a> {
     /// # Errors
     /// Fails if the source is not a directory, the trees overlap, a cluster does not respond, a
     /// root is lost, or a mirror would delete files although its source has none.
-    #[must_use]
     pub fn run(self) -> LocalBoxFuture<'a, Result<(), Failure>> {
         async move {
             let Transfer { world, source, target, options, .. } = self;

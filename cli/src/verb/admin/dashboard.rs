@@ -68,8 +68,10 @@ impl DashboardArgs {
                     Ok(())
                 };
 
-                let serve = async { Ok(dashboard.serve(listener).await) };
-                tokio::try_join!(announce, serve).map(drop)
+                tokio::select! {
+                    Err(failure) = announce => Err(failure),
+                    never = dashboard.serve(listener) => never,
+                }
             },
         )
     }

@@ -40,7 +40,7 @@ pub async fn create_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     )?;
 
     let paths = Vec::from_iter(only.optional(scope_path)?);
-    let rights = Some(allow.parse(str::parse)?).filter(|_| has_limits);
+    let rights = has_limits.then_some(allow.parse(str::parse)?);
     let limits = call.client.key_limits(expires.optional(key_lifetime)?, &paths, rights).await;
     let limits = limits.map_err(|failure| only.refuse(failure))?;
 

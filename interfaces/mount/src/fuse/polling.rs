@@ -30,7 +30,7 @@ impl RequestPoller {
         // time.
         let is_paused = self
             .paused
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1))
             .is_ok();
         if is_paused {
             return;

@@ -235,7 +235,7 @@ impl Disaster {
                     let row = rows.find(|row| !is_stolen || row.node != self.victim);
                     let row = row.ok_or_else(|| format!("nothing is left in {survey:?}"))?;
 
-                    let backup = Some(row.backup.id).filter(|_| !row.is_own());
+                    let backup = (!row.is_own()).then_some(row.backup.id);
                     request.source = RecoverySource::Node { node: row.node, backup, until: None };
                     request.allows_older = survey.has_newer_than(row.backup.id);
                     doubts.push(*doubt);

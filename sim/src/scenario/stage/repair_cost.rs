@@ -106,7 +106,7 @@ impl Stage<'_> {
     /// Runs `work` while a client writes small files, which the oracle does not track.
     pub async fn with_clients<T>(&self, work: impl Future<Output = T>) -> T {
         let write = async {
-            for number in 0.. {
+            for number in 0..u64::MAX {
                 // A write may fail while nodes are down.
                 let _ = self.observer().put(&format!("clients/{number}"), &b"content"[..]).await;
                 sleep(WRITE_PAUSE).await;

@@ -75,7 +75,7 @@ impl FirstStartArgs {
         let request = request?;
         let (user, has_own_key) = (request.user.clone(), request.key.is_some());
         let show = |file: &MachineFile, password: &Password, key: &Credentials| {
-            print(greeting(&directory, file, &user, password, Some(key).filter(|_| !has_own_key)))
+            print(greeting(&directory, file, &user, password, (!has_own_key).then_some(key)))
         };
         runtime::run_interruptible(async |world| request.run(&world, &directory, show).await)?;
         Ok(directory)

@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    dfs_cli::main_of_next_release()
+    dfs_cli::main_of_next_release(dfs::VERSION)
 }

@@ -16,6 +16,7 @@ mod view;
 use command::{exit, pasted_invitation};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file;
+use dfs_features as _;
 use local::standard_stream::StandardOutput;
 use std::io::Write;
 use std::process::ExitCode;
@@ -23,7 +24,6 @@ use verb::command_line::CommandLine;
 use view::output;
 
 /// Runs `dfs-cli` with the command line of this process. Returns the exit code.
-#[must_use]
 pub fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
         let location = panic.location().map(ToString::to_string).unwrap_or_default();
@@ -38,7 +38,6 @@ pub fn main() -> ExitCode {
 }
 
 /// Runs `dfs-cli`, which reports `version`: the release and the git commit.
-#[must_use]
 pub fn main_with_version(version: &'static str) -> ExitCode {
     command::build::STAMP.get_or_init(|| version);
     main()
@@ -47,10 +46,9 @@ pub fn main_with_version(version: &'static str) -> ExitCode {
 /// Runs `dfs-cli` as if it were the next release, for the upgrade tests.
 ///
 /// The program then also supports an extra format level that exists only for testing.
-#[must_use]
-pub fn main_of_next_release() -> ExitCode {
+pub fn main_of_next_release(version: &'static str) -> ExitCode {
     command::build::LEVELS.get_or_init(|| dfs_core::format::LevelRange::WITH_TRIAL);
-    main()
+    main_with_version(version)
 }
 
 /// Runs the command, prints its error if it fails, and returns the exit code.

@@ -213,7 +213,9 @@ fn all_commands_share_one_build() {
     }
 
     for selection in selections {
-        let rebuilds = &libraries(&selection) - &workspace;
+        let mut rebuilds = &libraries(&selection) - &workspace;
+        // The tests add a feature to the root package, which only has to be linked again.
+        rebuilds.retain(|library| !library.starts_with("dfs v"));
         assert!(
             rebuilds.is_empty(),
             "`{selection}` lacks features; see support/features/src/lib.rs: {rebuilds:#?}"

@@ -4,8 +4,9 @@
 //! document's commands run in order, as a new user with an empty home directory.
 //!
 //! Tests cannot run `cargo` inside `cargo test`. So the program under test replaces `cargo build`,
-//! `sim/tests/command.rs` runs the simulator's commands, and `.ci/run` must contain the other
-//! `cargo` commands. The container image is tested by hand before a release.
+//! `sim/tests/command.rs` runs the simulator's commands, `.ci/nightly` runs `cargo install`, and
+//! `.ci/run` must contain the other `cargo` commands. The container image is tested by hand before
+//! a release.
 
 use crate::cluster::{
     Cluster, CommandResult, TIMEOUT, build, bytes, finish, signal, this_build, wait_until,

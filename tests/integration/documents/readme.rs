@@ -18,10 +18,12 @@ fn ci_runs_the_cargo_commands_of_the_readme() {
     let script = fs::read_to_string(root().join(".ci/run")).unwrap();
     let is_run_by_tests =
         |line: &str| line.starts_with("cargo build") || line.contains("-p dfs-sim");
+    // `.ci/nightly` runs this one, because it needs a release build.
+    let is_install = |line: &str| line.starts_with("cargo install");
 
     for command in commands("README.md")
         .iter()
-        .filter(|line| line.starts_with("cargo ") && !is_run_by_tests(line))
+        .filter(|line| line.starts_with("cargo ") && !is_run_by_tests(line) && !is_install(line))
     {
         // Look for the command's words in order, because CI can add options such as `--locked`.
         let runs_command = |line: &str| {

@@ -22,7 +22,6 @@ use dfs_transport::world::World;
 use link::ClusterLink;
 use notifier::Notifier;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, watch};
@@ -143,7 +142,7 @@ pub async fn serve(
 
 impl ServiceState {
     /// Keeps the child processes in line with `machine.toml`, until nothing is left to run.
-    async fn follow_file(self: Arc<Self>) -> Infallible {
+    async fn follow_file(self: Arc<Self>) -> ! {
         let outcome = loop {
             sleep(TICK).await;
 
@@ -206,7 +205,7 @@ impl ServiceState {
     }
 
     /// Sends the status and keep-alives to the service manager.
-    async fn report_status(self: Arc<Self>) -> Infallible {
+    async fn report_status(self: Arc<Self>) -> ! {
         let mut notifier = Notifier::from_environment();
         loop {
             sleep(TICK).await;

@@ -16,7 +16,6 @@ use crate::world::{OwnedTask, World};
 use dfs_core::health::EXPIRY_WARNING;
 use dfs_core::types::task::TaskName;
 use dfs_core::types::time::WallTime;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -40,11 +39,7 @@ pub(crate) fn spawn_reload(
 }
 
 /// Polls `store` for a renewed certificate, and warns about certificates that expire soon.
-async fn reload_periodically(
-    world: World,
-    identity: Identity,
-    store: Arc<dyn IdentityStore>,
-) -> Infallible {
+async fn reload_periodically(world: World, identity: Identity, store: Arc<dyn IdentityStore>) -> ! {
     // Remember the chain last read from the store, and react only when that changes. The
     // certificate in use may be newer than the stored one, if saving it failed.
     let mut stored_chain = identity.chain();

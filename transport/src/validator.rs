@@ -13,7 +13,6 @@ use crate::world::WallClock;
 use dfs_core::model::Revoked;
 use dfs_core::types::id::{History, KeyId, NodeId, Role};
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -235,7 +234,7 @@ impl PeerValidator {
     }
 
     /// Closes each connection when its certificate expires. Never returns.
-    pub(crate) async fn close_expired(self: Arc<Self>) -> Infallible {
+    pub(crate) async fn close_expired(self: Arc<Self>) -> ! {
         loop {
             let until_next_check = self.close_invalid();
             let _ = timeout(until_next_check, self.expires_soon.notified()).await;

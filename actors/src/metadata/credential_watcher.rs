@@ -14,7 +14,6 @@ use dfs_transport::lock::Mutex;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -96,7 +95,7 @@ impl Actor for CredentialWatcher {
 }
 
 impl CredentialArguments {
-    async fn check_regularly(self) -> Infallible {
+    async fn check_regularly(self) -> ! {
         loop {
             sleep(PAUSE).await;
             if self.raft.is_leader()

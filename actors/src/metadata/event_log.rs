@@ -10,7 +10,6 @@ use dfs_core::wire::metadata::{Decision, Event};
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::WallClock;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -69,7 +68,7 @@ impl EventLog {
     }
 
     /// Writes the pending events periodically. Runs while this node is the leader.
-    pub(crate) async fn write(self, raft: RaftHandle) -> Infallible {
+    pub(crate) async fn write(self, raft: RaftHandle) -> ! {
         loop {
             sleep(WRITE_INTERVAL).await;
 

@@ -22,7 +22,6 @@ use dfs_transport::identity::PeerIdentity;
 use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{ConnectionClass, Destination};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -476,7 +475,7 @@ impl KeyGate {
     ///
     /// Raft messages list no key, so a follower sends the leader an ordinary request to get its
     /// key listed.
-    pub(crate) async fn list_own_key(self) -> Infallible {
+    pub(crate) async fn list_own_key(self) -> ! {
         let mut states = self.raft.states();
         let mut last_listing = None;
 
@@ -484,7 +483,7 @@ impl KeyGate {
             let ready = states.wait_for(|state| state.cluster.is_some() && state.leader.is_some());
             let Ok(leader) = ready.await.map(|state| state.leader) else {
                 // The Raft engine has stopped, so the node is about to exit.
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             };
 
             let key = self.endpoint.key_id();

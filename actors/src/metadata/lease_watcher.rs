@@ -18,7 +18,6 @@ use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -64,7 +63,7 @@ impl Actor for LeaseWatcher {
 }
 
 /// Looks after each lease table of this node while it has holders or delegations.
-async fn watch(raft: RaftHandle, events: EventLog) -> Infallible {
+async fn watch(raft: RaftHandle, events: EventLog) -> ! {
     loop {
         // Run these side by side, so that a slow log does not delay an expiry.
         if let Ok(leases) = raft.leases() {
@@ -90,7 +89,7 @@ async fn tick_regularly(
     raft: &RaftHandle,
     leases: &TermLeases,
     events: &EventLog,
-) -> Result<Infallible, Refusal> {
+) -> Result<!, Refusal> {
     let mut known_bans = bans(leases)?;
 
     loop {
@@ -137,7 +136,7 @@ fn bans(leases: &TermLeases) -> Result<BTreeSet<(LeaseOwner, &'static str)>, Ref
 }
 
 /// Revokes overdue delegations, and forgets old revoked ones. Fails when the term is over.
-async fn end_delegations(raft: &RaftHandle, leases: &TermLeases) -> Result<Infallible, Refusal> {
+async fn end_delegations(raft: &RaftHandle, leases: &TermLeases) -> Result<!, Refusal> {
     loop {
         sleep(LEASE_TICK).await;
         if raft.check_history().is_err() {

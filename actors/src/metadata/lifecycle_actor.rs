@@ -17,7 +17,6 @@ use dfs_engine::raft::RaftHandle;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -65,7 +64,7 @@ impl Actor for LifecycleActor {
 }
 
 /// Applies the buckets' lifecycle rules whenever this node is the leader.
-async fn expire_regularly(arguments: LifecycleArguments) -> Infallible {
+async fn expire_regularly(arguments: LifecycleArguments) -> ! {
     let started = Instant::now();
 
     loop {

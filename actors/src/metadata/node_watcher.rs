@@ -53,7 +53,6 @@ use futures_util::FutureExt;
 use inventory_turns::InventoryTurns;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -497,7 +496,7 @@ async fn drain(arguments: WatcherArguments, disk: FailingDisk) {
 }
 
 /// Sends all registered storage nodes to the watcher at each [`HEALTH_INTERVAL`].
-async fn poll_registered(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> Infallible {
+async fn poll_registered(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> ! {
     loop {
         let _ = me.send_message(WatcherMessage::Registered(raft.storage_nodes()));
         sleep(HEALTH_INTERVAL).await;

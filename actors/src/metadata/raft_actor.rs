@@ -19,7 +19,6 @@ use dfs_supervision::slot::ActorSlot;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -139,7 +138,7 @@ async fn learn_cluster(raft: RaftHandle, endpoint: Endpoint) {
 }
 
 /// On the leader, periodically writes the cluster time to the log if the metadata needs it.
-async fn tick(raft: RaftHandle) -> Infallible {
+async fn tick(raft: RaftHandle) -> ! {
     loop {
         sleep(TICK_INTERVAL).await;
         // Only a leader whose metadata is not outdated may write.

@@ -17,7 +17,6 @@ use dfs_transport::identity::PeerIdentity;
 use dfs_transport::peers::{CertificateFault, ConnectionClass, Destination};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -76,7 +75,7 @@ impl RevocationFollower {
     }
 
     /// Updates the endpoint whenever the revocation list or the membership changes.
-    pub(crate) async fn follow(self) -> Infallible {
+    pub(crate) async fn follow(self) -> ! {
         let mut states = self.raft.states();
         // Members that up-to-date peers report, but that are not in this node's own membership yet.
         let mut reported_members = BTreeSet::new();

@@ -25,7 +25,6 @@ use dfs_supervision::slot::ActorSlot;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, broadcast};
@@ -264,7 +263,7 @@ impl SessionState {
 }
 
 /// Periodically ends expired sessions, while this node leads and its metadata is current.
-async fn check_regularly(arguments: SessionArguments) -> Infallible {
+async fn check_regularly(arguments: SessionArguments) -> ! {
     let mut rights = RightsCheck::default();
     let mut round = 0;
 

@@ -12,7 +12,6 @@ use dfs_engine::raft::RaftHandle;
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::try_join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -52,7 +51,7 @@ impl Actor for SnapshotScheduler {
 }
 
 /// Periodically runs the snapshot schedules that are due, while this node is the leader.
-async fn run_regularly(arguments: ScheduleArguments) -> Infallible {
+async fn run_regularly(arguments: ScheduleArguments) -> ! {
     loop {
         sleep(PAUSE).await;
         if arguments.raft.is_leader()

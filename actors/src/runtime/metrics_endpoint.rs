@@ -22,7 +22,6 @@ use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use std::convert::Infallible;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -97,7 +96,7 @@ impl Actor for MetricsActor {
 }
 
 /// Serves the permanent socket and the socket for remote access.
-async fn listen(arguments: MetricsArguments) -> Infallible {
+async fn listen(arguments: MetricsArguments) -> ! {
     let permanent = async {
         let Some(listener) = &arguments.listener else { return pending().await };
         accept(listener, &arguments).await
@@ -111,9 +110,9 @@ async fn listen(arguments: MetricsArguments) -> Infallible {
 }
 
 /// Opens and closes the socket for remote access as the cluster setting changes.
-async fn listen_remotely(arguments: &MetricsArguments) -> Infallible {
+async fn listen_remotely(arguments: &MetricsArguments) -> ! {
     let Some(RemoteAccess { address, is_allowed }) = &arguments.remote else {
-        return pending().await;
+        pending::<!>().await
     };
 
     loop {
@@ -141,7 +140,7 @@ async fn listen_remotely(arguments: &MetricsArguments) -> Infallible {
 }
 
 /// Accepts connections, and serves each one in its own task.
-async fn accept(listener: &TcpListener, arguments: &MetricsArguments) -> Infallible {
+async fn accept(listener: &TcpListener, arguments: &MetricsArguments) -> ! {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut routes = routes(arguments.render.clone());
     if let Some(targets) = arguments.targets.clone() {

@@ -15,7 +15,6 @@ use dfs_transport::identity::public_key;
 use dfs_transport::renewal::Renewer;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,9 +59,9 @@ impl Actor for RenewalActor {
 
 impl RenewalArguments {
     /// Renews the certificate whenever necessary. A metadata node first tries to sign it itself.
-    async fn keep_valid(self) -> Infallible {
+    async fn keep_valid(self) -> ! {
         // A storage node has no Raft engine, and always asks the leader.
-        let Some(raft) = &self.raft else { return self.renewer.keep_valid().await };
+        let Some(raft) = &self.raft else { self.renewer.keep_valid().await };
 
         loop {
             self.endpoint.set_members(&raft.state().members);

@@ -255,8 +255,8 @@ impl HeartbeatArguments {
             let result = tokio::select! {
                 biased;
                 result = self.send_heartbeats(&leader, &registration, &position, &mut leave_requests) => result,
-                never = self.revocations.follow(&leader, registration.incarnation) => match never {},
-                never = self.roster.follow(&self.node.scope, &leader) => match never {},
+                never = self.revocations.follow(&leader, registration.incarnation) => never,
+                never = self.roster.follow(&self.node.scope, &leader) => never,
             };
 
             if let Err(error) = result {

@@ -134,11 +134,7 @@ impl RevocationStore {
 
     /// Keeps the list in sync with the leader's. Call this after each registration; it never
     /// returns.
-    pub(crate) async fn follow(
-        &self,
-        leader: &MetadataLeader,
-        incarnation: Incarnation,
-    ) -> std::convert::Infallible {
+    pub(crate) async fn follow(&self, leader: &MetadataLeader, incarnation: Incarnation) -> ! {
         // Set all pages aside, so that the whole list is fetched again and compared with them.
         {
             let LocalList { earlier, fetched, .. } = &mut *self.list.lock();

@@ -31,7 +31,6 @@ use dfs_transport::world::OwnedTask;
 use disk_check::DiskCheck;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
@@ -180,7 +179,7 @@ pub struct ScrubState {
 
 impl ScrubArguments {
     /// Runs disk checks and inventories side by side, so that neither waits for the other.
-    async fn compare_with_metadata(self) -> Infallible {
+    async fn compare_with_metadata(self) -> ! {
         self.node.store.until_unlocked().await;
         tokio::select! {
             biased;

@@ -102,7 +102,7 @@ pub fn run_with_client<T>(
         let outcome = tokio::select! {
             biased;
             outcome = command(&world, &client) => outcome,
-            never = show_assessments(&client) => match never {},
+            never = show_assessments(&client) => never,
         };
         client.close().await;
         outcome
@@ -127,12 +127,12 @@ pub async fn keeping_snapshots<T>(client: &Client, work: impl Future<Output = T>
     tokio::select! {
         biased;
         outcome = work => outcome,
-        never = client.tree().keep_pinned_snapshots() => match never {},
+        never = client.tree().keep_pinned_snapshots() => never,
     }
 }
 
 /// Reports the progress whenever a command has to read the records of many chunks.
-async fn show_assessments(client: &Client) -> std::convert::Infallible {
+async fn show_assessments(client: &Client) -> ! {
     const INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 
     loop {

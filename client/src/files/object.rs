@@ -20,7 +20,6 @@ use dfs_core::wire::metadata::{
     DeletionResult, FileInfo, FileTarget, Multipart, MultipartId, ObjectKey, ObjectVersion,
     OpenObject, OpenedObject, PutDirectory, RequestKey, StoredObject,
 };
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,10 +66,7 @@ impl Objects<'_> {
     }
 
     /// Keeps the checkpoint from which a mirror's target served `object`, until it is dropped.
-    pub fn keep_checkpoint(
-        self,
-        object: &OpenedObject,
-    ) -> impl Future<Output = Infallible> + use<> {
+    pub fn keep_checkpoint(self, object: &OpenedObject) -> impl Future<Output = !> + use<> {
         let client = Arc::clone(self.0);
         let file = object.file.as_ref().filter(|file| file.inode.is_in_snapshots());
         let revision = file.map(FileInfo::revision);

@@ -7,7 +7,6 @@ use crate::format::{FormatLevel, at_level};
 use postcard::{DeserializerError, UnexpectedEnd};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::convert::Infallible;
 
 const HAS_FORM: &str = "messages and stored values have a postcard form";
 
@@ -15,7 +14,7 @@ const HAS_FORM: &str = "messages and stored values have a postcard form";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 // postcard's own messages are single words, such as "Pop".
 #[error("invalid encoding: {0:?}")]
-pub struct DecodeError(DeserializerError<UnexpectedEnd, Infallible>);
+pub struct DecodeError(DeserializerError<UnexpectedEnd, !>);
 
 /// Decodes a value from bytes.
 ///

@@ -39,7 +39,6 @@ use dfs_client::{Client, ClientError, ClientSettings, World};
 use dfs_transport::address::HostAddress;
 use server::{Entrance, Site};
 use session::Connection;
-use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -70,7 +69,7 @@ pub enum S3Address {
 
 impl Console {
     /// Serves browsers until the future is dropped, which forgets their sessions.
-    pub async fn serve(self, world: World, listener: Arc<TcpListener>) -> Infallible {
+    pub async fn serve(self, world: World, listener: Arc<TcpListener>) -> ! {
         Site::new(world, Entrance::SignIn(Box::new(self))).serve(&listener).await
     }
 }
@@ -102,7 +101,7 @@ impl Dashboard {
     }
 
     /// Serves browsers until the future is dropped.
-    pub async fn serve(self, listener: TcpListener) -> Infallible {
+    pub async fn serve(self, listener: TcpListener) -> ! {
         self.site.serve(&listener).await
     }
 }

@@ -10,7 +10,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use socket2::SockRef;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +45,7 @@ pub(crate) async fn serve(
     listener: &TcpListener,
     tls: Option<TlsAcceptor>,
     routes: Router,
-) -> Infallible {
+) -> ! {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut addresses: BTreeMap<IpAddr, Arc<Address>> = BTreeMap::new();
     loop {

@@ -14,7 +14,6 @@ use dfs_core::types::id::NodeName;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{ClusterSummary, DegradedFiles};
 use futures_util::future::join_all;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -50,7 +49,7 @@ impl Poller {
     }
 
     /// Polls the cluster at intervals until the future is dropped.
-    pub async fn run(self) -> Infallible {
+    pub async fn run(self) -> ! {
         loop {
             let last = self.latest.borrow().clone();
             let nodes = last.report.as_ref().map_or(0, |report| report.summary.storage_nodes);

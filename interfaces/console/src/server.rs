@@ -17,7 +17,6 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use dfs_client::{Client, ClientError, World};
 use maud::Html;
-use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -98,7 +97,7 @@ impl Site {
     }
 
     /// Serves browsers until the future is dropped.
-    pub async fn serve(self: Arc<Self>, listener: &TcpListener) -> Infallible {
+    pub async fn serve(self: Arc<Self>, listener: &TcpListener) -> ! {
         // There is a single handler, so that no request can bypass the checks.
         let routes = Router::new().fallback(respond).with_state(Arc::clone(&self));
         let tls = self.console().and_then(|console| console.tls.clone());

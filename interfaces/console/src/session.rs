@@ -16,7 +16,6 @@ use dfs_core::wire::metadata::UserInfo;
 use dfs_transport::world::OwnedTask;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore, watch};
@@ -266,7 +265,7 @@ impl Sessions {
     }
 
     /// Forgets expired sessions and disconnects idle ones, until the future is dropped.
-    pub async fn sweep(&self) -> Infallible {
+    pub async fn sweep(&self) -> ! {
         loop {
             sleep(SWEEP_PAUSE).await;
             self.by_path.lock().retain(|_, session| !self.has_expired(session));

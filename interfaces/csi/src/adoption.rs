@@ -10,7 +10,6 @@ use dfs_client::{Client, ClientError, ErrorKind, FileName, FileTarget, InodeId, 
 use dfs_core::wire::metadata::{DirectoryInfo, KEPT_ROOTS_DIRECTORY, ListEntry, ListLevel, Quota};
 use futures_util::future::join_all;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -157,7 +156,7 @@ pub(crate) async fn adopt(
 }
 
 /// Adopts the controller's volumes at intervals.
-pub(crate) async fn watch(secret: Arc<Secret>) -> Infallible {
+pub(crate) async fn watch(secret: Arc<Secret>) -> ! {
     loop {
         // The check of the Secret reports a wrong one.
         let outcome = match secret.client() {

@@ -17,7 +17,6 @@ use h2::server::SendResponse;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
 use prost::Message;
-use std::convert::Infallible;
 use std::fmt::{self, Display};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
@@ -166,7 +165,7 @@ impl Server {
     }
 
     /// Accepts connections forever. Accepted connections stay open if this future is dropped.
-    pub(crate) async fn accept(self, scope: Scope) -> Infallible {
+    pub(crate) async fn accept(self, scope: Scope) -> ! {
         loop {
             match self.listener.accept().await {
                 Ok((stream, _)) => {

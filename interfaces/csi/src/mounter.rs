@@ -24,7 +24,6 @@ use dfs_transport::lock::Mutex;
 use prost::Message;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -316,7 +315,7 @@ impl Mounter {
     }
 
     /// Reads the mount table regularly, and shares it with all volume actors.
-    pub(crate) async fn publish_mount_tables(self: Arc<Self>) -> Infallible {
+    pub(crate) async fn publish_mount_tables(self: Arc<Self>) -> ! {
         loop {
             sleep(CHECK_INTERVAL).await;
             self.mount_table.send_replace(MountPoint::all());

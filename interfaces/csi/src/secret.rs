@@ -13,7 +13,6 @@ use dfs_client::{Client, ClientError, ClientSettings, Identity, World, local_fil
 use dfs_transport::identity::IdentityPart::{Authority, Certificate, Key};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;
-use std::convert::Infallible;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -142,7 +141,7 @@ impl Secret {
     }
 
     /// Keeps the copy current, and warns regularly if the Secret is invalid or expires soon.
-    pub(crate) async fn watch(self: Arc<Self>) -> Infallible {
+    pub(crate) async fn watch(self: Arc<Self>) -> ! {
         let mut next_warning = Instant::now();
 
         loop {

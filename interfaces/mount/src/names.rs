@@ -27,7 +27,6 @@ use dfs_core::wire::metadata::{DirectoryName, FoundEntry, SNAPSHOTS_DIRECTORY};
 use inode_cache::InodeCache;
 use parking_lot::Mutex;
 use rustix::io::Errno;
-use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,7 +178,7 @@ impl Names {
     /// Expires the attributes of directories whose leases are recalled, also in the kernel.
     ///
     /// Otherwise a changed mode or time could stay unnoticed for a second.
-    pub async fn expire_recalled_directories(self: Arc<Self>) -> Infallible {
+    pub async fn expire_recalled_directories(self: Arc<Self>) -> ! {
         let mut recalls = self.context.leases.recalls();
 
         loop {

@@ -8,7 +8,6 @@ use dfs_core::types::task::TaskName;
 use dfs_gateway::TlsCertificate;
 use dfs_transport::world::{OwnedTask, World};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
@@ -19,13 +18,13 @@ pub(super) struct ConsoleActor {
 }
 
 impl Actor for ConsoleActor {
-    type Msg = Infallible;
+    type Msg = !;
     type State = OwnedTask<()>;
     type Arguments = ServerArguments;
 
     async fn pre_start(
         &self,
-        _: ActorRef<Infallible>,
+        _: ActorRef<!>,
         ServerArguments { tls, settings, address, .. }: ServerArguments,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
         let (world, options) = (&self.world, client_settings(&settings));

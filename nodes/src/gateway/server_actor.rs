@@ -11,7 +11,6 @@ use dfs_core::types::task::TaskName;
 use dfs_gateway::{Gateway, Server, TlsCertificate};
 use dfs_transport::world::{TaskThread, World};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,13 +38,13 @@ pub(super) struct ServerArguments {
 }
 
 impl Actor for ServerActor {
-    type Msg = Infallible;
+    type Msg = !;
     type State = TaskThread;
     type Arguments = ServerArguments;
 
     async fn pre_start(
         &self,
-        _: ActorRef<Infallible>,
+        _: ActorRef<!>,
         arguments: ServerArguments,
     ) -> Result<TaskThread, ActorProcessingErr> {
         let thread = self.world.scope.thread(&format!("s3-{}", self.number))?;

@@ -12,7 +12,6 @@ use dfs_client::report::moment::span;
 use dfs_core::types::unit::count;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -130,7 +129,7 @@ impl Repeats {
     }
 
     /// Logs how often lines were repeated. Never returns.
-    pub async fn report(self) -> Infallible {
+    pub async fn report(self) -> ! {
         loop {
             sleep(CHECK_INTERVAL).await;
 

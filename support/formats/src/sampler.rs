@@ -11,9 +11,8 @@ use serde::de::{
 use serde::{Deserializer, Serialize};
 use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
-type Error = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
+type Error = postcard::DeserializerError<postcard::UnexpectedEnd, !>;
 
 /// The names of a struct's fields or of an enum's variants, as serde passes them.
 type Names = &'static [&'static str];

@@ -171,7 +171,7 @@ async fn check_download_keeps_checkpoint(target: &Site, bucket: InodeId) {
     tokio::select! {
         biased;
         result = tokio::time::timeout(Duration::from_secs(60), recorded_read) => result.unwrap(),
-        never = target.admin.objects().keep_checkpoint(&object) => match never {},
+        never = target.admin.objects().keep_checkpoint(&object) => never,
     }
 }
 

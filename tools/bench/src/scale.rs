@@ -100,7 +100,7 @@ impl ScaleBenchmark {
         let mut peaks = Peaks::default();
         tokio::select! {
             () = Box::pin(run_phases) => {}
-            never = peaks.watch(&testbed) => match never {},
+            never = peaks.watch(&testbed) => never,
         }
 
         let disk_bytes = peaks.disk_bytes as f64;

@@ -13,7 +13,6 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::wire;
 use quinn::{VarInt, WriteError};
 use serde::Serialize;
-use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -205,12 +204,12 @@ impl SendHalf {
         tokio::select! {
             biased;
             output = work => output,
-            Ok(never) = self.repeat(kind, &content) => match never {},
+            Ok(never) = self.repeat(kind, &content) => never,
         }
     }
 
     /// Sends a frame every [`STILL_WORKING_INTERVAL_MS`] until sending fails.
-    async fn repeat(&mut self, kind: FrameKind, content: &[u8]) -> Result<Infallible, CallError> {
+    async fn repeat(&mut self, kind: FrameKind, content: &[u8]) -> Result<!, CallError> {
         let interval = Duration::from_millis(STILL_WORKING_INTERVAL_MS);
 
         // `torn` means that an earlier write was cut off, which left the stream unusable.

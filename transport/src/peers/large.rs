@@ -15,7 +15,6 @@ use crate::lock::Mutex;
 use crate::world::OwnedTask;
 use dfs_core::limit::backoff::Backoff;
 use dfs_core::types::task::TaskName;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -123,7 +122,7 @@ impl Offer {
         ordinary: PeerConnection,
         shared: Arc<Shared>,
         to: Destination,
-    ) -> Infallible {
+    ) -> ! {
         // If this task was restarted, withdraw the old connection, which is no longer monitored.
         *self.connection.lock() = None;
 
@@ -188,7 +187,7 @@ impl Offer {
             biased;
             _ = large.quic().closed() => {}
             () = packets.path_unsuitable.notified() => {}
-            never = self.withdraw_while_silent(large) => match never {},
+            never = self.withdraw_while_silent(large) => never,
         }
         *self.connection.lock() = None;
 
@@ -205,7 +204,7 @@ impl Offer {
 
     /// Keeps new transfers off the connection `large` while it has open transfers but receives no
     /// packets.
-    async fn withdraw_while_silent(&self, large: &PeerConnection) -> Infallible {
+    async fn withdraw_while_silent(&self, large: &PeerConnection) -> ! {
         // Each open transfer holds handles to the connection, so a higher count means that it is
         // busy.
         let idle_handle_count = large.handle_count();

@@ -16,7 +16,6 @@ use dfs_core::limit::backoff::Backoff;
 use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::{CertificateChain, RenewCertificate, ShowTime};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -74,7 +73,7 @@ impl Renewer {
     }
 
     /// Renews the certificate whenever that is due. Never returns.
-    pub async fn keep_valid(&self) -> Infallible {
+    pub async fn keep_valid(&self) -> ! {
         loop {
             self.renew_if_due().await;
             self.wait(CHECK_INTERVAL).await;

@@ -18,7 +18,6 @@ use super::scope::{Killed, OwnedTask, Scope, Task, as_task};
 use dfs_core::types::task::TaskName;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -34,7 +33,7 @@ impl Scope {
     /// Spawns a task that must run until its handle is dropped. If it panics or returns, the
     /// scope's owner fails.
     ///
-    /// The future returns the reason why it cannot continue, or [`Infallible`] if there is none.
+    /// The future returns the reason why it cannot continue, or `!` if there is none.
     pub fn spawn_permanent(
         &self,
         task: TaskName,
@@ -67,7 +66,7 @@ impl Scope {
         mut start: impl FnMut() -> F + Send + 'static,
     ) -> OwnedTask<()>
     where
-        F: Future<Output = Infallible> + Send + 'static,
+        F: Future<Output = !> + Send + 'static,
     {
         let scope = self.clone();
         let restarts =
@@ -125,7 +124,7 @@ impl Scope {
     async fn restart_after_panics(
         &self,
         task: TaskName,
-        start: &mut (dyn FnMut() -> BoxFuture<'static, Infallible> + Send),
+        start: &mut (dyn FnMut() -> BoxFuture<'static, !> + Send),
     ) {
         let mut budget = RestartBudget::new(Intensity::DEFAULT);
 

@@ -30,7 +30,6 @@ use dfs_core::wire::metadata::FreeingWait;
 use dfs_engine::raft::{RaftHandle, StateView};
 use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -362,7 +361,7 @@ impl FreedSpace {
 
     /// Frees space until the returned future is dropped. Call this when this node becomes the
     /// leader.
-    pub async fn reclaim(self, raft: RaftHandle) -> Infallible {
+    pub async fn reclaim(self, raft: RaftHandle) -> ! {
         *self.progress.lock() = Progress::default();
         let elected_at = Instant::now();
         let mut last_upload_check: Option<Instant> = None;

@@ -13,7 +13,6 @@ use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::ScanCursor;
 use dfs_engine::raft::StateView;
 use dfs_transport::world::OwnedTask;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -38,7 +37,7 @@ pub fn start(arguments: &RepairArguments) -> OwnedTask<()> {
     arguments.scope.spawn_permanent(TaskName::Audit, run(arguments.clone()))
 }
 
-async fn run(arguments: RepairArguments) -> Infallible {
+async fn run(arguments: RepairArguments) -> ! {
     loop {
         let Err(refusal) = resume(&arguments).await;
         tracing::debug!(%refusal, "the audit was interrupted");
@@ -47,7 +46,7 @@ async fn run(arguments: RepairArguments) -> Infallible {
 }
 
 /// Audits from the stored position, until a read fails.
-async fn resume(arguments: &RepairArguments) -> Result<Infallible, Refusal> {
+async fn resume(arguments: &RepairArguments) -> Result<!, Refusal> {
     let RepairArguments { raft, scans, handle, .. } = arguments;
     let started = Instant::now();
     let mut scan = scans.resume(ScanKind::Audit, AUDIT_PACE, started.elapsed()).await?;

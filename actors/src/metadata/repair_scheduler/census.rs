@@ -11,7 +11,6 @@ use dfs_core::repair::SPREAD_PACE;
 use dfs_core::repair::scan::PacedScan;
 use dfs_core::types::task::TaskName;
 use dfs_transport::world::OwnedTask;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -55,7 +54,7 @@ struct CensusTaker {
 }
 
 impl CensusTaker {
-    async fn run(mut self) -> Infallible {
+    async fn run(mut self) -> ! {
         loop {
             let start = Instant::now();
             let pause = match self.update().await {

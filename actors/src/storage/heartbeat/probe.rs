@@ -13,7 +13,6 @@ use dfs_transport::lock::Mutex;
 use dfs_transport::peers::ConnectionClass;
 use dfs_transport::world::OwnedTask;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -64,7 +63,7 @@ impl Probes {
 }
 
 /// Calls `peer` periodically, and counts consecutive failures in `failures`.
-async fn probe(node: StorageNode, peer: NodeAddress, failures: Arc<Mutex<u32>>) -> Infallible {
+async fn probe(node: StorageNode, peer: NodeAddress, failures: Arc<Mutex<u32>>) -> ! {
     loop {
         sleep(node.entropy.jitter(INTERVAL)).await;
 

@@ -5,7 +5,6 @@ use dfs_engine::disk::Disk;
 use dfs_engine::revocation_file::save_roster;
 use dfs_transport::leader::MetadataLeader;
 use dfs_transport::world::Scope;
-use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -25,7 +24,7 @@ impl RosterStore {
     }
 
     /// Fetches and saves each new version. After a failure, the next heartbeat reply retries.
-    pub(super) async fn follow(&self, scope: &Scope, leader: &MetadataLeader) -> Infallible {
+    pub(super) async fn follow(&self, scope: &Scope, leader: &MetadataLeader) -> ! {
         let mut versions = self.version.subscribe();
         let mut saved_version = None;
 

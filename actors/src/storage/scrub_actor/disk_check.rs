@@ -15,7 +15,6 @@ use dfs_core::model::ScanKind;
 use dfs_core::repair::disk_scan::RETRY_PAUSE_MIN;
 use dfs_core::repair::scan::{PacedScan, ScanPace};
 use dfs_transport::leader::MetadataLeader;
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -39,7 +38,7 @@ pub(super) enum DiskCheck {
 
 impl ScrubArguments {
     /// Checks the disk whenever that is requested. A new request restarts a running check.
-    pub(super) async fn check_disk_on_request(&self) -> Infallible {
+    pub(super) async fn check_disk_on_request(&self) -> ! {
         let mut requests = self.handle.check.subscribe();
 
         loop {

@@ -28,7 +28,6 @@ use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use futures_util::FutureExt;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -84,7 +83,7 @@ impl ScrubArguments {
     ///
     /// Deletions run between pages. During a page, the inventory could verify such a replica and
     /// make the metadata count it again.
-    pub(super) async fn take_inventories(&self) -> Infallible {
+    pub(super) async fn take_inventories(&self) -> ! {
         let leader = self.leader();
         let log = ScanLog::new(self);
         let first_pass_at = self.node.entropy.jitter(INVENTORY_PAUSE_MIN);

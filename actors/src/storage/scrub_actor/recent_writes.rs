@@ -7,7 +7,6 @@ use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::membership::{CheckWrites, InventoryRecord};
 use dfs_engine::chunk_store::DeletionCounts;
 use dfs_transport::leader::MetadataLeader;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -16,7 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 impl ScrubArguments {
     /// Periodically asks the metadata leader which recently written chunks are garbage.
-    pub(super) async fn check_recent_writes(self) -> Infallible {
+    pub(super) async fn check_recent_writes(self) -> ! {
         let leader = self.leader();
 
         loop {

@@ -12,7 +12,6 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::repair::disk_scan::ScrubBudget;
 use dfs_core::repair::scan::PacedScan;
 use dfs_engine::chunk_store::{RecordKey, StoreError, StoredChunk};
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -28,7 +27,7 @@ const PAUSE: Duration = Duration::from_secs(60);
 
 impl ScrubArguments {
     /// Reads all chunks in an endless loop, at a pace of one pass per scrub period.
-    pub(super) async fn scrub(self) -> Infallible {
+    pub(super) async fn scrub(self) -> ! {
         self.node.store.until_unlocked().await;
         let log = ScanLog::new(&self);
         let mut scan = log.resume(ScanKind::Scrub).await;

@@ -25,7 +25,6 @@ use dfs_mount::{
 };
 use dfs_nodes::logging::Repeats;
 use rustix::process::{Resource, Rlimit};
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
@@ -364,7 +363,7 @@ impl MountArgs {
 
         let was_interrupted = tokio::select! {
             () = mount.ended() => false,
-            never = panics => match never {},
+            never = panics => never,
             () = interrupt.received() => true,
         };
 
@@ -558,7 +557,7 @@ impl MountArgs {
 /// Returns a future that makes `task` panic at each SIGUSR1, for tests.
 ///
 /// The signal handler is installed at once, and only if there is a `task`.
-fn inject_panics(world: &World, task: Option<TaskName>) -> impl Future<Output = Infallible> {
+fn inject_panics(world: &World, task: Option<TaskName>) -> impl Future<Output = !> {
     let signals = if task.is_some() { signal(SignalKind::user_defined1()).ok() } else { None };
 
     async move {

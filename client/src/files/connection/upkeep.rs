@@ -11,7 +11,6 @@ use dfs_transport::endpoint::Endpoint;
 use dfs_transport::identity::StoreError;
 use dfs_transport::renewal::Renewer;
 use dfs_transport::world::OwnedTask;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -77,11 +76,8 @@ impl Upkeep {
 }
 
 /// Keeps the certificate valid while `work` runs.
-async fn renew_during(
-    renewer: Option<Arc<Renewer>>,
-    work: impl Future<Output = Infallible>,
-) -> Infallible {
-    let Some(renewer) = renewer else { return work.await };
+async fn renew_during(renewer: Option<Arc<Renewer>>, work: impl Future<Output = !>) -> ! {
+    let Some(renewer) = renewer else { work.await };
 
     tokio::select! {
         biased;
@@ -98,7 +94,7 @@ async fn follow_members(
     endpoint: Endpoint,
     leader: LeaderClient,
     file: Option<ClusterFileStore>,
-) -> Infallible {
+) -> ! {
     let mut asked_at = Instant::now();
     let mut has_warned = false;
 

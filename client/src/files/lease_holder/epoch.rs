@@ -12,7 +12,6 @@ use dfs_core::limit::backoff::Backoff;
 use dfs_core::limit::{LEADER_BACKOFF, LEASE_RENEWAL_WAIT, READ_LEASE_TERM};
 use dfs_core::types::id::HolderId;
 use dfs_core::wire::metadata::{EndLeases, Recalls, RenewLeases, StartLeases};
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -28,7 +27,7 @@ impl LeaseHolder {
     /// Starts epochs on demand, and renews their leases. Nothing is cached unless this runs.
     ///
     /// It can be called again after a panic.
-    pub async fn run(self) -> Infallible {
+    pub async fn run(self) -> ! {
         let state = &self.state;
         let leader = &self.tree.client.leader;
 

@@ -16,7 +16,6 @@ use dfs_core::wire::metadata::{
     PrepareSnapshots, RootInfo, RootReadiness, SNAPSHOTS_DIRECTORY, SetSnapshotSchedule,
     SnapshotAction, SnapshotInfo, SnapshotRefusal, SnapshotSchedule, UNDO_PREFIX,
 };
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -342,7 +341,7 @@ impl Tree {
     /// Keeps the checkpoints of mirrors that this client has pinned, until the future is dropped.
     ///
     /// See [`Client::pinning_snapshots`](crate::Client::pinning_snapshots).
-    pub async fn keep_pinned_snapshots(&self) -> Infallible {
+    pub async fn keep_pinned_snapshots(&self) -> ! {
         loop {
             sleep(Duration::from_millis(SNAPSHOT_KEEP_ALIVE_MS)).await;
 

@@ -17,7 +17,6 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::ClaimOutcome;
 use rustix::io::Errno;
-use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -165,7 +164,7 @@ impl Locks {
     }
 
     /// Renews the session several times in each lease.
-    pub async fn renew_regularly(self: Arc<Self>) -> Infallible {
+    pub async fn renew_regularly(self: Arc<Self>) -> ! {
         let mut interval = CACHE_TIME;
         loop {
             sleep(interval).await;
@@ -179,7 +178,7 @@ impl Locks {
     }
 
     /// Periodically resends the locks that are out of sync with the cluster, and prunes the table.
-    pub async fn settle_regularly(self: Arc<Self>) -> Infallible {
+    pub async fn settle_regularly(self: Arc<Self>) -> ! {
         let mut jobs = Jobs::default();
 
         loop {

@@ -19,7 +19,6 @@ use futures_util::future::join_all;
 use libc::{O_ACCMODE, O_DIRECT, O_RDONLY, O_WRONLY};
 use rustix::io::Errno;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -189,7 +188,7 @@ impl Reading {
     /// revalidate.
     ///
     /// [`Kernel::start_invalidations`] then drops their outdated pages.
-    pub async fn watch_read_files(self: Arc<Self>) -> Infallible {
+    pub async fn watch_read_files(self: Arc<Self>) -> ! {
         let mut recalls = self.context.leases.recalls();
 
         loop {

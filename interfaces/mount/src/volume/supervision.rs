@@ -20,10 +20,9 @@ use dfs_supervision::supervisor::{
 };
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use std::convert::Infallible;
 use std::sync::Arc;
 
-type StartLoop = fn(Arc<Volume>) -> BoxFuture<'static, Infallible>;
+type StartLoop = fn(Arc<Volume>) -> BoxFuture<'static, !>;
 
 /// Describes the loops. They share no state of their own, so each restarts alone.
 fn tree(volume: &Arc<Volume>) -> Tree {

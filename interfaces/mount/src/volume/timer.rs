@@ -6,7 +6,6 @@ use super::Volume;
 use crate::job::{JobFlag, Jobs};
 use crate::limit::OPEN_FILES_CHECK_INTERVAL;
 use dfs_core::limit::SNAPSHOT_KEEP_ALIVE_MS;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -34,7 +33,7 @@ impl Periodic {
 }
 
 /// Runs the rounds for as long as the mount exists.
-pub(super) async fn run(volume: Arc<Volume>) -> Infallible {
+pub(super) async fn run(volume: Arc<Volume>) -> ! {
     let Volume { kernel, names, listings, writing, reading, locks, .. } = &*volume;
     writing.merges.forget_running();
 

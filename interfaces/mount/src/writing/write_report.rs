@@ -8,7 +8,6 @@ use crate::state::Naming;
 use dfs_client::InodeId;
 use dfs_core::limit::WRITE_REPORT_INTERVAL_MS;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,7 +23,7 @@ const QUIET_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Writing {
     /// Reports the files that are being written, once two checks in a row have found some.
-    pub async fn report_writes(self: Arc<Self>) -> Infallible {
+    pub async fn report_writes(self: Arc<Self>) -> ! {
         let mut was_writing = false;
         let mut last_report: Vec<InodeId> = Vec::new();
         let mut reported_at = Instant::now();

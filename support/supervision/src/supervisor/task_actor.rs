@@ -4,7 +4,6 @@ use dfs_core::types::task::TaskName;
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::BoxFuture;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use std::convert::Infallible;
 
 /// An actor without messages that runs one permanent task.
 pub(super) struct TaskActor {
@@ -13,14 +12,14 @@ pub(super) struct TaskActor {
 }
 
 impl Actor for TaskActor {
-    type Msg = Infallible;
+    type Msg = !;
     type State = OwnedTask<()>;
     /// The task's future. It returns the reason why it cannot continue.
     type Arguments = BoxFuture<'static, String>;
 
     async fn pre_start(
         &self,
-        _: ActorRef<Infallible>,
+        _: ActorRef<!>,
         future: Self::Arguments,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
         Ok(self.scope.spawn_permanent(self.task, future))

@@ -6,7 +6,6 @@ use dfs_core::types::task::TaskName;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, EntropySource, OwnedTask, World};
 use ractor::ActorProcessingErr;
-use std::convert::Infallible;
 use std::future::pending;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -279,7 +278,7 @@ impl Actor for PermitHolder {
 }
 
 /// Keeps a value alive until the future is dropped.
-async fn hold<T>(_value: T) -> Infallible {
+async fn hold<T>(_value: T) -> ! {
     pending().await
 }
 

@@ -4,7 +4,6 @@ use super::{ClusterProcess, MEMBERS, Testbed};
 use crate::failed;
 use dfs_client::failure::Failure;
 use dfs_core::types::id::NodeName;
-use std::convert::Infallible;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -88,7 +87,7 @@ pub struct Peaks {
 
 impl Peaks {
     /// Samples the metadata nodes until the future is dropped.
-    pub async fn watch(&mut self, testbed: &Testbed) -> Infallible {
+    pub async fn watch(&mut self, testbed: &Testbed) -> ! {
         loop {
             for node in MEMBERS {
                 let process = ClusterProcess::Metadata(node);

@@ -40,7 +40,7 @@ async fn only_a_permanent_task_fails_by_returning() {
 
     // Neither a transient task that returns nor a cancelled permanent task is a failure.
     assert_eq!(scope.spawn_transient(TASK, async { 7 }).await, Ok(7));
-    drop(scope.spawn_permanent(TASK, pending::<Infallible>()));
+    drop(scope.spawn_permanent(TASK, pending::<!>()));
     scope.wait_until_idle().await;
     assert_eq!(scope.failure(), None);
 
@@ -98,7 +98,7 @@ async fn a_task_on_another_thread_has_the_same_owner() {
     let scope = new_scope().with_new_owner();
     let thread = scope.thread("test").unwrap();
 
-    let _task = thread.enter(|scope| scope.spawn_permanent(TASK, pending::<Infallible>()));
+    let _task = thread.enter(|scope| scope.spawn_permanent(TASK, pending::<!>()));
     scope.inject_panic(TASK, 0);
 
     assert_eq!(failure_of(&scope).await, "the task scrub panicked: injected fault");

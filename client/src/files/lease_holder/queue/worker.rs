@@ -9,7 +9,6 @@ use bytes::Bytes;
 use dfs_core::lease::delegation::UploadTicket;
 use dfs_core::wire::metadata::{Change, CommitTarget, UploadTarget};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -30,7 +29,7 @@ impl ChangeQueue {
     /// Stores the deferred changes, and returns ended delegations.
     ///
     /// It can be called again after a panic.
-    pub async fn run(self) -> Infallible {
+    pub async fn run(self) -> ! {
         let holder = self.holder();
         let client = self.client();
         holder.with_queue(|state, _| state.subqueues.restart());

@@ -14,7 +14,6 @@ use dfs_core::lease::delegation::Confirmation;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{Change, CommitTarget, FilePath, FileType, ReportStoppedQueue};
 use rustix::io::Errno;
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use tokio::time::{Instant, timeout};
@@ -245,7 +244,7 @@ impl Losses {
     }
 
     /// After each loss, makes the kernel drop the predicted attributes, and saves the files.
-    pub async fn report_losses(self: Arc<Self>) -> Infallible {
+    pub async fn report_losses(self: Arc<Self>) -> ! {
         loop {
             let ids = self.queue_losses.lock().take_mispredicted();
             let inodes: Vec<_> = ids.into_iter().filter_map(|id| self.names.live.get(id)).collect();

@@ -33,6 +33,9 @@ jobs:
         run: git config --global --add safe.directory "$PWD"
       - name: Install the toolchain of rust-toolchain.toml
         run: rustup toolchain install
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - run: .ci/run
       - run: .ci/nightly
         if: github.event_name == 'schedule'

@@ -6,6 +6,7 @@
 const { generateKeyPairSync, randomUUID } = require("node:crypto");
 const { readFileSync } = require("node:fs");
 const https = require("node:https");
+const { Provider } = require("oidc-provider");
 
 function configuration() {
   const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
@@ -30,18 +31,16 @@ function configuration() {
   };
 }
 
-import(require.resolve("oidc-provider")).then(({ default: Provider }) => {
-  const server = https.createServer({ cert: readFileSync("tls.pem"), key: readFileSync("tls.key") });
+const server = https.createServer({ cert: readFileSync("tls.pem"), key: readFileSync("tls.key") });
 
-  server.listen(0, "127.0.0.1", () => {
-    const issuer = `https://127.0.0.1:${server.address().port}/`;
-    let handle = new Provider(issuer, configuration()).callback();
+server.listen(0, "127.0.0.1", () => {
+  const issuer = `https://127.0.0.1:${server.address().port}/`;
+  let handle = new Provider(issuer, configuration()).callback();
 
-    server.on("request", (request, response) => {
-      if (request.url !== "/rotate") return handle(request, response);
-      handle = new Provider(issuer, configuration()).callback();
-      response.end();
-    });
-    console.log(`issuer ${issuer}`);
+  server.on("request", (request, response) => {
+    if (request.url !== "/rotate") return handle(request, response);
+    handle = new Provider(issuer, configuration()).callback();
+    response.end();
   });
+  console.log(`issuer ${issuer}`);
 });

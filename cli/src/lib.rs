@@ -26,7 +26,7 @@ use view::output;
 /// Runs `dfs-cli` with the command line of this process. Returns the exit code.
 pub fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
-        let location = panic.location().map(ToString::to_string).unwrap_or_default();
+        let location = panic.location().map_or_default(ToString::to_string);
         let cause = panic.payload_as_str().unwrap_or("unknown cause").replace('\n', " ");
         output::note(format_args!("error: this is a bug at {location}: {cause}"));
     }));

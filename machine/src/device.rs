@@ -21,7 +21,7 @@ const SERIALS: [(&str, usize); 4] =
 /// An operator can then identify a failed disk even after it has vanished from the system.
 pub fn record(machine: &MachineDirectory, node: NodeName, data: &Path) -> Result<(), Failure> {
     let system = &*machine.system;
-    let disks = system.file_system(data).map(|file_system| file_system.disks).unwrap_or_default();
+    let disks = system.file_system(data).map_or_default(|file_system| file_system.disks);
     let text =
         disks.iter().filter_map(|disk| describe(system, disk)).collect::<Vec<_>>().join("; ");
 

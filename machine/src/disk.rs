@@ -182,10 +182,7 @@ impl NewDirectory {
         same_disk: bool,
     ) -> Result<(), Failure> {
         let disks_of = |path: &Path| {
-            self.system
-                .file_system_for(path)
-                .map(|file_system| file_system.disks)
-                .unwrap_or_default()
+            self.system.file_system_for(path).map_or_default(|file_system| file_system.disks)
         };
 
         // Pair each other directory with a flag that says whether it is new.

@@ -20,7 +20,7 @@ pub fn disks_that_hold(
 ) -> Vec<String> {
     let disks_of = |path: &Path| {
         let file_system = directory.system.file_system_for(path);
-        file_system.map(|file_system| file_system.disks).unwrap_or_default()
+        file_system.map_or_default(|file_system| file_system.disks)
     };
     let warning = |data: PathBuf| {
         let disks = disks_of(&data);

@@ -42,7 +42,7 @@ pub async fn last_gateways(
         return own_gateways;
     }
 
-    let all_gateways = client.admin().nodes().await.map(|nodes| nodes.gateways).unwrap_or_default();
+    let all_gateways = client.admin().nodes().await.map_or_default(|nodes| nodes.gateways);
     client.close().await;
 
     let runs_elsewhere = all_gateways

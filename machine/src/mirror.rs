@@ -62,9 +62,8 @@ impl MachineDirectory {
 
     /// Returns the mirrored directories that have a client file with this suffix.
     fn mirrors_with(&self, suffix: &str) -> Result<Vec<InodeId>, Failure> {
-        let parse_root = |name: &String| {
-            name.strip_prefix("mirror-")?.strip_suffix(suffix)?.parse().ok().map(InodeId)
-        };
+        let parse_root =
+            |name: &String| name.strip_circumfix("mirror-", suffix)?.parse().ok().map(InodeId);
         Ok(self.mirror_files()?.iter().filter_map(parse_root).collect())
     }
 

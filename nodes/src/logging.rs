@@ -78,7 +78,7 @@ pub fn start(
 
     // Log panics as events, so that programs that parse the log see them.
     std::panic::set_hook(Box::new(|panic| {
-        let location = panic.location().map(ToString::to_string).unwrap_or_default();
+        let location = panic.location().map_or_default(ToString::to_string);
         let cause = panic.payload_as_str().unwrap_or("unknown cause");
         tracing::error!(place = location, cause, "this is a bug: a task panicked");
     }));
@@ -155,7 +155,7 @@ where
 
         // Start the line with the node's name (`opening`). In JSON, it replaces the first `{`.
         writer.write_str(&self.opening)?;
-        writer.write_str(line.strip_prefix(self.replaces).unwrap_or(&line))
+        writer.write_str(line.trim_prefix(self.replaces))
     }
 }
 

@@ -74,7 +74,7 @@ impl NodeParts {
         let role = node.role.word();
         let id = node.node.to_string();
         let version = node.build.version.to_string();
-        let commit = node.build.commit.map(|commit| commit.to_string()).unwrap_or_default();
+        let commit = node.build.commit.map_or_default(|commit| commit.to_string());
         let labels = [("role", role), ("node", &id), ("version", &version), ("commit", &commit)];
         metrics.family(Gauge, "dfs_node_info", "The identity of the node.").add(&labels, true);
 

@@ -133,7 +133,7 @@ mod tests {
     fn every_command_has_examples() {
         CommandLine::command().debug_assert();
         for command in CommandLine::command().get_subcommands() {
-            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            let help = command.get_after_help().map_or_default(ToString::to_string);
             assert!(help.contains("Example"), "{} has no examples", command.get_name());
         }
     }

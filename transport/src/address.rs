@@ -87,7 +87,7 @@ fn is_host_name(host: &str) -> bool {
             && !label.starts_with('-')
     };
 
-    let labels = host.strip_suffix('.').unwrap_or(host);
+    let labels = host.trim_suffix('.');
     let last_label = labels.rsplit('.').next().unwrap_or_default();
     // A name that ends in a number is a mistyped IP address.
     let ends_in_number = last_label.bytes().all(|byte| byte.is_ascii_digit());

@@ -555,7 +555,7 @@ pub(crate) fn authority_domain(certificate: &CertificateDer<'_>) -> Option<Trust
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
     certificate
         .valid_uri_names()
-        .find_map(|name| name.strip_prefix("dfs://")?.strip_suffix("/ca")?.parse().ok())
+        .find_map(|name| name.strip_circumfix("dfs://", "/ca")?.parse().ok())
 }
 
 #[cfg(test)]

@@ -442,9 +442,8 @@ impl Actor for NodeWatcher {
                     .send(tracker.map_or_else(Vec::new, |tracker| tracker.probed_by(node, now)));
             }
             (WatcherMessage::Status(nodes, port), tracker) => {
-                let status = |node| {
-                    tracker.as_ref().map(|tracker| tracker.status(node, now)).unwrap_or_default()
-                };
+                let status =
+                    |node| tracker.as_ref().map_or_default(|tracker| tracker.status(node, now));
                 let _ = port.send(nodes.into_iter().map(status).collect());
             }
             (WatcherMessage::Traffic(port), _) => {

@@ -247,7 +247,7 @@ impl ReplicatorState {
 
             CopyTask::Ordered { mark, ref task } => {
                 let (chunk, epoch, copy) = task.key();
-                let proof = outcome.as_ref().map(|written| written.proof).unwrap_or_default();
+                let proof = outcome.as_ref().map_or_default(|written| written.proof);
                 if let Some(outcome) = order_outcome(outcome) {
                     let receipt = Receipt { mark, chunk, epoch, copy, outcome };
                     self.node.reports.add(Report::Receipt { receipt, proof });

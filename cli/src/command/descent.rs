@@ -122,6 +122,6 @@ fn describe(info: &CredentialInfo) -> String {
     };
 
     let creation_time =
-        info.made.map(|creation_time| format!(", {} UTC", utc(creation_time))).unwrap_or_default();
+        info.made.map_or_default(|creation_time| format!(", {} UTC", utc(creation_time)));
     format!("{} ({maker}{creation_time})", info.credential)
 }

@@ -16,7 +16,7 @@ pub async fn suggest_home(
     if failure.kind != FailureKind::Denied {
         return outcome;
     }
-    let name = path.name.as_ref().map(ToString::to_string).unwrap_or_default();
+    let name = path.name.as_ref().map_or_default(ToString::to_string);
     let Some(home) = home_instead_of(client, &name).await else { return outcome };
 
     let mut hint = match command_in_home(path, &name, &home) {

@@ -58,7 +58,7 @@ fn without_bad_tips(mut error: clap::Error) -> clap::Error {
         }
         _ => return error,
     };
-    let input = error.get(input_key).map(ToString::to_string).unwrap_or_default();
+    let input = error.get(input_key).map_or_default(ToString::to_string);
 
     // Keep only completions and corrections of a single typo. Clap would suggest `--exclude` for
     // `--include`.
@@ -138,7 +138,7 @@ mod tests {
     fn every_verb_has_examples_in_its_help() {
         fn check(command: &clap::Command) {
             for verb in command.get_subcommands() {
-                let help = verb.get_after_help().map(ToString::to_string).unwrap_or_default();
+                let help = verb.get_after_help().map_or_default(ToString::to_string);
                 assert!(help.contains("Example"), "{} has no examples", verb.get_name());
                 check(verb);
             }

@@ -76,7 +76,7 @@ pub fn grouped(program: Command) -> Command {
 
     let groups = GROUPS.map(|(title, verbs)| {
         let lines = verbs.iter().filter_map(|name| program.find_subcommand(name)).map(|verb| {
-            let about = verb.get_about().map(ToString::to_string).unwrap_or_default();
+            let about = verb.get_about().map_or_default(ToString::to_string);
             format!("\n  {literal}{:<width$}{literal:#}  {about}", name_and_aliases(verb))
         });
         format!("{header}{title}:{header:#}{}", lines.collect::<String>())

@@ -29,7 +29,7 @@ pub fn umask() -> u32 {
 /// Returns the directory part of a path, or `.` if the path has none.
 pub fn directory_of(path: &Path) -> &Path {
     match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        Some(parent) if !parent.is_empty() => parent,
         _ => Path::new("."),
     }
 }

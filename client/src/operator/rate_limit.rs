@@ -29,7 +29,7 @@ impl FromStr for RateLimit {
             return Ok(RateLimit(None));
         }
 
-        let text = text.strip_suffix("/s").unwrap_or(text);
+        let text = text.trim_suffix("/s");
         let unit_start = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
         let (number, unit) = text.split_at(unit_start);
         let number: f64 = number.parse().map_err(|_| InvalidRate::Malformed)?;

@@ -332,7 +332,7 @@ impl<'v> Access<'v> {
         let mut directory = start;
         let mut rights = self.requester.in_directory(self.view, start)?;
         for component in path.split_inclusive(|byte| *byte == b'/') {
-            let component = component.strip_suffix(b"/").unwrap_or(component);
+            let component = component.trim_suffix(b"/");
             let Some(child) = path::directory_in(self.view, directory, component)? else {
                 return Ok(PathWalk { directory: None, rights });
             };

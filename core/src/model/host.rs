@@ -81,7 +81,7 @@ impl HostDescription {
     #[must_use]
     pub fn is_valid(&self) -> bool {
         let is_valid_disk = |disk: &DiskDescription| {
-            let fault = disk.fault.as_ref().map(DiskFault::to_string).unwrap_or_default();
+            let fault = disk.fault.as_ref().map_or_default(DiskFault::to_string);
             [&disk.directory, &disk.device, &fault]
                 .into_iter()
                 .all(|text| DiskDescription::is_text(text))

@@ -69,7 +69,7 @@ impl ChangedNames {
 ///
 /// `moved_directories` maps old directory paths to new ones. The deepest moved ancestor decides.
 fn path_after_moves(path: &[u8], moved_directories: &BTreeMap<&[u8], &[u8]>) -> NameBytes {
-    let name = path.strip_suffix(b"/").unwrap_or(path);
+    let name = path.trim_suffix(b"/");
 
     for slash in (0..name.len()).rev().filter(|index| name[*index] == b'/') {
         let (directory, rest) = name.split_at(slash + 1);

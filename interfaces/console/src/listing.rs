@@ -92,7 +92,7 @@ pub fn target(directory: Option<&FileName>) -> FileTarget {
 
 /// Returns the beginning of the paths below a directory, or below the root.
 pub fn prefix(directory: Option<&FileName>) -> NameBytes {
-    directory.map(FileName::prefix).unwrap_or_default()
+    directory.map_or_default(FileName::prefix)
 }
 
 /// Returns the path `name` below a directory, or below the root.

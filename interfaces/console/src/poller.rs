@@ -65,8 +65,8 @@ impl Poller {
 /// Polls the cluster once, and extends the event list and the chart data from the `last` poll.
 async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Observation {
     let admin = client.admin();
-    let mut events = last.map(|last| last.events.clone()).unwrap_or_default();
-    let mut growth = last.map(|last| last.growth.clone()).unwrap_or_default();
+    let mut events = last.map_or_default(|last| last.events.clone());
+    let mut growth = last.map_or_default(|last| last.growth.clone());
     let mut traffic = last.map_or_else(TrafficHistory::default, |last| last.traffic.clone());
     let last_report = last.and_then(|last| last.report.clone());
 

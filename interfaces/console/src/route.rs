@@ -220,7 +220,7 @@ impl Link {
     }
 
     pub fn with_some(self, key: &str, value: Option<impl fmt::Display>) -> Link {
-        self.with(key, value.map(|value| value.to_string()).unwrap_or_default())
+        self.with(key, value.map_or_default(|value| value.to_string()))
     }
 }
 

@@ -272,7 +272,7 @@ async fn start_download(
 fn resume_offset(head: &Parts, etag: &str, file: &FileInfo) -> u64 {
     let is_same_revision = head.headers.get(header::IF_RANGE).is_none_or(|value| value == etag);
     let range = head.headers.get(header::RANGE).and_then(|value| value.to_str().ok());
-    let first = range.and_then(|text| text.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok());
+    let first = range.and_then(|text| text.strip_circumfix("bytes=", '-')?.parse().ok());
     first.filter(|first| is_same_revision && *first < file.size).unwrap_or(0)
 }
 

@@ -26,7 +26,7 @@ pub struct UsageMap {
 impl UsageMap {
     /// Fetches the usage of a directory, or of the root if `name` is `None`.
     pub async fn fetch(tree: &Tree, name: Option<FileName>) -> Result<UsageMap, ClientError> {
-        let prefix = name.as_ref().map(FileName::prefix).unwrap_or_default();
+        let prefix = name.as_ref().map_or_default(FileName::prefix);
         let total =
             match tree.usage(name.map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from)).await
             {

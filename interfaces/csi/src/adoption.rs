@@ -133,8 +133,7 @@ pub(crate) async fn adopt(
     for _ in 0..SIZE_ATTEMPTS_MAX {
         let enforced_quota = client.tree().usage(target.clone()).await?.usage.quota;
         let entry = client.tree().find(target.clone()).await?;
-        let recorded_quota =
-            entry.map(|entry| label::recorded_quota(entry.extended())).unwrap_or_default();
+        let recorded_quota = entry.map_or_default(|entry| label::recorded_quota(entry.extended()));
         quota = Quota {
             bytes: quota.bytes.max(enforced_quota.bytes).max(recorded_quota.bytes),
             files: enforced_quota.files.or(recorded_quota.files),

@@ -46,7 +46,7 @@ fn name_of(host: &str) -> String {
         Some((address, _)) => address,
         None => host.rsplit_once(':').map_or(host, |(name, _)| name),
     };
-    name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
+    name.trim_suffix('.').to_ascii_lowercase()
 }
 
 impl Domains {
@@ -107,7 +107,7 @@ impl Domains {
 
         // The host is under none of the configured domains. If the certificate names it exactly, it
         // is the gateway itself, so the bucket is in the path.
-        let certificate_names = tls.map(TlsCertificate::names).unwrap_or_default();
+        let certificate_names = tls.map_or_default(TlsCertificate::names);
         if certificate_names.contains(&name) {
             Ok(Addressing::Path)
         } else if name

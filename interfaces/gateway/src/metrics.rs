@@ -12,7 +12,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use std::convert::Infallible;
 use std::time::Duration;
 
 type Labels<const N: usize> = [(&'static str, String); N];
@@ -70,7 +69,7 @@ impl Metrics {
     }
 
     /// Sends the totals to the leader while they change.
-    pub(crate) async fn report(&self, client: &Client) -> Infallible {
+    pub(crate) async fn report(&self, client: &Client) -> ! {
         let mut reported = GatewayRequests::default();
         loop {
             tokio::time::sleep(Duration::from_millis(HOST_REPORT_INTERVAL_MS)).await;

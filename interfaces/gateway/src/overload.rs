@@ -7,7 +7,6 @@ use dfs_core::wire::metadata::ReportOverload;
 use dfs_core::wire::problem::GatewayLimit;
 use dfs_transport::lock::Mutex;
 use s3s::{S3Error, s3_error};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -44,7 +43,7 @@ impl OverloadMonitor {
     }
 
     /// Reports to the leader periodically while the refusals last.
-    pub(crate) async fn report(&self, client: &Client) -> Infallible {
+    pub(crate) async fn report(&self, client: &Client) -> ! {
         loop {
             sleep(Duration::from_millis(HOST_REPORT_INTERVAL_MS)).await;
 

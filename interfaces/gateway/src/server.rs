@@ -19,7 +19,6 @@ use http::{HeaderValue, Request, StatusCode, header};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -71,9 +70,9 @@ impl Server {
         let stopping = watch::Sender::new(false);
         tokio::select! {
             _ = stop => {}
-            never = self.gateway.overload.report(&self.client) => match never {},
-            never = self.gateway.metrics.report(&self.client) => match never {},
-            never = self.accept_all(listener, self.tls.clone().map(TlsCertificate::acceptor), &stopping) => match never {},
+            never = self.gateway.overload.report(&self.client) => never,
+            never = self.gateway.metrics.report(&self.client) => never,
+            never = self.accept_all(listener, self.tls.clone().map(TlsCertificate::acceptor), &stopping) => never,
         }
 
         stopping.send_replace(true);
@@ -91,7 +90,7 @@ impl Server {
         listener: TcpListener,
         tls: Option<TlsAcceptor>,
         stopping: &watch::Sender<bool>,
-    ) -> Infallible {
+    ) -> ! {
         loop {
             let (stream, peer) = accept(&listener).await;
             let slot = self.acquire_slot().await;
@@ -141,7 +140,7 @@ pub struct MetricsServer {
 
 impl MetricsServer {
     /// Serves `/metrics` over HTTP, until the future is dropped.
-    pub async fn serve(self, listener: Arc<TcpListener>) -> Infallible {
+    pub async fn serve(self, listener: Arc<TcpListener>) -> ! {
         let permits = Arc::new(Semaphore::new(SCRAPES_MAX));
 
         loop {
@@ -170,7 +169,7 @@ impl MetricsServer {
                     .headers_mut()
                     .insert(header::CONTENT_TYPE, HeaderValue::from_static(METRICS_TYPE));
             }
-            std::future::ready(Ok::<_, Infallible>(response))
+            std::future::ready(Ok::<_, !>(response))
         };
 
         let scrape =

@@ -150,8 +150,8 @@ impl StsRequest {
     fn describe(&self, key: &AccessKey) -> String {
         let id = &key.info.id;
         let secret = key.secret.reveal();
-        let token = key.token.as_deref().map(encode_token).unwrap_or_default();
-        let expiry = key.info.expires.map(rfc3339).unwrap_or_default();
+        let token = key.token.as_deref().map_or_default(encode_token);
+        let expiry = key.info.expires.map_or_default(rfc3339);
 
         let user = escape(&key.info.user);
         let session = self.parameters.get("RoleSessionName").map_or("session", String::as_str);

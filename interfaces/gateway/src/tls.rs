@@ -11,7 +11,6 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,7 +102,7 @@ impl TlsCertificate {
     /// Reloads the files periodically, until the future is dropped.
     ///
     /// While the files are unusable, the last good certificate stays in use.
-    pub async fn reload(self: Arc<Self>, scope: Scope) -> Infallible {
+    pub async fn reload(self: Arc<Self>, scope: Scope) -> ! {
         let mut was_usable = true;
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;

@@ -177,8 +177,7 @@ async fn check_connection(
 ) {
     let (directory, machine) = machine.unzip();
     let ports_advice = machine
-        .map(|file| format!("; this machine needs {}", network::ports_to_open(file)))
-        .unwrap_or_default();
+        .map_or_default(|file| format!("; this machine needs {}", network::ports_to_open(file)));
     let address_advice = machine.map_or(
         "",
         |_| "; if their addresses have changed, run `dfs-cli set-address --metadata ADDRESS`",

@@ -6,7 +6,7 @@ use dfs_engine::raft::{LeaseStatistics, RaftHandle};
 /// Adds the sizes of the tables, and the waits that holders have caused.
 pub(super) fn add(metrics: &mut MetricSet, raft: &RaftHandle) {
     let LeaseStatistics { counts, recalls, lease_waits, delegations, delegation_waits } =
-        raft.leases().map(|leases| leases.statistics()).unwrap_or_default();
+        raft.leases().map_or_default(|leases| leases.statistics());
 
     metrics.gauge("dfs_lease_holders", "Mounts that may have read leases.", counts.holders);
     metrics.gauge("dfs_leases", "Read leases of all mounts.", counts.leases);

@@ -68,7 +68,7 @@ impl Layers {
         }
 
         for (key, text) in &sources.flags {
-            let flag = Setting::find(key).map(Setting::flag).unwrap_or_default();
+            let flag = Setting::find(key).map_or_default(Setting::flag);
             layers.set(role, key, Value::Text(text.clone()), Origin::Flag(flag))?;
         }
 

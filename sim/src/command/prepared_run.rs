@@ -106,11 +106,7 @@ pub(super) fn exit_code(summary: &RunSummary) -> ExitCode {
 pub(super) fn print_failure(summary: &RunSummary, report: &RunReport<Verdict>) {
     let Some(failure) = &summary.failure else { return };
 
-    let lines = report
-        .trace
-        .as_ref()
-        .map(|trace| trace.last_lines(LAST_LINES).concat())
-        .unwrap_or_default();
+    let lines = report.trace.as_ref().map_or_default(|trace| trace.last_lines(LAST_LINES).concat());
     if !lines.is_empty() {
         print_error(format_args!("\nlast lines of the trace:\n{lines}"));
     }

@@ -186,8 +186,7 @@ impl RecoveryTimes {
         let mut times = times.to_vec();
         times.sort_unstable();
 
-        let millis_at =
-            |index: usize| times.get(index).copied().map(whole_milliseconds).unwrap_or_default();
+        let millis_at = |index: usize| times.get(index).copied().map_or_default(whole_milliseconds);
         // For an even count, take the lower of the two middle values.
         let median_ms = millis_at(times.len().saturating_sub(1) / 2);
         let max_ms = millis_at(times.len().saturating_sub(1));

@@ -121,10 +121,8 @@ fn count_panics() {
                     let mut panics = panics.lock();
                     panics.count += 1;
 
-                    let location = panic
-                        .location()
-                        .map(|location| format!(", at {location}"))
-                        .unwrap_or_default();
+                    let location =
+                        panic.location().map_or_default(|location| format!(", at {location}"));
                     let cause = panic.payload_as_str().unwrap_or("unknown cause");
                     panics.first.get_or_insert_with(|| format!("{cause}{location}"));
                 }
@@ -234,14 +232,10 @@ where
             .or_else(|| running_world.map(|running_world| running_world.trace.virtual_time()))
             .unwrap_or_default(),
         wall_time: started_at.elapsed(),
-        summary: running_world
-            .map(|running_world| running_world.trace.summary())
-            .unwrap_or_default(),
+        summary: running_world.map_or_default(|running_world| running_world.trace.summary()),
         trace: running_world.map(|running_world| running_world.trace.clone()),
-        network: running_world
-            .map(|running_world| running_world.network.statistics())
-            .unwrap_or_default(),
-        counts: running_world.map(|running_world| running_world.tally.counts()).unwrap_or_default(),
+        network: running_world.map_or_default(|running_world| running_world.network.statistics()),
+        counts: running_world.map_or_default(|running_world| running_world.tally.counts()),
         panics,
     }
 }

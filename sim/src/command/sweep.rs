@@ -189,10 +189,8 @@ impl SweepObserver for ProgressPrinter {
 
         // On a terminal, overwrite the previous progress line.
         let (prefix, suffix) = if self.is_terminal { ("\r\x1b[K", "") } else { ("", "\n") };
-        let of_total = self
-            .seed_count
-            .map(|count| format!(" of {}", GroupedNumber(count)))
-            .unwrap_or_default();
+        let of_total =
+            self.seed_count.map_or_default(|count| format!(" of {}", GroupedNumber(count)));
         print_error(format_args!(
             "{prefix}{}{of_total} seeds, {} failed, {} virtual, {} real{suffix}",
             GroupedNumber(total.seeds),

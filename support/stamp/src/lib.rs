@@ -18,7 +18,7 @@ pub fn version(_input: TokenStream) -> TokenStream {
 
     // Only the root of the workspace has a lock file.
     let root = Path::new(&package).ancestors().find(|path| path.join("Cargo.lock").exists());
-    let head = root.map(commit::commit).unwrap_or_default();
+    let head = root.map_or_default(commit::commit);
     if let Some(commit) = head.commit {
         version = format!("{version}+{commit}");
     }

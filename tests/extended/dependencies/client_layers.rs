@@ -147,7 +147,7 @@ fn violations_in(file: &SourceFile, higher_methods: &BTreeSet<&str>) -> Vec<Stri
     }
 
     // One `super::` per path component would reach the crate's root, or `files` from its modules.
-    let depth = path.strip_prefix("files/").unwrap_or(path).split('/').count();
+    let depth = path.trim_prefix("files/").split('/').count();
     let path_to_root = "super::".repeat(depth);
     if file.code().any(|line| line.contains(&path_to_root)) {
         violations.push(format!("{path} leaves its layer with super"));

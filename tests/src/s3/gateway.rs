@@ -56,10 +56,7 @@ impl GatewayProcess {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.child.as_ref().unwrap().id()))
                 .unwrap();
-        let kib = status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"))
-            .unwrap();
+        let kib = status.lines().find_map(|line| line.strip_circumfix("VmHWM:", "kB")).unwrap();
         kib.trim().parse::<u64>().unwrap() / 1024
     }
 

@@ -90,7 +90,7 @@ impl Side {
         display_name: String,
     ) -> Side {
         let tree = client.tree().in_operation(OperationId(world.entropy.number()));
-        let prefix = name.as_ref().map(FileName::prefix).unwrap_or_default();
+        let prefix = name.as_ref().map_or_default(FileName::prefix);
         Side::Cluster(Box::new(ClusterSide { client, tree, prefix, name, display_name }))
     }
 

@@ -39,7 +39,7 @@ pub(super) async fn send(
     let host_header = HeaderValue::from_str(authority.as_str()).map_err(io::Error::other)?;
     request.headers_mut().insert(HOST, host_header);
     request.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/json"));
-    *request.uri_mut() = uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
+    *request.uri_mut() = uri.path_and_query().cloned().map_or_default(Into::into);
 
     let socket = TcpStream::connect((host, authority.port_u16().unwrap_or(443))).await?;
     let stream = connector(authorities)?.connect(name, socket).await?;

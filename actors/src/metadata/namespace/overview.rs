@@ -197,7 +197,7 @@ impl NamespaceServer {
     ) -> Result<NodeHealthHistory, Refusal> {
         self.raft.read_index().await?;
         let status = self.watcher.status(vec![request.node], deadline).await?;
-        let changes = status.into_iter().next().map(|status| status.history).unwrap_or_default();
+        let changes = status.into_iter().next().map_or_default(|status| status.history);
         Ok(NodeHealthHistory { now: self.raft.cluster_time(), changes })
     }
 

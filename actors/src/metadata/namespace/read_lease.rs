@@ -189,7 +189,7 @@ impl NamespaceServer {
 
         // The request has succeeded, so nothing below may fail it.
         let intent = envelope.intent.filter(|_| reply.len() <= DESCRIBED_REPLY_BYTES_MAX);
-        let items = intent.map(|intent| intent.items).unwrap_or_default();
+        let items = intent.map_or_default(|intent| intent.items);
         let grants = self.describe_items(&holder, items, client).await.unwrap_or_default();
         let recalls = holder.recalls().unwrap_or(Recalls::Ended);
         Ok(HolderReply { reply, level, grants, recalls })

@@ -74,7 +74,7 @@ impl Verifier<Vec<u8>> for RingVerifier {
         let result = match (self.scheme, self.key.kind()) {
             (Scheme::Rsa(parameters), DecodingKeyKind::RsaModulusExponent { n, e }) => {
                 // Some providers publish the modulus with a leading zero, which `ring` refuses.
-                let n = n.strip_prefix(&[0]).unwrap_or(n);
+                let n = n.trim_prefix(&[0]);
                 scheme::RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
             }
             (Scheme::Curve(algorithm), DecodingKeyKind::SecretOrDer(point)) => {

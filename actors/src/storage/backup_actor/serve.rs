@@ -38,7 +38,7 @@ impl BackupArguments {
             return Ok(());
         }
 
-        let members = self.roster().await.map(|signed| signed.roster.members).unwrap_or_default();
+        let members = self.roster().await.map_or_default(|signed| signed.roster.members);
         let is_member = members.iter().any(|member| Some(member.node) == inbound.peer.node());
         if is_member { Ok(()) } else { Err(Refusal::NotPermitted) }
     }
@@ -65,7 +65,7 @@ impl BackupArguments {
         };
 
         Ok(BackupList {
-            history: self.endpoint.cluster().map(|cluster| cluster.history).unwrap_or_default(),
+            history: self.endpoint.cluster().map_or_default(|cluster| cluster.history),
             roster: self.roster().await,
             backups: self.on_disk(list).await?,
         })

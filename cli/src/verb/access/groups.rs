@@ -162,8 +162,7 @@ async fn remove_group(
     let members = groups
         .into_iter()
         .find(|report| report.name == group)
-        .map(|report| report.members)
-        .unwrap_or_default();
+        .map_or_default(|report| report.members);
     let principal = Principal::Group(group.into());
     let grant_count = client.grants().of(&principal).await?.len();
     if members.is_empty() && grant_count == 0 {

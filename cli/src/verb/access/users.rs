@@ -416,7 +416,7 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let mut table = Table::new(["USER", "GROUPS"]);
     for user in &users {
         let state = user.suspension().or(user.sign_on.as_ref().map(|_| "single sign-on"));
-        let suffix = state.map(|state| format!(" ({state})")).unwrap_or_default();
+        let suffix = state.map_or_default(|state| format!(" ({state})"));
         table.row([&format!("{}{suffix}", user.name), &names(&user.groups)]);
     }
     print(table)

@@ -134,11 +134,8 @@ fn text(report: &SpaceReport, copies: u32) -> String {
     let table = table(
         rows.into_iter().chain(class_rows.iter().map(|(label, space)| (label.as_str(), space))),
     );
-    let references = report
-        .references
-        .as_ref()
-        .map(|sums| format!("\n{}", references::table(sums)))
-        .unwrap_or_default();
+    let references =
+        report.references.as_ref().map_or_default(|sums| format!("\n{}", references::table(sums)));
 
     format!("{table}\n{}\n{references}", report.contents())
 }

@@ -403,7 +403,7 @@ fn page_text<const N: usize>(table: Table<N>, is_first: bool) -> String {
 /// Returns an entry's name relative to `directory`, or its full name if it is outside.
 fn relative_name(entry: &ListEntry, directory: &NameBytes) -> NameBytes {
     let name = entry.text();
-    name.strip_prefix(&**directory).unwrap_or(&name[..]).into()
+    name.trim_prefix(&**directory).into()
 }
 
 /// Formats one name per line, with directories in colour.

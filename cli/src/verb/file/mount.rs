@@ -446,7 +446,7 @@ impl MountArgs {
             format!(
                 "{}:/{}",
                 cluster.display(),
-                self.prefix.as_ref().map(ToString::to_string).unwrap_or_default()
+                self.prefix.as_ref().map_or_default(ToString::to_string)
             )
         });
 

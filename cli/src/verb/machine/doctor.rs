@@ -116,6 +116,6 @@ fn finding_text(finding: &Finding) -> String {
         CheckResult::Problem => Stream::Output.paint(Tone::Bad, "problem"),
     };
 
-    let fix = finding.fix.as_ref().map(|fix| format!("{:22}fix: {fix}\n", "")).unwrap_or_default();
+    let fix = finding.fix.as_ref().map_or_default(|fix| format!("{:22}fix: {fix}\n", ""));
     format!("{word}  {:<11}  {}\n{fix}", finding.check, finding.text)
 }

@@ -42,11 +42,7 @@ impl Position {
     /// Returns text such as `3 of 7 files, 512 MiB of 1 GiB (50 %)`.
     pub fn plain(&self) -> String {
         self.figures()
-            + &self
-                .bytes
-                .scaled_to(100)
-                .map(|percent| format!(" ({percent} %)"))
-                .unwrap_or_default()
+            + &self.bytes.scaled_to(100).map_or_default(|percent| format!(" ({percent} %)"))
     }
 
     /// Returns text such as `3 of 7 files, 512 MiB of 1 GiB`.

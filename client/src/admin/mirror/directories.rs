@@ -207,7 +207,7 @@ pub(super) async fn put_back(target: &Snapshots) -> Result<(), ClientError> {
         }
     }
 
-    let prefix = target.directory.as_ref().map(FileName::prefix).unwrap_or_default();
+    let prefix = target.directory.as_ref().map_or_default(FileName::prefix);
     for (old_path, inode) in directories {
         let name = FileName::new(NameBytes::concat(&[&prefix, old_path.without_slash()]))?;
         match put_back_one(&target.tree, inode, name).await {

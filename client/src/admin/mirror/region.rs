@@ -50,7 +50,7 @@ impl Tree {
         let mut roots = self.snapshot_roots().await?;
         let own_root = roots.iter().find(|root| root.inode == top);
         let own_name = own_root.and_then(|root| FileName::new(&root.directory).ok());
-        let prefix = own_name.map(|name| name.prefix()).unwrap_or_default();
+        let prefix = own_name.map_or_default(|name| name.prefix());
 
         roots.retain(|root| root.inode != top && root.directory.starts_with(&prefix));
         Ok(roots.iter().map(|root| root.inode).collect())

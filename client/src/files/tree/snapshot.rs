@@ -198,7 +198,7 @@ impl Snapshots {
 
     /// Returns the schedule, which is empty if the directory has none.
     pub async fn schedule(&self) -> Result<SnapshotSchedule, ClientError> {
-        Ok(self.root().await?.map(|root| root.schedule).unwrap_or_default())
+        Ok(self.root().await?.map_or_default(|root| root.schedule))
     }
 
     /// Replaces the whole schedule, and so deletes the scheduled snapshots that it does not keep.
@@ -309,7 +309,7 @@ impl Snapshots {
 
     /// Returns the pin of the snapshot with this name, or `None` if there is no such snapshot.
     async fn pin(&self, name: &str) -> Result<Option<SnapshotPin>, ClientError> {
-        let directory = self.directory.as_ref().map(FileName::prefix).unwrap_or_default();
+        let directory = self.directory.as_ref().map_or_default(FileName::prefix);
         let suffix = format!("{SNAPSHOTS_DIRECTORY}/{name}");
 
         match FileName::new(NameBytes::concat(&[&directory, suffix.as_bytes()])) {

@@ -95,10 +95,7 @@ fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, R
             advise(&failure.advice),
         ),
         (MirrorFault::Late, _) if status.is_some() && target.is_none() => (
-            format!(
-                "the mirror of {name} is lagging: {}",
-                status.map(late_copies).unwrap_or_default()
-            ),
+            format!("the mirror of {name} is lagging: {}", status.map_or_default(late_copies)),
             run("check the other site; if it is permanently lost, remove its user here", "status"),
         ),
         (MirrorFault::Fails | MirrorFault::Late, _) => {

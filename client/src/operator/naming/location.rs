@@ -39,7 +39,7 @@ impl Location {
             && !text.as_bytes().starts_with(S3_SCHEME.as_bytes())
             && let Err(failure) = name.path()
         {
-            let advice = failure.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
+            let advice = failure.hint.as_ref().map_or_default(|hint| format!("{hint}; "));
             return Err(failure
                 .hint(format_args!("{advice}begin other names with ./ or {CURRENT_CLUSTER}:")));
         }

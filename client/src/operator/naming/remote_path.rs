@@ -245,7 +245,7 @@ impl RemotePath {
 
     /// Returns the common prefix of all names below this directory.
     pub fn prefix(&self) -> NameBytes {
-        self.name.as_ref().map(FileName::prefix).unwrap_or_default()
+        self.name.as_ref().map_or_default(FileName::prefix)
     }
 
     /// Returns the full name of the entry `base` in this directory.

@@ -50,7 +50,7 @@ pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, Strin
         ("classes", classes(summary)),
         ("deleted", deleted(summary)),
         ("copies", format!("replication {}; {copies} pending", summary.replication)),
-        ("erasure", summary.coding.map(super::coding_line).unwrap_or_default()),
+        ("erasure", summary.coding.map_or_default(super::coding_line)),
         ("domains", domains(summary)),
         ("margin", super::survival_text("stored data", summary.survival.all).unwrap_or_default()),
         ("balance", words::balance_progress(&summary.repair)),
@@ -149,8 +149,7 @@ fn deleted(summary: &ClusterSummary) -> String {
         parts.push(format!("{} in snapshots", ByteCount(summary.snapshot_bytes)));
     }
     if summary.pending_deletion_bytes > 0 {
-        let obstacle =
-            summary.freeing_waits.map(|wait| format!(", waiting for {wait}")).unwrap_or_default();
+        let obstacle = summary.freeing_waits.map_or_default(|wait| format!(", waiting for {wait}"));
         parts.push(format!(
             "{} to be freed by the storage nodes{obstacle}",
             ByteCount(summary.pending_deletion_bytes)

@@ -133,11 +133,8 @@ pub async fn for_each_group(
 
 /// Formats a chunk group as a heading, followed by one line for each chunk.
 pub fn group_text(blob: &FileBlob, group: &GroupLocations) -> String {
-    let stage = group
-        .parity
-        .as_ref()
-        .map(|parity| format!("; 4+2, {}", parity.stage.word()))
-        .unwrap_or_default();
+    let stage =
+        group.parity.as_ref().map_or_default(|parity| format!("; 4+2, {}", parity.stage.word()));
     let mut text =
         format!("group {} of blob {} (epoch {}{stage})\n", group.group, blob.number, group.epoch);
 

@@ -222,7 +222,7 @@ pub fn mirror_line(status: &MirrorStatus) -> String {
         "no complete round yet".to_owned()
     };
     let work = status.activity.as_ref().and_then(|activity| activity.work);
-    let progress = work.map(|work| format!("; {}", mirror_progress(work))).unwrap_or_default();
+    let progress = work.map_or_default(|work| format!("; {}", mirror_progress(work)));
     format!("target, {state}, {lag}{progress}")
 }
 

@@ -16,7 +16,7 @@ pub fn rfc3339(time: impl Into<FileTime>) -> String {
 /// Accepts forms such as `2026-11-22`, `2026-11-22 08:36` and `2026-11-22T08:36:05.123Z`.
 #[must_use]
 pub fn parse_utc(text: &str) -> Option<WallTime> {
-    let text = text.strip_suffix('Z').unwrap_or(text);
+    let text = text.trim_suffix('Z');
     let (date, time_of_day) = text.split_once(['T', ' ']).unwrap_or((text, "0:0"));
     let date_time = parse_date(date)?.with_time(parse_time_of_day(time_of_day)?);
 

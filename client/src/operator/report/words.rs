@@ -111,7 +111,7 @@ pub fn place(node: &StorageNodeInfo) -> String {
 
 /// Describes a failed disk, with its fault and its device if they are known.
 pub fn disk_failure(host_disk: &HostDisk) -> String {
-    let fault = host_disk.disk.fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default();
+    let fault = host_disk.disk.fault.as_ref().map_or_default(|fault| format!(": {fault}"));
     let device = if host_disk.disk.device.is_empty() {
         String::new()
     } else {
@@ -211,8 +211,7 @@ pub fn member_state(member: &NodeReport) -> String {
     match &member.description {
         Ok(description) => {
             let vote = if description.votes == Some(false) { ", has no vote" } else { "" };
-            let fault =
-                description.fault.map(|fault| format!(", {}", fault.word())).unwrap_or_default();
+            let fault = description.fault.map_or_default(|fault| format!(", {}", fault.word()));
             format!("up for {}{vote}{fault}", span_ms(description.uptime_ms))
         }
         Err(_) if member.is_disk_full() => "disk full".to_owned(),

@@ -58,8 +58,8 @@ impl FromStr for Endpoint {
             _ => return Err(InvalidEndpoint),
         };
 
-        let rest = rest.strip_suffix('/').unwrap_or(rest);
-        let authority = rest.strip_suffix(default_port).unwrap_or(rest);
+        let rest = rest.trim_suffix('/');
+        let authority = rest.trim_suffix(default_port);
 
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
         if authority.is_empty() || !authority.bytes().all(is_allowed) {

@@ -26,14 +26,14 @@ pub fn key_lifetime(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// The path does not begin with a bucket's name, or is a pattern.
 pub fn scope_path(text: &str) -> Result<String, String> {
-    let path = text.strip_prefix("s3://").unwrap_or(text).trim_start_matches('/');
+    let path = text.trim_prefix("s3://").trim_start_matches('/');
     let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
     bucket.parse::<BucketName>().map_err(|error| error.to_string())?;
     if key.ends_with('*') {
         return Err("patterns are not supported; end a directory with a slash".to_owned());
     }
 
-    FileName::new(path.strip_suffix('/').unwrap_or(path)).map_err(|error| error.to_string())?;
+    FileName::new(path.trim_suffix('/')).map_err(|error| error.to_string())?;
     Ok(format!("{bucket}/{key}"))
 }
 

@@ -22,11 +22,8 @@ impl Leaderless {
         let diagnosis = self.diagnosis();
         let Some(problem) = diagnosis.reason() else { return String::new() };
 
-        let command = problem
-            .command
-            .as_ref()
-            .map(|command| format!("; see `{command}`"))
-            .unwrap_or_default();
+        let command =
+            problem.command.as_ref().map_or_default(|command| format!("; see `{command}`"));
         format!("{}: {}{command}", problem.message, problem.advice)
     }
 

@@ -57,8 +57,7 @@ impl VerificationReport {
 
         if lost_chunks > 0 {
             let first_file = self.affected.iter().find(|file| file.problems.lost_chunks > 0);
-            let place =
-                first_file.map(|file| format!(", first in {}", file.label())).unwrap_or_default();
+            let place = first_file.map_or_default(|file| format!(", first in {}", file.label()));
             let message =
                 format!("{} no intact copy{place}", count(lost_chunks, "chunk has", "chunks have"));
             let hint = "start storage nodes that had copies; repair also combines damaged ones. If \

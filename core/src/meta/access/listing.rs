@@ -37,7 +37,7 @@ impl Access<'_> {
         let walk = self.descend(request.start, path)?;
         let grant_paths = self.grant_paths()?;
         let subdirectories =
-            walk.directory.map(|directory| grant_paths.through(directory)).unwrap_or_default();
+            walk.directory.map_or_default(|directory| grant_paths.through(directory));
         if subdirectories.is_empty() {
             return Err(self.deny(request.start, path, Right::List));
         }

@@ -98,7 +98,7 @@ impl Access<'_> {
         let summary =
             object_version.summary(&bucket, String::from_utf8_lossy(&key.text()).into_owned());
         let (lock, upload) =
-            object_version.record().map(|record| (record.lock, record.upload)).unwrap_or_default();
+            object_version.record().map_or_default(|record| (record.lock, record.upload));
 
         // Only a version from a multipart upload has parts.
         let parts = match object_version.bytes() {

@@ -136,12 +136,12 @@ impl StoreGenerations {
 
     /// Returns the failure domains of a node.
     pub fn domains(&mut self, view: &dyn StateReader, id: NodeId) -> Result<Domains, StateError> {
-        Ok(self.node(view, id)?.map(|node| node.location.domains()).unwrap_or_default())
+        Ok(self.node(view, id)?.map_or_default(|node| node.location.domains()))
     }
 
     /// Returns the class of a node's disk.
     pub fn class(&mut self, view: &dyn StateReader, id: NodeId) -> Result<DiskClass, StateError> {
-        Ok(self.node(view, id)?.map(|node| node.class).unwrap_or_default())
+        Ok(self.node(view, id)?.map_or_default(|node| node.class))
     }
 
     /// Returns how many shards of a stripe may share a zone, a rack or a host. Caches the result.

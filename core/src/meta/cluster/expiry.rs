@@ -105,7 +105,7 @@ pub fn scan_expiries(view: &dyn StateReader, now: WallTime) -> Result<ExpiryScan
         }
 
         let user = USERS.get(view, holder.name.clone())?;
-        let settings = user.map(|user| user.settings).unwrap_or_default();
+        let settings = user.map_or_default(|user| user.settings);
         let is_essential = holder.role == Role::Admin || settings.is_mirror;
         if settings.is_disabled || !(is_essential || is_near) {
             continue;

@@ -465,7 +465,7 @@ pub fn roster(
         (NodeAddress { node, address }, host)
     });
 
-    let history = query::cluster(view)?.map(|(cluster, _)| cluster.history).unwrap_or_default();
+    let history = query::cluster(view)?.map_or_default(|(cluster, _)| cluster.history);
     Ok(Roster { as_of: BackupId::new(history, entry), members, storage: storage.collect() })
 }
 

@@ -168,7 +168,7 @@ pub fn register(
     let is_new = previous.is_none();
     tx.counters.storage_nodes += u64::from(is_new);
 
-    let mode = previous.map(|previous| previous.mode).unwrap_or_default();
+    let mode = previous.map_or_default(|previous| previous.mode);
     let incarnation = Incarnation(incarnation);
     tx.put(
         NODES,

@@ -34,9 +34,7 @@ pub fn set_to_caller(tx: &mut Transaction<'_>, id: CredentialId) -> Result<(), S
 pub fn caller(tx: &Transaction<'_>) -> Result<Maker, StateError> {
     Ok(match tx.request.credential.clone() {
         Some(CredentialId::Key(key)) => Maker::Key { key, name: tx.request.user.clone() },
-        Some(other) => {
-            ORIGINS.get(&tx.state, other)?.map(|origin| origin.maker).unwrap_or_default()
-        }
+        Some(other) => ORIGINS.get(&tx.state, other)?.map_or_default(|origin| origin.maker),
         None => Maker::Unknown,
     })
 }

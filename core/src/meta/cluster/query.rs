@@ -25,7 +25,7 @@ pub fn quorum_with(
     counters: &Counters,
     replication: u8,
 ) -> Result<WriteQuorum, StateError> {
-    let settings = cluster(view)?.map(|(_, settings)| settings).unwrap_or_default();
+    let settings = cluster(view)?.map_or_default(|(_, settings)| settings);
     Ok(WriteQuorum::new(replication, counters.topology, &settings))
 }
 
@@ -53,7 +53,7 @@ pub fn cluster(
 
 /// Returns how much of each earlier history was restored, or abandoned by an operator.
 pub fn ancestry(view: &dyn StateReader) -> Result<Ancestry, StateError> {
-    Ok(CLUSTER.get(view, ())?.map(|record| record.ancestry).unwrap_or_default())
+    Ok(CLUSTER.get(view, ())?.map_or_default(|record| record.ancestry))
 }
 
 /// Returns the secret that storage nodes' keys derive from, or `None` before initialisation.

@@ -15,7 +15,7 @@ use crate::types::id::NodeName;
 /// # Errors
 /// The state cannot be read.
 pub fn format_level(view: &dyn StateReader) -> Result<FormatLevel, StateError> {
-    Ok(CLUSTER.get(view, ())?.map(|cluster| cluster.level).unwrap_or_default())
+    Ok(CLUSTER.get(view, ())?.map_or_default(|cluster| cluster.level))
 }
 
 /// Checks that a node with this build can run at `level`.

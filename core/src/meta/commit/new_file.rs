@@ -274,7 +274,7 @@ impl<'c> NewFile<'c> {
             tx,
             object,
             bucket.as_ref(),
-            self.properties.map(|properties| properties.lock).unwrap_or_default(),
+            self.properties.map_or_default(|properties| properties.lock),
         )
     }
 }

@@ -43,7 +43,7 @@ impl WriteSet {
 
         for (directory, text) in ENTRIES.changed_keys(state)? {
             // A file and a directory compete for the same name.
-            writes.add_name(directory, text.strip_suffix(b"/").unwrap_or(&text).into());
+            writes.add_name(directory, text.trim_suffix(b"/").into());
             if ENTRIES.contains(before, (directory, text))? {
                 writes.reduced_directories.insert(directory);
             }

@@ -156,7 +156,7 @@ impl PastFile {
 
     /// Describes the file or directory for a client. A snapshot's root is its own parent.
     pub fn entry(self, name: FileName) -> ListEntry {
-        let settings = self.record.directory().map(settings_of).unwrap_or_default();
+        let settings = self.record.directory().map_or_default(settings_of);
         let mut entry = description::of_record(self.inode.in_snapshots(), name, self.record);
         match &mut entry {
             ListEntry::File(file) => file.commit = self.snapshot.number,

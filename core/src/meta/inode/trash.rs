@@ -139,7 +139,7 @@ pub struct RemovalGrace {
 impl RemovalGrace {
     /// Reads the grace period from the cluster's settings. `now` is the current cluster time.
     pub fn read(view: &dyn StateReader, now: ClusterTime) -> Result<RemovalGrace, StateError> {
-        let settings = CLUSTER.get(view, ())?.map(|cluster| cluster.settings).unwrap_or_default();
+        let settings = CLUSTER.get(view, ())?.map_or_default(|cluster| cluster.settings);
         Ok(RemovalGrace { now, length: Duration::from_millis(settings.delete_grace_ms) })
     }
 

@@ -150,7 +150,7 @@ impl InodeRecord {
 
     /// Returns how many bytes of a file's blobs no longer hold its data, because of edits.
     pub fn unused_bytes(&self) -> u64 {
-        let totals = self.version().map(VersionRecord::totals).unwrap_or_default();
+        let totals = self.version().map_or_default(VersionRecord::totals);
         totals.stored_bytes.saturating_sub(totals.data_bytes)
     }
 

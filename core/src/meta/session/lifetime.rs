@@ -130,7 +130,7 @@ pub fn all_sessions(view: &dyn StateReader) -> Result<(Vec<SessionId>, Duration)
 }
 
 fn lease(view: &dyn StateReader) -> Result<Duration, StateError> {
-    let settings = query::cluster(view)?.map(|(_, settings)| settings).unwrap_or_default();
+    let settings = query::cluster(view)?.map_or_default(|(_, settings)| settings);
     Ok(Duration::from_millis(settings.session_lease_ms))
 }
 

@@ -118,7 +118,7 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
         (RoundStep::Begin { .. }, Some(_), _) => return Err(MirrorRefusal::RoundOpen.into()),
         (RoundStep::Restore, _, None) => return Err(MirrorRefusal::NoCheckpoint.into()),
         (RoundStep::Restore, open_round, Some(checkpoint)) => {
-            let overdrawn = open_round.map(|open_round| open_round.overdrawn).unwrap_or_default();
+            let overdrawn = open_round.map_or_default(|open_round| open_round.overdrawn);
             Some(MirrorRound { session, overdrawn, ..role::restoring(tx, checkpoint) })
         }
         (RoundStep::Verified(differences), open_round, _) => {

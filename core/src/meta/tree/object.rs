@@ -127,7 +127,7 @@ impl FoundObject {
                     self.moved.map_or(bytes.committed_at, |moved| bytes.committed_at.max(moved.at));
                 (modified, Some(&bytes.user))
             }
-            _ => (self.inode.as_ref().map(|(_, record)| record.changed).unwrap_or_default(), None),
+            _ => (self.inode.as_ref().map_or_default(|(_, record)| record.changed), None),
         }
     }
 

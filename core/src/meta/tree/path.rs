@@ -70,7 +70,7 @@ pub fn directory_at(
 ) -> Result<Option<InodeId>, StateError> {
     let mut directory = start;
     for component in path.split_inclusive(|byte| *byte == b'/') {
-        let component = component.strip_suffix(b"/").unwrap_or(component);
+        let component = component.trim_suffix(b"/");
         let Some(inner) = directory_in(view, directory, component)? else { return Ok(None) };
         directory = inner;
     }

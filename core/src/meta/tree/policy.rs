@@ -87,7 +87,7 @@ fn detached_form(
         return Ok(None);
     };
 
-    let (maker, made) = origin.map(|origin| (origin.maker, origin.made)).unwrap_or_default();
+    let (maker, made) = origin.map_or_default(|origin| (origin.maker, origin.made));
     let name = description::path_bytes_of(view, directory, &inodes::referred(view, directory)?)?;
     Ok(Some(DetachedGrant {
         path: NameBytes::concat(&[&name, b"/"]),

@@ -141,7 +141,7 @@ pub fn expired_uploads(
 
 /// Returns how long an upload may be idle, which is less if free space is short.
 fn upload_expiry(view: &dyn StateReader, is_low_on_space: bool) -> Result<Duration, StateError> {
-    let settings = query::cluster(view)?.map(|(_, settings)| settings).unwrap_or_default();
+    let settings = query::cluster(view)?.map_or_default(|(_, settings)| settings);
     let expiry = Duration::from_millis(settings.upload_expiry_ms);
     Ok(if is_low_on_space {
         expiry.min(Duration::from_millis(UPLOAD_EXPIRY_MIN_MS))

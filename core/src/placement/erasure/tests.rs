@@ -255,7 +255,7 @@ fn a_shortage_names_what_is_missing() {
     // Each node is given as (zone, host).
     let shortage = |nodes: &[(u64, u64)]| {
         let nodes = Vec::from_iter(nodes.iter().map(|&(zone, host)| Domains([zone, zone, host])));
-        SpreadShortage::of(&nodes).map(|details| details.to_string()).unwrap_or_default()
+        SpreadShortage::of(&nodes).map_or_default(|details| details.to_string())
     };
 
     assert!(shortage(&[(0, 1), (0, 2), (0, 3), (0, 4), (0, 5)]).ends_with("has 5"));

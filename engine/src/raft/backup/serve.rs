@@ -65,7 +65,7 @@ impl BackupReaders {
 
     fn keep_open(&self, index: u64, file: SnapshotFile, reader: Option<NodeId>, end: u64) {
         let mut snapshots = self.0.lock();
-        let mut readers = snapshots.remove(&index).map(|open| open.readers).unwrap_or_default();
+        let mut readers = snapshots.remove(&index).map_or_default(|open| open.readers);
         readers.entry(reader).and_modify(|old_end| *old_end = end.max(*old_end)).or_insert(end);
         snapshots.insert(index, OpenSnapshot { file, readers, read_at: Instant::now() });
 

@@ -94,7 +94,7 @@ async fn the_log_stays_in_proportion_to_the_state() {
     let last = raft.state().applied;
     assert!(last > 1500);
     tokio::select! {
-        never = raft.local.purge_regularly() => match never {},
+        never = raft.local.purge_regularly() => never,
         _ = wait_until("the log is purged", || entries() <= 3 * SNAPSHOT_ENTRIES) => {}
     }
 }

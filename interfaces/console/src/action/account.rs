@@ -130,7 +130,7 @@ pub async fn share(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 
     let (lifetime, endpoint) = (expires.parse(validity)?, call.endpoint().await?);
     let key = call.client.access_keys().create_link(&object, lifetime).await?;
-    let expiry = key.info.expires.map(utc).unwrap_or_default();
+    let expiry = key.info.expires.map_or_default(utc);
     let url =
         presign(Request::new("GET", &object), &endpoint, REGION, &key.into(), call.now(), lifetime);
     Ok(Outcome::Show(html! {

@@ -156,8 +156,7 @@ pub async fn undelete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 
         let restoration =
             tree.restore_all(name.prefix(), RestoreScope::LastOperation, |_, _| ()).await;
-        let skipped =
-            restoration.skipped_files().map(|text| format!("; {text}")).unwrap_or_default();
+        let skipped = restoration.skipped_files().map_or_default(|text| format!("; {text}"));
         return done(restoration.summary(&name.prefix())? + &skipped);
     }
 
@@ -210,7 +209,7 @@ pub async fn restore_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResu
         remote(&listing::prefix(directory.as_ref())),
         quoted(snapshot.as_bytes()),
         if is_in_place { "--no-undo".to_owned() } else { format!("--to {}", remote(&to.path())) },
-        part.as_ref().map(|part| format!(" -- {}", quoted(part.as_bytes()))).unwrap_or_default(),
+        part.as_ref().map_or_default(|part| format!(" -- {}", quoted(part.as_bytes()))),
     );
     form.submit("Restore", command)?;
 

@@ -161,8 +161,7 @@ pub async fn versions(
     };
 
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let prefix =
-        text(path.as_bytes()).split_once('/').map(|(_, key)| key.to_owned()).unwrap_or_default();
+    let prefix = text(path.as_bytes()).split_once('/').map_or_default(|(_, key)| key.to_owned());
     let (after_version, after) =
         (after.is_some().then(|| version_of(from)), text(&after.unwrap_or_default()));
     let keys = KeySelection {

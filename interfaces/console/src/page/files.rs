@@ -76,7 +76,7 @@ pub fn heading(context: Context<'_>, route: &Route) -> Html {
     } else {
         "At risk".to_owned()
     };
-    let path = subject(route).map(FileName::as_bytes).unwrap_or_default();
+    let path = subject(route).map_or_default(FileName::as_bytes);
     let lists = [
         ("Browse", browse),
         ("Trash", trash),

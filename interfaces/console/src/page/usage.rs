@@ -28,7 +28,7 @@ pub fn title(directory: Option<&FileName>) -> String {
 
 /// Renders the title and its breadcrumbs.
 pub fn heading(directory: Option<&FileName>) -> Html {
-    let path = directory.map(FileName::as_bytes).unwrap_or_default();
+    let path = directory.map_or_default(FileName::as_bytes);
     html! {
         div.title {
             div {

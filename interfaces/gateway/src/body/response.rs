@@ -135,7 +135,7 @@ impl Download {
         let result = tokio::select! {
             biased;
             refusal = revocation, if is_revocable => Err(refusal),
-            never = keep_alives => match never {},
+            never = keep_alives => never,
             result = self.send_all(&pieces) => result.map_err(|error| {
                 tracing::warn!(%error, "a read failed; closing the connection");
                 error::of_client(error)

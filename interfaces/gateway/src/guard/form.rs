@@ -323,7 +323,7 @@ impl FormFields {
     /// Returns `None` if the form is malformed or ambiguous.
     fn of(form: &str) -> Option<FormFields> {
         let mut values = BTreeMap::<_, String>::new();
-        let (boundary, parts) = form.strip_prefix("\r\n").unwrap_or(form).split_once("\r\n")?;
+        let (boundary, parts) = form.trim_prefix("\r\n").split_once("\r\n")?;
         // Refuse a lone LF, where another parser might end the first line.
         if boundary.contains('\n') {
             return None;

@@ -110,7 +110,7 @@ impl RequestInput {
 
     /// Returns a body for s3s. It reads nothing from the connection until s3s polls it.
     pub(crate) fn body(self: &Arc<Self>, framing: Framing) -> s3s::Body {
-        self.lazy_body(framing, None, self.length.map(SizeHint::with_exact).unwrap_or_default())
+        self.lazy_body(framing, None, self.length.map_or_default(SizeHint::with_exact))
     }
 
     /// Returns a body that streams the file of a form whose fields were already read.

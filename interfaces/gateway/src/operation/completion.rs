@@ -223,7 +223,7 @@ fn verify_checksum(input: &CompleteMultipartUploadInput, digests: &Digests) -> S
     let suffix = format!("-{}", digests.etag.parts.unwrap_or_default());
 
     for (algorithm, text) in object_checksums(input) {
-        if !has_checksum(digests, algorithm, text.strip_suffix(&suffix).unwrap_or(text)) {
+        if !has_checksum(digests, algorithm, text.trim_suffix(&suffix)) {
             return Err(s3_error!(BadDigest, "the parts do not have the stated checksum"));
         }
     }

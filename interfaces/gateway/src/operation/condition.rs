@@ -98,7 +98,7 @@ fn pattern(condition: &ETagCondition, accepts_weak: bool) -> EtagPattern {
 
     // Drop the items that do not parse, including any that keep their weak prefix `W/`.
     let etags = list.split(',').map(str::trim).filter_map(|item| {
-        let item = if accepts_weak { item.strip_prefix("W/").unwrap_or(item) } else { item };
+        let item = if accepts_weak { item.trim_prefix("W/") } else { item };
         item.trim_matches('"').parse().ok()
     });
     EtagPattern::OneOf(etags.collect())

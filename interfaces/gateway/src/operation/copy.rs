@@ -339,7 +339,7 @@ async fn compute_digests(
 
 /// Returns the chunk size of the source's file, or the default if the source is a directory.
 fn chunk_size(source: &OpenedVersion) -> ChunkSize {
-    source.object.file.as_ref().map(|file| file.chunk_size).unwrap_or_default()
+    source.object.file.as_ref().map_or_default(|file| file.chunk_size)
 }
 
 /// Copies a byte range of the source to an object or a part.

@@ -11,7 +11,6 @@ use futures_util::FutureExt;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use socket2::SockRef;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -221,7 +220,7 @@ async fn serve_requests(
     let service = service_fn(|request| {
         let response =
             exchange::serve(Arc::clone(server), request, RunningRequest::begin(activity));
-        response.map(Ok::<_, Infallible>).boxed()
+        response.map(Ok::<_, !>).boxed()
     });
 
     let result = {

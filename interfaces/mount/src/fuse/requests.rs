@@ -648,7 +648,7 @@ impl Filesystem for KernelRequests {
         if name == TASKS_ATTRIBUTE && is_owner() {
             let panics = self.scope.task_statistics().request_panics;
             return self.serve_state(reply, move |startup| {
-                let loops = startup.files().map(FileSystem::loops).unwrap_or_default();
+                let loops = startup.files().map_or_default(FileSystem::loops);
                 Ok(XattrValue { bytes: describe_tasks(panics, &loops).into_bytes(), buffer_size })
             });
         }

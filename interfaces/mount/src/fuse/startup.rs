@@ -75,7 +75,7 @@ impl Startup {
 
     /// Returns the mounted cluster and directory, or `None` while the cluster's id is unknown.
     pub fn source(&self) -> Option<MountSource> {
-        let prefix = self.settings.prefix.as_ref().map(|name| name.prefix()).unwrap_or_default();
+        let prefix = self.settings.prefix.as_ref().map_or_default(|name| name.prefix());
         Some(MountSource { cluster: self.client.cluster_id()?, prefix })
     }
 }

@@ -100,7 +100,7 @@ impl NameTable {
 
     /// Returns an inode's known and former names.
     pub fn with_former(&self, inode: InodeId) -> impl ExactSizeIterator<Item = &EntryName> {
-        self.names.get(&inode).map(BTreeSet::iter).unwrap_or_default()
+        self.names.get(&inode).map_or_default(BTreeSet::iter)
     }
 
     /// Returns the names in a directory with their inodes, sorted.

@@ -275,12 +275,8 @@ impl CommitPlanner<'_> {
     /// Returns the part of the needed space that is not reserved yet.
     fn unreserved_space(&self, bytes: u64) -> QuotaAmount {
         let needed_space = self.needed_space(bytes);
-        let reserved_space = self
-            .pending
-            .reservation
-            .as_ref()
-            .map(|reservation| reservation.amount)
-            .unwrap_or_default();
+        let reserved_space =
+            self.pending.reservation.as_ref().map_or_default(|reservation| reservation.amount);
         QuotaAmount {
             bytes: needed_space.bytes.saturating_sub(reserved_space.bytes),
             files: needed_space.files.saturating_sub(reserved_space.files),

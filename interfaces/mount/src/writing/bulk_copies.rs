@@ -37,7 +37,7 @@ impl<F> BulkCopies<F> {
             return false;
         }
 
-        let mut files = self.0.remove(&thread).map(|creates| creates.files).unwrap_or_default();
+        let mut files = self.0.remove(&thread).map_or_default(|creates| creates.files);
         let is_full = files.len() == BULK_COPY_FILES;
         let is_bulk_copy = is_full && files.iter().rev().all(is_copy);
 

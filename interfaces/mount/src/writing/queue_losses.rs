@@ -56,7 +56,7 @@ impl QueueLosses {
     pub fn stop(&mut self, subqueue: SubqueueId, process: u32, error: Errno) {
         // The changes of one stop are dropped together, before any call can report it.
         let earlier = self.stops.remove(&subqueue).filter(|stop| stop.reported_at.is_none());
-        let mut processes = earlier.map(|stop| stop.processes).unwrap_or_default();
+        let mut processes = earlier.map_or_default(|stop| stop.processes);
         processes.insert(process);
 
         let stop = SubqueueStop { error, processes, reported_at: None, is_synced: false };

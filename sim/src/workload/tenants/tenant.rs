@@ -74,11 +74,8 @@ impl Tenant<'_> {
         };
         let shared = self.all.shared;
         let method = NAMESPACE.name(R::METHOD);
-        let cause = answer
-            .as_ref()
-            .err()
-            .map(|rejection| format!(": {}", rejection.error))
-            .unwrap_or_default();
+        let cause =
+            answer.as_ref().err().map_or_default(|rejection| format!(": {}", rejection.error));
         shared.tally.operation("tenant", outcome);
         shared
             .trace

@@ -111,7 +111,7 @@ impl Parts {
 
     /// Returns the median cost of a part over all rounds.
     fn cost(&self, part: Part) -> PartCost {
-        let costs = self.costs.get(&part).map(Vec::as_slice).unwrap_or_default();
+        let costs = self.costs.get(&part).map_or_default(Vec::as_slice);
         let seconds: Vec<f64> = costs.iter().map(|cost| cost.seconds).collect();
         let cpu_seconds: Vec<f64> = costs.iter().map(|cost| cost.cpu_seconds).collect();
         PartCost { seconds: median(&seconds), cpu_seconds: median(&cpu_seconds) }

@@ -30,10 +30,10 @@ pub fn create_directories(root: &Path, relative: &Path, mode: u32) -> Result<(),
     let root: PathBuf = root.components().collect();
 
     // Create the root. This part of the path may contain symbolic links.
-    let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.is_dir();
+    let is_missing = |path: &&Path| !path.is_empty() && !path.is_dir();
     let missing: Vec<&Path> = root.ancestors().take_while(is_missing).collect();
     for path in missing.into_iter().rev() {
-        let is_last = path == root && relative.as_os_str().is_empty();
+        let is_last = path == root && relative.is_empty();
         create_directory(path, if is_last { mode } else { NEW_DIRECTORY_MODE }, Path::is_dir)?;
     }
 

@@ -322,7 +322,7 @@ impl Leftovers {
 
 /// Returns true if `name` looks like a hidden download file: `.NAME.DIGEST.ID.part`.
 pub fn is_unfinished(name: &str) -> bool {
-    let Some(name) = name.strip_prefix('.').and_then(|name| name.strip_suffix(SUFFIX)) else {
+    let Some(name) = name.strip_circumfix('.', SUFFIX) else {
         return false;
     };
 
@@ -356,7 +356,7 @@ impl HiddenNames<'_> {
 
     /// Returns true if `name` is the hidden file of any resumable download to this target.
     fn is_leftover(&self, name: &str) -> bool {
-        let revision = name.strip_prefix(&self.prefix).and_then(|rest| rest.strip_suffix(SUFFIX));
+        let revision = name.strip_circumfix(&self.prefix, SUFFIX);
         // The revision must be spelled exactly as a download would write it.
         revision.is_some_and(|text| {
             text.parse::<Revision>().is_ok_and(|revision| revision.to_string() == text)

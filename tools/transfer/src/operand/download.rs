@@ -91,7 +91,7 @@ impl<'a> Operands<'a> {
         let Some(target) = self.target else { return true };
         let last_component = target.as_os_str().as_bytes().rsplit(|byte| *byte == b'/').next();
         let has_directory_syntax =
-            !target.as_os_str().is_empty() && matches!(last_component, Some(b"" | b"." | b".."));
+            !target.is_empty() && matches!(last_component, Some(b"" | b"." | b".."));
 
         match self.sources.len() {
             // A target from `--out`, which is not positional, is the exact path for a single

@@ -60,7 +60,7 @@ impl<'a> Operands<'a> {
                     .hint("omit --name and give a directory as the last argument"));
             }
             (Some(last), None) => RemotePath::from_argument(last.as_os_str())?,
-            (None, name) => name.cloned().map(RemotePath::from).unwrap_or_default(),
+            (None, name) => name.cloned().map_or_default(RemotePath::from),
         };
         target.check_new()?;
         // In `put /tmp/*.jpg`, the last file is not meant as the target.

@@ -355,9 +355,8 @@ impl RemoveArgs {
 
         for (node, loss) in nodes.iter().zip(losses) {
             client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
-            let loss_note = loss
-                .map(|last_replicas| format!(", and with it {last_replicas}"))
-                .unwrap_or_default();
+            let loss_note =
+                loss.map_or_default(|last_replicas| format!(", and with it {last_replicas}"));
             note(format_args!("removed {node}{loss_note}"));
         }
 

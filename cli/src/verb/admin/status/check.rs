@@ -49,7 +49,7 @@ fn state(verdict: Verdict) -> ServiceState {
 
 /// Formats the state, the verdict and the worst problem.
 fn line(diagnosis: &Diagnosis) -> String {
-    let reason = diagnosis.reason().map(|worst| format!(": {}", worst.message)).unwrap_or_default();
+    let reason = diagnosis.reason().map_or_default(|worst| format!(": {}", worst.message));
     let other_problems = match verdict::problem_count(diagnosis) {
         0 | 1 => String::new(),
         total => format!(" (and {})", count(total - 1, "other problem", "other problems")),

@@ -30,8 +30,7 @@ pub fn screen(diagnosis: &Diagnosis, overdue: &[NodeName]) -> String {
     }
 
     let entry = |problem: &Problem| {
-        let command =
-            problem.command.as_ref().map(|command| format!(":\n  {command}")).unwrap_or_default();
+        let command = problem.command.as_ref().map_or_default(|command| format!(":\n  {command}"));
         (
             problem.cause.severity().word(),
             format!("{}\nwhat to do: {}{command}", problem.message, problem.advice),

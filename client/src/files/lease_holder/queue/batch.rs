@@ -47,7 +47,7 @@ impl<'q> RunningBatch<'q> {
         now: Duration,
     ) -> RunningBatch<'q> {
         let subqueue = batch.as_ref().map(|batch| batch.subqueue);
-        let deferred = batch.map(|batch| batch.changes).unwrap_or_default();
+        let deferred = batch.map_or_default(|batch| batch.changes);
 
         RunningBatch {
             queue,

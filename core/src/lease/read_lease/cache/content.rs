@@ -201,7 +201,7 @@ impl CacheContent {
         let mut listed_names = names.after(after).take_while(|(text, _)| names.is_listed(text));
         let mut page_names = Vec::new();
         for (text, state) in listed_names.by_ref().take(limit as usize) {
-            let name = FileName::new(text.strip_suffix(b"/").unwrap_or(text)).ok()?;
+            let name = FileName::new(text.trim_suffix(b"/")).ok()?;
             page_names.push((name, state.inode()?));
         }
         let more = listed_names.next().is_some() || names.listed_through().is_some();

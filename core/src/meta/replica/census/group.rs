@@ -49,7 +49,7 @@ impl CountedGroup {
 
     /// Returns the replicas of the parity chunks.
     pub fn parity_holders(&self) -> &[NodeCopies] {
-        self.parity.as_ref().map(GroupRecord::holders).unwrap_or_default()
+        self.parity.as_ref().map_or_default(GroupRecord::holders)
     }
 
     /// Returns the class of disks that the group belongs on.

@@ -312,7 +312,7 @@ impl<'v> CensusUpdate<'v> {
             store
         } else {
             let node = query::node(self.state, holder.node)?;
-            let domains = node.map(|node| node.location.domains()).unwrap_or_default();
+            let domains = node.map_or_default(|node| node.location.domains());
             StoreCensus { domains, ..StoreCensus::default() }
         };
         Ok(&mut entry.insert(CachedStore { old: store, new: store }).new)

@@ -42,9 +42,7 @@ fn check_entry(state: &Memory, entry: &Entry) {
 
         let mut candidates = Vec::new();
         for query in &queries {
-            for candidate in
-                read(&before, user, query).map(|result| result.candidates).unwrap_or_default()
-            {
+            for candidate in read(&before, user, query).map_or_default(|result| result.candidates) {
                 if !candidates.contains(&candidate) {
                     candidates.push(candidate);
                 }

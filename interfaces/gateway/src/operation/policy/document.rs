@@ -352,7 +352,7 @@ fn listed_directories(condition: &Condition) -> Option<Vec<String>> {
         let directory = match value.as_str()? {
             "" => String::new(),
             "*" if allows_wildcard => String::new(),
-            prefix if allows_wildcard => directory_of(prefix.strip_suffix('*').unwrap_or(prefix))?,
+            prefix if allows_wildcard => directory_of(prefix.trim_suffix('*'))?,
             prefix => directory_of(prefix)?,
         };
         directories.push(directory);
@@ -365,7 +365,7 @@ fn listed_directories(condition: &Condition) -> Option<Vec<String>> {
 ///
 /// The prefix may lack that slash, because the MinIO client `mc` writes `logs` for `logs/`.
 fn directory_of(prefix: &str) -> Option<String> {
-    Some(format!("{}/", literal_name(prefix.strip_suffix('/').unwrap_or(prefix))?))
+    Some(format!("{}/", literal_name(prefix.trim_suffix('/'))?))
 }
 
 /// Returns `text` if it is a valid name without wildcards or variables.

@@ -318,8 +318,7 @@ impl<'a> S3Bench<'a> {
     /// Returns the gateway's peak resident memory in bytes.
     fn gateway_memory_peak(&self) -> Option<u64> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
-        let kibibytes =
-            status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"))?;
+        let kibibytes = status.lines().find_map(|line| line.strip_circumfix("VmHWM:", "kB"))?;
         Some(kibibytes.trim().parse::<u64>().ok()? * 1024)
     }
 }

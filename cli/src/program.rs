@@ -1,7 +1,4 @@
-//! What the programs of the root package share: their allocator and their version.
+//! The allocator of the root package's programs.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// The release and the git commit.
-pub const VERSION: &str = dfs_stamp::version!();

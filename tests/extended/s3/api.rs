@@ -27,6 +27,7 @@ fn an_unknown_operation_is_not_taken_for_a_put_or_a_delete() {
         s3.get(&format!("{object}?annotation")),
         s3.delete(&format!("/{empty_bucket}?metadataConfiguration")),
         s3.put("/never-made?abac"),
+        s3.get(&format!("/{bucket}?events=s3:ObjectCreated:*")),
     ] {
         request.send().fails(501, "NotImplemented");
     }
@@ -56,6 +57,11 @@ fn what_sdks_add_to_a_request_is_accepted() {
         .header("amz-sdk-request", "attempt=1")
         .send()
         .succeeds();
+    // The name in `x-id` does not choose the operation.
+    for name in ["GetObject", "Unknown"] {
+        let tags = s3.get(&format!("{object}?tagging&x-id={name}")).send().succeeds();
+        assert!(tags.text().contains("<Tagging"), "{name}");
+    }
     // A presigned URL, here valid for 60 s, can carry headers as query parameters.
     s3.put(&format!("{object}?Content-Type=image/png&x-amz-meta-a=b"))
         .presigned(60)

@@ -48,6 +48,14 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
     // The list of signed headers must contain `host` exactly once.
     s3.connect().finish(&altered(put(), "=host;", "=host;host;")).fails(403, "AccessDenied");
     s3.connect().finish(&altered(put(), "=host;", "=")).fails(403, "AccessDenied");
+    s3.connect().finish(&altered(put(), "=host;", "=host;Host;")).fails(403, "AccessDenied");
+
+    // A header in the query of a link does not excuse an unsigned one with the same name.
+    s3.put("/unsigned/target?x-amz-meta-a=signed")
+        .presigned(60)
+        .unsigned_header("x-amz-meta-a", "forged")
+        .send()
+        .fails(403, "AccessDenied");
 
     // Nothing was stored. Unlike other `x-amz-` headers, the payload's hash may be unsigned.
     s3.head("/unsigned/target").send().fails(404, "");
@@ -56,6 +64,14 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
         .unsigned_header("x-amz-content-sha256", "UNSIGNED-PAYLOAD")
         .send()
         .succeeds();
+}
+
+#[test]
+fn the_list_of_signed_headers_may_have_any_order() {
+    let s3 = S3::shared();
+    let request =
+        altered(s3.get("/"), "=host;x-amz-content-sha256;", "=x-amz-content-sha256;host;");
+    s3.connect().complete(&request).succeeds();
 }
 
 /// The gateway refuses duplicate, outdated and wrong signatures, and large clock skew.
@@ -296,6 +312,40 @@ fn a_form_stores_its_file_if_its_policy_allows_that() {
     assert_eq!(s3.get("/forms").send().values("Key"), ["in/cat.jpg", "in/tagged"]);
 }
 
+#[test]
+fn a_form_may_have_any_boundary_repeated_fields_and_fields_after_its_file() {
+    let s3 = S3::shared();
+    s3.bucket("odd-forms");
+    // Sends a signed form after a replacement in its body, with this boundary in its header.
+    let send = |key: &str, boundary: &str, from: &str, to: &str| {
+        let request = signed_form(&s3, "odd-forms", key, PRIVATE_ACL, b"text").bytes();
+        let request = String::from_utf8(request).unwrap();
+        form(&s3, "odd-forms", &[], b"")
+            .header("content-type", format!("multipart/form-data; boundary={boundary}"))
+            .body(request.split_once("\r\n\r\n").unwrap().1.replace(from, to))
+            .send()
+    };
+    let part = "--edge\r\nContent-Disposition: form-data; name=";
+
+    for boundary in ["*****".to_owned(), "b".repeat(80)] {
+        send("in/a", &boundary, "--edge", &format!("--{boundary}")).succeeds();
+    }
+    let submit = format!("{part}\"submit\"\r\n\r\nUpload\r\n--edge--");
+    send("in/a", "\"edge\"", "--edge--", &submit).succeeds();
+    let algorithm = format!("\"x-amz-algorithm\"\r\n\r\nAWS4-HMAC-SHA256\r\n{part}\"acl\"");
+    send("in/a", "edge", "\"acl\"", &algorithm).succeeds();
+
+    // Only the first variable is replaced, and only with the last component of the path.
+    send("in/${filename}${filename}", "edge", "cat.jpg", "C:\\pets\\cat.jpg").succeeds();
+
+    // The first form has another boundary than its header, and the second has no chosen file.
+    send("in/b", "other", "cat", "dog").fails(400, "MalformedPOSTRequest");
+    send("in/b", "edge", "cat.jpg", "").fails(400, "MalformedPOSTRequest");
+
+    assert_eq!(s3.get("/odd-forms").send().values("Key"), ["in/a", "in/cat.jpg${filename}"]);
+    assert_eq!(s3.get("/odd-forms/in/a").send().text(), "text");
+}
+
 /// Ambiguous multipart headers or a list of content types cannot bypass a POST upload's policy.
 #[test]
 fn a_form_cannot_hide_a_field_or_a_content_type_from_its_policy() {
@@ -400,6 +450,15 @@ fn a_form_with_signature_version_2_must_expire_within_a_week() {
     )
     .send()
     .fails(400, "InvalidPolicyDocument");
+
+    // A form that has not expired gets as far as its signature, which is for another policy.
+    let date = signer(&s3, 2 * DAY).date;
+    let expiration = format!("{}-{}-{}T00:00:00Z", &date[..4], &date[4..6], &date[6..8]);
+    let current_policy = BASE64_STANDARD
+        .encode(format!(r#"{{"expiration":"{expiration}","conditions":[{{"key":"a"}}]}}"#));
+    form(&s3, "old-forms", &[fields[0], fields[1], ("policy", &current_policy), fields[3]], b"")
+        .send()
+        .fails(403, "SignatureDoesNotMatch");
     s3.head("/old-forms/a").send().fails(404, "");
 }
 
@@ -443,7 +502,7 @@ fn forms_are_streamed_within_the_sizes_of_their_policy() {
 
 /// Tests guarantee A153 (`docs/reference/guarantees.md`).
 ///
-/// The same key id is imported with three secrets in turn. A cached old secret must never work.
+/// The same key id is imported with several secrets in turn. A cached old secret must never work.
 #[test]
 fn a_gateway_notices_at_once_that_a_key_it_remembers_was_revoked_or_replaced() {
     let s3 = S3::shared();
@@ -466,6 +525,13 @@ fn a_gateway_notices_at_once_that_a_key_it_remembers_was_revoked_or_replaced() {
         key: Some(Key { id: "replaced".to_owned(), secret: "third-secret".to_owned() }),
         ..s3.clone()
     };
+    put(&third).succeeds();
+
+    // A HEAD, whose errors have no body, also makes the gateway fetch the key again.
+    revoke();
+    import(&s3, "replaced", "fourth-secret").head("/replaced-keys/a").send().succeeds();
+    revoke();
+    import(&s3, "replaced", "third-secret");
     put(&third).succeeds();
 
     revoke();

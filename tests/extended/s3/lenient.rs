@@ -80,6 +80,70 @@ fn the_region_of_s3cmd_passes_and_still_needs_a_right_signature_and_body() {
 
     put("").send().succeeds();
     assert_eq!(s3.get("/odd-region/a").send().text(), "signed-bytes");
+
+    // The S3 library strips the error that tells a refused region from a wrong signature of a HEAD.
+    for (secret_suffix, status) in [("", 200), ("x", 403)] {
+        let mut signer = Signer { region: "US", ..super::guard::signer(&s3, 0) };
+        signer.key.secret += secret_suffix;
+        let head = || s3.head("/odd-region/a").signed_by(signer.clone());
+        assert_eq!(head().send().status, status);
+        assert_eq!(head().presigned(60).send().status, status);
+    }
+}
+
+/// No malformed HEAD is taken for one whose signature is valid and whose region was refused.
+#[test]
+fn a_malformed_head_with_a_wrong_signature_never_runs() {
+    let s3 = S3::shared();
+    s3.bucket("odd-heads");
+    s3.put("/odd-heads/a").send().succeeds();
+    let mut forger = Signer { region: "US", ..super::guard::signer(&s3, 0) };
+    forger.key.secret.push('x');
+
+    for (name, value) in [
+        ("x-amz-content-sha256", "UNSIGNED-PAYLOAD"),
+        ("x-amz-content-sha256", "STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD"),
+        ("x-amz-content-sha256", "nonsense"),
+        ("x-amz-security-token", "nonsense"),
+        ("x-amz-decoded-content-length", "nonsense"),
+        ("x-amz-trailer", "nonsense"),
+        ("if-match", "\u{fc}"),
+        ("range", "nonsense"),
+    ] {
+        let head = || s3.head("/odd-heads/a").header(name, value).signed_by(forger.clone());
+        assert!(head().send().status >= 400, "{name}: {value}");
+        assert!(head().presigned(60).send().status >= 400, "{name}: {value}");
+    }
+}
+
+#[test]
+fn an_expires_header_is_stored_as_a_standard_date_or_as_it_is() {
+    let s3 = S3::shared();
+    s3.bucket("odd-expiry");
+    let date = "Tue, 01 Jan 2019 00:00:00 GMT";
+
+    for (sent, stored) in [(date, date), ("Mon, 01 Jan 2019 00:00:00 GMT", date), ("-1", "-1")] {
+        s3.put("/odd-expiry/a").header("expires", sent).send().succeeds();
+        assert_eq!(s3.head("/odd-expiry/a").send().header("expires"), Some(stored));
+    }
+
+    let response = s3.get("/odd-expiry/a").query("response-expires", date).send();
+    assert_eq!(response.header("expires"), Some(date));
+}
+
+/// The S3 library has default limits for all uploads, and for those that pass through it twice.
+#[test]
+fn the_s3_library_does_not_limit_the_size_of_an_upload() {
+    let s3 = S3::shared();
+    s3.bucket("odd-sizes");
+    let put = || s3.put("/odd-sizes/a").header("content-disposition", "\u{fc}");
+    put().body(vec![7; 2 << 20]).send().succeeds();
+
+    let huge_upload = s3
+        .put("/odd-sizes/b")
+        .header("content-length", (6_u64 << 30).to_string())
+        .header("expect", "100-continue");
+    assert_eq!(huge_upload.send().status, 100);
 }
 
 /// The bucket policy that the MinIO client `mc` generates makes only the prefix `pub` public.

@@ -292,6 +292,37 @@ fn each_request_is_logged_with_its_id_and_without_its_signature() {
 }
 
 #[test]
+fn a_refused_head_is_logged_with_its_error() {
+    let gateway = GatewayProcess::start(&S3::shared(), &[]);
+    let s3 = &gateway.s3;
+    let head = || s3.head("/logged/a");
+    let signer = |offset_seconds| super::guard::signer(s3, offset_seconds);
+    let mut forger = signer(0);
+    forger.key.secret.push('x');
+    let mut stranger = signer(0);
+    stranger.key.id = "unknown".to_owned();
+
+    for (request, status, code) in [
+        (head(), 404, "NoSuchBucket"),
+        (head().signed_by(forger), 403, "SignatureDoesNotMatch"),
+        (head().signed_by(stranger), 403, "InvalidAccessKeyId"),
+        (head().signed_by(signer(-1000)), 403, "RequestTimeTooSkewed"),
+        (head().signed_by(signer(-120)).presigned(60), 403, "AccessDenied"),
+        (head().query("partNumber", "one"), 400, "InvalidArgument"),
+        (head().query("newFeature", ""), 501, "NotImplemented"),
+        (s3.head("/Logged/a"), 400, "InvalidBucketName"),
+    ] {
+        let response = request.send().fails(status, "");
+        let id = response.header("x-amz-request-id").unwrap();
+        wait_until("the request is logged", || gateway.log().contains(id));
+
+        let log = gateway.log();
+        let line = log.lines().find(|line| line.contains(id)).unwrap();
+        assert!(line.contains(code), "{line}");
+    }
+}
+
+#[test]
 fn a_read_that_fails_halfway_breaks_the_connection_and_health_follows_the_cluster() {
     let s3 = S3::start(1, 1, 1);
     let gateway = GatewayProcess::start(&s3, &["--memory-bytes", "32MiB"]);

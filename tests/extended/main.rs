@@ -28,6 +28,7 @@ mod names;
 mod operation;
 mod permissions;
 mod placement;
+mod recorded;
 mod recovery;
 mod repair;
 mod repository;

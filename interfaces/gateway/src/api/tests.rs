@@ -94,9 +94,9 @@ async fn route(method: &str, target: &str, headers: &[&str]) -> Option<&'static 
 
     let mut request = http::Request::builder().method(method).uri(target);
     for name in headers {
-        let is_condition =
-            ["if-match", "if-none-match", "x-amz-if-match-size"].contains(&&*name.to_lowercase());
-        request = request.header(*name, if is_condition { "1" } else { "" });
+        let needs_value = ["content-length", "if-match", "if-none-match", "x-amz-if-match-size"]
+            .contains(&&*name.to_lowercase());
+        request = request.header(*name, if needs_value { "1" } else { "" });
     }
 
     let response = service.build().call(request.body(s3s::Body::empty()).unwrap()).await.unwrap();

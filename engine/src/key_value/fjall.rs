@@ -37,6 +37,7 @@ use std::ops::Bound;
 use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 /// Default size of the block cache of each store.
@@ -249,6 +250,8 @@ struct FjallStore {
     database: Database,
     keyspace: Keyspace,
     directory: Arc<StoreDirectory>,
+    /// True once we could not replace a write buffer. fjall remembers only its other failures.
+    has_failed: AtomicBool,
 }
 
 /// The directory of an open store.
@@ -401,7 +404,7 @@ impl FjallStore {
         let keyspace = database.keyspace(KEYSPACE, options)?;
         let marker = open_to_read(&path.join(CREATED))?;
         let directory = Arc::new(StoreDirectory { path: path.to_owned(), marker });
-        Ok(FjallStore { database, keyspace, directory })
+        Ok(FjallStore { database, keyspace, directory, has_failed: AtomicBool::new(false) })
     }
 
     /// Starts a new write buffer if the current one is full, because fjall's worker is busy.
@@ -421,6 +424,14 @@ impl FjallStore {
         }
 
         self.keyspace.rotate_memtable()?;
+        Ok(())
+    }
+
+    /// Fails after an earlier failure, because a repeated fsync can succeed without the lost data.
+    fn check_health(&self) -> Result<(), KeyValueError> {
+        if self.has_failed.load(Ordering::Relaxed) {
+            return Err(::fjall::Error::Poisoned.into());
+        }
         Ok(())
     }
 
@@ -457,7 +468,9 @@ impl KeyValue for FjallStore {
             };
         }
 
-        self.replace_full_memtable()?;
+        self.check_health()?;
+        self.replace_full_memtable()
+            .inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))?;
 
         // All changes in a fjall batch have the same sequence number, so a batch may contain only
         // one change per key.
@@ -484,6 +497,7 @@ impl KeyValue for FjallStore {
     }
 
     fn persist(&self) -> Result<(), KeyValueError> {
+        self.check_health()?;
         Ok(self.database.persist(PersistMode::SyncData)?)
     }
 
@@ -686,6 +700,27 @@ mod tests {
         let store = FjallStores::new(directory.path()).open("s").unwrap();
         let pairs = store.scan(Bound::Unbounded, Bound::Unbounded, usize::MAX).unwrap();
         assert!(pairs.into_iter().eq(numbers.map(pair)));
+    }
+
+    #[test]
+    fn a_store_that_could_not_write_a_table_fails_all_later_writes() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("s.kv");
+        let database = Database::builder(&path).worker_threads_unchecked(0).open().unwrap();
+        let store = FjallStore::in_database(database, &path).unwrap();
+        let put = |number: u16| {
+            let change = Change::Put(number.to_be_bytes().to_vec(), vec![7; 16 * 1024]);
+            store.commit(Batch { changes: vec![change] }, Durability::Buffered)
+        };
+
+        // Only the tables cannot be written. The journal still works.
+        let tables = store.keyspace.path().join("tables");
+        fs::remove_dir(&tables).unwrap();
+        assert!((0..6 * 256).any(|number| put(number).is_err()));
+        fs::create_dir(&tables).unwrap();
+
+        assert!(put(0).is_err());
+        assert!(store.persist().is_err());
     }
 
     #[test]

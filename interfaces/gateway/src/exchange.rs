@@ -398,7 +398,7 @@ impl Exchange {
             self.addressing()?,
             &self.head,
         );
-        let body = guard::read_sts(&self.head, &self.input).await?;
+        let body = guard::read_sts(&mut self.head, &self.input).await?;
         let request = StsRequest::parse(&Query::of(&self.head.uri), &body)?;
 
         let result = async {

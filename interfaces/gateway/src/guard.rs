@@ -124,12 +124,8 @@ pub(crate) fn check(request: &mut Parts, now: WallTime) -> S3Result<Framing> {
     }
 
     // Check that the signature covers all headers and parameters that affect the request.
-    if let Some(authorization) = text(headers, "authorization") {
-        let list = signed_headers_of(authorization, "s3")?;
-        check_signed_headers(headers, list)?;
-        if let Some(sorted) = with_sorted_list(authorization, list) {
-            request.headers.insert(header::AUTHORIZATION, sorted);
-        }
+    if is_signed_in_header {
+        check_authorization(&mut request.headers, "s3")?;
     } else if query.has("Signature") {
         // A presigned URL with Signature Version 2.
         query.check_version_2(now)?;
@@ -155,15 +151,13 @@ pub(crate) fn is_form(request: &Parts) -> bool {
 /// Validates the headers of an STS request, and reads its body.
 ///
 /// The request is unsigned, or its `Authorization` header covers the body.
-pub(crate) async fn read_sts(request: &Parts, input: &Arc<RequestInput>) -> S3Result<Bytes> {
-    let headers = &request.headers;
+pub(crate) async fn read_sts(request: &mut Parts, input: &Arc<RequestInput>) -> S3Result<Bytes> {
+    let headers = &mut request.headers;
     check_single_headers(headers)?;
     if Query::of(&request.uri).is_presigned() {
         return Err(unsupported_signature());
     }
-    if let Some(authorization) = text(headers, "authorization") {
-        check_signed_headers(headers, signed_headers_of(authorization, "sts")?)?;
-    }
+    check_authorization(headers, "sts")?;
 
     let mut reader = input.reader()?;
     if reader.length() > Some(STS_BODY_BYTES_MAX as u64) {
@@ -268,6 +262,18 @@ fn signed_headers_of<'a>(authorization: &'a str, service: &str) -> S3Result<&'a 
         return Err(malformed());
     }
     signed_headers.strip_prefix("SignedHeaders=").ok_or_else(malformed)
+}
+
+/// Checks the `Authorization` header of a request to `service`, if any, and prepares it for s3s.
+fn check_authorization(headers: &mut HeaderMap, service: &str) -> S3Result<()> {
+    let Some(authorization) = text(headers, "authorization") else { return Ok(()) };
+    let list = signed_headers_of(authorization, service)?;
+    check_signed_headers(headers, list)?;
+
+    if let Some(sorted) = with_sorted_list(authorization, list) {
+        headers.insert(header::AUTHORIZATION, sorted);
+    }
+    Ok(())
 }
 
 /// Returns an `Authorization` header with its `SignedHeaders` list sorted, unless it already is.

@@ -69,9 +69,14 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
 #[test]
 fn the_list_of_signed_headers_may_have_any_order() {
     let s3 = S3::shared();
-    let request =
-        altered(s3.get("/"), "=host;x-amz-content-sha256;", "=x-amz-content-sha256;host;");
-    s3.connect().complete(&request).succeeds();
+    let sts_signer = Signer { service: "sts", ..signer(&s3, 0) };
+    let sts_request = s3.post("/").body("Action=GetCallerIdentity").signed_by(sts_signer);
+
+    for request in [s3.get("/"), sts_request] {
+        let sorted = "host;x-amz-content-sha256;";
+        let request = altered(request, sorted, "x-amz-content-sha256;host;");
+        s3.connect().complete(&request).succeeds();
+    }
 }
 
 /// The gateway refuses duplicate, outdated and wrong signatures, and large clock skew.

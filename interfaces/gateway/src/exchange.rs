@@ -325,8 +325,9 @@ impl Exchange {
             return Ok(error_response(refusal));
         }
 
-        let response =
-            response.map_err(|_| s3_error!(InternalError, "the response cannot be encoded"))?;
+        // s3s fails only if it cannot write its own refusal, which quotes the request, as XML.
+        let response = response
+            .map_err(|_| s3_error!(InvalidArgument, "a refused value has a control character"))?;
         match head_uri {
             Some(uri) if error_text(&response).is_some_and(|text| text.is_empty()) => {
                 Ok(self.restore_error(response.status(), uri, settings, admission).await)

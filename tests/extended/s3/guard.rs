@@ -335,6 +335,7 @@ fn a_form_may_have_any_boundary_repeated_fields_and_fields_after_its_file() {
     for boundary in ["*****".to_owned(), "b".repeat(80)] {
         send("in/a", &boundary, "--edge", &format!("--{boundary}")).succeeds();
     }
+    send("in/a", "\"a;b\"", "--edge", "--a;b").succeeds();
     let submit = format!("{part}\"submit\"\r\n\r\nUpload\r\n--edge--");
     send("in/a", "\"edge\"", "--edge--", &submit).succeeds();
     let algorithm = format!("\"x-amz-algorithm\"\r\n\r\nAWS4-HMAC-SHA256\r\n{part}\"acl\"");
@@ -349,6 +350,26 @@ fn a_form_may_have_any_boundary_repeated_fields_and_fields_after_its_file() {
 
     assert_eq!(s3.get("/odd-forms").send().values("Key"), ["in/a", "in/cat.jpg${filename}"]);
     assert_eq!(s3.get("/odd-forms/in/a").send().text(), "text");
+}
+
+/// The S3 library writes a form's response after the upload, and can fail then.
+#[test]
+fn a_form_that_cannot_be_answered_is_refused_before_its_upload() {
+    let s3 = S3::shared();
+    s3.bucket("mute-forms");
+    let redirect = |value| Field { name: "success_action_redirect", value };
+    let created = Field { name: "success_action_status", value: "201" };
+
+    for form in [
+        signed_form(&s3, "mute-forms", "in/a", redirect(""), b"text"),
+        signed_form(&s3, "mute-forms", "in/a", redirect("/done.html"), b"text"),
+        signed_form(&s3, "mute-forms", "in/\u{1}", created, b"text"),
+        // The library's refusal would quote this key.
+        signed_form(&s3, "mute-forms", "out/\u{1}", PRIVATE_ACL, b"text"),
+    ] {
+        form.send().fails(400, "InvalidArgument");
+    }
+    assert!(s3.get("/mute-forms?encoding-type=url").send().succeeds().values("Key").is_empty());
 }
 
 /// Ambiguous multipart headers or a list of content types cannot bypass a POST upload's policy.

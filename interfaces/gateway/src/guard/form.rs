@@ -10,6 +10,7 @@ use super::input::InputReader;
 use crate::api::{Operation, TAGGING_XML, XmlDocument};
 use crate::checksum;
 use crate::limit::{FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX};
+use crate::operation::fits_xml;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -26,6 +27,7 @@ use s3s::{S3Error, S3Result, s3_error};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use url::Url;
 
 /// The variable in a form's key that stands for the name of its file.
 const FILE_NAME_VARIABLE: &str = "${filename}";
@@ -146,11 +148,32 @@ impl Form {
 
 /// Returns the parameter `boundary` of a form's `Content-Type`.
 fn boundary_of(headers: &HeaderMap) -> Option<&str> {
-    let mut parameters = super::text(headers, "content-type")?.split(';');
-    parameters.find_map(|parameter| {
-        let (name, value) = parameter.trim_ascii().split_once('=')?;
-        name.eq_ignore_ascii_case("boundary").then(|| value.trim_matches('"'))
-    })
+    let content_type = super::text(headers, "content-type")?;
+    let value = content_type.match_indices(';').find_map(|(offset, _)| {
+        let (name, value) = content_type[offset + 1..].trim_ascii_start().split_once('=')?;
+        name.eq_ignore_ascii_case("boundary").then_some(value)
+    })?;
+
+    match value.strip_prefix('"') {
+        Some(quoted) => quoted.split('"').next(),
+        None => value.split(';').next().map(str::trim_ascii),
+    }
+}
+
+/// Refuses a form whose response s3s cannot write. It would find out only after the upload.
+fn check_response(input: &PostObjectInput) -> S3Result<()> {
+    match &input.success_action_redirect {
+        Some(url) if url.contains(char::is_control) || Url::parse(url).is_err() => {
+            Err(s3_error!(InvalidArgument, "success_action_redirect is not a valid URL"))
+        }
+        None if input.success_action_status == Some(201) && !input.key.chars().all(fits_xml) => {
+            Err(s3_error!(
+                InvalidArgument,
+                "the key has a character that an XML response cannot have"
+            ))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns the file sizes that satisfy all `content-length-range` conditions of a policy.
@@ -386,6 +409,8 @@ impl FormFields {
         if !s3s::path::check_key(&input.key) {
             return Err(s3_error!(KeyTooLongError));
         }
+
+        check_response(input)?;
 
         if let Some(acl) = self.get("acl") {
             input.acl = Some(acl.to_owned().into());

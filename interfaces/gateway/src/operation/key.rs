@@ -31,7 +31,7 @@ pub(super) fn new_version(version: Option<ObjectVersion>) -> Option<String> {
 }
 
 /// Returns true if XML can contain this character (XML 1.0, section 2.2).
-pub(super) fn fits_xml(character: char) -> bool {
+pub(crate) fn fits_xml(character: char) -> bool {
     matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
 }
 

@@ -7,7 +7,7 @@ mod rival;
 
 pub use rival::Witness;
 
-use super::{Stage, require};
+use super::{POLL_INTERVAL, Stage, require};
 use crate::check::verdict::{AnyError, Verdict};
 use crate::workload::mount::{
     Access, Call, Descriptor, Program, Reply, mount_settings, mount_with,
@@ -22,7 +22,7 @@ use dfs_mount::{AttributeRequest, Attributes, MountSettings, NewTime};
 use std::fmt::Debug;
 use std::ops::RangeBounds;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 /// The number of the user whose mount is tested. It is no administrator.
 pub const HOLDER_USER: usize = 3;
@@ -140,6 +140,26 @@ impl<'s> Stage<'s> {
         };
 
         self.step(format_args!("{counts:?} changes are queued"), check).await;
+    }
+
+    /// Watches a mount's queue for `duration`. Requires that its greatest length is in `counts`.
+    pub async fn expect_queue_peak(
+        &self,
+        program: &Program<'s>,
+        duration: Duration,
+        counts: impl RangeBounds<usize> + Debug,
+    ) {
+        let check = async {
+            let end = Instant::now() + duration;
+            let mut peak = 0;
+            while Instant::now() < end {
+                peak = peak.max(program.files().status().queued_changes);
+                sleep(POLL_INTERVAL).await;
+            }
+            require(counts.contains(&peak), || format!("the peak was {peak}"))
+        };
+
+        self.step(format_args!("the queue peaks at {counts:?} changes"), check).await;
     }
 
     /// Makes calls that must succeed, in a single step.

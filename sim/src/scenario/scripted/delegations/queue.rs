@@ -71,8 +71,8 @@ async fn slow_link(stage: &Stage<'_>) {
 
     let calls = (0..FILE_COUNT).map(|number| file(format!("/d1/{number}"), kib(40))).collect();
     let reader = async {
-        stage.wait(seconds(6)).await;
-        stage.expect_queued(&bystander, 1..=10).await;
+        // The queue is empty at times: a file bypasses it if the link was slower than expected.
+        stage.expect_queue_peak(&bystander, seconds(6), 1..=10).await;
         stage.within(DELEGATION_RETURN_MAX).execute(&mut peer, [Call::List("/d1".into())]).await;
     };
     let patient = stage.within(seconds(120));

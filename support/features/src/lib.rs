@@ -15,6 +15,6 @@ use {
     axum as _, clap as _, clap_complete as _, derive_more as _, fjall as _, fuser as _,
     futures_util as _, globset as _, hyper as _, hyper_util as _, jsonwebtoken as _, nix as _,
     openraft as _, postcard as _, ppv_lite86 as _, quick_cache as _, quinn as _, ractor as _,
-    rand_chacha as _, rcgen as _, regex_syntax as _, rustix as _, s3s as _, serde_json as _,
-    strum as _, tokio as _, tokio_rustls as _, tracing_subscriber as _,
+    rand_chacha as _, rcgen as _, regex_syntax as _, rustix as _, s3s as _, schemars as _,
+    serde_json as _, strum as _, tokio as _, tokio_rustls as _, tracing_subscriber as _,
 };

@@ -5,8 +5,8 @@
 //! HDFS finalizes its upgrades in the same way.
 //!
 //! Raft members of two releases apply the same log, so `apply` never changes at a released level.
-//! New behaviour goes behind a comparison such as `tx.state.level >= FormatLevel::NEWEST`. The next
-//! release removes the comparison, because it no longer runs at the lower level.
+//! New behaviour goes behind a comparison such as `tx.state.level >= FormatLevel::RELEASE_0_5`. It stays,
+//! because every later release replays the logs and backups of the lower level.
 
 mod added;
 pub mod build;
@@ -24,10 +24,10 @@ use std::fmt;
 pub struct FormatLevel(pub u16);
 
 impl FormatLevel {
-    /// The lowest level that programs of this source tree support.
+    /// The lowest level that programs of this source tree support. Later releases keep it.
     pub const OLDEST: FormatLevel = FormatLevel(4);
     /// The highest level that programs of this source tree support.
-    pub const NEWEST: FormatLevel = FormatLevel(4);
+    pub const NEWEST: FormatLevel = FormatLevel::RELEASE_0_5;
     /// The level of a fictional next release, used to test that formats can be extended.
     ///
     /// No released program supports it. It adds a command, a field and a setting: see
@@ -39,8 +39,11 @@ impl FormatLevel {
 
     /// The level of release 0.4.0. No upgrade leads to it from a lower level.
     ///
-    /// Values without added fields have this level, so it stays when `OLDEST` rises.
+    /// Values without added fields have this level.
     pub const BASE: FormatLevel = FormatLevel(4);
+
+    /// The level of release 0.5.0.
+    pub const RELEASE_0_5: FormatLevel = FormatLevel(5);
 }
 
 impl Default for FormatLevel {
@@ -69,7 +72,7 @@ pub struct LevelRange {
 impl LevelRange {
     /// The levels of the fictional next release. See [`FormatLevel::TRIAL`].
     pub const WITH_TRIAL: LevelRange =
-        LevelRange { oldest: FormatLevel::NEWEST, newest: FormatLevel::TRIAL };
+        LevelRange { oldest: FormatLevel::OLDEST, newest: FormatLevel::TRIAL };
 
     /// Checks that a node of this build can run at `level`.
     ///

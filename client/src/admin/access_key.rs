@@ -6,7 +6,7 @@ use crate::files::tree::listing::all_pages;
 use dfs_core::wire::metadata::{
     AccessKey, AccessKeyId, AccessKeyInfo, AccessSecret, AssumeRole, AssumeWebIdentity,
     CreateAccessKey, ExportKeySecret, FetchAccessKey, ImportKeySecret, KeyLimits, KeyScope,
-    KeySecret, ListAccessKeys, RevokeAccessKey, Right, Rights, ScopeEntry,
+    KeySecret, ListAccessKeys, RevokeAccessKey, Right, ScopeEntry,
 };
 use std::time::Duration;
 
@@ -32,10 +32,7 @@ impl AccessKeys<'_> {
         object: &str,
         lifetime: Duration,
     ) -> Result<AccessKey, ClientError> {
-        let entry = ScopeEntry {
-            version_rights: Rights::NONE,
-            ..ScopeEntry::new(object, Right::Read.into())
-        };
+        let entry = ScopeEntry::new(object, Right::Read.into());
         let limits = KeyLimits { lifetime: Some(lifetime), scope: Some(KeyScope(vec![entry])) };
 
         let id = AccessKeyId::link(self.0.world.entropy.wide_number());

@@ -45,6 +45,7 @@ use crate::files::tree::snapshot::{SnapshotError, Snapshots};
 use dfs_core::model::TARGET_USER_PREFIX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::NameBytes;
+use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     ChangeMirror, Difference, FileTarget, MirrorChange, MirrorGoal, MirrorPace, MirrorRefusal,
@@ -261,7 +262,7 @@ impl Mirrors {
 
         let principal = Principal::User(user.to_owned());
         Grants(&self.0.tree.client)
-            .grant(self.0.target(), principal, Right::List | Right::Read)
+            .grant(self.0.target(), principal, (Right::List | Right::Read).broadened())
             .await?;
         Ok(())
     }
@@ -346,7 +347,7 @@ impl Mirrors {
             self.revoke_readers(source_role).await?;
         }
 
-        let rights = Right::List | Right::Read | Right::Write.into();
+        let rights = (Right::List | Right::Read).broadened() | Right::Write.broad();
         Grants(&self.0.tree.client)
             .grant(self.0.target(), Principal::User(user.clone()), rights)
             .await?;
@@ -518,7 +519,11 @@ impl Mirrors {
     async fn revoke_readers(&self, source: SourceRole) -> Result<(), ClientError> {
         for user in source.users {
             Grants(&self.0.tree.client)
-                .revoke(self.0.target(), Principal::User(user), Right::List | Right::Read)
+                .revoke(
+                    self.0.target(),
+                    Principal::User(user),
+                    (Right::List | Right::Read).broadened(),
+                )
                 .await?;
         }
         Ok(())
@@ -554,5 +559,14 @@ pub fn mirror_name(status: &MirrorStatus) -> String {
     match &status.directory {
         Some(name) => name.or_root().to_string(),
         None => format!("the directory {}", status.place.root),
+    }
+}
+
+/// Returns `dfs-cli mirror VERB DIRECTORY`. It ends with `--help` if the directory is unknown.
+pub fn mirror_command(verb: &'static str, status: Option<&MirrorStatus>) -> ShellCommand {
+    let command = ShellCommand::dfs("mirror").words(verb);
+    match status.and_then(|status| status.directory.as_ref()) {
+        Some(directory) => command.path(directory),
+        None => command.words("--help"),
     }
 }

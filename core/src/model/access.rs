@@ -1,14 +1,12 @@
-//! Users, groups, and the rights that they have on directories.
+//! Users, groups, and their grants on directories.
 
-use super::{FileTarget, Quota};
+use super::{FileTarget, Quota, Rights};
 use crate::limit::{EVENT_NAME_BYTES_MAX, PRINCIPAL_NAME_BYTES_MAX};
 use crate::types::id::InodeId;
 use crate::types::name::{FileName, NameBytes};
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::ops::{BitAnd, BitOr};
-use std::str::FromStr;
-use strum::{Display, IntoStaticStr, VariantArray};
+use strum::IntoStaticStr;
 
 /// The built-in group of all users.
 pub const EVERYONE: &str = "everyone";
@@ -22,154 +20,6 @@ pub const ADMINISTRATORS: &str = "administrators";
 ///
 /// Only an administrator can create a bucket with this name.
 pub const HOMES: &str = "home";
-
-/// A permission on a directory and everything below it. No right implies another.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Serialize,
-    Deserialize,
-    IntoStaticStr,
-    Display,
-    VariantArray,
-)]
-#[strum(serialize_all = "lowercase")]
-pub enum Right {
-    /// Allows listing names.
-    List,
-    /// Allows reading files.
-    Read,
-    /// Allows creating, changing and deleting files and directories.
-    Write,
-    /// Allows changing grants and redundancy, purging, and setting subdirectory quotas.
-    Manage,
-}
-
-impl Right {
-    /// All rights, in the order in which they are shown.
-    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
-
-    /// Returns the name of the right, such as `read`.
-    #[must_use]
-    pub fn word(self) -> &'static str {
-        self.into()
-    }
-}
-
-/// A set of rights, written as a list such as `list,read`.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Rights(pub(crate) u8);
-
-impl Rights {
-    /// The empty set.
-    pub const NONE: Rights = Rights(0);
-    /// The set of all rights.
-    pub const ALL: Rights = Rights((1 << Right::ALL.len()) - 1);
-
-    /// Returns true if the set has this right.
-    #[must_use]
-    pub fn has(self, right: Right) -> bool {
-        self & right.into() != Rights::NONE
-    }
-
-    /// Returns true if the set has no right.
-    #[must_use]
-    pub fn is_empty(self) -> bool {
-        self == Rights::NONE
-    }
-
-    /// Returns the rights of this set that are not in `other`.
-    #[must_use]
-    pub fn without(self, other: Rights) -> Rights {
-        Rights(self.0 & !other.0)
-    }
-
-    /// Returns the rights in the order of [`Right::ALL`].
-    pub fn iter(self) -> impl Iterator<Item = Right> {
-        Right::ALL.into_iter().filter(move |right| self.has(*right))
-    }
-
-    /// Returns the names of the rights.
-    #[must_use]
-    pub fn words(self) -> Vec<&'static str> {
-        self.iter().map(Right::word).collect()
-    }
-}
-
-impl From<Right> for Rights {
-    fn from(right: Right) -> Rights {
-        Rights(1 << right as u8)
-    }
-}
-
-impl BitOr for Rights {
-    type Output = Rights;
-
-    fn bitor(self, other: Rights) -> Rights {
-        Rights(self.0 | other.0)
-    }
-}
-
-impl BitOr for Right {
-    type Output = Rights;
-
-    fn bitor(self, other: Right) -> Rights {
-        Rights::from(self) | other.into()
-    }
-}
-
-impl BitAnd for Rights {
-    type Output = Rights;
-
-    fn bitand(self, other: Rights) -> Rights {
-        Rights(self.0 & other.0)
-    }
-}
-
-impl fmt::Display for Rights {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let words: Vec<&str> = self.iter().map(Right::word).collect();
-        if words.is_empty() { f.pad("none") } else { f.pad(&words.join(",")) }
-    }
-}
-
-impl fmt::Debug for Rights {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-/// The error for a string that is not a list of rights.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected all, or any of list, read, write and manage, separated by commas")]
-pub struct InvalidRights;
-
-impl FromStr for Rights {
-    type Err = InvalidRights;
-
-    fn from_str(text: &str) -> Result<Rights, InvalidRights> {
-        let mut rights = Rights::NONE;
-
-        for word in text.split(',') {
-            if word == "all" {
-                rights = Rights::ALL;
-            } else {
-                let right = Right::ALL
-                    .into_iter()
-                    .find(|right| right.word() == word)
-                    .ok_or(InvalidRights)?;
-                rights = rights | Rights::from(right);
-            }
-        }
-
-        Ok(rights)
-    }
-}
 
 /// The user or group that a grant applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, IntoStaticStr)]
@@ -201,6 +51,12 @@ impl Principal {
     #[must_use]
     pub fn is_public(&self) -> bool {
         matches!(self, Principal::Group(group) if group == EVERYONE || group == ANONYMOUS)
+    }
+
+    /// Returns true for the group [`ANONYMOUS`].
+    #[must_use]
+    pub fn is_anonymous(&self) -> bool {
+        matches!(self, Principal::Group(group) if group == ANONYMOUS)
     }
 
     /// Returns `user` or `group`.
@@ -286,6 +142,7 @@ pub struct ChangeGrant {
     /// The rights that the grant gets.
     pub added: Rights,
     /// The rights that the grant loses, even if they are in `added`.
+    #[serde(with = "super::withdrawal")]
     pub removed: Rights,
 }
 
@@ -336,13 +193,6 @@ impl fmt::Display for EventPlace {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn rights_are_written_as_a_list() {
-        assert_eq!("write,list".parse(), Ok(Right::List | Right::Write));
-        assert_eq!("all".parse::<Rights>().unwrap().to_string(), "list,read,write,manage");
-        assert_eq!(["", "read,", "rw", "none"].map(str::parse::<Rights>), [Err(InvalidRights); 4]);
-    }
 
     #[test]
     fn the_name_in_an_event_is_short() {

@@ -18,7 +18,8 @@ pub enum CredentialId {
     Invitation(KeyId),
     /// An access key.
     AccessKey(AccessKeyId),
-    /// Rights of a user or group on a directory. The cluster records who granted each right.
+    /// Rights of a user or group on a directory. The cluster records who last added to each broad
+    /// right.
     Grant(InodeId, Principal, Rights),
     /// A user's membership of a group.
     Membership(GroupMembership),

@@ -229,7 +229,7 @@ impl SetupEntry {
             }
             SetupItem::BucketSetting { setting: BucketChange::Acl(_), .. } => false,
             SetupItem::BucketSetting { setting, .. } => setting.cleared().as_ref() != Some(setting),
-            item => item.rights().without(Rights::ALL).is_empty(),
+            _ => true,
         };
 
         has_valid_value

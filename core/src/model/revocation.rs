@@ -32,6 +32,7 @@ pub enum Revoked {
         /// The user or group that had the rights.
         principal: Principal,
         /// The rights.
+        #[serde(with = "super::withdrawal")]
         rights: Rights,
         /// When the rights were withdrawn. Grants made after this time are not affected.
         time: ClusterTime,

@@ -11,15 +11,68 @@ use std::fmt;
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyScope(pub Vec<ScopeEntry>);
 
-/// One directory or object in a [`KeyScope`].
+/// Ends the path of an entry for all keys with a prefix. No name has a zero byte.
+const PREFIX_MARK: &str = "\0*";
+
+/// Ends the path of an entry for a directory's own object, without its contents.
+const OBJECT_MARK: &str = "\0";
+
+/// One directory, object or prefix in a [`KeyScope`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ScopeEntry {
-    /// A full path: `bucket/directory/` with a trailing slash, `bucket/object`, or empty for all.
-    pub path: String,
+    /// The encoding of [`ScopeEntry::selection`].
+    path: String,
     /// The most that the key may do there.
-    pub rights: Rights,
-    /// The rights that also apply to requests for specific versions, or for a list of versions.
-    pub version_rights: Rights,
+    rights: Rights,
+    /// The broad rights whose parts on history count. Level 4 can express nothing else.
+    version_rights: Rights,
+}
+
+/// The full paths to which a [`ScopeEntry`] applies.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Selection<T> {
+    /// All paths that begin with this text. It names a directory if it is empty or ends with a slash.
+    Prefix(T),
+    /// Only this path.
+    Object(T),
+}
+
+impl<T: AsRef<str>> Selection<T> {
+    /// Returns the prefix, or the path of the object.
+    pub fn text(&self) -> &str {
+        let (Selection::Prefix(text) | Selection::Object(text)) = self;
+        text.as_ref()
+    }
+
+    /// Returns true for all paths in one directory's tree.
+    pub fn is_directory(&self) -> bool {
+        matches!(self, Selection::Prefix(_)) && names_directory(self.text())
+    }
+
+    /// Returns true if `path` is selected. A directory's path must end with a slash.
+    pub fn covers(&self, path: &[u8]) -> bool {
+        match self {
+            Selection::Prefix(prefix) => path.starts_with(prefix.as_ref().as_bytes()),
+            Selection::Object(object) => path == object.as_ref().as_bytes(),
+        }
+    }
+
+    /// Returns true if all paths of `other` are selected.
+    pub fn contains(&self, other: &Self) -> bool {
+        let is_wider = matches!((self, other), (Selection::Object(_), Selection::Prefix(_)));
+        !is_wider && self.covers(other.text().as_bytes())
+    }
+}
+
+impl<T: AsRef<str>> fmt::Display for Selection<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let is_partial_name = matches!(self, Selection::Prefix(_)) && !self.is_directory();
+        write!(f, "{}{}", self.text(), if is_partial_name { "*" } else { "" })
+    }
+}
+
+fn names_directory(path: &str) -> bool {
+    path.is_empty() || path.ends_with('/')
 }
 
 /// Why a scope is refused.
@@ -37,23 +90,42 @@ pub enum InvalidScope {
 }
 
 impl ScopeEntry {
-    /// Returns an entry whose rights include all versions.
+    /// Returns an entry for `bucket/directory/`, for `bucket/object`, or for all with an empty path.
     #[must_use]
     pub fn new(path: impl Into<String>, rights: Rights) -> ScopeEntry {
-        ScopeEntry { path: path.into(), rights, version_rights: rights }
+        let history = rights & Rights::HISTORY;
+        ScopeEntry {
+            path: path.into(),
+            rights: rights | (rights.broadened() & Rights::HISTORY),
+            version_rights: history.broad_rights().collect(),
+        }
     }
 
-    /// Returns true if the entry covers a tree, and false if it names one object.
+    /// Returns an entry for any selection of paths.
     #[must_use]
-    pub fn is_directory(&self) -> bool {
-        self.path.is_empty() || self.path.ends_with('/')
+    pub fn of(selection: &Selection<impl AsRef<str>>, rights: Rights) -> ScopeEntry {
+        let mark = match (selection, names_directory(selection.text())) {
+            (Selection::Prefix(_), false) => PREFIX_MARK,
+            (Selection::Object(_), true) => OBJECT_MARK,
+            _ => "",
+        };
+        ScopeEntry::new(format!("{}{mark}", selection.text()), rights)
     }
 
-    /// Returns true if `path` is this object, or is at or below this directory.
+    /// Returns the paths to which the entry applies.
     #[must_use]
-    pub fn covers(&self, path: &[u8]) -> bool {
-        let own_path = self.path.as_bytes();
-        if self.is_directory() { path.starts_with(own_path) } else { path == own_path }
+    pub fn selection(&self) -> Selection<&str> {
+        match self.path.strip_suffix(PREFIX_MARK) {
+            Some(prefix) => Selection::Prefix(prefix),
+            None if names_directory(&self.path) => Selection::Prefix(&self.path),
+            None => Selection::Object(self.path.trim_suffix(OBJECT_MARK)),
+        }
+    }
+
+    /// Returns the most that the key may do at these paths.
+    #[must_use]
+    pub fn rights(&self) -> Rights {
+        self.rights.without(Rights::HISTORY.without(self.version_rights.broadened()))
     }
 }
 
@@ -84,28 +156,28 @@ impl KeyScope {
     /// Returns the rights at a full path. A directory's path must end with a slash.
     #[must_use]
     pub fn rights(&self, path: &[u8]) -> Rights {
-        self.union(path, |entry| entry.rights)
-    }
-
-    /// Returns the rights on specific versions at a full path.
-    #[must_use]
-    pub fn version_rights(&self, path: &[u8]) -> Rights {
-        self.union(path, |entry| entry.rights & entry.version_rights)
-    }
-
-    fn union(&self, path: &[u8], rights_of: impl Fn(&ScopeEntry) -> Rights) -> Rights {
-        self.0.iter().filter(|entry| entry.covers(path)).fold(Rights::NONE, |all, entry| {
+        let rights_of = |entry: &ScopeEntry| match entry.selection() {
+            Selection::Prefix(_) => entry.rights(),
             // A listing with an object's name as its prefix would show other objects too.
-            let excluded = if entry.is_directory() { Rights::NONE } else { Right::List.into() };
-            all | rights_of(entry).without(excluded)
-        })
+            Selection::Object(_) => entry.rights().without(Right::List.broad()),
+        };
+        self.0.iter().filter(|entry| entry.selection().covers(path)).map(rights_of).collect()
+    }
+
+    /// Returns the scope as builds of format level 4 read it: without prefixes, and with broad rights.
+    #[must_use]
+    pub fn at_level_4(&self) -> KeyScope {
+        let entries = self.0.iter().filter(|entry| !entry.path.contains(OBJECT_MARK));
+        let broaden =
+            |entry: &ScopeEntry| ScopeEntry { rights: entry.rights.broadened(), ..entry.clone() };
+        KeyScope(entries.map(broaden).collect())
     }
 
     /// Returns true if the scope allows anything in this bucket.
     #[must_use]
     pub fn reaches(&self, bucket: &BucketName) -> bool {
         let prefix = format!("{bucket}/");
-        let mut entries = self.0.iter().filter(|entry| !entry.rights.is_empty());
+        let mut entries = self.0.iter().filter(|entry| !entry.rights().is_empty());
         entries.any(|entry| entry.path.is_empty() || entry.path.starts_with(&prefix))
     }
 
@@ -116,14 +188,12 @@ impl KeyScope {
         for first in &self.0 {
             for second in &other.0 {
                 // Two entries overlap only if one contains the other.
-                let inner = if first.path.len() >= second.path.len() { first } else { second };
-                if first.covers(inner.path.as_bytes()) && second.covers(inner.path.as_bytes()) {
-                    entries.push(ScopeEntry {
-                        path: inner.path.clone(),
-                        rights: first.rights & second.rights,
-                        version_rights: first.version_rights & second.version_rights,
-                    });
-                }
+                let inner = match (first.selection(), second.selection()) {
+                    (outer, inner) if outer.contains(&inner) => inner,
+                    (inner, outer) if outer.contains(&inner) => inner,
+                    _ => continue,
+                };
+                entries.push(ScopeEntry::of(&inner, first.rights() & second.rights()));
             }
         }
         KeyScope(entries)
@@ -132,9 +202,9 @@ impl KeyScope {
 
 impl fmt::Display for KeyScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let entries = self.0.iter().map(|ScopeEntry { path, rights, .. }| match path.as_str() {
-            "" => format!("{rights} everywhere"),
-            path => format!("{rights} on {}", path.escape_debug()),
+        let entries = self.0.iter().map(|entry| match entry.selection().to_string().as_str() {
+            "" => format!("{} everywhere", entry.rights()),
+            path => format!("{} on {}", entry.rights(), path.escape_debug()),
         });
         f.pad(&Vec::from_iter(entries).join("; "))
     }
@@ -149,11 +219,13 @@ mod tests {
         ["", "one/", "one/a", "one/a/", "one/ab", "one/a/b", "oneself/", "two/"];
 
     fn scope() -> impl Strategy<Value = KeyScope> {
-        let entry = (prop::sample::select(&PATHS[..]), 0..16_u8, 0..16_u8);
-        let entry = entry.prop_map(|(path, rights, versions)| ScopeEntry {
-            path: path.to_owned(),
-            rights: Rights(rights),
-            version_rights: Rights(versions),
+        let entry = (prop::sample::select(&PATHS[..]), any::<bool>(), any::<u8>());
+        let entry = entry.prop_map(|(path, is_prefix, byte)| {
+            let selection =
+                if is_prefix { Selection::Prefix(path) } else { Selection::Object(path) };
+            let entry = ScopeEntry::of(&selection, Rights::from_byte(byte));
+            assert_eq!((entry.selection(), entry.rights()), (selection, Rights::from_byte(byte)));
+            entry
         });
         prop::collection::vec(entry, 0..4).prop_map(KeyScope)
     }
@@ -164,10 +236,6 @@ mod tests {
             let both = first.intersect(&second);
             for path in PATHS.map(str::as_bytes) {
                 prop_assert_eq!(both.rights(path), first.rights(path) & second.rights(path));
-                prop_assert_eq!(
-                    both.version_rights(path),
-                    first.version_rights(path) & second.version_rights(path)
-                );
             }
         }
     }

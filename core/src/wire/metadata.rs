@@ -69,6 +69,7 @@ pub use upload::*;
 pub use usage::*;
 pub use writer::*;
 
+pub use crate::model::NarrowedGrant;
 pub use crate::model::delegation::*;
 pub use crate::model::mirror::*;
 pub use crate::model::mirror_setup::*;
@@ -87,7 +88,7 @@ pub use crate::model::{
     path::*, permissions::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*,
     user::*,
 };
-pub use crate::model::{scope::*, sign_on::*, temporary_key::*};
+pub use crate::model::{rights::*, scope::*, sign_on::*, temporary_key::*};
 
 /// A [commit](crate::model::Commit) as a client sends it, with the proofs of its upload.
 pub type Commit<U = UploadedBytes> = crate::model::Commit<U>;

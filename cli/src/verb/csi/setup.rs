@@ -9,7 +9,9 @@ use crate::view::output::{NOTES, note, print};
 use clap::Args;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientError, FileName, MembershipChange, Principal, Right, World};
+use dfs_client::{
+    Client, ClientError, FileName, MembershipChange, Principal, Right, Rights, World,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::{InvitedRole, SNAPSHOTTERS};
@@ -127,7 +129,7 @@ impl SetupArgs {
         }
 
         client.tree().make_directory(self.directory.clone(), world.wall_clock.now()).await?;
-        let read_write = Right::List | Right::Read | Right::Write.into();
+        let read_write = Rights::ALL.without(Right::Manage.into());
         for (user, rights) in
             [(controller, read_write | Right::Manage.into()), (mounter, read_write)]
         {

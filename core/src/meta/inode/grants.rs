@@ -58,14 +58,24 @@ pub fn set_as(
     principal: &Principal,
     rights: Rights,
 ) -> Result<(), MetadataError> {
+    let old_rights = on(&tx.state, directory)?.0.remove(principal).unwrap_or_default();
+    record_change(tx, directory, principal, old_rights, rights)?;
+    store(tx, author, directory, principal, rights)
+}
+
+/// Sets rights like [`set_as`], but records neither who gave them nor that any were withdrawn.
+pub fn store(
+    tx: &mut Transaction<'_>,
+    author: String,
+    directory: InodeId,
+    principal: &Principal,
+    rights: Rights,
+) -> Result<(), MetadataError> {
     let mut grants = on(&tx.state, directory)?;
     let had_grants = !grants.0.is_empty();
-
-    let old_rights = grants.0.remove(principal);
-    if old_rights.is_some() {
+    if grants.0.remove(principal).is_some() {
         remove_from_indexes(tx, directory, principal.clone())?;
     }
-    record_change(tx, directory, principal, old_rights.unwrap_or_default(), rights)?;
 
     if !rights.is_empty() {
         grants.0.insert(principal.clone(), rights);
@@ -97,7 +107,8 @@ fn record_change(
     // `origin` records who granted each right.
     let withdrawn_rights = before.without(after);
     let time = tx.counters.time;
-    for id in origin_ids(directory, principal, withdrawn_rights) {
+    let remaining_parts: Rights = after.broad_rights().collect();
+    for id in origin_ids(directory, principal, before.without(remaining_parts)) {
         origin::delete(tx, id);
     }
     record_granter(tx, directory, principal, after.without(before))?;
@@ -130,13 +141,13 @@ pub fn record_granter(
     Ok(())
 }
 
-/// Returns each right's key in `ORIGINS`, the table that records who granted it.
-fn origin_ids(
+/// Returns the keys in `ORIGINS` that record who last added to each broad right.
+pub fn origin_ids(
     directory: InodeId,
     principal: &Principal,
     rights: Rights,
 ) -> impl Iterator<Item = CredentialId> {
-    rights.iter().map(move |right| CredentialId::Grant(directory, principal.clone(), right.into()))
+    rights.broad_rights().map(move |broad| CredentialId::Grant(directory, principal.clone(), broad))
 }
 
 /// Groups a grant's rights by origin (who granted them, and when), sorted by [`Rights`].
@@ -147,11 +158,12 @@ pub fn by_origin(
     rights: Rights,
 ) -> Result<Vec<(Rights, Option<OriginRecord>)>, StateError> {
     let mut parts: Vec<(Rights, Option<OriginRecord>)> = Vec::new();
-    for (right, id) in rights.iter().zip(origin_ids(directory, principal, rights)) {
+    for (broad, id) in rights.broad_rights().zip(origin_ids(directory, principal, rights)) {
+        let part = rights & broad;
         let origin = ORIGINS.get(view, id)?;
         match parts.iter_mut().find(|(_, other)| *other == origin) {
-            Some((rights, _)) => *rights = *rights | right.into(),
-            None => parts.push((right.into(), origin)),
+            Some((rights, _)) => *rights = *rights | part,
+            None => parts.push((part, origin)),
         }
     }
 

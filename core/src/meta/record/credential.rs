@@ -53,7 +53,7 @@ impl Key for CredentialId {
             CredentialId::Invitation(id) => (2_u64, *id).write(key),
             CredentialId::AccessKey(id) => (3_u64, id.as_str().to_owned()).write(key),
             CredentialId::Grant(directory, principal, rights) => {
-                (4_u64, *directory, (principal.clone(), u64::from(rights.0))).write(key);
+                (4_u64, *directory, (principal.clone(), u64::from(rights.to_byte()))).write(key);
             }
             CredentialId::Membership(membership) => (5_u64, membership.clone()).write(key),
             CredentialId::Provider(issuer) => (6_u64, issuer.clone()).write(key),
@@ -70,7 +70,11 @@ impl Key for CredentialId {
             3 => String::read(key)?.try_into().ok().map(CredentialId::AccessKey),
             4 => {
                 let (directory, principal, rights) = <(InodeId, Principal, u64)>::read(key)?;
-                Some(CredentialId::Grant(directory, principal, Rights(rights.try_into().ok()?)))
+                Some(CredentialId::Grant(
+                    directory,
+                    principal,
+                    Rights::from_byte(rights.try_into().ok()?),
+                ))
             }
             5 => GroupMembership::read(key).map(CredentialId::Membership),
             6 => String::read(key).map(CredentialId::Provider),

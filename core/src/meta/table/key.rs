@@ -1,6 +1,6 @@
 //! The encoding of table keys. Encoded keys sort in the same order as the values that they encode.
 
-use crate::model::{GroupMembership, MultipartId, Principal, Privilege, Revoked, Rights};
+use crate::model::{GroupMembership, MultipartId, Principal, Privilege, Revoked, withdrawal};
 use crate::types::id::{
     BlobNumber, CommitNumber, DelegationId, GroupIndex, History, HolderId, InodeId, KeyId, NodeId,
     RequestId, SessionId, UploadNonce,
@@ -88,7 +88,11 @@ impl Key for Revoked {
             Revoked::IssuersBefore(history) => (3_u64, history.0).write(key),
             Revoked::AccessKey(id, salt) => (4_u64, id.as_str().to_owned(), *salt).write(key),
             Revoked::Rights { directory, principal, rights, time } => {
-                (5_u64, (*directory, principal.clone(), u64::from(rights.0), *time)).write(key);
+                (
+                    5_u64,
+                    (*directory, principal.clone(), u64::from(withdrawal::to_byte(*rights)), *time),
+                )
+                    .write(key);
             }
             // Invert the time, so that the latest entry of a privilege comes first.
             Revoked::Privilege { privilege, limit, time } => {
@@ -111,7 +115,7 @@ impl Key for Revoked {
                 Some(Revoked::Rights {
                     directory,
                     principal,
-                    rights: Rights(rights.try_into().ok()?),
+                    rights: withdrawal::from_byte(rights.try_into().ok()?),
                     time,
                 })
             }

@@ -7,11 +7,12 @@
 use super::path;
 use crate::meta::cluster::{origin, revocation};
 use crate::meta::inode::{description, grants, inodes, mark, past_file};
+use crate::meta::level_4;
 use crate::meta::record::{DetachedGrant, EntryTarget, PolicyRights};
 use crate::meta::state::{BUCKET_SETTINGS, GRANTED_TO, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
-use crate::model::{CredentialId, FilePath, Principal, Revoked, Rights};
+use crate::model::{FilePath, Principal, Revoked, Rights};
 use crate::types::id::InodeId;
 use crate::types::name::NameBytes;
 use std::collections::BTreeSet;
@@ -70,7 +71,7 @@ pub fn detach(tx: &mut Transaction<'_>, tree: EntryTarget) -> Result<(), Metadat
 pub fn withdraw(tx: &mut Transaction<'_>, grant: &PolicyRights) -> Result<(), MetadataError> {
     let PolicyRights { directory, ref principal, added, .. } = *grant;
     let Some(current) = tx.get(GRANTED_TO, (principal.clone(), directory))? else { return Ok(()) };
-    grants::set_as(tx, current.author, directory, principal, current.rights.without(added))
+    grants::set_as(tx, current.author, directory, principal, current.rights.revoke(added))
 }
 
 /// Describes a grant by its path. Leaves out the rights that somebody has revoked meanwhile.
@@ -107,7 +108,7 @@ pub fn new_detached(
     principal: Principal,
     rights: Rights,
 ) -> Result<DetachedGrant, MetadataError> {
-    if !Principal::is_name(principal.name()) || !rights.without(Rights::ALL).is_empty() {
+    if !Principal::is_name(principal.name()) || !level_4::can_store(tx, rights) {
         return Err(Refusal::Malformed.into());
     }
 
@@ -175,14 +176,16 @@ fn attach(
     let added = rights.without(old_rights);
 
     grants::set_as(tx, author, directory, &principal, old_rights | rights)?;
-    for right in added.iter() {
-        let id = CredentialId::Grant(directory, principal.clone(), right.into());
+    for id in grants::origin_ids(directory, &principal, added) {
         origin::set(tx, id, maker.clone(), made)?;
     }
     Ok(PolicyRights { directory, principal, wanted: rights, added })
 }
 
 /// Returns the bucket at or above a directory, if there is one.
-fn bucket_above(view: &dyn StateReader, directory: InodeId) -> Result<Option<InodeId>, StateError> {
+pub fn bucket_above(
+    view: &dyn StateReader,
+    directory: InodeId,
+) -> Result<Option<InodeId>, StateError> {
     path::find_above(view, directory, |id, state| state.marks.is_bucket.then_some(id))
 }

@@ -318,6 +318,7 @@ impl Planner<'_> {
                 let inherited_key = SetupKey::InheritedGrant(principal.clone());
                 missing_rights = missing_rights.without(rights_in(self.target, &inherited_key));
             }
+            let missing_rights = missing_rights.completed();
             let Some(grant) = grant_of(&key, missing_rights) else { return };
 
             let kept_rights = rights_in(self.prepared, &key) & item.rights();
@@ -468,7 +469,7 @@ impl Planner<'_> {
             let key = SetupKey::Grant(directory, principal.clone());
             let old_key = SetupKey::Grant(deleted.directory, principal.clone());
             let other_rights = rights_in(excluded, &old_key) | rights_in(self.target, &key);
-            items.extend(grant_of(&key, rights.without(other_rights)));
+            items.extend(grant_of(&key, rights.without(other_rights).completed()));
         }
 
         let is_unset =

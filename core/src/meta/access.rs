@@ -11,12 +11,15 @@
 //! Deliberately absent: grants that deny, grants on files, and any use of the mode bits and owners
 //! of inodes.
 
+mod addition;
 pub mod bucket;
 pub mod bucket_setting;
 pub mod change;
 pub mod console;
 pub mod credential;
+mod effective;
 pub mod grant;
+pub mod group_map;
 pub mod key;
 mod listing;
 mod lock;
@@ -46,10 +49,12 @@ pub use permit::Permit;
 pub use way::GrantPaths;
 
 use crate::meta::cluster::revocation;
+use crate::meta::inode::history::Use;
 use crate::meta::inode::past_file::PastFile;
-use crate::meta::inode::requester::Requester;
+use crate::meta::inode::requester::{Requester, Rules};
 use crate::meta::inode::{description, inodes, version};
-use crate::meta::record::Caller;
+use crate::meta::record::{Caller, Retention};
+use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, ReadScope, StateError, StateReader};
 use crate::meta::tree::path;
 use crate::model::refusal::Refusal;
@@ -70,9 +75,10 @@ pub struct Access<'v> {
 pub(super) fn rights_of(
     view: &dyn StateReader,
     caller: &Caller,
+    rules: Rules,
 ) -> Result<SignerRights, MetadataError> {
     match caller {
-        Caller::Signed { signer, .. } => signer::resolve(view, signer),
+        Caller::Signed { signer, .. } => signer::resolve(view, signer, rules),
         Caller::Console { name, is_admin, key } => {
             console::check_session(view, name, *key, *is_admin).map(|()| SignerRights::of(name))
         }
@@ -95,7 +101,24 @@ impl<'v> Access<'v> {
     /// [`Refusal::Revoked`] if the user was removed, [`Refusal::UserDisabled`],
     /// [`Refusal::UserPaused`], or the caller's access key has ended.
     pub fn of(view: &'v dyn StateReader, caller: &Caller) -> Result<Access<'v>, MetadataError> {
-        let SignerRights { user, scope, .. } = rights_of(view, caller)?;
+        let rules = if caller.is_privileged() { Rules::Current } else { Rules::outside_log(view)? };
+        Access::under(view, caller, rules)
+    }
+
+    /// Like [`Self::of`], for the caller of the log entry that `tx` applies.
+    pub(super) fn in_log(
+        tx: &'v Transaction<'_>,
+        caller: &Caller,
+    ) -> Result<Access<'v>, MetadataError> {
+        Access::under(&tx.state, caller, Rules::in_log(tx.state.level))
+    }
+
+    pub(super) fn under(
+        view: &'v dyn StateReader,
+        caller: &Caller,
+        rules: Rules,
+    ) -> Result<Access<'v>, MetadataError> {
+        let SignerRights { user, scope, .. } = rights_of(view, caller, rules)?;
         if *caller != Caller::Cluster && revocation::is_revoked(view, &Revoked::User(user.clone()))?
         {
             return Err(Refusal::Revoked.into());
@@ -104,7 +127,7 @@ impl<'v> Access<'v> {
         let requester = if caller.is_privileged() {
             Requester::privileged(&user)
         } else {
-            Requester::read(view, &user)?
+            Requester::read(view, &user, rules)?
         };
         if let Some(refusal) = requester.suspension {
             return Err(refusal.into());
@@ -175,8 +198,17 @@ impl<'v> Access<'v> {
         target: &FileTarget,
         needed: impl Into<Rights>,
     ) -> Result<Permit, MetadataError> {
-        let needed = needed.into();
-        let permit = self.permit(target)?;
+        self.require_for(Use::of(target), target, needed.into())
+    }
+
+    /// Like [`Self::require`], for a request that does not use the file as its kind of target implies.
+    pub(super) fn require_for(
+        &self,
+        usage: Use,
+        target: &FileTarget,
+        needed: Rights,
+    ) -> Result<Permit, MetadataError> {
+        let permit = self.permit_for(usage, target)?;
         let Some(missing_right) = needed.without(permit.rights).iter().next() else {
             return Ok(permit);
         };
@@ -237,21 +269,34 @@ impl<'v> Access<'v> {
     ///
     /// An inode that does not exist gives the same result as one on which the caller has no rights.
     pub(super) fn permit(&self, target: &FileTarget) -> Result<Permit, MetadataError> {
+        self.permit_for(Use::of(target), target)
+    }
+
+    fn permit_for(&self, usage: Use, target: &FileTarget) -> Result<Permit, MetadataError> {
         if self.requester.is_privileged {
             return Ok(Permit::ALL);
         }
+
+        // A gateway uses only the ids of objects that its caller has been allowed to open.
+        let is_opened = self.requester.is_signed() && !matches!(target, FileTarget::Path(_));
+        let usage = if is_opened { Use::Begun } else { usage };
+        let with_opened_version = |rights: Rights| {
+            let reads = is_opened && rights.has(Right::ReadHistory);
+            if reads { rights | Right::Read.into() } else { rights }
+        };
 
         let permit = match target {
             FileTarget::Path(path) => {
                 Permit::by_name(self.rights_at(path.start, path.name.as_bytes())?)
             }
-            FileTarget::Inode(id) => self.on_inode(*id)?.unwrap_or(Permit::NONE),
-            FileTarget::Revision(revision) => self.on_revision(*revision)?,
+            FileTarget::Inode(id) => self.on_inode(usage, *id)?.unwrap_or(Permit::NONE),
+            FileTarget::Revision(revision) => self.on_revision(usage, *revision)?,
         };
 
         let scope_rights = self.requester.scope_on(self.view, target)?;
         let shows_name = permit.shows_name && !scope_rights.is_empty();
-        Ok(Permit { rights: permit.rights & scope_rights, shows_name })
+        let rights = with_opened_version(permit.rights) & with_opened_version(scope_rights);
+        Ok(Permit { rights, shows_name })
     }
 
     /// Returns the caller's rights on a name or prefix: those in its directory, within the scope.
@@ -265,29 +310,31 @@ impl<'v> Access<'v> {
     }
 
     /// Returns what the caller may do with an inode, or `None` if it does not exist.
-    fn on_inode(&self, id: InodeId) -> Result<Option<Permit>, StateError> {
+    fn on_inode(&self, usage: Use, id: InodeId) -> Result<Option<Permit>, StateError> {
         let Some(record) = inodes::get(self.view, id)? else { return Ok(None) };
         let first_link_rights = self.requester.at_first_name(self.view, id, &record)?;
 
-        // Other hard links can add rights. Look them up only if the first link is not enough.
+        // Other hard links, or a use that has begun, can add rights. Look only if they are needed.
         let can_read_and_write =
             first_link_rights.has(Right::Read) && first_link_rights.has(Right::Write);
-        let other_link_rights = if can_read_and_write {
+        let further_rights = if can_read_and_write {
             Rights::NONE
+        } else if record.links() == 0 && usage == Use::Begun {
+            self.requester.on_begun_inode(self.view, id, &record)?
         } else {
             self.requester.at_other_names(self.view, id, &record)?
         };
         Ok(Some(Permit {
-            rights: first_link_rights | other_link_rights,
+            rights: first_link_rights | further_rights,
             shows_name: first_link_rights.has(Right::List),
         }))
     }
 
     /// Returns what the caller may do with a revision of a file.
     ///
-    /// The rights come from the file's current location. An old version can outlive its file, in
-    /// which case they come from its last location.
-    fn on_revision(&self, revision: Revision) -> Result<Permit, StateError> {
+    /// An old version needs rights both where it was replaced and, if the file still exists, where
+    /// that is now. So moving a file to somebody does not give them its past.
+    fn on_revision(&self, usage: Use, revision: Revision) -> Result<Permit, StateError> {
         // A revision in a snapshot has its own rules.
         if let Some(file) = PastFile::of_revision(self.view, revision)? {
             let rights = file.rights(self.view, &self.requester)?;
@@ -295,7 +342,7 @@ impl<'v> Access<'v> {
         }
 
         // If the file still exists, a caller without rights on it has none on its old versions.
-        let file_permit = self.on_inode(revision.inode)?;
+        let file_permit = self.on_inode(usage, revision.inode)?;
         if file_permit.is_some_and(|permit| permit.rights.is_empty()) {
             return Ok(Permit::NONE);
         }
@@ -311,7 +358,21 @@ impl<'v> Access<'v> {
         // Show an old version's name only if the caller may also list its former location.
         let former_rights = self.requester.on_old_version(self.view, &old_version)?;
         let permit = file_permit.unwrap_or(Permit::by_name(former_rights));
-        Ok(Permit { shows_name: permit.shows_name && former_rights.has(Right::List), ..permit })
+        let shows_name = permit.shows_name && former_rights.has(Right::List);
+        if self.requester.rules == Rules::Level4 {
+            return Ok(Permit { shows_name, ..permit });
+        }
+
+        // Users can list an overwritten version, but not one that an edit has displaced.
+        let is_history = old_version.trash.retention != Retention::Brief;
+        let mut rights =
+            former_rights & if is_history { permit.rights.on_history() } else { permit.rights };
+        if usage == Use::Begun {
+            let begun_rights = self.requester.on_begun_version(self.view, &old_version)?;
+            rights =
+                rights | file_permit.map_or(begun_rights, |permit| begun_rights & permit.rights);
+        }
+        Ok(Permit { rights, shows_name })
     }
 
     /// Returns the rights of the caller's user in the deepest existing directory on `path`.

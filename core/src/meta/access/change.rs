@@ -5,6 +5,7 @@
 //! parent. A mirror's rounds are exempt within their target.
 
 use super::{Access, Permit, directory_of};
+use crate::meta::inode::history::Use;
 use crate::meta::inode::{inodes, mark};
 use crate::meta::record::EntryTarget;
 use crate::meta::table::MetadataError;
@@ -77,7 +78,7 @@ impl Access<'_> {
     pub(in crate::meta) fn may_link(&self, request: &MakeLink) -> Result<Permit, MetadataError> {
         self.require_above(&request.path, Right::Write)?;
         let source = FileTarget::Inode(request.inode);
-        self.require(&source, Right::Read | Right::Write)?;
+        self.require_for(Use::New, &source, Right::Read | Right::Write)?;
 
         // A directory tree with buckets, grants, quotas or snapshots also needs `manage`.
         if self.has_marks(request.inode)? && !self.restores_checkpoint(request)? {

@@ -10,7 +10,7 @@ use crate::meta::state::{ACCESS_KEYS, Transaction, USER_KEYS};
 use crate::meta::table::{MetadataError, PageBudget};
 use crate::model::refusal::Refusal;
 use crate::model::{
-    ANONYMOUS, AccessKeyInfo, BucketRefusal, KeyScope, KeySecret, RevokeAccessKey, Revoked, Right,
+    AccessKeyInfo, BucketRefusal, KeyScope, KeySecret, RevokeAccessKey, Revoked, Right, Selection,
 };
 use crate::types::time::WallTime;
 use crate::wire::metadata::{CreateAccessKey, KeyLimits, ListAccessKeys};
@@ -39,13 +39,9 @@ pub fn revoke(
 }
 
 impl Access<'_> {
-    /// Returns true if the caller is a `Caller::Signed`: a request that comes through an S3
-    /// gateway.
-    ///
-    /// All such callers, and no others, are put in the `ANONYMOUS` group, so membership identifies
-    /// them.
+    /// Returns true if the request comes through an S3 gateway.
     pub(super) fn is_signed(&self) -> bool {
-        self.requester.groups.contains(ANONYMOUS)
+        self.requester.is_signed()
     }
 
     /// Checks that the caller may manage the access keys of `user`.
@@ -95,7 +91,7 @@ impl Access<'_> {
         }
         let is_fit_for_link = lifetime.is_some_and(|lifetime| lifetime <= LINK_LIFETIME_MAX)
             && scope.as_ref().is_some_and(|scope| {
-                matches!(&scope.0[..], [entry] if !entry.is_directory() && entry.rights == Right::Read.into())
+                matches!(&scope.0[..], [entry] if matches!(entry.selection(), Selection::Object(_)) && entry.rights() == Right::Read.into())
             });
         if lifetime > Some(KEY_LIFETIME_MAX) || (id.is_link() && !is_fit_for_link) {
             return Err(Refusal::Malformed.into());

@@ -98,7 +98,7 @@ impl Access<'_> {
         request: &ListDeleted,
     ) -> Result<DeletedPage, MetadataError> {
         // With `whole_name`, the request is for one exact path, so subtrees below it do not match.
-        let prefixes = self.listable(&request.prefix)?.into_iter();
+        let prefixes = self.listable_with(&request.prefix, Right::ListHistory)?.into_iter();
         let mut prefixes =
             prefixes.filter(|prefix| !request.whole_name || *prefix == request.prefix);
 
@@ -139,15 +139,26 @@ impl Access<'_> {
 
     /// Narrows `prefix` to the sorted, disjoint prefixes that the caller may list.
     pub(super) fn listable(&self, prefix: &NameBytes) -> Result<Vec<NameBytes>, MetadataError> {
+        self.listable_with(prefix, Right::List)
+    }
+
+    /// Like [`Self::listable`], for a listing whose own items need `right`.
+    fn listable_with(
+        &self,
+        prefix: &NameBytes,
+        right: Right,
+    ) -> Result<Vec<NameBytes>, MetadataError> {
         let path = directory_of(prefix);
-        if self.rights_at(InodeId::ROOT, path)?.has(Right::List) {
+        let rights = self.rights_at(InodeId::ROOT, path)?;
+        if rights.has(right) {
             return Ok(vec![prefix.clone()]);
         }
 
         // Fall back to the directories further down on which the caller has `list`.
         let mut prefixes = self.grant_paths()?.listable();
-        if !prefixes.iter().any(|listable| listable.starts_with(path)) {
-            return Err(self.deny(InodeId::ROOT, path, Right::List));
+        if rights.has(Right::List) || !prefixes.iter().any(|listable| listable.starts_with(path)) {
+            let missing = if rights.has(Right::List) { right } else { Right::List };
+            return Err(self.deny(InodeId::ROOT, path, missing));
         }
         prefixes.retain(|listable| listable.starts_with(prefix));
         Ok(prefixes)

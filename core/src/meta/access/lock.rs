@@ -2,6 +2,7 @@
 
 use super::{Access, Permit};
 use crate::limit::CHECKED_INODES_MAX;
+use crate::meta::inode::history::Use;
 use crate::meta::inode::{inodes, reservation};
 use crate::meta::session::cached::{self, CachedClaim};
 use crate::meta::session::{claim, expired, lifetime};
@@ -77,7 +78,7 @@ impl Access<'_> {
 
         for inode in own_session.into_iter().flat_map(|expired| expired.held) {
             // A file that no longer exists needs no rights.
-            if self.on_inode(inode)?.is_some() {
+            if self.on_inode(Use::Begun, inode)?.is_some() {
                 self.require_open(inode, Rights::NONE)?;
             }
         }

@@ -7,7 +7,9 @@
 use super::Access;
 use super::lock::needed_for;
 use crate::limit::{CLAIMS_CHECKED_AT_ONCE, CLAIMS_PER_PASS_MAX};
-use crate::meta::inode::requester::Requester;
+use crate::meta::cluster::upgrade::format_level;
+use crate::meta::inode::history::Use;
+use crate::meta::inode::requester::{Requester, Rules};
 use crate::meta::session::claim;
 use crate::meta::state::{CLAIMED_BY, CLAIMS, SESSIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -93,8 +95,11 @@ fn forbidden_locks(
         return Ok(None);
     };
 
-    let access = Access::with(view, Requester::read(view, &record.user)?);
-    let Some(rights) = access.on_inode(inode)?.map(|permit| permit.rights) else { return Ok(None) };
+    let rules = Rules::in_log(format_level(view)?);
+    let access = Access::with(view, Requester::read(view, &record.user, rules)?);
+    let Some(rights) = access.on_inode(Use::Begun, inode)?.map(|permit| permit.rights) else {
+        return Ok(None);
+    };
 
     let may_open = rights.has(Right::Read) || rights.has(Right::Write);
     let may_lock = needed_for(&locks).without(rights).is_empty();

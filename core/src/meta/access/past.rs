@@ -9,7 +9,7 @@
 use super::query::NOT_FOUND;
 use super::{Access, Permit, directory_of};
 use crate::limit::ABSENT_NAMES_PER_PAGE_MAX;
-use crate::meta::inode::past_file::PastFile;
+use crate::meta::inode::past_file::{PastFile, in_snapshot};
 use crate::meta::inode::past_view::{ABSENT, PastView, Snapshot};
 use crate::meta::snapshot::catalog;
 use crate::meta::state::{ROOTS, SNAPSHOT_NAMES, SNAPSHOTS};
@@ -340,7 +340,7 @@ impl Access<'_> {
                 if path.selects(&name, after)
                     && path::directory_in(&view, directory, component.without_slash())? == Some(id)
                 {
-                    let rights = rights | self.requester.granted_on(&view, id)?;
+                    let rights = rights | self.requester.granted_on(&view, id)?.on_history();
                     if !listing.add(self.past_file(snapshot, id)?, &name, rights) {
                         break;
                     }
@@ -383,7 +383,7 @@ impl Access<'_> {
         limit: u32,
     ) -> Result<EntryPage, MetadataError> {
         let root = path.snapshot.root;
-        let rights = self.requester.in_directory(self.view, root)?;
+        let rights = self.requester.in_directory(self.view, root)?.on_history();
 
         let mut listing = PageBuilder::new(limit);
         for (name, snapshot) in self.snapshot_directories(path)? {
@@ -520,7 +520,7 @@ impl Access<'_> {
         path: &[u8],
     ) -> Result<Rights, MetadataError> {
         let access = Access::with(view, self.requester.clone());
-        Ok(access.rights_at(start, path)? & (Right::List | Right::Read))
+        Ok(in_snapshot(&self.requester, access.rights_at(start, path)?))
     }
 
     /// Reads an inode as it was in a snapshot. The snapshot must contain it.

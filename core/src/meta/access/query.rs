@@ -6,6 +6,7 @@ use crate::limit::{CHUNKS_PER_GROUP, LOCATE_BLOBS_MAX};
 use crate::meta::blob::locations;
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::{event, query};
+use crate::meta::inode::history::Use;
 use crate::meta::inode::reference::ReferenceRecord;
 use crate::meta::inode::{bucket, content, fence, inodes, mark, past_file};
 use crate::meta::replica::assessment::Assessment;
@@ -70,7 +71,7 @@ impl Access<'_> {
         // mirror.
         let WriteRestrictions { is_sealed, is_read_only } =
             self.write_restrictions(target, rights)?;
-        let rights = if is_read_only { rights.without(Right::Write.into()) } else { rights };
+        let rights = if is_read_only { rights.without(Right::Write.broad()) } else { rights };
         Ok(FoundEntry { entry, rights, is_sealed, is_read_only })
     }
 
@@ -230,7 +231,7 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not read the revision, or it cannot be read any more.
     pub fn list_extents(&self, request: &ListExtents) -> Result<ExtentList, MetadataError> {
-        self.require(&FileTarget::Revision(request.revision), Right::Read)?;
+        self.require_for(Use::Begun, &FileTarget::Revision(request.revision), Right::Read.into())?;
         content::list_extents(self.view, request)
     }
 
@@ -256,7 +257,7 @@ impl Access<'_> {
         }
 
         if !self.requester.is_privileged {
-            self.require(&self.owner_of_blob(request)?, Right::Read)?;
+            self.require_for(Use::Begun, &self.owner_of_blob(request)?, Right::Read.into())?;
         }
         content::locate(self.view, request)
     }

@@ -6,17 +6,19 @@
 use super::{Access, sign_on};
 use crate::limit::{EXPIRED_CREDENTIALS_PER_ENTRY_MAX, TEMPORARY_KEY_SECONDS};
 use crate::meta::cluster::{access_key, query};
-use crate::meta::inode::requester::NOBODY;
+use crate::meta::inode::requester::{NOBODY, Rules};
 use crate::meta::record::Caller;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateReader};
 use crate::model::refusal::Refusal;
+use crate::model::token;
 use crate::model::{
     AccessKeyId, AccessKeyInfo, BucketRefusal, KeyParent, KeyScope, SessionToken, Signer,
     TemporaryKey,
 };
 use crate::types::time::WallTime;
-use crate::wire::metadata::{AccessKey, AssumeRole, FetchAccessKey};
+use crate::wire::metadata::{AccessKey, AssumeRole, FetchAccessKey, SignMultipart};
+use hmac::Mac;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -46,15 +48,22 @@ impl SignerRights {
 pub(super) fn resolve(
     view: &dyn StateReader,
     signer: &Signer,
+    rules: Rules,
 ) -> Result<SignerRights, MetadataError> {
+    let read =
+        |scope: &KeyScope| if rules == Rules::Level4 { scope.at_level_4() } else { scope.clone() };
     match signer {
         Signer::Anonymous => Ok(SignerRights::of(NOBODY)),
-        Signer::Key(id, salt) => of_key(view, id, *salt),
+        Signer::Key(id, salt) => {
+            let rights = of_key(view, id, *salt)?;
+            Ok(SignerRights { scope: rights.scope.as_ref().map(read), ..rights })
+        }
         Signer::Temporary(token) => {
             let parent = of_parent(view, &token.key.parent)?;
-            let scope = match (parent.scope, &token.key.scope) {
-                (Some(outer), Some(inner)) => Some(outer.intersect(inner)),
-                (outer, inner) => outer.or_else(|| inner.clone()),
+            let scope = match (parent.scope.as_ref().map(read), token.key.scope.as_ref().map(read))
+            {
+                (Some(outer), Some(inner)) => Some(outer.intersect(&inner)),
+                (outer, inner) => outer.or(inner),
             };
             Ok(SignerRights { user: parent.user, expires: Some(token.key.expires), scope })
         }
@@ -105,7 +114,7 @@ pub fn authenticate(
         check_expiry(Some(token.key.expires), now)?;
     }
 
-    let rights = resolve(view, signer)?;
+    let rights = resolve(view, signer, Rules::Current)?;
     check_expiry(rights.expires, now)?;
     Ok(rights)
 }
@@ -155,6 +164,19 @@ fn temporary_key(
         ..AccessKeyInfo::new(token.key.id.clone(), rights.user)
     };
     Ok(AccessKey { info, secret, token: Some(token) })
+}
+
+/// Returns the MAC of a multipart upload's id. It proves that an anonymous caller began the upload.
+///
+/// # Errors
+/// The cluster is not initialised.
+pub fn sign_multipart(
+    view: &dyn StateReader,
+    SignMultipart(id): SignMultipart,
+) -> Result<u64, MetadataError> {
+    let secret = query::token_secret(view)?.ok_or(Refusal::Unavailable)?;
+    let mac = token::hmac(&secret.0, &("the MAC of an upload id", id)).finalize().into_bytes();
+    Ok(u64::from_le_bytes(*mac.first_chunk().expect("a MAC has 32 bytes")))
 }
 
 /// Issues a temporary key. `random` must be random, and determines the key's id.

@@ -120,7 +120,7 @@ impl Access<'_> {
             if !budget.take(2 * info.name.len()) {
                 break;
             }
-            page.push(if permit.rights.has(Right::List) {
+            page.push(if permit.rights.has(Right::ListHistory) {
                 info
             } else {
                 SnapshotInfo { files: 0, bytes: 0, data_bytes: 0, ..info }
@@ -134,14 +134,14 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the directory, or a snapshot does not exist.
     pub fn diff_snapshots(&self, request: &DiffSnapshots) -> Result<DiffPage, MetadataError> {
-        self.require(&request.directory, Right::List)?;
+        self.require(&request.directory, Right::List.broad())?;
         let root = root::directory(self.view, &request.directory)?;
 
         // A grant that the directory gained in a mirror round does not cover its older snapshots.
         for name in std::iter::once(&request.from).chain(&request.to) {
             if let Some(info) = catalog::find(self.view, root, name)? {
                 let past = PastView::new(self.view, Snapshot { root, number: info.number });
-                if !self.requester.in_directory(&past, root)?.has(Right::List) {
+                if !self.requester.in_directory(&past, root)?.has(Right::ListHistory) {
                     return Err(self.deny(root, b"", Right::List));
                 }
             }

@@ -80,7 +80,8 @@ impl PastFile {
         requester: &Requester,
     ) -> Result<Rights, StateError> {
         let past_view = self.view(view);
-        let mut rights = requester.at_first_name(&past_view, self.inode, &self.record)?;
+        let mut rights =
+            in_snapshot(requester, requester.at_first_name(&past_view, self.inode, &self.record)?);
 
         // Try the file's other hard links, because a later grant may cover only one of them. Only
         // names that the live file still has can be found.
@@ -97,13 +98,13 @@ impl PastFile {
                     .get(&past_view, name.clone())?
                     .is_some_and(|target| target.inode() == self.inode)
                 {
-                    rights =
-                        rights | (requester.in_directory(&past_view, name.0)? & Right::Read.into());
+                    let other_rights = requester.in_directory(&past_view, name.0)?;
+                    rights = rights | (in_snapshot(requester, other_rights) & Right::Read.broad());
                 }
             }
         }
 
-        Ok(rights & (Right::List | Right::Read))
+        Ok(rights)
     }
 
     /// Returns true if the file uses any bytes of the blob.
@@ -170,6 +171,14 @@ impl PastFile {
         }
         entry
     }
+}
+
+/// Returns what the rights from grants allow in a snapshot: at most to list and to read.
+///
+/// A gateway reaches a snapshot only where a mirror's target serves it as the current state.
+pub fn in_snapshot(requester: &Requester, rights: Rights) -> Rights {
+    let rights = if requester.is_signed() { rights } else { rights.on_history() };
+    rights & (Right::List.broad() | Right::Read.broad())
 }
 
 /// Returns the kinds of settings that a directory has.

@@ -4,21 +4,63 @@
 //! come from the current grants on the marked directories that used to be above it. So reusing a
 //! path gives no rights on the files that had it before.
 
-use super::{arrival, inodes, mark, public_access};
+use super::{arrival, history, inodes, mark, public_access};
+use crate::format::FormatLevel;
 use crate::limit::JUDGED_LINKS_MAX;
+use crate::meta::level_4;
 use crate::meta::record::{
     InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem, TrashRecord, UserRecord,
 };
 use crate::meta::state::{LINKS, TRASH, Transaction, USERS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::refusal::Refusal;
-use crate::model::{ANONYMOUS, EVERYONE, KeyScope, Principal, Right, Rights};
+use crate::model::{
+    ANONYMOUS, DeleteObject, EVERYONE, KeyScope, ObjectCondition, Principal, Right, Rights,
+};
 use crate::types::id::{CommitNumber, InodeId};
 use crate::types::name::NameBytes;
 use std::collections::BTreeSet;
 
 /// The user name for requests without a key. No certificate and no grant can have this name.
 pub const NOBODY: &str = "(anonymous)";
+
+/// How grants are read and checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rules {
+    /// Grants count as they are stored.
+    Current,
+    /// Grants count as they will once the upgrade from level 4 has narrowed them. Never in `apply`.
+    Narrowing,
+    /// The checks of release 0.4.0, with which members of both releases apply a log of level 4.
+    Level4,
+}
+
+impl Rules {
+    /// Returns the rules for a query, or for the leader's check before it proposes a command.
+    pub fn outside_log(view: &dyn StateReader) -> Result<Rules, StateError> {
+        Ok(if level_4::are_grants_narrowed(view)? { Rules::Current } else { Rules::Narrowing })
+    }
+
+    /// Returns the rules for applying a log entry.
+    pub fn in_log(level: FormatLevel) -> Rules {
+        if level >= FormatLevel::RELEASE_0_5 { Rules::Current } else { Rules::Level4 }
+    }
+
+    /// Returns the part of a stored grant that counts.
+    pub fn effective_rights(
+        self,
+        view: &dyn StateReader,
+        directory: InodeId,
+        principal: &Principal,
+        rights: Rights,
+    ) -> Result<Rights, StateError> {
+        let rights = match self {
+            Rules::Narrowing => level_4::narrowed(view, directory, principal, rights)?,
+            Rules::Current | Rules::Level4 => rights,
+        };
+        public_access::effective_rights(view, directory, principal, rights)
+    }
+}
 
 /// The sender of a request, with its groups.
 #[derive(Clone, Debug)]
@@ -35,13 +77,15 @@ pub struct Requester {
     pub scope: Option<KeyScope>,
     /// True for a mirror's user. Group grants do not apply to such a user.
     pub is_mirror: bool,
+    /// How its grants are read and checked.
+    pub rules: Rules,
 }
 
 impl Requester {
     /// Reads a user's groups and settings.
-    pub fn read(view: &dyn StateReader, user: &str) -> Result<Requester, StateError> {
+    pub fn read(view: &dyn StateReader, user: &str, rules: Rules) -> Result<Requester, StateError> {
         let record = USERS.get(view, user.to_owned())?;
-        Ok(Requester::from_record(user, record.unwrap_or_default()))
+        Ok(Requester { rules, ..Requester::from_record(user, record.unwrap_or_default()) })
     }
 
     /// Returns a privileged requester, to whom no groups or settings apply.
@@ -57,6 +101,7 @@ impl Requester {
             is_privileged: false,
             scope: None,
             is_mirror: record.settings.is_mirror,
+            rules: Rules::Current,
         }
     }
 
@@ -65,7 +110,7 @@ impl Requester {
         let requester = if tx.request.is_privileged {
             Requester::privileged(&tx.request.user)
         } else {
-            Requester::read(&tx.state, &tx.request.user)?
+            Requester::read(&tx.state, &tx.request.user, Rules::in_log(tx.state.level))?
         };
         Ok(Requester { scope: tx.request.scope.clone(), ..requester.signed(tx.request.is_signed) })
     }
@@ -81,6 +126,11 @@ impl Requester {
         self
     }
 
+    /// Returns true if an S3 gateway sent the request. Only such senders are in [`ANONYMOUS`].
+    pub fn is_signed(&self) -> bool {
+        self.groups.contains(ANONYMOUS)
+    }
+
     /// Returns true if a grant to `principal` applies to this requester.
     pub fn is(&self, principal: &Principal) -> bool {
         match principal {
@@ -94,8 +144,25 @@ impl Requester {
         }
     }
 
+    /// Returns the rights for a condition on an object. A guess at its ETag is a guess at its bytes.
+    pub fn needed_to_test(&self, condition: &ObjectCondition) -> Rights {
+        if condition.tests_etag() && self.rules != Rules::Level4 {
+            Right::Read.into()
+        } else {
+            Rights::NONE
+        }
+    }
+
+    /// Returns the rights for deleting an object, or one of its versions.
+    pub fn needed_to_delete(&self, object: &DeleteObject) -> Rights {
+        let needs_history = object.version.is_some() && self.rules != Rules::Level4;
+        let right = if needs_history { Right::WriteHistory } else { Right::Write };
+        (Right::Write | right) | self.needed_to_test(&object.condition)
+    }
+
     /// Builds the refusal that says that the requester lacks `right` on `name`.
     pub fn lacks(&self, right: Right, name: NameBytes) -> Refusal {
+        let right = if self.rules == Rules::Level4 { right.main() } else { right };
         Refusal::AccessDenied { user: self.user.as_str().into(), right, name }
     }
 
@@ -118,7 +185,7 @@ impl Requester {
         let grants = arrival::grants_covering(view, directory, commit)?;
         let mut all = Rights::NONE;
         for (principal, rights) in grants.0.iter().filter(|(principal, _)| self.is(principal)) {
-            all = all | public_access::effective_rights(view, directory, principal, *rights)?;
+            all = all | self.rules.effective_rights(view, directory, principal, *rights)?;
         }
         Ok(all)
     }
@@ -152,8 +219,26 @@ impl Requester {
         self.below_as_of(view, marked, |_| Ok(CommitNumber::NOW))
     }
 
-    /// Returns the rights at the location where a trash item was removed.
+    /// Returns the rights on a trash item. One that users can list is history.
     pub fn on_trash_item(
+        &self,
+        view: &dyn StateReader,
+        item: &TrashRecord,
+    ) -> Result<Rights, StateError> {
+        let rights = self.at_removal(view, item)?;
+        if item.origin.is_none() || self.is_privileged {
+            return Ok(rights);
+        }
+
+        let needs_manage = self.rules != Rules::Level4 && !self.is_mirror;
+        if needs_manage && !rights.has(Right::Manage) && history::is_deleted_version(view, item)? {
+            return Ok(Rights::NONE);
+        }
+        Ok(rights.on_history())
+    }
+
+    /// Returns the rights at the location where a trash item was removed.
+    pub fn at_removal(
         &self,
         view: &dyn StateReader,
         item: &TrashRecord,
@@ -196,13 +281,29 @@ impl Requester {
         if self.is_privileged {
             return Ok(Rights::ALL);
         }
+        match record.place {
+            InodePlace::Trash(key) => self.on_trash_item(view, &TRASH.referred(view, key)?),
+            InodePlace::Kept(_) | InodePlace::Held(_) => {
+                Ok(self.at_place(view, id, record)?.on_history())
+            }
+            InodePlace::Root | InodePlace::Linked { .. } => self.at_place(view, id, record),
+        }
+    }
+
+    /// Like [`Self::at_first_name`], but returns the grants' rights even if the inode is history.
+    pub fn at_place(
+        &self,
+        view: &dyn StateReader,
+        id: InodeId,
+        record: &InodeRecord,
+    ) -> Result<Rights, StateError> {
         if let (InodePlace::Kept(marked) | InodePlace::Held(marked), Some(version)) =
             (&record.place, record.version())
         {
             return self.below_as_of(view, marked, |_| Ok(version.commit));
         }
         if let InodePlace::Trash(key) = record.place {
-            return self.on_trash_item(view, &TRASH.referred(view, key)?);
+            return self.at_removal(view, &TRASH.referred(view, key)?);
         }
         if record.links() == 0 {
             return self.below(view, &mark::of_inode(view, id, record)?);
@@ -231,7 +332,7 @@ impl Requester {
         Ok(rights)
     }
 
-    /// Returns the rights at the location where an old version was replaced.
+    /// Returns the rights on an old version, from the location where it was replaced.
     pub fn on_old_version(
         &self,
         view: &dyn StateReader,

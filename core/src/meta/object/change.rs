@@ -1,6 +1,7 @@
 //! S3 changes that write no data: creating directories, and setting tags and locks.
 
 use super::version_scope::VersionScope;
+use crate::format::FormatLevel;
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::{bucket, facts, inodes, retention};
 use crate::meta::record::{InodeBody, InodeRecord};
@@ -24,15 +25,20 @@ pub fn rights_above(tx: &Transaction<'_>, key: &ObjectKey) -> Result<Rights, Sta
     Ok(rights & requester.scope_at(&tx.state, key.bucket, &key.text())?)
 }
 
-/// Refuses a change to a version that the caller's `write` permission on its key does not cover.
+/// Refuses a change to a version that the caller's `right` on its key does not cover.
 pub fn check_write_scope(
     tx: &Transaction<'_>,
     key: &ObjectKey,
     version: &FoundObject,
+    right: Right,
 ) -> Result<(), MetadataError> {
     let requester = Requester::of(tx)?;
-    let scope = VersionScope::of(&tx.state, &requester, key.bucket, &key.text(), Right::Write)?;
-    if scope.covers(version) { Ok(()) } else { Err(BucketRefusal::Denied.into()) }
+    let scope = VersionScope::of(&tx.state, &requester, key.bucket, &key.text(), right)?;
+    if rights_above(tx, key)?.has(right) && scope.covers(version) {
+        Ok(())
+    } else {
+        Err(BucketRefusal::Denied.into())
+    }
 }
 
 /// Creates the directory of a key, or replaces its headers, user metadata and tags.
@@ -79,7 +85,10 @@ pub fn change(
 
     let target = object::existing(&tx.state, &bucket, key, *version)?;
     if version.is_some() {
-        check_write_scope(tx, key, &target)?;
+        let needs_history =
+            matches!(change, ObjectChange::Tags(_)) || tx.state.level < FormatLevel::RELEASE_0_5;
+        let right = if needs_history { Right::WriteHistory } else { Right::Lock };
+        check_write_scope(tx, key, &target, right)?;
     }
     let reported_version =
         if bucket.versioning == Versioning::Off { None } else { Some(target.version()) };

@@ -5,6 +5,7 @@
 
 use super::change::{check_write_scope, rights_above};
 use crate::limit::DELETED_FILES_MAX;
+use crate::meta::inode::requester::Requester;
 use crate::meta::inode::{bucket, mark, quota, retention};
 use crate::meta::record::{Amount, EntryTarget, KeptItem, KeptVersion};
 use crate::meta::state::{QuotaAllowance, Transaction};
@@ -45,7 +46,7 @@ pub fn delete_listed(
 fn delete_checked(
     tx: &mut Transaction<'_>,
     bucket: &BucketInfo,
-    DeleteObject { key, version, condition }: &DeleteObject,
+    deletion @ DeleteObject { key, version, condition }: &DeleteObject,
     bypasses_governance: bool,
 ) -> Result<Option<ObjectVersion>, MetadataError> {
     let rights = rights_above(tx, key)?;
@@ -57,11 +58,12 @@ fn delete_checked(
         .as_ref()
         .and_then(|target| target.inode.as_ref())
         .is_some_and(|(_, record)| record.is_marked());
-    if !rights.has(Right::Write) || (is_marked && !rights.has(Right::Manage)) {
+    let missing_rights = Requester::of(tx)?.needed_to_delete(deletion).without(rights);
+    if !missing_rights.is_empty() || (is_marked && !rights.has(Right::Manage)) {
         return Err(BucketRefusal::Denied.into());
     }
     if let (Some(target), Some(_)) = (&target, version) {
-        check_write_scope(tx, key, target)?;
+        check_write_scope(tx, key, target, Right::WriteHistory)?;
     }
     if let Some(target) = &target {
         target.check(condition)?;

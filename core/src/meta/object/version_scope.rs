@@ -4,13 +4,12 @@
 //! grant must not cover the versions that the prefix's previous directory left behind.
 
 use crate::meta::inode::requester::Requester;
-use crate::meta::inode::scope::full_path;
 use crate::meta::record::{InodePlace, KeptItem};
 use crate::meta::state::ARRIVALS;
 use crate::meta::table::{MetadataError, StateReader};
 use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::path;
-use crate::model::{BucketRefusal, Right};
+use crate::model::Right;
 use crate::types::id::{CommitNumber, InodeId};
 use std::collections::BTreeMap;
 
@@ -25,8 +24,6 @@ pub struct VersionScope {
 
 impl VersionScope {
     /// Returns the scope of `right`, which the requester must already have on a key or prefix.
-    ///
-    /// Fails if the requester's access key is limited to current versions there.
     pub fn of(
         view: &dyn StateReader,
         requester: &Requester,
@@ -34,13 +31,6 @@ impl VersionScope {
         key: &[u8],
         right: Right,
     ) -> Result<VersionScope, MetadataError> {
-        if let Some(key_scope) = &requester.scope {
-            let path = full_path(view, bucket, key)?;
-            if path.is_none_or(|path| !key_scope.version_rights(&path).has(right)) {
-                return Err(BucketRefusal::Denied.into());
-            }
-        }
-
         let mut scope = VersionScope::default();
         if requester.in_directory(view, bucket)?.has(right) {
             return Ok(scope);

@@ -40,7 +40,7 @@ impl DirectoryScope {
         let is_sealed = self.is_versioned && !self.rights.is_empty();
         let is_read_only = self.is_read_only && self.rights.has(Right::Write);
         let rights =
-            if is_read_only { self.rights.without(Right::Write.into()) } else { self.rights };
+            if is_read_only { self.rights.without(Right::Write.broad()) } else { self.rights };
         FoundEntry { entry: Some(entry), rights, is_sealed, is_read_only }
     }
 }

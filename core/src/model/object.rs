@@ -322,6 +322,15 @@ pub enum EtagPattern {
     OneOf(Vec<Etag>),
 }
 
+impl ObjectCondition {
+    /// Returns true if the outcome tells the caller whether it has guessed the object's ETag.
+    #[must_use]
+    pub fn tests_etag(&self) -> bool {
+        let mut patterns = self.if_match.iter().chain(&self.if_none_match);
+        patterns.any(|pattern| *pattern != EtagPattern::Any)
+    }
+}
+
 impl EtagPattern {
     /// Returns true if an object with this ETag matches.
     #[must_use]

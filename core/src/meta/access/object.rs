@@ -6,16 +6,20 @@ use super::{Access, Permit};
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::commit::multipart;
 use crate::meta::inode::past_view::PastView;
+use crate::meta::inode::requester::Rules;
 use crate::meta::inode::{bucket, description};
 use crate::meta::object::listing;
 use crate::meta::object::version_scope::VersionScope;
-use crate::meta::state::{PARTS, VERSION_PARTS};
+use crate::meta::state::{MULTIPARTS, PARTS, VERSION_PARTS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::object;
 use crate::model::refusal::Refusal;
 use crate::model::{
-    BucketInfo, BucketRefusal, DeleteObjects, ExtendedAttributes, ObjectKey, Right,
+    BucketInfo, BucketRefusal, ChangeObject, CompleteMultipart, DeleteObjects, EtagPattern,
+    ExtendedAttributes, Multipart, ObjectChange, ObjectCondition, ObjectKey, ObjectLock,
+    PutDirectory, Right, Rights,
 };
+use crate::types::id::InodeId;
 use crate::wire::metadata::{
     GroupLocations, GroupPage, KeyPage, KeySelection, ListMultiparts, ListObjects, ListParts,
     ListVersions, MultipartInfo, ObjectSummary, OpenObject, OpenedObject, PartPage,
@@ -27,19 +31,124 @@ impl Access<'_> {
         self.require_in_bucket(key.bucket, &key.text(), right)
     }
 
-    /// Checks that the caller may list the selected keys, and returns the bucket.
-    fn require_keys(&self, keys: &KeySelection) -> Result<BucketInfo, MetadataError> {
-        self.require_in_bucket(keys.bucket, keys.prefix.as_bytes(), Right::List)
+    /// Checks that the caller has `right` on the selected keys, and returns the bucket.
+    fn require_keys(&self, keys: &KeySelection, right: Right) -> Result<BucketInfo, MetadataError> {
+        self.require_in_bucket(keys.bucket, keys.prefix.as_bytes(), right)
     }
 
-    /// Checks that the caller may write an object, and returns all its rights on the object's
-    /// directory.
-    pub(in crate::meta) fn may_write_object(
+    /// Checks that the caller has all `needed` rights on an object's directory.
+    fn require_on_object(&self, key: &ObjectKey, needed: Rights) -> Result<Permit, MetadataError> {
+        bucket::existing(self.view, key.bucket)?;
+        let rights = self.rights_on_name(key.bucket, &key.text())?;
+        if let Some(missing_right) = needed.without(rights).iter().next() {
+            self.require_object(key, missing_right)?;
+        }
+        Ok(Permit::by_name(rights))
+    }
+
+    /// Checks that the caller has `add` or `write` on a key, and returns all its rights there.
+    pub(super) fn require_creation_in_bucket(
+        &self,
+        id: InodeId,
+        key: &[u8],
+    ) -> Result<Permit, MetadataError> {
+        bucket::existing(self.view, id)?;
+        let rights = self.rights_on_name(id, key)?;
+        if !rights.has(Right::Add) {
+            self.require_in_bucket(id, key, Right::Write)?;
+        }
+        Ok(Permit::by_name(rights))
+    }
+
+    /// Checks that the caller may store an object with this lock and condition.
+    pub(in crate::meta) fn may_store_object(
         &self,
         key: &ObjectKey,
+        lock: ObjectLock,
+        condition: Option<&ObjectCondition>,
     ) -> Result<Permit, MetadataError> {
-        self.require_object(key, Right::Write)?;
-        Ok(Permit::by_name(self.rights_on_name(key.bucket, &key.text())?))
+        let permit = self.require_creation_in_bucket(key.bucket, &key.text())?;
+
+        // An exclusive write replaces nothing, and should fail with its own error.
+        let is_exclusive =
+            condition.is_some_and(|condition| condition.if_none_match == Some(EtagPattern::Any));
+        if permit.only_adds() && !is_exclusive {
+            self.may_store(&key.path())?;
+        }
+
+        let mut needed =
+            condition.map_or_default(|condition| self.requester.needed_to_test(condition));
+        if lock != ObjectLock::default() {
+            needed = needed | Right::Lock.into();
+        }
+        if needed.without(permit.rights).is_empty() {
+            Ok(permit)
+        } else {
+            self.require_on_object(key, needed)
+        }
+    }
+
+    /// Checks that the caller may create the directory of a key, or replace its metadata.
+    pub(in crate::meta) fn may_put_directory(
+        &self,
+        request: &PutDirectory,
+    ) -> Result<Permit, MetadataError> {
+        let PutDirectory { key, condition, .. } = request;
+        let permit = self.may_store_object(key, ObjectLock::default(), Some(condition))?;
+        if permit.only_adds() && object::current(self.view, key)?.is_some() {
+            return self.require_on_object(key, Right::Write.into());
+        }
+        Ok(permit)
+    }
+
+    /// Checks that the caller may change the tags or the lock of an object.
+    pub(in crate::meta) fn may_change_object(
+        &self,
+        request: &ChangeObject,
+    ) -> Result<Permit, MetadataError> {
+        let needed = match (&request.change, self.requester.rules) {
+            (_, Rules::Level4) => Right::Write.into(),
+            (ObjectChange::Tags(_), _) if request.version.is_some() => {
+                Right::Write | Right::WriteHistory
+            }
+            (ObjectChange::Tags(_), _) => Right::Write.into(),
+            (ObjectChange::Retention { .. } | ObjectChange::LegalHold(_), _) => Right::Lock.into(),
+        };
+        self.require_on_object(&request.key, needed)
+    }
+
+    /// Checks that the caller began a multipart upload and may still add its key, or manages it.
+    pub(in crate::meta) fn may_use_multipart(
+        &self,
+        upload: &Multipart,
+    ) -> Result<Permit, MetadataError> {
+        let permit = self.require_creation_in_bucket(upload.key.bucket, &upload.key.text())?;
+        if permit.rights.has(Right::Manage) || self.requester.rules == Rules::Level4 {
+            return Ok(permit);
+        }
+
+        // The command itself refuses an upload that does not exist.
+        match MULTIPARTS.get(self.view, (upload.key.bucket, upload.key.text(), upload.id))? {
+            Some(record) if !self.owns(&record.user) => {
+                self.require_on_object(&upload.key, Right::Manage.into())
+            }
+            _ => Ok(permit),
+        }
+    }
+
+    /// Checks that the caller may complete a multipart upload. Its lock was checked at its start.
+    pub(in crate::meta) fn may_complete(
+        &self,
+        request: &CompleteMultipart,
+    ) -> Result<Permit, MetadataError> {
+        let upload = &request.upload;
+        let permit = self.may_use_multipart(upload)?;
+
+        // A repeated request finds its own object at the key, and replaces nothing.
+        if !MULTIPARTS.contains(self.view, (upload.key.bucket, upload.key.text(), upload.id))? {
+            return Ok(permit);
+        }
+        self.may_store_object(&upload.key, ObjectLock::default(), Some(&request.condition))
     }
 
     /// Checks that the caller may write at least one of the keys, all in the same bucket.
@@ -53,10 +162,19 @@ impl Access<'_> {
             return Err(Refusal::Malformed.into());
         }
 
+        // At level 4, the command would delete every key that the caller may write.
+        if self.requester.rules == Rules::Narrowing {
+            for object in &request.objects {
+                if self.rights_on_name(object.key.bucket, &object.key.text())?.has(Right::Write) {
+                    self.require_on_object(&object.key, self.requester.needed_to_delete(object))?;
+                }
+            }
+        }
+
         // Stop at the first key that is not refused.
         let mut result = Ok(Permit::ALL);
         for object in &request.objects {
-            result = self.may_write_object(&object.key);
+            result = self.require_on_object(&object.key, Right::Write.into());
             if !matches!(result, Err(MetadataError::Refused(_))) {
                 break;
             }
@@ -81,6 +199,7 @@ impl Access<'_> {
         };
         let bucket = match checkpoint {
             Some(_) => bucket::existing(self.view, key.bucket)?,
+            None if version.is_some() => self.require_object(key, Right::ReadHistory)?,
             None => self.require_object(key, Right::Read)?,
         };
         let object_version = match checkpoint {
@@ -88,8 +207,13 @@ impl Access<'_> {
             None => object::existing(self.view, &bucket, key, *version)?,
         };
         if version.is_some() {
-            let scope =
-                VersionScope::of(self.view, &self.requester, key.bucket, &key.text(), Right::Read)?;
+            let scope = VersionScope::of(
+                self.view,
+                &self.requester,
+                key.bucket,
+                &key.text(),
+                Right::ReadHistory,
+            )?;
             if !scope.covers(&object_version) {
                 return Err(BucketRefusal::Denied.into());
             }
@@ -160,7 +284,7 @@ impl Access<'_> {
             )?);
         }
 
-        Ok(listing::objects(self.view, &self.require_keys(keys)?, keys)?)
+        Ok(listing::objects(self.view, &self.require_keys(keys, Right::List)?, keys)?)
     }
 
     /// Returns one page of all versions and delete markers.
@@ -171,10 +295,15 @@ impl Access<'_> {
         &self,
         request: &ListVersions,
     ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
-        let bucket = self.require_keys(&request.keys)?;
+        let bucket = self.require_keys(&request.keys, Right::ListHistory)?;
         let prefix = request.keys.prefix.as_bytes();
-        let scope =
-            VersionScope::of(self.view, &self.requester, bucket.directory, prefix, Right::List)?;
+        let scope = VersionScope::of(
+            self.view,
+            &self.requester,
+            bucket.directory,
+            prefix,
+            Right::ListHistory,
+        )?;
         listing::versions(self.view, &bucket, &scope, request)
     }
 
@@ -186,18 +315,22 @@ impl Access<'_> {
         &self,
         request: &ListMultiparts,
     ) -> Result<KeyPage<MultipartInfo>, MetadataError> {
-        Ok(listing::multiparts(self.view, &self.require_keys(&request.keys)?, request)?)
+        Ok(listing::multiparts(
+            self.view,
+            &self.require_keys(&request.keys, Right::List)?,
+            request,
+        )?)
     }
 
     /// Returns an open multipart upload with one page of its parts.
     ///
     /// # Errors
-    /// The caller may not write its key, or there is no such upload.
+    /// The upload is not the caller's, or there is no such upload.
     pub fn list_parts(
         &self,
         ListParts { upload, parts }: &ListParts,
     ) -> Result<PartPage, MetadataError> {
-        self.require_object(&upload.key, Right::Write)?;
+        self.may_use_multipart(upload)?;
         let key = String::from_utf8_lossy(&upload.key.text()).into_owned();
         let info =
             listing::describe_multipart(key, upload.id, multipart::existing(self.view, upload)?);

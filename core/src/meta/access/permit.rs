@@ -27,6 +27,11 @@ impl Permit {
         Permit { rights, shows_name: true }
     }
 
+    /// Returns true if the caller may create files, but not choose their owners or permissions.
+    pub fn only_adds(self) -> bool {
+        self.rights.has(Right::Add) && !self.rights.has(Right::Write)
+    }
+
     /// Clears the fields of an entry that the caller may not see.
     pub fn conceal(self, entry: &mut ListEntry) {
         match entry {

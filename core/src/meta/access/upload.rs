@@ -10,6 +10,7 @@ use crate::meta::commit::checked::{CheckedCommit, CheckedUpload};
 use crate::meta::commit::resume::{self, OpenGroup, TakeOverUpload};
 use crate::meta::commit::upload::{self, CreatedUpload};
 use crate::meta::commit::{admission, small_file};
+use crate::meta::inode::history::Use;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::{extent, inodes, mark, version};
 use crate::meta::record::{BlobState, MarkedDirectories, UploadRecord};
@@ -18,7 +19,8 @@ use crate::meta::table::MetadataError;
 use crate::meta::tree::{path, replication};
 use crate::model::refusal::Refusal;
 use crate::model::{
-    AbortUpload, CommitMode, CommitTarget, FileTarget, NewInode, RangeSource, Right, UploadTarget,
+    AbortUpload, CommitMode, CommitTarget, Expect, FileTarget, FileType, NewInode, RangeSource,
+    Right, UploadTarget,
 };
 use crate::types::id::{BlobNumber, InodeId, Revision, UploadNonce};
 use crate::types::name::FileName;
@@ -127,17 +129,23 @@ impl Access<'_> {
         let require = |right| match target {
             UploadTarget::Inode(id) => self.require(&FileTarget::Inode(*id), right),
             UploadTarget::Nameless(directory) => self.require_in(*directory, right),
-            // For an S3 gateway request, the path must also start at an existing bucket.
-            UploadTarget::Replace(path) if self.is_signed() => {
-                self.require_in_bucket(path.start, path.name.as_bytes(), right)?;
-                self.require_above(path, right)
-            }
+
             UploadTarget::Create(path)
             | UploadTarget::Replace(path)
             | UploadTarget::Append(path) => self.require_above(path, right),
         };
 
-        let permit = require(Right::Write)?;
+        let permit = match target {
+            UploadTarget::Create(path) => self.may_create(path)?,
+            UploadTarget::Replace(path) => {
+                // For an S3 gateway request, the path must also start at an existing bucket.
+                if self.is_signed() {
+                    self.require_creation_in_bucket(path.start, path.name.as_bytes())?;
+                }
+                self.may_store(path)?
+            }
+            _ => require(Right::Write)?,
+        };
         admission::check_writable(self.view, target, &self.requester.user)?;
 
         // Overriding the target's replication factor needs `manage`.
@@ -162,8 +170,8 @@ impl Access<'_> {
 
         // The upload recorded its ancestors with grants (`marked`) when it was opened. Check by
         // path too, because another ancestor may have received its first grant since.
-        let is_granted = self.requester.below(self.view, &marked)?.has(Right::Write)
-            || self.rights_at(InodeId::ROOT, name.as_bytes())?.has(Right::Write);
+        let is_granted = self.requester.below(self.view, &marked)?.has(Right::Add)
+            || self.rights_at(InodeId::ROOT, name.as_bytes())?.has(Right::Add);
         if is_granted && self.may_write_in_scope(&name)? {
             return Ok(Permit::ALL);
         }
@@ -175,7 +183,7 @@ impl Access<'_> {
 
     /// Returns false if the scope of the caller's access key forbids writing to a full path.
     fn may_write_in_scope(&self, name: &FileName) -> Result<bool, MetadataError> {
-        Ok(self.requester.scope_at(self.view, InodeId::ROOT, name.as_bytes())?.has(Right::Write))
+        Ok(self.requester.scope_at(self.view, InodeId::ROOT, name.as_bytes())?.has(Right::Add))
     }
 
     /// Checks that the caller owns an upload, or manages the directory where it was opened.
@@ -227,7 +235,7 @@ impl Access<'_> {
 
     /// Checks that the caller may commit new content to a file.
     ///
-    /// This needs `write` on the target, and `read` on the base revision whose bytes the commit
+    /// This needs `write` or `add` on the target, and `read` on the base revision whose bytes the commit
     /// reuses.
     pub(in crate::meta) fn may_commit(
         &self,
@@ -237,10 +245,24 @@ impl Access<'_> {
             CommitTarget::Path(path, _) => self.require_above(path, right),
             CommitTarget::Inode(id) => self.require(&FileTarget::Inode(*id), right),
             CommitTarget::Nameless(directory, _) => self.require_in(*directory, right),
-            CommitTarget::Object(new_file) => self.may_write_object(&new_file.key),
-            CommitTarget::Part(new_file) => self.may_write_object(&new_file.upload.key),
+            CommitTarget::Object(new) => {
+                self.may_store_object(&new.key, new.properties.lock, Some(&new.condition))
+            }
+            CommitTarget::Part(new) => self.may_use_multipart(&new.upload),
         };
-        let permit = require(Right::Write)?;
+        let permit = match &commit.target {
+            CommitTarget::Path(path, new)
+                if commit.mode == CommitMode::Replace
+                    && new.attributes.file_type == FileType::Regular =>
+            {
+                if commit.expect == Expect::Absent {
+                    self.may_create(path)?
+                } else {
+                    self.may_store(path)?
+                }
+            }
+            _ => require(Right::Write)?,
+        };
 
         // In a read-only mirror, only administrators may defragment (`Merge`) a file. The client
         // supplies the merged bytes, so a user could otherwise use a merge to change the content.
@@ -266,11 +288,29 @@ impl Access<'_> {
         }
 
         if let Some(base) = commit.base {
-            self.require(&FileTarget::Revision(base), Right::Read)?;
+            self.may_reuse(commit, base)?;
             self.check_sharing(commit, base)?;
         }
 
         Ok(permit)
+    }
+
+    /// Checks that the caller may read the revision whose bytes a commit reuses.
+    pub(in crate::meta) fn may_reuse(
+        &self,
+        commit: &CheckedCommit,
+        base: Revision,
+    ) -> Result<(), MetadataError> {
+        // These commits bring no history back: they edit the file as it is, or fail if it has changed.
+        let is_edit = commit.mode == CommitMode::Merge
+            || commit.expect == Expect::Revision(base)
+            || commit.target == CommitTarget::Inode(base.inode)
+                && inodes::get(self.view, base.inode)?.is_some_and(|file| {
+                    file.version().is_some_and(|version| version.commit == base.commit)
+                });
+
+        let usage = if is_edit { Use::Begun } else { Use::New };
+        self.require_for(usage, &FileTarget::Revision(base), Right::Read.into()).map(drop)
     }
 
     /// Checks a right in the directory in which a nameless file is created.

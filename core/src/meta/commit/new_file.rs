@@ -19,9 +19,9 @@ use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::{entries, object, path, removal, replication, versioning};
 use crate::model::refusal::Refusal;
 use crate::model::{
-    ACCESS_ACL, BucketRefusal, CAPABILITY_ATTRIBUTE, CommitMode, Committed, Digests,
-    ExtendedAttributes, FileAttributes, FileInfo, FilePath, FileType, MultipartId, NewInode,
-    NewObject, ObjectProperties, RemovalReason, Right, S3_ATTRIBUTES,
+    ACCESS_ACL, AttributeChange, BucketRefusal, CAPABILITY_ATTRIBUTE, CommitMode, Committed,
+    Digests, ExtendedAttributes, FileAttributes, FileInfo, FilePath, FileType, MultipartId,
+    NewInode, NewObject, ObjectProperties, RemovalReason, Right, S3_ATTRIBUTES,
 };
 use crate::placement::quorum::Redundancy;
 use crate::types::id::{InodeId, Revision};
@@ -155,7 +155,11 @@ impl<'c> NewFile<'c> {
                 let first = entries::add(tx, path, EntryTarget::File(id), None)?;
                 self.begin_version(tx, content, &first, file_type, &mut object)?;
                 let parent = first.directory;
-                let overrides = content.commit.attributes;
+                let overrides = if tx.request.only_adds {
+                    AttributeChange::default()
+                } else {
+                    content.commit.attributes
+                };
                 let facts = match &replaced {
                     Some(old) => initial_attributes.replace(tx, origin, parent, old, overrides)?,
                     None => initial_attributes.complete(tx, origin, parent, None)?,
@@ -237,6 +241,12 @@ impl<'c> NewFile<'c> {
             }
         }
 
+        if tx.request.only_adds {
+            facts.attributes.mode = None;
+            facts.attributes.owner = None;
+            facts.extended.0.retain(|name, _| name.starts_with(S3_ATTRIBUTES));
+            return Ok((facts, Origin::File));
+        }
         Ok((facts, origin))
     }
 

@@ -5,6 +5,7 @@
 use super::command::{Command, Outcome, Proposal};
 use crate::meta::access::{Access, Permit};
 use crate::meta::cluster::request;
+use crate::meta::level_4;
 use crate::meta::table::MetadataError;
 use crate::model::{FileTarget, Right};
 use crate::wire::metadata::ClaimOutcome;
@@ -63,6 +64,7 @@ impl Command {
             | Command::RecordListReport(_)
             | Command::AdmitKey(_)
             | Command::SkipRevocationLists(_)
+            | Command::NarrowGrants(_)
             | Command::SetNote(_)
             | Command::AddUser(_)
             | Command::RecordPrepared(_)
@@ -107,9 +109,7 @@ impl Command {
             Command::DeleteFiles(delete) => access.may_delete(delete),
             Command::MoveName(request) => access.may_move(request),
             Command::ExchangeNames(request) => access.may_exchange(request),
-            Command::MakeDirectory(make) => {
-                access.require(&FileTarget::Path(make.path.clone()), Right::Write)
-            }
+            Command::MakeDirectory(make) => access.may_make_directory(make),
             Command::RemoveDirectory(request) => access.may_remove(request),
             Command::MakeLink(request) => access.may_link(request),
             Command::SetAttributes(set) => access.require(&set.target, Right::Write),
@@ -145,20 +145,29 @@ impl Command {
             Command::CreateBucket(create) => access.may_create_bucket(create),
             Command::RemoveBucket(remove) => access.may_manage_bucket(remove.bucket),
             Command::ChangeBucket(change) => access.may_manage_bucket(change.bucket),
-            Command::PutDirectory(put) => access.may_write_object(&put.key),
+            Command::PutDirectory(put) => access.may_put_directory(put),
             Command::DeleteObjects(delete) => access.may_delete_objects(delete),
-            Command::ChangeObject(change) => access.may_write_object(&change.key),
-            Command::CreateMultipart(create) => access.may_write_object(&create.key),
-            Command::CompleteMultipart(complete) => access.may_write_object(&complete.upload.key),
-            Command::AbortMultipart(abort) => access.may_write_object(&abort.upload.key),
+            Command::ChangeObject(change) => access.may_change_object(change),
+            Command::CreateMultipart(create) => {
+                access.may_store_object(&create.key, create.properties.lock, None)
+            }
+            Command::CompleteMultipart(complete) => access.may_complete(complete),
+            Command::AbortMultipart(abort) => access.may_use_multipart(&abort.upload),
         }
     }
 }
 
 impl Proposal {
+    /// Returns true if `apply` at format level 4 may allow the command without the rights for it.
+    #[must_use]
+    pub fn is_laxer_at_level_4(&self) -> bool {
+        level_4::is_laxer(&self.command)
+    }
+
     /// Checks the caller's rights before the leader proposes the command.
     ///
-    /// This keeps anonymous requests, which anyone can send, from filling the log.
+    /// This keeps anonymous requests, which anyone can send, from filling the log. It also refuses
+    /// what only format level 4 would allow: see [`Proposal::is_laxer_at_level_4`].
     ///
     /// # Errors
     /// Returns the refusal that the log entry would get for a missing right. A retry of an executed
@@ -170,6 +179,9 @@ impl Proposal {
             return Ok(());
         }
 
+        if let Command::CheckedBatch(batch) = &self.command {
+            return level_4::check_batch(access, batch);
+        }
         self.command.authorize(access).map(drop)
     }
 }

@@ -5,9 +5,10 @@ use crate::format::{FormatLevel, encoding};
 use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
 use crate::meta::access::{self, Access, mirrored_directory};
 use crate::meta::blob::allocation::PlaceGroup;
-use crate::meta::cluster::{event, history, request, revocation};
+use crate::meta::cluster::{event, history, request, revocation, upgrade};
 use crate::meta::commit::upload::CreateUpload;
 use crate::meta::delegation::exclusion;
+use crate::meta::inode::requester::Rules;
 use crate::meta::inode::{fence, reclaimable};
 use crate::meta::record::{Caller, RequestRecord};
 use crate::meta::replica::census;
@@ -182,7 +183,7 @@ impl Entry {
         }
         self.check_level(tx.state.level)?;
 
-        let rights = access::rights_of(&tx.state, &self.caller)?;
+        let rights = access::rights_of(&tx.state, &self.caller, Rules::in_log(tx.state.level))?;
         tx.request.user = rights.user;
         tx.request.scope = rights.scope;
         tx.request.is_signed = matches!(self.caller, Caller::Signed { .. });
@@ -218,7 +219,8 @@ impl Entry {
     /// Checks the caller's rights, runs the command, and records its events.
     fn authorize_and_run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
         exclusion::check_fence(tx)?;
-        let permit = self.command.authorize(&Access::of(&tx.state, &self.caller)?)?;
+        let permit = self.command.authorize(&Access::in_log(tx, &self.caller)?)?;
+        tx.request.only_adds = permit.only_adds();
         self.command.check_names_in_use(&tx.state, &self.caller)?;
 
         let events = self.command.pending_events(&tx.state, &self.caller)?;
@@ -255,7 +257,8 @@ impl Entry {
             return error;
         }
 
-        match Access::of(view, &self.caller) {
+        let level = upgrade::format_level(view).map_err(MetadataError::from);
+        match level.and_then(|level| Access::under(view, &self.caller, Rules::in_log(level))) {
             Ok(access) => access.conceal_error(error),
             Err(access_error) => access_error,
         }

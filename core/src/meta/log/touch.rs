@@ -54,7 +54,7 @@ fn check(
         return Err(Refusal::Replaced.into());
     }
 
-    Access::of(&tx.state, &entry.caller)?.require(&FileTarget::Inode(inode), Right::Write)?;
+    Access::in_log(tx, &entry.caller)?.require(&FileTarget::Inode(inode), Right::Write)?;
     bucket::check_unsealed(tx, &record)?;
     if fence::has_read_only(&tx.state, &mark::of_inode(&tx.state, inode, &record)?)? {
         return Err(Refusal::NotPermitted.into());

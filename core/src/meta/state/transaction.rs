@@ -53,6 +53,8 @@ pub struct RequestOrigin {
     pub is_privileged: bool,
     /// True if the request comes through a gateway.
     pub is_signed: bool,
+    /// True if the caller has `add` without `write` where the command creates something.
+    pub only_adds: bool,
     /// The paths to which the caller's access key is limited, if any.
     pub scope: Option<KeyScope>,
     /// The key or access key that sent the request, if the log entry records it.

@@ -23,6 +23,7 @@ pub fn make(
     request: &MakeDirectory,
 ) -> Result<DirectoryInfo, MetadataError> {
     let MakeDirectory { ref path, attributes, is_exclusive } = *request;
+    let attributes = if tx.request.only_adds { tx.request.time.into() } else { attributes };
 
     let (id, record) = match path::look(&tx.state, path)? {
         NameLookup::Free(_) => {

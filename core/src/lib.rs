@@ -32,6 +32,7 @@ pub mod limit;
 pub mod meta;
 pub mod model;
 pub mod placement;
+pub mod policy;
 pub mod repair;
 pub mod settings;
 pub mod transfer;

@@ -2,16 +2,46 @@
 //!
 //! A policy is translated into grants and stored with them. Only the grants have an effect.
 
-mod action;
-mod document;
-
-pub(crate) use document::parse_session_policy;
-
 use super::Operations;
 use crate::context::Context;
-use crate::operation::policy::document::BucketKind;
-use dfs_core::wire::metadata::{BucketChange, BucketPolicy, Principal, Versioning};
-use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
+use dfs_client::{FileName, InodeId};
+use dfs_core::policy::{self, PolicyError, PolicyGrants};
+use dfs_core::wire::metadata::{BucketChange, BucketPolicy, FileTarget, KeyScope, KeySelection};
+use s3s::{S3Error, S3Request, S3Response, S3Result, dto, s3_error};
+
+/// Returns the scope that a session policy allows.
+pub(crate) fn parse_session_policy(text: &str) -> S3Result<KeyScope> {
+    policy::session_scope(text).map_err(refuse)
+}
+
+fn refuse(error: PolicyError) -> S3Error {
+    match error {
+        PolicyError::Malformed(cause) => s3_error!(MalformedPolicy, "{cause}"),
+        PolicyError::Unsupported(cause) => s3_error!(NotImplemented, "{cause}"),
+    }
+}
+
+/// Refuses a prefix without a slash, unless it is the name of a directory in the bucket.
+async fn require_directory(context: &Context, bucket: InodeId, name: &FileName) -> S3Result<()> {
+    let name = String::from_utf8_lossy(name.as_bytes());
+    let keys = KeySelection {
+        bucket,
+        prefix: format!("{name}/"),
+        delimiter: "/".to_owned(),
+        after: String::new(),
+        limit: 1,
+    };
+
+    let page = context.client().objects().list(keys).await.map_err(crate::error::of_client)?;
+    if page.items.is_empty() {
+        return Err(s3_error!(
+            NotImplemented,
+            "a bucket policy can name only whole directories, and the prefix {name:?} is not one; \
+             write {name}/* for a new directory, or limit a key with a session policy"
+        ));
+    }
+    Ok(())
+}
 
 impl Operations {
     /// Translates a bucket policy into grants, and stores them together with the policy's text.
@@ -23,12 +53,12 @@ impl Operations {
         let bucket = context.bucket_details(&request.input.bucket).await?.info;
 
         let text = request.input.policy.clone();
-        let kind = if bucket.versioning != Versioning::Off {
-            BucketKind::Versioned
-        } else {
-            BucketKind::Unversioned
-        };
-        let grants = document::parse(&text, bucket.name.as_str(), kind)?;
+        let PolicyGrants { grants, assumed_directories } =
+            policy::bucket_grants(&text, &bucket.name).map_err(refuse)?;
+        for name in &assumed_directories {
+            require_directory(&context, bucket.directory, name).await?;
+        }
+
         context
             .change_setting_of(&bucket, BucketChange::Policy(Some(BucketPolicy { text, grants })))
             .await
@@ -54,32 +84,20 @@ impl Operations {
             .await
     }
 
-    /// Reports whether a bucket is public.
-    ///
-    /// It is public if its ACL or its policy gives a right to `anonymous` or `everyone`, or if
-    /// `anonymous` inherits one.
+    /// Reports whether `anonymous` or `everyone` has a right anywhere in a bucket.
     pub(super) async fn get_bucket_policy_status(
         &self,
         request: S3Request<dto::GetBucketPolicyStatusInput>,
     ) -> S3Result<S3Response<dto::GetBucketPolicyStatusOutput>> {
         let context = Context::of(&request)?;
-        let bucket = &request.input.bucket;
-        let details = context.bucket_details(bucket).await?;
+        let bucket = context.bucket_details(&request.input.bucket).await?.info.directory;
 
-        // Parse the stored policy again to get its grants. Skip the stricter validation for
-        // versioned buckets, because the policy was already accepted.
-        let grants = details
-            .settings
-            .policy
-            .map(|text| document::parse(&text, bucket, BucketKind::Unversioned))
-            .transpose()?;
-        let mut principals =
-            details.acl.keys().chain(grants.iter().flatten().map(|grant| &grant.principal));
-        let has_public_grant = principals.any(Principal::is_public);
-        let is_public =
-            has_public_grant || !context.anonymous_rights(&details.info).await?.is_empty();
+        let access = context.client().grants().effective(FileTarget::Inode(bucket)).await;
+        let exposure = access.map_err(crate::error::of_client)?.exposure.ok_or_else(|| {
+            s3_error!(ServiceUnavailable, "the metadata leader runs an older release; upgrade it")
+        })?;
 
-        let policy_status = Some(dto::PolicyStatus { is_public: Some(is_public) });
+        let policy_status = Some(dto::PolicyStatus { is_public: Some(exposure.is_public()) });
         Ok(S3Response::new(dto::GetBucketPolicyStatusOutput { policy_status }))
     }
 }

@@ -372,7 +372,8 @@ pub enum BucketChange {
     Cors(Vec<CorsRule>),
     /// Replaces the tags.
     Tags(BTreeMap<String, String>),
-    /// Replaces the grants on the directory, except those of the policy.
+    /// Replaces the grants on the directory, except those of the policy and of
+    /// [`ChangeGrant`](super::ChangeGrant).
     ///
     /// The owner keeps all rights.
     #[strum(to_string = "ACL")]

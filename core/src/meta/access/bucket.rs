@@ -127,9 +127,11 @@ pub fn set_owner(
     }
 
     // Remove the old owner from the ACL. Setting the ACL grants all rights to the new owner.
+    let old_owner = Principal::User(old_bucket.owner);
+    bucket_setting::note_direct_grant(tx, id, &old_owner, Rights::NONE, Rights::ALL)?;
     let mut acl =
         bucket_setting::acl(&tx.state, id, &tx.get(BUCKET_SETTINGS, id)?.unwrap_or_default())?;
-    acl.remove(&Principal::User(old_bucket.owner));
+    acl.remove(&old_owner);
     bucket_setting::apply(tx, &ChangeBucket { bucket: id, change: BucketChange::Acl(acl) })?;
     Ok(new_bucket)
 }
@@ -316,12 +318,20 @@ impl Access<'_> {
             .ok_or(BucketRefusal::NoSuchBucket)?;
         let record = BUCKET_SETTINGS.get(self.view, id)?.unwrap_or_default();
         let mut public_grants = BucketAcl::new();
-        for (principal, rights) in bucket_setting::acl(self.view, id, &record)? {
-            let rights = public_access::effective_rights(self.view, id, &principal, rights)?;
-            if principal.is_public() && !rights.is_empty() {
-                public_grants.insert(principal, rights);
+        for directory in [InodeId::ROOT, id] {
+            let grants = grants::on(self.view, directory)?.0;
+            for (principal, rights) in
+                grants.into_iter().filter(|(principal, _)| principal.is_public())
+            {
+                let rights = self
+                    .requester
+                    .rules
+                    .effective_rights(self.view, directory, &principal, rights)?;
+                let all = public_grants.entry(principal).or_default();
+                *all = *all | rights;
             }
         }
+        public_grants.retain(|_, rights| !rights.is_empty());
 
         let user_rights = self.requester.in_directory(self.view, id)?;
         let rights = user_rights & self.requester.scope_at(self.view, id, b"")?;
@@ -382,7 +392,8 @@ impl Access<'_> {
             owned_buckets.rows(self.view, LIST_PAGE_MAX)?.into_iter().map(|(_, id)| id).collect();
         // The buckets of a limited key may be beyond that page.
         for entry in self.requester.scope.iter().flat_map(|scope| &scope.0) {
-            let name = entry.path.split('/').next().unwrap_or_default();
+            let selection = entry.selection();
+            let name = selection.text().split('/').next().unwrap_or_default();
             ids.extend(OWNED_BUCKETS.get(self.view, key(name))?);
         }
         if !sees_all {

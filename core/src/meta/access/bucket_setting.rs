@@ -1,16 +1,17 @@
 //! Changes the settings of a bucket. Its ACL and its policy are ordinary grants.
 //!
-//! A policy's record stores the rights that it added, so withdrawing the policy leaves rights that
-//! were granted in other ways.
+//! The settings record has the rights that the policy added, and those that were granted one by one.
+//! So a new policy or ACL leaves the rights that were granted in other ways.
 
 use super::{grant, user};
-use crate::format::encoding;
+use crate::format::{FormatLevel, encoding};
 use crate::limit::{
     BUCKET_SETTINGS_BYTES_MAX, DIRECTORY_GRANTS_MAX, LIFECYCLE_RULES_MAX, POLICY_GRANTS_MAX,
     RETENTION_DAYS_MAX,
 };
 use crate::meta::cluster::{privilege, revocation};
 use crate::meta::inode::{bucket, fence, grants, inodes, mark, public_access, retention, usage};
+use crate::meta::level_4;
 use crate::meta::record::{PolicyRights, SettingsRecord};
 use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -80,6 +81,7 @@ pub(super) fn apply(
                 acl.insert(Principal::User(bucket.owner.clone()), Rights::ALL);
             }
             keep_mirror_grants(tx, id, &record, &mut acl)?;
+            keep_direct_grants(tx, id, &record, &mut acl)?;
             editor.replace(tx, id, acl)?;
 
             // Replacing the ACL also dropped the policy's rights on the bucket's directory. Grant
@@ -110,11 +112,7 @@ pub(super) fn apply(
     }
 
     tx.put(BUCKETS, id, &bucket);
-    if record == SettingsRecord::default() {
-        tx.delete(BUCKET_SETTINGS, id);
-    } else {
-        tx.put(BUCKET_SETTINGS, id, &record);
-    }
+    store(tx, id, &record);
 
     Ok(editor.changes.into_iter().filter(|(_, change)| change.before != change.after).collect())
 }
@@ -132,6 +130,60 @@ fn keep_mirror_grants(
         }
     }
     Ok(())
+}
+
+/// Adds the rights that were granted one by one to a bucket's new ACL.
+fn keep_direct_grants(
+    tx: &Transaction<'_>,
+    bucket: InodeId,
+    record: &SettingsRecord,
+    new_acl: &mut BucketAcl,
+) -> Result<(), StateError> {
+    for (principal, rights) in grants::on(&tx.state, bucket)?.0 {
+        if let Some(direct_rights) = record.granted_directly.get(&principal) {
+            let new_rights = new_acl.entry(principal).or_default();
+            *new_rights = *new_rights | (rights & *direct_rights);
+        }
+    }
+    Ok(())
+}
+
+/// Records a change of a single grant, so that no later ACL or policy of its bucket withdraws it.
+pub(super) fn note_direct_grant(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+    principal: &Principal,
+    added: Rights,
+    removed: Rights,
+) -> Result<(), MetadataError> {
+    if tx.state.level < FormatLevel::RELEASE_0_5 {
+        return Ok(());
+    }
+    let Some(bucket) = policy::bucket_above(&tx.state, directory)? else { return Ok(()) };
+    let mut record = tx.get(BUCKET_SETTINGS, bucket)?.unwrap_or_default();
+
+    if directory == bucket {
+        let rights = record.granted_directly.entry(principal.clone()).or_default();
+        *rights = (*rights | added).revoke(removed);
+        record.granted_directly.retain(|_, rights| !rights.is_empty());
+    }
+    for grant in &mut record.granted {
+        if grant.directory == directory && grant.principal == *principal {
+            grant.added = grant.added.without(added);
+        }
+    }
+
+    store(tx, bucket, &record);
+    Ok(())
+}
+
+/// Stores a bucket's settings, or deletes the record if there are none.
+fn store(tx: &mut Transaction<'_>, bucket: InodeId, record: &SettingsRecord) {
+    if *record == SettingsRecord::default() {
+        tx.delete(BUCKET_SETTINGS, bucket);
+    } else {
+        tx.put(BUCKET_SETTINGS, bucket, record);
+    }
 }
 
 /// Enables object lock, or changes its default retention. The caller must store `bucket`.
@@ -204,12 +256,19 @@ pub fn add_grants(
     id: InodeId,
     mut acl: BucketAcl,
 ) -> Result<(), MetadataError> {
+    check_storable(tx, &acl)?;
     for (principal, old_rights) in grants::on(&tx.state, id)?.0 {
+        note_direct_grant(tx, id, &principal, old_rights, Rights::NONE)?;
         acl.entry(principal)
             .and_modify(|rights| *rights = *rights | old_rights)
             .or_insert(old_rights);
     }
     GrantEditor::default().replace(tx, id, acl)
+}
+
+/// Fails if the cluster's format level cannot store the rights of an ACL.
+fn check_storable(tx: &Transaction<'_>, acl: &BucketAcl) -> Result<(), Refusal> {
+    acl.values().all(|rights| level_4::can_store(tx, *rights)).ok_or(Refusal::Malformed)
 }
 
 /// Withdraws the rights that a bucket's policy added. The caller must delete the record.
@@ -266,6 +325,8 @@ impl GrantEditor {
         if acl.len() > DIRECTORY_GRANTS_MAX {
             return Err(Refusal::TooManyGrants.into());
         }
+
+        check_storable(tx, &acl)?;
 
         // Remove rights first, then add the new ones.
         let old_acl = grants::on(&tx.state, id)?.0;

@@ -1,15 +1,13 @@
-//! Changes and lists grants.
+//! Changes grants.
 
-use super::{Access, user};
-use crate::meta::inode::{description, grants, inodes, mark, public_access};
-use crate::meta::record::IndexedGrant;
+use super::{bucket_setting, user};
+use crate::meta::inode::{description, grants, public_access};
+use crate::meta::level_4;
 use crate::meta::state::Transaction;
-use crate::meta::table::{MetadataError, PageBudget};
+use crate::meta::table::MetadataError;
 use crate::meta::tree::{deleted_settings, path};
 use crate::model::refusal::Refusal;
-use crate::model::{ChangeGrant, ChangedGrant, EventPlace, FileTarget, Principal, Right, Rights};
-use crate::types::id::InodeId;
-use crate::wire::metadata::{Grant, ListGrants, ShowGrants};
+use crate::model::{ChangeGrant, ChangedGrant, EventPlace, Principal};
 
 /// Executes [`ChangeGrant`], unless a public access block forbids it.
 pub fn change(
@@ -20,6 +18,9 @@ pub fn change(
     if request.principal.is_public() && !change.after.without(change.before).is_empty() {
         public_access::check_grant(&tx.state, change.place.inode)?;
     }
+
+    let ChangeGrant { ref principal, added, removed, .. } = *request;
+    bucket_setting::note_direct_grant(tx, change.place.inode, principal, added, removed)?;
     Ok(change)
 }
 
@@ -29,10 +30,10 @@ pub(super) fn apply(
     request: &ChangeGrant,
 ) -> Result<ChangedGrant, MetadataError> {
     let ChangeGrant { ref directory, ref principal, added, removed } = *request;
-    let has_unknown_rights = !added.without(Rights::ALL).is_empty();
-    if has_unknown_rights {
+    if !level_4::can_store(tx, added) {
         return Err(Refusal::Malformed.into());
     }
+    let removed = if level_4::can_store(tx, removed) { removed } else { removed.broadened() };
 
     // Adding rights needs a user who was not removed. Otherwise, a valid name is enough.
     match principal {
@@ -44,7 +45,7 @@ pub(super) fn apply(
     record.directory().ok_or(Refusal::NotDirectory)?;
 
     let before = grants::on(&tx.state, id)?.0.remove(principal).unwrap_or_default();
-    let after = (before | added).without(removed);
+    let after = (before | added).revoke(removed);
     if after != before {
         grants::set(tx, id, principal, after)?;
     }
@@ -59,93 +60,4 @@ pub(super) fn apply(
         before,
         after,
     })
-}
-
-impl Access<'_> {
-    /// Returns one page of the grants of a user or group.
-    ///
-    /// # Errors
-    /// [`Refusal::NotPermitted`] unless the caller is that user, a member of that group, or an
-    /// administrator.
-    pub fn list_grants(&self, request: &ListGrants) -> Result<Vec<Grant>, MetadataError> {
-        if !self.requester.is(&request.principal) {
-            self.require_admin()?;
-            user::check_name(request.principal.name())?;
-        }
-
-        let mut page = Vec::new();
-        let mut budget = PageBudget::new(u32::MAX);
-        let mut rows = grants::of(&request.principal, request.after);
-        while let Some(((principal, directory), IndexedGrant { rights, .. })) =
-            rows.next(self.view)?
-        {
-            let record = inodes::referred(self.view, directory)?;
-            // Skip removed directories.
-            if record.links() == 0 {
-                continue;
-            }
-
-            let name = description::path_bytes_of(self.view, directory, &record)?;
-            if !budget.take(name.len()) {
-                break;
-            }
-            page.push(Grant { directory, name, principal, rights });
-        }
-        Ok(page)
-    }
-
-    /// Returns `target` if it is a directory, even one in the trash, and otherwise its parent.
-    fn directory_with_grants(&self, target: &FileTarget) -> Result<InodeId, MetadataError> {
-        if let FileTarget::Inode(id) = *target
-            && inodes::get(self.view, id)?.is_some_and(|record| record.directory().is_some())
-        {
-            return Ok(id);
-        }
-
-        let (id, _, record) = path::resolve(self.view, None, target)?;
-        path::nearest_directory(self.view, target, id, &record)
-    }
-
-    /// Returns one page of the grants that apply to a file or directory in the tree.
-    ///
-    /// For a directory in the trash, returns the grants that would come back with it.
-    ///
-    /// # Errors
-    /// The caller has no right there, or the target does not exist.
-    pub fn show_grants(&self, request: &ShowGrants) -> Result<Vec<Grant>, MetadataError> {
-        self.check_visible(&request.target)?.ok_or(Refusal::NotFound)?;
-        let nearest_directory = self.directory_with_grants(&request.target)?;
-        let is_manager =
-            self.requester.in_directory(self.view, nearest_directory)?.has(Right::Manage);
-
-        let mut page = Vec::new();
-        let mut budget = PageBudget::new(u32::MAX);
-        let mut remaining_skips = request.skipped as usize;
-        // Visit each ancestor directory that can have grants.
-        for directory in mark::above(self.view, nearest_directory)?.0 {
-            // A manager sees all grants. Other callers see only their own.
-            let mut visible_grants = grants::on(self.view, directory)?.0;
-            visible_grants.retain(|principal, _| is_manager || self.requester.is(principal));
-
-            // Skip the grants that earlier pages returned.
-            let skip_count = remaining_skips.min(visible_grants.len());
-            remaining_skips -= skip_count;
-            if skip_count == visible_grants.len() {
-                continue;
-            }
-
-            let name = description::path_bytes_of(
-                self.view,
-                directory,
-                &inodes::referred(self.view, directory)?,
-            )?;
-            for (principal, rights) in visible_grants.into_iter().skip(skip_count) {
-                if !budget.take(name.len()) {
-                    return Ok(page);
-                }
-                page.push(Grant { directory, name: name.clone(), principal, rights });
-            }
-        }
-        Ok(page)
-    }
 }

@@ -1,10 +1,11 @@
 //! The records of buckets, of the versions and multipart uploads in them, and of access keys.
 
 use super::{MarkedDirectories, TrashKey};
+use crate::format::{Added, FormatLevel};
 use crate::model::encryption::EncryptionKey;
 use crate::model::token::TokenSecret;
 use crate::model::{
-    AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, Maker, MultipartId,
+    AccessKeyInfo, BucketAcl, BucketSettings, ChecksumKind, Digests, KeySecret, Maker, MultipartId,
     ObjectLock, ObjectProperties, ObjectVersion, Principal, PrivateKey, ReferenceRole, Rights,
 };
 use crate::types::id::{CommitNumber, InodeId};
@@ -21,6 +22,8 @@ pub struct SettingsRecord {
     pub granted: Vec<PolicyRights>,
     /// The policy's grants whose paths have no directory now.
     pub detached: Vec<DetachedGrant>,
+    /// The rights on the bucket's directory that were granted one by one. A new ACL leaves them.
+    pub granted_directly: Added<{ FormatLevel::RELEASE_0_5.0 }, BucketAcl>,
 }
 
 /// A grant of a bucket policy that waits for a directory to get its path.
@@ -53,6 +56,7 @@ pub struct PolicyRights {
     pub wanted: Rights,
     /// The rights in `wanted` that the principal did not have before. Removing the policy revokes
     /// them.
+    #[serde(with = "crate::model::withdrawal")]
     pub added: Rights,
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod connection;
 pub(crate) mod error;
 pub(crate) mod holder_state;
 pub(crate) mod lease_holder;
+pub(crate) mod level_4;
 pub(crate) mod object;
 pub(crate) mod session;
 pub(crate) mod settings;

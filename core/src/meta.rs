@@ -45,6 +45,7 @@ mod delegation;
 pub mod descent;
 mod inode;
 pub mod inspect;
+pub mod level_4;
 mod log;
 mod object;
 pub mod prepared;
@@ -65,12 +66,14 @@ mod tests;
 pub use crate::model::{ExpireSession, ForgetLocks, ForgetSessions};
 pub use access::Access;
 pub use access::console::{CloseConsoleSession, OpenConsoleSession, SessionBasis, check_session};
+pub use access::group_map::{ProviderChange, UnmappedMembers, unmapped_members};
 pub use access::lost_claim::{ClaimPass, TakeClaims};
 pub use access::mirror::all_mirrors;
 pub use access::mirror_key::{check_mirror_key, is_open_to_mirrors};
 pub use access::sign_on::{RecordSignIn, check_provider, pausing_users, provider, providers};
 pub use access::signer::{
     ExpireCredentials, SignerRights, authenticate, check_expiry, fetch_key, issue_key,
+    sign_multipart,
 };
 pub use access::user::check_enabled;
 pub use blob::allocation::{Allocation, NodeNeed, PlaceGroup, PlacementNeed};

@@ -1,25 +1,38 @@
 //! `CredentialWatcher`: removes expired access keys, and pauses users who no longer sign in.
 //!
+//! After an upgrade from format level 4, it also narrows the grants of that level.
+//!
+//! It ends the memberships of a provider's map that a recovery or an earlier release has dropped.
+//!
 //! On the leader, the actor's task reads the first rows of two indexes, and writes an entry only if
 //! something is due. It also tracks who pauses soon, so that `status` can warn. The actor receives
 //! no messages. No other actor needs it, so it starts late in the supervision tree.
 
-use dfs_core::meta::{self, ExpireCredentials};
+use crate::metadata::provider;
+use dfs_core::format::FormatLevel;
+use dfs_core::meta::level_4::{self, NARROWED_PER_ENTRY_MAX, NarrowGrants};
+use dfs_core::meta::{self, Caller, ExpireCredentials};
+use dfs_core::model::Provider;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::types::position::LeadershipId;
 use dfs_core::types::task::TaskName;
 use dfs_core::types::time::WallTime;
+use dfs_core::wire::metadata::ListNarrowings;
 use dfs_core::wire::problem::Problem;
-use dfs_engine::raft::RaftHandle;
+use dfs_engine::raft::{RaftHandle, RaftState};
 use dfs_transport::lock::Mutex;
-use dfs_transport::world::{OwnedTask, Scope};
+use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The pause between two checks.
 const PAUSE: Duration = Duration::from_secs(10);
+/// How long requests that were prepared for format level 4 may take to reach the log.
+const LATE_REQUESTS_WITHIN: Duration = Duration::from_secs(1);
 /// The warning covers this fraction of the time between a sign-in and the pause: a week of a month.
 const WARNING_DIVISOR: u64 = 4;
 /// Maximum number of users whose requests are watched.
@@ -40,6 +53,15 @@ pub struct CredentialArguments {
     pub raft: RaftHandle,
     /// Receives the users who pause soon.
     pub pausing: PausingUsers,
+    /// The source of request ids.
+    pub entropy: Entropy,
+}
+
+/// The term and the providers for which the memberships were last checked.
+#[derive(PartialEq)]
+struct CheckedMaps {
+    leadership: LeadershipId,
+    providers: Vec<Provider>,
 }
 
 /// The users who pause soon unless they sign in. Clones share them.
@@ -96,18 +118,76 @@ impl Actor for CredentialWatcher {
 
 impl CredentialArguments {
     async fn check_regularly(self) -> ! {
+        let mut maps = None;
         loop {
-            sleep(PAUSE).await;
+            let _ = timeout(PAUSE, self.until_finalized()).await;
             if self.raft.is_leader()
-                && let Err(refusal) = self.check().await
+                && let Err(refusal) = self.check(&mut maps).await
             {
                 tracing::debug!(%refusal, "failed to expire credentials; trying again");
             }
         }
     }
 
-    async fn check(&self) -> Result<(), Refusal> {
+    /// Returns when the cluster has left format level 4. Never returns if that was before the call.
+    async fn until_finalized(&self) {
+        let is_finalized = |state: &RaftState| state.level >= FormatLevel::RELEASE_0_5;
+        let mut states = self.raft.states();
+        if is_finalized(&self.raft.state()) || states.wait_for(is_finalized).await.is_err() {
+            return pending().await;
+        }
+        sleep(LATE_REQUESTS_WITHIN).await;
+    }
+
+    /// Narrows the grants of format level 4, once the level has been raised.
+    ///
+    /// Directories can move meanwhile, so the work ends with a pass that finds nothing.
+    async fn narrow_grants(&self) -> Result<(), Refusal> {
+        while self.raft.state().level >= FormatLevel::RELEASE_0_5
+            && !self.raft.read_local(|view| level_4::are_grants_narrowed(view)).await?
+        {
+            let mut is_complete = true;
+            let mut after = None;
+            loop {
+                let request = ListNarrowings { after };
+                let page =
+                    self.raft.read(move |view| level_4::list_narrowings(view, &request)).await?;
+                for grants in page.grants.chunks(NARROWED_PER_ENTRY_MAX) {
+                    self.raft.write(NarrowGrants { grants: grants.to_vec() }).await?;
+                    is_complete = false;
+                }
+
+                after = page.next;
+                if after.is_none() {
+                    break;
+                }
+            }
+
+            if is_complete {
+                self.raft.write(NarrowGrants { grants: Vec::new() }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the memberships that no map gives, once per term and after each change of a provider.
+    async fn check_maps(&self, checked: &mut Option<CheckedMaps>) -> Result<(), Refusal> {
+        let providers = self.raft.read_local(|view| meta::providers(view)).await?;
+        let current = CheckedMaps { leadership: self.raft.leadership_id(), providers };
+        if checked.as_ref() != Some(&current) {
+            let change = None;
+            provider::end_unmapped_memberships(&self.raft, &self.entropy, &Caller::Cluster, change)
+                .await?;
+            *checked = Some(current);
+        }
+        Ok(())
+    }
+
+    async fn check(&self, maps: &mut Option<CheckedMaps>) -> Result<(), Refusal> {
         self.raft.check_history()?;
+        self.check_maps(maps).await?;
+        self.narrow_grants().await?;
+
         loop {
             let now = self.raft.wall_time()?;
             if !self.raft.read_local(move |view| ExpireCredentials::is_due(view, now)).await? {

@@ -3,6 +3,7 @@
 use crate::files::client::Client;
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
+use crate::files::level_4::needs_finalizing;
 use crate::files::tree::listing::all_pages;
 use dfs_core::limit::CHANGED_MEMBERS_MAX;
 use dfs_core::types::id::InodeId;
@@ -170,7 +171,15 @@ impl Grants<'_> {
     }
 
     async fn change(self, request: ChangeGrant) -> Result<ChangedGrant, ClientError> {
-        self.0.ask_once(&request, Subject::File(&request.directory)).await
+        let change = self.0.give_rights(&request, Subject::File(&request.directory)).await?;
+
+        // Level 4 cannot take history or `lock` from a grant, but its leader hides them from strangers.
+        let is_withdrawn = (change.after & request.removed).is_empty();
+        if is_withdrawn || request.principal.is_anonymous() {
+            Ok(change)
+        } else {
+            Err(needs_finalizing())
+        }
     }
 
     /// Revokes all grants of a user or group, one by one. Returns their number.
@@ -200,17 +209,6 @@ impl Grants<'_> {
             after: all.last().map(|last| last.directory),
         })
         .await
-    }
-
-    /// Returns the grants of a user and of the user's groups, sorted by directory name.
-    pub async fn usable_by(self, user: &UserInfo) -> Result<Vec<Grant>, ClientError> {
-        let mut grants = Vec::new();
-        for principal in user.principals() {
-            grants.extend(self.of(&principal).await?);
-        }
-
-        grants.sort_by(|first, second| first.name.cmp(&second.name));
-        Ok(grants)
     }
 
     /// Returns the grants that apply to a file or directory, the nearest first.

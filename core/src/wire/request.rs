@@ -150,6 +150,7 @@ crate::requests! {
         104 read_backup           ReadBackup                => BackupPage [Admin, Metadata, Storage] Role;
         105 take_snapshot         TakeSnapshot              => bool [Admin, Metadata] Admin;
         106 raise_level           Once<RaiseLevel>          => bool [Admin, Metadata] Admin;
+        189 list_narrowings       ListNarrowings            => NarrowingPage [Admin] Admin;
         107 set_node_mode         Once<SetNodeMode>         => () [Admin, Metadata, Host] Admin;
         108 excuse_members        ExcuseMembers             => Vec<NodeId> [Admin, Metadata] Admin;
         109 add_node              Once<AddMetadataNode>     => () [Admin, Metadata, Host] Admin;
@@ -168,6 +169,8 @@ crate::requests! {
         120 list_users            ListUsers                 => Vec<UserInfo> [Admin, Metadata] Admin;
         121 list_grants           ListGrants                => Vec<Grant> [Client, Metadata] User;
         122 show_grants           ShowGrants                => Vec<Grant> [Client, Metadata] Lookup;
+        190 list_access           ListAccess                => Vec<EffectiveGrant> [Client, Metadata] User;
+        191 show_access           ShowAccess                => AccessPage [Client, Metadata] Lookup;
 
         // Buckets and objects.
         123 create_bucket         Once<CreateBucket>        => BucketInfo [Client, Metadata, Gateway] User;
@@ -182,6 +185,7 @@ crate::requests! {
         132 list_versions         ListVersions              => KeyPage<ObjectSummary> [Client, Metadata, Gateway] List;
         133 list_multiparts       ListMultiparts            => KeyPage<MultipartInfo> [Client, Metadata, Gateway] List;
         134 list_parts            ListParts                 => PartPage [Client, Metadata, Gateway] Write;
+        192 sign_multipart        SignMultipart             => u64 [Gateway] Role;
         135 put_directory         Once<PutDirectory>        => StoredObject [Client, Metadata, Gateway] Write;
         136 create_multipart      Once<CreateMultipart>     => MultipartId [Client, Metadata, Gateway] Write;
         137 delete_objects        Once<DeleteObjects>       => Vec<DeletionResult> [Client, Metadata, Gateway] Write;

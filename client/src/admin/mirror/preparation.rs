@@ -323,7 +323,7 @@ impl Client {
                 let change =
                     if is_withdrawal { setting.cleared().ok_or_else(malformed)? } else { setting };
                 context
-                    .ask_once(&ChangeBucket { bucket: directory, change }, Subject::Cluster)
+                    .give_rights(&ChangeBucket { bucket: directory, change }, Subject::Cluster)
                     .await
                     .map(drop)
             }

@@ -35,7 +35,7 @@ impl Buckets<'_> {
     /// # Errors
     /// The name is taken, or the owner has reached the bucket limit.
     pub async fn create(self, request: &CreateBucket) -> Result<BucketInfo, ClientError> {
-        self.0.ask_once(request, Subject::File(&request.name.directory().into())).await
+        self.0.give_rights(request, Subject::File(&request.name.directory().into())).await
     }
 
     /// Removes an empty bucket and its directory.
@@ -94,7 +94,7 @@ impl Buckets<'_> {
         bucket: InodeId,
         change: BucketChange,
     ) -> Result<ChangedGrants, ClientError> {
-        self.0.ask_once(&ChangeBucket { bucket, change }, Subject::Cluster).await
+        self.0.give_rights(&ChangeBucket { bucket, change }, Subject::Cluster).await
     }
 
     /// Looks up a bucket by its name.

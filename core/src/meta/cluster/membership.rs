@@ -6,7 +6,7 @@ use crate::format::build::Build;
 use crate::health::maintenance;
 use crate::limit::{CHANGED_MEMBERS_MAX, REPLICATION_MAX};
 use crate::meta::record::{ClusterRecord, NodeRecord, SecretRecord};
-use crate::meta::state::{CLUSTER, EXCUSED_MEMBERS, NODES, SECRETS, Transaction};
+use crate::meta::state::{CLUSTER, EXCUSED_MEMBERS, GRANTS_NARROWED, NODES, SECRETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::encryption::EncryptionKey;
 use crate::model::refusal::Refusal;
@@ -86,6 +86,9 @@ pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), 
     tx.state.level = level;
     tx.put(CLUSTER, (), &record);
     tx.put(SECRETS, (), &SecretRecord { wrapping_key, ..SecretRecord::new(secret) });
+    if level >= FormatLevel::RELEASE_0_5 {
+        tx.put(GRANTS_NARROWED, (), &());
+    }
     Ok(())
 }
 

@@ -24,7 +24,7 @@ use crate::limit::{
     EXPIRED_CREDENTIALS_PER_ENTRY_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX,
     SNAPSHOT_ROWS_PER_ENTRY_MAX,
 };
-use crate::meta::access::console::{self, CloseConsoleSession, OpenConsoleSession};
+use crate::meta::access::console::{self, CloseConsoleSession, OpenConsoleSession, SessionBasis};
 use crate::meta::access::lost_claim::TakeClaims;
 use crate::meta::access::sign_on::{self, RecordSignIn};
 use crate::meta::access::signer::{self, ExpireCredentials};
@@ -56,6 +56,7 @@ use crate::meta::delegation;
 use crate::meta::delegation::lifetime::{ForgetDelegations, RevokeDelegation};
 use crate::meta::inode::overdraft::{self, SetOverdraftLimit};
 use crate::meta::inode::reservation;
+use crate::meta::level_4::{self, NarrowGrants};
 use crate::meta::object;
 use crate::meta::record::ReservedIds;
 use crate::meta::reference::abandon::AbandonReference;
@@ -218,7 +219,7 @@ macro_rules! commands {
 }
 
 commands! {
-    [OLDEST]
+    [BASE]
     // The cluster and its nodes.
     repeatable Initialise      => (),              membership::initialise;
     repeatable Tick            => (),              tick;
@@ -462,6 +463,9 @@ commands! {
         { user } "sign {user:?} in to the console";
     repeatable CloseConsoleSession => (),          console::close;
 
+    [RELEASE_0_5]
+    repeatable NarrowGrants    => (),              level_4::narrow;
+
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
         { user, note } "set the note of {user:?} to {note}";
@@ -481,6 +485,10 @@ impl Command {
             Command::ChangeSettings(ChangeSettings { changes }) => {
                 changes.iter().map(|change| change.key.level()).max().unwrap_or_default()
             }
+            Command::OpenConsoleSession(OpenConsoleSession {
+                basis: SessionBasis::OneTimePassword { .. },
+                ..
+            }) => FormatLevel::RELEASE_0_5,
             _ => self.level_of_row(),
         }
     }
@@ -525,6 +533,7 @@ impl Command {
                 DelegationStep::Return(_) => batch.changes.len() + DELEGATED_DIRECTORIES_MAX,
                 DelegationStep::Keep | DelegationStep::Extend(_) => batch.changes.len(),
             },
+            Command::NarrowGrants(NarrowGrants { grants, .. }) => grants.len(),
             Command::ForgetDelegations(_) => DELEGATED_DIRECTORIES_MAX,
             Command::MapUpload(MapUpload { spans, .. }) => spans.len(),
             Command::RemoveLeaseHolders(RemoveLeaseHolders { holders }) => holders.len(),

@@ -5,6 +5,7 @@
 use super::command::{Command, Outcome};
 use crate::meta::access;
 use crate::meta::cluster::host::Enrolment;
+use crate::meta::inode::requester::Rules;
 use crate::meta::record::Caller;
 use crate::meta::state::BUCKETS;
 use crate::meta::table::{MetadataError, StateReader};
@@ -40,7 +41,7 @@ impl Command {
         // or the bucket.
         let by = match caller {
             Caller::Signed { signer, .. } if *signer != Signer::Anonymous => {
-                access::rights_of(state_before, caller)?.user
+                access::rights_of(state_before, caller, Rules::Current)?.user
             }
             _ => caller.to_string(),
         };
@@ -95,6 +96,7 @@ impl Command {
             | Command::OpenConsoleSession(_)
             | Command::CloseConsoleSession(_)
             | Command::ExpireCredentials(_)
+            | Command::NarrowGrants(_)
             | Command::AdmitKey(_)
             | Command::SkipRevocationLists(_)
             | Command::RevokeDelegation(_)

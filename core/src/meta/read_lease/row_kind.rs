@@ -102,6 +102,8 @@ impl RowKind {
             | TableId::Charge
             | TableId::TrashBelow
             | TableId::ExcessTrash
+            | TableId::SparedTrash
+            | TableId::ReservedRevocations
             | TableId::Allotment
             | TableId::AccountDirectory
             | TableId::PastBytes
@@ -177,6 +179,7 @@ impl RowKind {
             | TableId::ReplacedSigners
             | TableId::ExcusedMembers
             | TableId::HostDescription
+            | TableId::GrantsNarrowed
             | TableId::Scan => None,
         }
     }

@@ -5,6 +5,7 @@
 use crate::limit::{SETUP_BYTES_MAX, SETUP_CHANGES_MAX};
 use crate::meta::inode::past_view::{PastView, Snapshot};
 use crate::meta::inode::{inodes, mark};
+use crate::meta::level_4;
 use crate::meta::record::{SetupEntryRecord, SetupRecord};
 use crate::meta::state::{
     BUCKET_SETTINGS, BUCKETS, ENTRIES, GRANTS, PREPARED_ITEMS, QUOTAS, REVOKED, ROOTS,
@@ -63,7 +64,9 @@ pub fn record(tx: &mut Transaction<'_>, request: &RecordSetup) -> Result<(), Met
     if request.removed.len() + request.entries.len() > SETUP_CHANGES_MAX {
         return Err(Refusal::TooLarge.into());
     }
-    if !request.entries.iter().all(SetupEntry::is_valid) {
+    let is_valid =
+        |entry: &SetupEntry| entry.is_valid() && level_4::can_store(tx, entry.item.rights());
+    if !request.entries.iter().all(is_valid) {
         return Err(Refusal::Malformed.into());
     }
 

@@ -14,8 +14,9 @@ use crate::meta::record::{
     InodeReservation, IssuerRecord, KeptAs, KeptVersion, LeaseHolderRecord, MultipartRecord,
     NodeRecord, OldVersion, OriginRecord, OriginalRecord, Overdraft, PastKey, PastNumbers, PastRow,
     ProviderRecord, RecoveryRecord, ReplacedSigners, RequestRecord, Resource, RootRecord,
-    SecretRecord, SessionRecord, SettingsRecord, SetupEntryRecord, SetupRecord, StoreCensus,
-    TrashKey, TrashRecord, TreeDelegations, TreeUsage, UploadRecord, UserDelegations, UserRecord,
+    SecretRecord, SessionRecord, SettingsRecord, SetupEntryRecord, SetupRecord, SparedTrash,
+    StoreCensus, TrashKey, TrashRecord, TreeDelegations, TreeUsage, UploadRecord, UserDelegations,
+    UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
@@ -96,7 +97,7 @@ macro_rules! tables {
 }
 
 tables! {
-    [OLDEST]
+    [BASE]
     /// The id and the settings of the cluster.
     1 CLUSTER: Table<(), ClusterRecord> => Cluster;
     /// Cluster time, the next ids, and totals.
@@ -379,6 +380,14 @@ tables! {
     126 SIGN_INS: Table<(u64, String), ()> => SignIn;
     /// The sessions of the console, by user and by the key in their certificates.
     127 CONSOLE_SESSIONS: Table<(String, KeyId), ConsoleSessionRecord> => ConsoleSession;
+
+    [RELEASE_0_5]
+    /// Has a row once no grant of level 4 allows more than it was meant to.
+    128 GRANTS_NARROWED: Table<(), ()> => GrantsNarrowed;
+    /// The trash items that each directory's quota does not purge early.
+    129 SPARED_TRASH: Table<InodeId, SparedTrash> => SparedTrash;
+    /// How many entries each user has added to the reserve of the revocation list.
+    130 RESERVED_REVOCATIONS: Table<String, u64> => ReservedRevocations;
 }
 
 /// Implements [`Record`] for types that have one version.
@@ -388,6 +397,7 @@ macro_rules! records {
 
 // Records that override `is_sound` implement `Record` in their own modules.
 records! {
+    SparedTrash,
     AccessKeyRecord, AccountRecord, ArrivalRecord, BlobNumber, BlobShare, BucketInfo, BucketName,
     CensusRecord, ChangeRecord, ChargeRecord, ClusterRecord, ClusterTime, CommitNumber, Counters,
     DelegationId, DelegationRecord, DeletedSettings, DirectoryGrants, EntryTarget, Event,
@@ -397,9 +407,18 @@ records! {
     MultipartRecord, NodeRecord, OldVersion, OriginRecord, OriginalRecord, Overdraft, PartInfo,
     PastNumbers, PastRow, Quota, ReceiptRecord, RecoveryRecord, ReplacedSigners, RequestId,
     RequestRecord, Revoked, Rights, RootRecord, ScanRecord, SecretRecord, SessionRecord,
-    SettingsRecord, SetupEntryRecord, SetupItem, SetupRecord, SnapshotInfo, StoreCensus, TrashKey,
+
+    SetupEntryRecord,
+    SetupItem,
+    SetupRecord,
+    SnapshotInfo,
+    StoreCensus, TrashKey,
     TrashRecord, TreeDelegations, TreeUsage, UploadRecord, UserDelegations, ProviderRecord, ConsoleSessionRecord, String, bool,
     u64,
+}
+
+impl Record for SettingsRecord {
+    const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
 }
 
 impl Record for UserRecord {

@@ -4,6 +4,9 @@ use super::{FileTarget, Principal, Rights};
 use crate::types::id::InodeId;
 use crate::types::name::NameBytes;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::BitOr;
+use strum::IntoStaticStr;
 
 /// Asks which user the cluster takes the caller to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +90,169 @@ pub struct Grant {
     pub rights: Rights,
 }
 
+/// Like [`ListGrants`], but returns each grant with its sources and its effect.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListAccess(pub ListGrants);
+
+/// Requests a page of the answer to who can reach a file or directory.
+///
+/// A caller without the right `manage` there sees only its own grants and its groups' grants. The
+/// [`Exposure`] is complete for every caller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShowAccess {
+    /// The file or directory.
+    pub target: FileTarget,
+    /// [`AccessCursor::START`], or the `next` of the previous page.
+    pub from: AccessCursor,
+}
+
+/// Where a page of [`ShowAccess`] starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessCursor {
+    /// After this number of the grants that apply to the target.
+    Applying(u32),
+    /// In the search for grants below the target: at this directory, after this many of its grants.
+    Below(InodeId, u32),
+}
+
+impl AccessCursor {
+    /// The start of the first page.
+    pub const START: AccessCursor = AccessCursor::Applying(0);
+}
+
+/// The reply to [`ShowAccess`]. The answer is the union of all pages, of which some can be empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessPage {
+    /// The grants on the target's directory and its ancestors, nearest first.
+    pub applying: Vec<EffectiveGrant>,
+    /// The grants on directories below the target.
+    ///
+    /// A policy's grant for a directory that does not exist yet has the id of its bucket.
+    pub below: Vec<EffectiveGrant>,
+    /// The summary of these grants, and of those that the caller may not see.
+    pub exposure: Exposure,
+    /// Where the next page starts; absent at the end.
+    pub next: Option<AccessCursor>,
+}
+
+/// A grant with its sources and its effect.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EffectiveGrant {
+    /// The grant, including any rights that are cancelled.
+    pub grant: Grant,
+    /// The rights that each source gives. They can overlap.
+    pub sources: BTreeMap<GrantSource, Rights>,
+    /// The rights that count, because no public access block cancels them.
+    pub rights: Rights,
+}
+
+impl EffectiveGrant {
+    /// Returns the rights that a public access block cancels.
+    #[must_use]
+    pub fn cancelled(&self) -> Rights {
+        self.grant.rights.without(self.rights)
+    }
+}
+
+/// What gave the rights of a grant.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, IntoStaticStr,
+)]
+#[strum(serialize_all = "lowercase")]
+pub enum GrantSource {
+    /// The ownership of the bucket.
+    Owner,
+    /// [`ChangeGrant`](super::ChangeGrant), or the setup of a home or a mirror.
+    Grant,
+    /// The bucket's ACL, so a new ACL replaces the rights. At format level 4, that includes single
+    /// grants on the bucket's directory.
+    Acl,
+    /// The bucket's policy.
+    Policy,
+}
+
+/// Summarises who can reach a file or directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exposure {
+    /// The public's rights on all of it.
+    pub whole: PublicRights,
+    /// The public's rights from grants on directories below it.
+    pub parts: PublicRights,
+    /// True if a named group, or a user other than the owner, has rights on all of it.
+    ///
+    /// Outside buckets, the caller counts as the owner.
+    pub is_shared: bool,
+    /// True if such a group or user has a grant on a directory below it.
+    pub has_shared_parts: bool,
+}
+
+impl Exposure {
+    /// Returns the public's rights on all of it, or on any part.
+    #[must_use]
+    pub fn anywhere(self) -> PublicRights {
+        self.whole | self.parts
+    }
+
+    /// Returns true if `anonymous` or `everyone` has a right anywhere in it.
+    #[must_use]
+    pub fn is_public(self) -> bool {
+        self.anywhere() != PublicRights::default()
+    }
+
+    /// Returns the summary without the grants below.
+    #[must_use]
+    pub fn without_parts(self) -> Exposure {
+        Exposure { parts: PublicRights::default(), has_shared_parts: false, ..self }
+    }
+}
+
+impl BitOr for Exposure {
+    type Output = Exposure;
+
+    fn bitor(self, other: Exposure) -> Exposure {
+        Exposure {
+            whole: self.whole | other.whole,
+            parts: self.parts | other.parts,
+            is_shared: self.is_shared || other.is_shared,
+            has_shared_parts: self.has_shared_parts || other.has_shared_parts,
+        }
+    }
+}
+
+/// The rights of the two public groups.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublicRights {
+    /// The rights of `everyone`, which has all users of the cluster.
+    pub all_users: Rights,
+    /// The rights of `anonymous`, which has anybody who can connect to a gateway.
+    pub anybody: Rights,
+}
+
+impl PublicRights {
+    /// Returns what a grant gives to the public: nothing, unless it is for a public group.
+    #[must_use]
+    pub fn of(principal: &Principal, rights: Rights) -> PublicRights {
+        if principal.is_anonymous() {
+            PublicRights { anybody: rights, ..PublicRights::default() }
+        } else if principal.is_public() {
+            PublicRights { all_users: rights, ..PublicRights::default() }
+        } else {
+            PublicRights::default()
+        }
+    }
+}
+
+impl BitOr for PublicRights {
+    type Output = PublicRights;
+
+    fn bitor(self, other: PublicRights) -> PublicRights {
+        PublicRights {
+            all_users: self.all_users | other.all_users,
+            anybody: self.anybody | other.anybody,
+        }
+    }
+}
+
 impl UserInfo {
     /// Returns the principals whose rights the user has: the user and all its groups.
     ///
@@ -99,4 +265,21 @@ impl UserInfo {
         }
         principals.into_iter()
     }
+}
+
+/// Requests one page of the grants that the upgrade from format level 4 has yet to narrow.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListNarrowings {
+    /// The `next` of the previous page.
+    pub after: Option<InodeId>,
+}
+
+/// The reply to [`ListNarrowings`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NarrowingPage {
+    /// The grants. A page can be empty although more follow.
+    pub grants: Vec<crate::model::NarrowedGrant>,
+    /// Where the next page starts; absent at the end. The first page is the end only if the leader
+    /// has finished, or if there are no grants at all.
+    pub next: Option<InodeId>,
 }

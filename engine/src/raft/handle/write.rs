@@ -1,6 +1,7 @@
 //! The steps around a write: the leader's checks before it, and the waits for holders after it.
 
 use super::RaftHandle;
+use dfs_core::format::FormatLevel;
 use dfs_core::lease::delegation::Contender;
 use dfs_core::meta::{
     self, Access, Caller, CheckedBatch, LeasePath, LogCommand, Outcome, Proposal,
@@ -72,7 +73,12 @@ impl RaftHandle {
     ) -> Result<Outcome, Refusal> {
         // Check the permissions of anonymous requests before appending them, so that
         // unauthenticated clients cannot fill the log.
-        if matches!(caller, Caller::Signed { signer: Signer::Anonymous, .. }) {
+        let is_anonymous = matches!(caller, Caller::Signed { signer: Signer::Anonymous, .. });
+        // Until an upgrade is finalized, `apply` checks as the previous release did.
+        let needs_current_rules = proposal.is_laxer_at_level_4()
+            && !caller.is_privileged()
+            && self.state().level < FormatLevel::RELEASE_0_5;
+        if is_anonymous || needs_current_rules {
             Box::pin(self.check_rights(caller.clone(), proposal.clone())).await?;
             self.check_still_awaited()?;
         }

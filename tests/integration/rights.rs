@@ -184,3 +184,42 @@ fn a_name_outside_the_home_directory_gets_the_command_that_works() {
     assert!(!run(nina, "put tree/pay").stderr.contains("grant"));
     assert!(!run(nina, "put tree/pay home/other/").stderr.contains("home/nina"));
 }
+
+#[test]
+fn a_user_with_add_fills_a_drop_box_and_one_without_history_sees_no_trash() {
+    let cluster = Cluster::start(1, 1);
+    let admin = &cluster.path().join("client.toml");
+    let scanner = &add_user(&cluster, "scanner");
+    let clerk = &add_user(&cluster, "clerk");
+    run(admin, "mkdir scans").succeeds();
+    run(admin, "grant scans --user scanner --allow add").succeeds();
+    run(admin, "grant scans --user clerk --allow list-current,read-current,write-current")
+        .succeeds();
+    run(admin, "grant scans --user clerk --allow write-history").fails(2, "needs write-current");
+
+    fs::create_dir_all(cluster.path().join("tree/empty")).unwrap();
+    fs::write(cluster.path().join("tree/small"), "page").unwrap();
+    fs::write(cluster.path().join("tree/large"), vec![7; 5 << 20]).unwrap();
+    for line in ["put tree/small scans/one", "put -r tree scans/", "mkdir scans/box"] {
+        run(scanner, line).succeeds();
+    }
+    for line in [
+        "put tree/large scans/one --overwrite",
+        "append tree/small scans/one",
+        "mv scans/one scans/two",
+        "rm scans/one",
+        "cat scans/one",
+    ] {
+        run(scanner, line).fails(DENIED, "scanner does not have");
+    }
+
+    assert_eq!(run(clerk, "cat scans/tree/small").succeeds().stdout, "page");
+    run(clerk, "rm scans/one").succeeds();
+    run(clerk, "undelete scans/one").fails(DENIED, "`list-history`");
+    run(admin, "grant scans --user clerk --allow list,read,write").succeeds();
+    run(clerk, "undelete scans/one").succeeds();
+
+    // Strangers get history only if the command names it.
+    let message = run(admin, "grant scans --group anonymous --allow read").succeeds().stderr;
+    assert!(message.contains("has read-current on"), "{message}");
+}

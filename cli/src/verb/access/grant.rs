@@ -10,22 +10,30 @@ use clap::builder::TypedValueParser;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::GrantReport;
-use dfs_client::{Client, ClientError};
+use dfs_client::{Client, ClientError, EffectiveAccess, ShellCommand, audience};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
-use dfs_core::wire::metadata::{ChangedGrant, FileTarget, Principal, Right, Rights};
+use dfs_core::wire::metadata::{
+    ChangedGrant, Exposure, FileTarget, InvalidRights, Principal, Right, Rights,
+};
 
 const GRANT_EXAMPLES: &str = "\
 Examples:
   dfs-cli grant projects/x --group team --allow list,read,write
   dfs-cli grant public --group everyone --allow list,read
   dfs-cli grant / --user backup --allow list,read
+  dfs-cli grant scans --user scanner --allow add
+  dfs-cli grant reports --group auditors --allow list-current,read-current
 
 The rights apply to the directory and everything under it, in addition to any granted on its \
 parents. `list` allows listing names, `read` allows reading files, `write` allows creating, \
-changing and deleting them, and `manage` allows changing grants and the number of copies. `list` \
-and `read` also cover the directory's snapshots, including files that have since been deleted. \
-See docs/guides/access.md.";
+changing and deleting them, and `manage` allows changing grants and the number of copies. `add` \
+allows only creating files, and `lock` only setting the retention and legal holds of S3 objects.
+
+`list`, `read` and `write` include history: older versions, the trash and snapshots. `write` also \
+includes `add` and `lock`. For less, use list-current, read-current and write-current, and add \
+list-history, read-history or write-history as needed. The group anonymous gets history and `lock` \
+only if you name them. See docs/guides/access.md.";
 
 const REVOKE_EXAMPLES: &str = "\
 Examples:
@@ -40,8 +48,8 @@ Examples:
   dfs-cli grants projects/x/report.pdf
   dfs-cli grants /
 
-Lists the grants on this directory and all its parents. Without the `manage` right, you see only \
-the grants that apply to you.";
+Lists the grants on this directory and all its parents, and then the public grants below it; --json \
+omits the latter. Without the `manage` right, you see only the grants that apply to you.";
 
 /// The user or group whose grant changes.
 #[derive(Args, Debug)]
@@ -64,6 +72,22 @@ impl PrincipalArgs {
     }
 }
 
+/// The two meanings of a list of rights.
+#[derive(Clone, Copy, Debug)]
+struct AllowedRights {
+    /// For users, the main rights include history and `lock`.
+    for_users: Rights,
+    /// For the group `anonymous`, they do not.
+    for_strangers: Rights,
+}
+
+fn allowed_rights(text: &str) -> Result<AllowedRights, InvalidRights> {
+    Ok(AllowedRights {
+        for_users: Rights::parse_complete(text)?,
+        for_strangers: Rights::parse_narrowly(text)?,
+    })
+}
+
 #[derive(Args, Debug)]
 #[command(after_help = GRANT_EXAMPLES)]
 pub struct GrantArgs {
@@ -72,9 +96,9 @@ pub struct GrantArgs {
     path: RemotePath,
     #[command(flatten)]
     to: PrincipalArgs,
-    /// One or more of list, read, write and manage, or all
-    #[arg(long, value_name = "RIGHTS")]
-    allow: Rights,
+    /// One or more of list, read, write, add, lock and manage, or all; see below for narrower ones
+    #[arg(long, value_name = "RIGHTS", value_parser = allowed_rights)]
+    allow: AllowedRights,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -85,12 +109,17 @@ impl GrantArgs {
             |world| self.cluster.of([&self.path])?.client(world),
             async |_, client| {
                 let principal = self.to.principal();
+                let rights = if principal.is_anonymous() {
+                    self.allow.for_strangers
+                } else {
+                    self.allow.for_users
+                };
                 let outcome =
-                    client.grants().grant(self.path.target(), principal.clone(), self.allow).await;
+                    client.grants().grant(self.path.target(), principal.clone(), rights).await;
                 let ChangedGrant { place, after, .. } =
                     outcome.map_err(|error| explain(error, &self.path))?;
                 note(format_args!("{principal} has {after} on {}", self.path));
-                if self.allow.has(Right::List) || self.allow.has(Right::Read) {
+                if rights.has(Right::ListHistory) || rights.has(Right::ReadHistory) {
                     note_snapshots(client, place.inode).await;
                 }
 
@@ -146,7 +175,7 @@ pub struct RevokeArgs {
     path: RemotePath,
     #[command(flatten)]
     from: PrincipalArgs,
-    /// One or more of list, read, write and manage
+    /// The rights to remove, as for `grant`
     #[arg(long, visible_alias = "allow", value_name = "RIGHTS", default_value = "all")]
     rights: Rights,
     #[command(flatten)]
@@ -175,7 +204,10 @@ impl RevokeArgs {
                 FailureKind::NotFound,
                 format_args!("{principal} has no grant on {path}"),
             )
-            .hint(format_args!("`dfs-cli grants {path}` shows where each right comes from")));
+            .hint(format_args!(
+                "`{}` shows where each right comes from",
+                path.add_to(ShellCommand::dfs("grants"))
+            )));
         } else if after.is_empty() {
             note(format_args!("{principal} no longer has a grant on {path}"));
         } else {
@@ -214,23 +246,30 @@ pub struct GrantsArgs {
 
 impl GrantsArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let grants = run_with_client(
+        let EffectiveAccess { applying: mut grants, below, exposure } = run_with_client(
             |world| self.cluster.of([&self.path])?.client(world),
-            async |_, client| match client.grants().on(self.path.target()).await {
+            async |_, client| match client.grants().effective(self.path.target()).await {
                 Err(ClientError::NotFound { .. }) => Err(self.path.not_found()),
-                grants => Ok(grants?),
+                access => Ok(access?),
             },
         )?;
 
-        let reports: Vec<GrantReport> = grants.into_iter().rev().map(GrantReport::from).collect();
+        grants.reverse();
         if self.json {
-            return print_lines(&reports);
+            return print_lines(grants.into_iter().map(GrantReport::from));
         }
-        if reports.is_empty() {
+
+        if grants.is_empty() {
             note(format_args!("no grant applies to {}; administrators need none", self.path));
-            return Ok(());
         }
-        print(grant_table(&reports))
+        grants.extend(below.into_iter().filter(|effective| effective.grant.principal.is_public()));
+        if !grants.is_empty() {
+            print(grant_table(&grants))?;
+        }
+        if exposure.is_none_or(Exposure::is_public) {
+            note(format_args!("public access: {}", audience::describe(exposure)));
+        }
+        Ok(())
     }
 }
 

@@ -12,7 +12,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::utc;
 use dfs_client::report::rfc3339;
 use dfs_client::s3::{Credentials, Endpoint, REGION, discover, key_lifetime, scope_path};
-use dfs_client::{Client, ClientError, World};
+use dfs_client::{Client, ClientError, ShellCommand, World};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::{AccessKeyId, AccessKeyInfo, AccessSecret, Rights, ScopeEntry};
@@ -109,8 +109,8 @@ struct CreateArgs {
     /// Limit the key to BUCKET, BUCKET/DIRECTORY/ or BUCKET/OBJECT; can be repeated
     #[arg(long, value_name = "PATH", value_parser = scope_path)]
     only: Vec<String>,
-    /// Limit the key to some of list, read, write and manage [default with --only: list,read,write]
-    #[arg(long, value_name = "RIGHTS")]
+    /// Limit the key to these rights, as for `grant` [default with --only: list,read,write]
+    #[arg(long, value_name = "RIGHTS", value_parser = Rights::parse_complete)]
     allow: Option<Rights>,
     /// URL of a gateway, for the printed settings [default: one of the cluster's gateways]
     #[arg(long, value_name = "URL")]
@@ -144,8 +144,10 @@ pub struct AccessKeyReport {
 struct ScopeReport {
     /// A directory with a trailing slash, an object, or empty for all buckets.
     path: String,
-    /// A subset of `list`, `read`, `write` and `manage`.
+    /// Those of `list`, `read`, `write` and `manage` that apply to the current objects.
     rights: Vec<&'static str>,
+    /// The rights in the words of `--allow`, which include `read-current`, `add` and the like.
+    exact_rights: Vec<&'static str>,
 }
 
 /// The output of `s3 key create`.
@@ -165,8 +167,9 @@ impl From<&AccessKeyInfo> for AccessKeyReport {
         let access_key_id = key.id.to_string();
         let user = key.user.clone();
         let describe = |entry: &ScopeEntry| ScopeReport {
-            path: entry.path.clone(),
-            rights: entry.rights.words(),
+            path: entry.selection().to_string(),
+            rights: entry.rights().broadened().words(),
+            exact_rights: entry.rights().words(),
         };
         AccessKeyReport {
             access_key_id,
@@ -301,14 +304,16 @@ pub async fn add_own_user(client: &Client, user: &str) -> Result<(), Failure> {
         let failure =
             Failure::from(ClientError::Refused(Refusal::UnknownUser { user: user.to_owned() }));
         return Err(failure.hint(format_args!(
-            "a key must belong to an existing user; ask an administrator to run `dfs-cli users \
-             add {user}`"
+            "a key must belong to an existing user; ask an administrator to run `{}`",
+            ShellCommand::dfs("users add").operand(user)
         )));
     }
 
     let home_directory = None;
     client.users().add(user, home_directory).await?;
-    let hint = format!("finish with `dfs-cli users set {user} --buckets {FIRST_BUCKETS}`");
+    let set =
+        ShellCommand::dfs("users set").operand(user).option("--buckets", FIRST_BUCKETS.to_string());
+    let hint = format!("finish with `{set}`");
     client
         .buckets()
         .set_limit(user, FIRST_BUCKETS)
@@ -324,11 +329,13 @@ pub async fn add_own_user(client: &Client, user: &str) -> Result<(), Failure> {
 /// Formats the settings for common S3 clients as a valid shell script.
 fn settings(credentials: &Credentials, endpoint: &str) -> String {
     let exports = credentials.exports(endpoint);
+    let restic =
+        ShellCommand::new("restic").option("--repo", format!("s3:{endpoint}/BUCKET")).words("init");
     format!(
         "# For aws, the AWS SDKs, rclone and restic:\n{exports}\n# For rclone, add this to its \
          configuration file; then use dfs:BUCKET\n#   [dfs]\n#   type = s3\n#   provider = \
          Other\n#   env_auth = true\n#   endpoint = {endpoint}\n#   region = {REGION}\n\n# For \
-         restic:\n#   restic --repo s3:{endpoint}/BUCKET init\n"
+         restic:\n#   {restic}\n"
     )
 }
 

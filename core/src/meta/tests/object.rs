@@ -3,6 +3,8 @@
 mod boundary;
 mod bucket;
 mod cost;
+mod effective_access;
+mod fine_rights;
 mod lifecycle;
 mod limited_key;
 mod lock;
@@ -12,6 +14,7 @@ mod name;
 mod policy;
 mod public_access;
 mod reference;
+mod upgrade;
 
 use super::*;
 use crate::limit::DAY_MS;

@@ -13,6 +13,8 @@ use dfs_client::local_file::{Links, blocking, sync};
 use dfs_client::report::Omissions;
 use dfs_client::{Client, ClientError, OperationId, Tree};
 use dfs_core::model::IfNotEmpty;
+use dfs_core::model::Right;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{AttributeChange, DeleteFile, FileType, ListEntry};
 use dfs_transport::world::World;
@@ -248,9 +250,12 @@ impl Side {
                 // Set the mtime. The reply shows whether anything else differs.
                 let change =
                     AttributeChange { modified: attributes.modified, ..AttributeChange::default() };
-                let entry = cluster.tree.set_attributes(cluster.name(path)?, change, None).await?;
-                stored::set_attributes(&cluster.tree, &entry, &attributes).await?;
-                Ok(())
+                let name = cluster.name(path)?;
+                let set = async {
+                    let entry = cluster.tree.set_attributes(name.clone(), change, None).await?;
+                    stored::set_attributes(&cluster.tree, &entry, &attributes).await
+                };
+                Ok(cluster.unless_only_adding(&name, preservation, set.await.map(drop)).await?)
             }
         }
     }
@@ -326,7 +331,7 @@ impl ClusterSide {
         let (directory, is_new) = match self.tree.make_new_directory(name.clone(), initial).await {
             // A request without a mode only makes an existing directory explicit.
             Err(ClientError::NameExists { .. }) => {
-                (self.tree.make_directory(name, now).await?, false)
+                (self.tree.make_directory(name.clone(), now).await?, false)
             }
             result => (result?, true),
         };
@@ -343,11 +348,31 @@ impl ClusterSide {
             attributes.interim(&current)
         };
         if let Some(change) = first_change {
-            stored::set_attributes(&self.tree, &ListEntry::Directory(directory), &change).await?;
+            let entry = ListEntry::Directory(directory);
+            let outcome = stored::set_attributes(&self.tree, &entry, &change).await;
+            self.unless_only_adding(&name, preservation, outcome.map(drop)).await?;
             current = change;
         }
 
         Ok(ReadyDirectory { remaining: preservation.remaining(attributes, &current), omissions })
+    }
+
+    /// Ignores a refusal to set attributes if the user has only `add`, whose files keep the defaults.
+    ///
+    /// An archive must keep all attributes, so it fails.
+    async fn unless_only_adding(
+        &self,
+        name: &FileName,
+        preservation: &Preservation,
+        outcome: Result<(), ClientError>,
+    ) -> Result<(), ClientError> {
+        let is_denied = matches!(outcome, Err(ClientError::Refused(Refusal::AccessDenied { .. })));
+        if !is_denied || preservation.copies_everything() {
+            return outcome;
+        }
+
+        let rights = self.tree.find_with_rights(name.clone()).await?.rights;
+        if rights.has(Right::Add) && !rights.has(Right::Write) { Ok(()) } else { outcome }
     }
 
     /// Deletes files with one request, or removes one directory.

@@ -276,6 +276,7 @@ pub(super) fn is_laxer(command: &Command) -> bool {
             .iter()
             .any(|object| object.version.is_some() || object.condition.tests_etag()),
         Command::MakeLink(_)
+        | Command::ApplyClass(_)
         | Command::ChangeObject(_)
         | Command::CreateMultipart(_)
         | Command::CompleteMultipart(_)

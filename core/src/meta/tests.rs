@@ -239,7 +239,11 @@ fn delete_grace_ms() -> u64 {
 impl Machine {
     /// Creates a cluster with storage nodes 1 to `nodes`.
     pub fn with_nodes(nodes: u64) -> Machine {
-        let level = FormatLevel::NEWEST;
+        Machine::at_level(FormatLevel::NEWEST, nodes)
+    }
+
+    /// Like [`Machine::with_nodes`], for a cluster of any format level.
+    pub fn at_level(level: FormatLevel, nodes: u64) -> Machine {
         let mut machine = Machine { user: ADMIN, ..Machine::default() };
         let settings = ClusterSettings::default();
         machine

@@ -38,8 +38,12 @@ where
     F: Future<Output = Result<R::Reply, Refusal>> + Send + 'a,
 {
     let encoder = inbound.exchange.encoder();
+    let level = inbound.build.levels.newest;
     let request = inbound.decode()?;
-    Ok(Box::pin(handler(request).map(move |reply| encoder.encode(&reply?))))
+
+    Ok(Box::pin(handler(request).map(move |reply| {
+        encoder.encode(&reply.map_err(|refusal| meta::level_4::refusal_for(level, refusal))?)
+    })))
 }
 
 impl NamespaceServer {
@@ -84,6 +88,7 @@ impl NamespaceServer {
             AbortUpload => raft.write_for(client, request),
             LocateBlobs => self.locate_blobs(request, client),
             LocateGroups => self.locate(request, client),
+            PermitRead => self.permit_read(request, client),
             OpenEntry => self.open(client, move |access| access.open_entry(&request.target)),
             StatFile => self.look_up(client, move |access| access.stat(&request.target)),
             FindEntry => self.look_up(client, move |access| access.find_entry(&request.target)),
@@ -165,7 +170,7 @@ impl NamespaceServer {
             ReadLeased => self.read_leased(request, client),
 
             // Delegations.
-            ChangeBatch => self.apply_batch(request, client, deadline),
+            ChangeBatch => self.apply_batch(request, client, deadline).map_ok(move |result| result.for_level(level)),
             ListDelegations => self.read(client, move |access| access.list_delegations(&request)),
             Once<ReportStoppedQueue> => raft.write_for(client, request),
 
@@ -195,7 +200,7 @@ impl NamespaceServer {
             // The cluster.
             WhoLeads => ready(Ok(raft.leadership())),
             ListNodes => self.nodes(request, deadline),
-            ClusterStatus => self.overview(deadline).map_ok(move |summary| summary.shown_to(client.is_privileged())),
+            ClusterStatus => self.overview(deadline).map_ok(move |summary| summary.shown_to(client.is_privileged()).for_level(level)),
             ListGateways => self.gateway_addresses(),
             NodeHistory => self.history(request, deadline),
             ShowTime => raft.look_up(|view| meta::time(view)),
@@ -212,6 +217,7 @@ impl NamespaceServer {
             ReadBackup => self.read_backup(request, inbound.peer.clone()),
             TakeSnapshot => self.take_snapshot(request),
             Once<RaiseLevel> => self.raise_level(request, client),
+            ListNarrowings => self.raft.read(move |view| meta::level_4::list_narrowings(view, &request)),
             Once<SetNodeMode> => self.set_node_mode(request, sender, client),
             ExcuseMembers => raft.write_for(client, request),
             Once<AddMetadataNode> => self.add_metadata_node(request, sender, client),
@@ -225,19 +231,25 @@ impl NamespaceServer {
             Once<SetMembership> => raft.write_for(client, request),
             Once<SetBucketLimit> => raft.write_for(client, request),
             Once<SetNote> => raft.write_for(client, request),
-            Once<ChangeGrant> => raft.write_for(client, request),
+            Once<ChangeGrant> => async move { raft.write_for(client, self.narrow(request, level).await?).await },
             WhoAmI => self.look_up(client, |access| access.who_am_i()),
             ShowUser => self.look_up(client, move |access| access.show_user(&request.name)),
             ListUsers => self.read(client, move |access| access.list_users(&request)),
             ListGrants => self.read(client, move |access| access.list_grants(&request)),
             ShowGrants => self.read(client, move |access| access.show_grants(&request)),
+            ListAccess => self.read(client, move |access| access.list_access(&request)),
+            ShowAccess => self.read(client, move |access| access.show_access(&request)),
 
             // Buckets and objects. The data of objects and parts arrives through an ordinary
             // `Commit`.
-            Once<CreateBucket> => self.create_bucket(request, client),
+            Once<CreateBucket> => async move {
+                self.create_bucket(self.narrow(request, level).await?, client).await
+            },
             Once<RemoveBucket> => raft.write_for(client, request),
             Once<SetBucketOwner> => raft.write_for(client, request),
-            Once<ChangeBucket> => raft.write_for(client, request),
+            Once<ChangeBucket> => async move { raft.write_for(client, self.narrow(request, level).await?).await },
+            AcceptBucket => raft.write_for(client, request),
+            Once<SetBucketMode> => raft.write_for(client, request),
             FindBucket => self.look_up(client, move |access| access.find_bucket(&request)),
             ShowBucket => self.read(client, move |access| access.show_bucket(&request)),
             ListBuckets => self.read(client, move |access| access.list_buckets(&request)),
@@ -246,6 +258,7 @@ impl NamespaceServer {
             ListVersions => self.read(client, move |access| access.list_versions(&request)),
             ListMultiparts => self.read(client, move |access| access.list_multiparts(&request)),
             ListParts => self.read(client, move |access| access.list_parts(&request)),
+            SignMultipart => raft.look_up(move |view| meta::sign_multipart(view, request)),
             Once<PutDirectory> => self.write_if_space(request, client),
             Once<CreateMultipart> => self.write_if_space(request, client),
             Once<DeleteObjects> => raft.write_for(client, request),
@@ -269,7 +282,7 @@ impl NamespaceServer {
             AssumeRole => self.assume_role(request, client),
             AssumeWebIdentity => self.assume_web_identity(request, client),
             Once<SetProvider> => self.set_provider(request, client),
-            Once<RemoveProvider> => raft.write_for(client, request),
+            Once<RemoveProvider> => self.remove_provider(request, client),
             ListProviders => self.read(client, |access| access.list_providers()),
             Once<BindUser> => raft.write_for(client, request),
 

@@ -1,7 +1,8 @@
-//! Serves the requests that finalize an upgrade.
+//! Serves the requests that finalize an upgrade, and adapts those of the previous release.
 
 use super::NamespaceServer;
 use dfs_core::format::FormatLevel;
+use dfs_core::meta::level_4::GrantingRequest;
 use dfs_core::meta::{self, Caller};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeName, Role};
@@ -44,6 +45,23 @@ impl NamespaceServer {
         }
 
         self.raft.write_for(client, request).await
+    }
+
+    /// Removes the rights that a request would give although its author has not named them.
+    ///
+    /// `sender` is the newest level of the sender's build.
+    pub(super) async fn narrow<R: GrantingRequest + Clone + Send + Sync + 'static>(
+        &self,
+        once: Once<R>,
+        sender: FormatLevel,
+    ) -> Result<Once<R>, Refusal> {
+        if !once.request.may_be_too_broad(sender) {
+            return Ok(once);
+        }
+
+        let Once { key, request } = once;
+        let request = self.raft.look_up(move |view| request.clone().narrowed(view)).await?;
+        Ok(key.of(request))
     }
 
     /// Checks that a metadata node responds, and that its build supports `level`.

@@ -215,7 +215,9 @@ fn add_tables(catalog: &mut Catalog) {
         DELEGATIONS USER_DELEGATIONS DELEGATED DELEGATED_TREES DELEGATION_INDEX REVOKED_DIRECTORIES USED_NAMES
         ROOTS SNAPSHOTS SNAPSHOT_NAMES DELETED_SNAPSHOTS PAST PAST_BY PAST_USES PAST_BYTES PAST_ABANDONED
         PAST_NUMBERS DROPPED_MAPS CENSUS STORE_CENSUS WEAK_GROUPS LEASE_HOLDERS SCANS
-        KEY_DEADLINES PROVIDERS IDENTITIES SIGN_INS CONSOLE_SESSIONS
+        SPARED_TRASH RESERVED_REVOCATIONS
+        UNCONFIRMED_BUCKETS UNCONFIRMED_COUNT BUCKET_MODES
+        KEY_DEADLINES PROVIDERS IDENTITIES SIGN_INS CONSOLE_SESSIONS GRANTS_NARROWED
     }
 
     // `SCANS` has this cursor as bytes.
@@ -322,6 +324,8 @@ fn add_signed_bytes(catalog: &mut Catalog) {
         Permission::Write { client, blob, group, epoch, chunk_size, write_quorum, nodes, domains },
         Permission::Copy { source: node, chunk, epoch, checksum },
         Permission::ReadGroup { reader: node, blob, group },
+        Permission::Check { client, blob },
+        Permission::ReadRanges { client, request: checksum },
     ] {
         // A new variant also needs a value in the list above.
         let name = match permission {
@@ -329,6 +333,8 @@ fn add_signed_bytes(catalog: &mut Catalog) {
             Permission::Write { .. } => "write",
             Permission::Copy { .. } => "copy",
             Permission::ReadGroup { .. } => "group read",
+            Permission::Check { .. } => "check",
+            Permission::ReadRanges { .. } => "range read",
         };
         catalog.bytes(format!("signed {name} permission"), encode(&permission));
         catalog.bytes(format!("signed {name} token"), encode(&key.issue(&permission, expires)));
@@ -336,6 +342,7 @@ fn add_signed_bytes(catalog: &mut Catalog) {
 
     let (store, position, cluster, revoked, sender) = catalog.sample().value;
     catalog.bytes("signed copy proof", encode(&key.prove(chunk, epoch, checksum, 4)));
+    catalog.bytes("masked checksum", key.mask(chunk, epoch, checksum).0);
     catalog.bytes("signed position", encode(&key.sign_position(position)));
     catalog.bytes("signed revocations", SignedRevocations::message(cluster, &[revoked], b"sealed"));
     catalog.bytes("signed joining key", ProvenKey::message(sender));

@@ -1,5 +1,6 @@
 //! Buckets and objects.
 
+mod acceptance;
 mod boundary;
 mod bucket;
 mod cost;
@@ -8,6 +9,7 @@ mod fine_rights;
 mod lifecycle;
 mod limited_key;
 mod lock;
+mod mode;
 mod model;
 mod multipart;
 mod name;
@@ -54,6 +56,16 @@ impl Machine {
         result
     }
 
+    /// Creates a bucket as the current caller, and lets the administrator confirm it.
+    fn add_bucket(&mut self, text: &str) -> InodeId {
+        let directory = self.once(new_bucket(text)).unwrap().directory;
+        if format_level(&self.state).unwrap() >= crate::format::FormatLevel::RELEASE_0_5 {
+            let request = AcceptBucket { name: name(text), for_everyone: true };
+            self.as_admin(|machine| machine.apply(request)).unwrap();
+        }
+        directory
+    }
+
     /// Creates an access key for a user, optionally with an imported secret.
     fn add_key(
         &mut self,
@@ -96,7 +108,7 @@ impl Bucket {
     fn new() -> Bucket {
         let mut machine = Machine::checked();
         machine.signer = machine.add_signer("alice");
-        let id = machine.once(new_bucket("pics")).unwrap().directory;
+        let id = machine.add_bucket("pics");
         Bucket { machine, id }
     }
 

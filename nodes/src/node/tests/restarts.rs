@@ -7,8 +7,8 @@ use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace, IfMissing};
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Creating a store takes four renames: for its format level, its identity file, and their copies.
-const CREATION_RENAMES: u32 = 4;
+/// Creating a store takes two renames: for its identity file and that file's copy.
+const CREATION_RENAMES: u32 = 2;
 
 /// A disk on which the renames that create a store succeed, and the next `failures` renames fail.
 struct FailingDisk {
@@ -31,6 +31,11 @@ impl Disk for FailingDisk {
 
     /// Lets the renames that create the store succeed, and then fails the next `self.failures`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        // The node stores a format level at its start, and again when it learns the cluster's.
+        if to.starts_with("FORMAT") {
+            return self.directory.rename(from, to);
+        }
+
         let earlier_renames = self.renames.fetch_add(1, Ordering::Relaxed);
         if earlier_renames >= CREATION_RENAMES && earlier_renames - CREATION_RENAMES < self.failures
         {

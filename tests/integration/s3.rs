@@ -7,4 +7,5 @@ mod grants;
 mod listing;
 mod multipart;
 mod objects;
+mod sandbox;
 mod versions;

@@ -2,6 +2,7 @@
 //!
 //! - Browsers send a cookie to all ports of a host, and the gateway serves users' HTML on one of
 //!   them. So a session needs its cookie *and* its random path, which no other origin can learn.
+//!   The gateway also sandboxes its pages, so that they cannot set or evict cookies.
 //! - A change needs the console's own `Origin`.
 //! - Another origin cannot lead a browser into a session, such as an attacker's own.
 //! - A dashboard also requires a `Host` on loopback, which stops DNS rebinding. Its link works

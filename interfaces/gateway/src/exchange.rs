@@ -9,6 +9,7 @@ use crate::host::Addressing;
 use crate::limit::UNSIGNED_PERMIT_TIME;
 use crate::operation::Operations;
 use crate::overload::slow_down;
+use crate::sandbox;
 use crate::server::{RunningRequest, Server};
 use crate::sts::{self, StsRequest};
 use dfs_core::wire::metadata::{CorsRule, FetchAccessKey, InvalidBucketName};
@@ -51,6 +52,7 @@ pub(crate) async fn serve(
 ) -> Response<LoggedBody> {
     let gateway = Arc::clone(&server.gateway);
     let mut response = respond(server, request, running).await;
+    sandbox::confine(response.status(), response.headers_mut());
 
     // At the connection limit, disable keep-alive. Otherwise clients that send an occasional
     // request could hold all connection slots.
@@ -473,6 +475,7 @@ impl Exchange {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
 
+        self.record.signed_in_user = response.extensions_mut().remove();
         self.record.respond(response.status(), code, self.input.received());
         response.map(|body| LoggedBody::new(body, self.record))
     }

@@ -7,7 +7,7 @@
 //! 3. s3s parses the request and checks its signature, with a secret from `keys`.
 //! 4. `admission` refuses what `api` does not list, and gives the request its context.
 //! 5. `operation` executes it on behalf of the signer, unless the client has disconnected.
-//! 6. `exchange` completes the response, and `access_log` records it.
+//! 6. `exchange` completes the response, `sandbox` confines it, and `access_log` records it.
 //!
 //! `sts` takes the place of steps 4 and 5 for the requests that ask for temporary keys.
 //!
@@ -34,6 +34,7 @@ mod metrics;
 mod operation;
 mod overload;
 mod pool;
+mod sandbox;
 mod server;
 mod sts;
 mod throttle;

@@ -2,8 +2,9 @@
 
 use super::{Browser, Console, Session};
 use dfs_tests::cluster::wait_until;
-use dfs_tests::s3::{Connection, Request};
+use dfs_tests::s3::{Connection, Request, S3};
 use serde_json::json;
+use std::sync::Arc;
 
 const SCRIPT: &str = "<script>localStorage.attacked = 1</script>";
 
@@ -42,21 +43,63 @@ fn no_name_and_no_file_runs_on_the_consoles_origin() {
     assert_eq!(browser.evaluate("'attacked' in localStorage"), false);
 }
 
+/// Returns a second of silence, as a WAV file.
+fn sound() -> Vec<u8> {
+    let header = b"RIFF\x64\x1f\0\0WAVEfmt \x10\0\0\0\x01\0\x01\0\x40\x1f\0\0\x40\x1f\0\0\x01\0\x08\0data\x40\x1f\0\0";
+    [&header[..], &[0x80; 8000]].concat()
+}
+
 #[test]
-fn a_page_from_the_gateway_cannot_use_a_session() {
+fn a_page_from_the_gateway_runs_its_script_but_sets_no_cookie() {
+    let Some(mut browser) = Browser::start() else { return };
+    let console = Console::start();
+    let s3 = S3::of(Arc::new(console.cluster));
+    let bucket = s3.bucket("site");
+    s3.cluster.run(&["grant", &bucket, "--group", "anonymous", "--allow", "read"]).succeeds();
+    let gateway = s3.cluster.address("gateway-1");
+    let publish = |name: &str, media_type: &str, content: &[u8]| {
+        let target = format!("/{bucket}/{name}");
+        s3.put(&target).header("content-type", media_type).body(content).send().succeeds();
+        format!("http://{gateway}{target}")
+    };
+
+    let script = "<script>try { document.cookie = 'planted=1; Path=/' } finally { self.ran = true }</script>";
+    let xhtml = format!("<html xmlns='http://www.w3.org/1999/xhtml'>{script}</html>");
+    let svg = format!("<svg xmlns='http://www.w3.org/2000/svg'>{script}</svg>");
+    let pages = [
+        ("text/html", script),
+        ("unknown/unknown", script),
+        ("image/png, text/html", script),
+        ("application/xhtml+xml", &xhtml),
+        ("text/xml", &xhtml),
+        ("image/svg+xml", &svg),
+    ];
+    for (number, (media_type, page)) in pages.into_iter().enumerate() {
+        browser.open(&publish(&number.to_string(), media_type, page.as_bytes()));
+        browser.wait_for("self.ran");
+    }
+
+    // The viewers have the gateway's real origin, so they see its cookies.
+    browser.open(&publish("picture", "image/gif", super::PICTURE));
+    assert_eq!(browser.evaluate("[document.images[0].width, document.cookie]"), json!([1, ""]));
+    browser.open(&publish("sound", "audio/wav", &sound()));
+    browser.wait_for("document.querySelector('video').duration == 1");
+}
+
+#[test]
+fn another_origin_on_the_same_host_cannot_use_a_session() {
     let Some(mut browser) = Browser::start() else { return };
     let console = Console::start();
     let cluster = &console.cluster;
     cluster.run(&["s3", "bucket", "create", "site"]).succeeds();
     cluster.run(&["grant", "site", "--group", "anonymous", "--allow", "read"]).succeeds();
-    cluster.put("site/page.html", b"<!doctype html><title>Page</title><body>hostile");
+    cluster.put("site/picture.gif", super::PICTURE);
     cluster.put("victim.gif", super::PICTURE);
 
-    // Assume the worst: the hostile page has learnt the session's path.
+    // Assume the worst: a script runs outside a sandbox, and has learnt the session's path.
     console.sign_in(&mut browser, "dev", &console.password);
     let home = browser.string("new URL('.', location).href");
-    browser.open(&format!("http://{}/site/page.html", cluster.address("gateway-1")));
-    browser.see("hostile");
+    browser.open(&format!("http://{}/site/picture.gif", cluster.address("gateway-1")));
 
     let attack = format!("({})({})", include_str!("attack.js"), json!(home));
     let expected = json!({ "cookie": "", "page": "blocked", "picture": "blocked" });

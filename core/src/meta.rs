@@ -65,6 +65,7 @@ mod tests;
 
 pub use crate::model::{ExpireSession, ForgetLocks, ForgetSessions};
 pub use access::Access;
+pub use access::bucket_mode::{OpenBuckets, open_buckets};
 pub use access::console::{CloseConsoleSession, OpenConsoleSession, SessionBasis, check_session};
 pub use access::group_map::{ProviderChange, UnmappedMembers, unmapped_members};
 pub use access::lost_claim::{ClaimPass, TakeClaims};
@@ -85,7 +86,7 @@ pub use cluster::access_key::{AddAccessKey, access_key, lacks_key_secret};
 pub use cluster::access_key::{open_client_secret, seal_client_secret};
 pub use cluster::admission::{
     KeyVerdict, PresentedKey, RecordKeyUse, RecordRootKey, admission_waits, check_raft_peer,
-    judge_key,
+    judge_key, plan_superseded_key,
 };
 pub use cluster::event::RecordEvents;
 pub use cluster::expiry::{ExpiryScan, RecordExpiry, is_expiry_new, scan_expiries};
@@ -115,6 +116,7 @@ pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, small_fi
 pub use commit::upload::{CreateUpload, CreatedUpload};
 pub use delegation::lifetime::{ForgetDelegations, RevokeDelegation};
 pub use delegation::query::{changed_delegations, delegations, has_delegations};
+pub use inode::content::{VisibleChunk, VisibleChunks};
 pub(crate) use inode::facts::{NewAttributes, Origin as InodeOrigin};
 pub use inode::overdraft::{SetOverdraftLimit, SpaceReports, plan_overdraft_limit};
 pub use inode::reclaimable::reclaimable_bytes;

@@ -144,8 +144,8 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
             (SnapshotScheduler, ScheduleArguments { scope, raft: shared.raft })
         }),
         child("CredentialWatcher", &ActorSlot::new(), namespace, |shared, scope| {
-            let NamespaceServer { raft, pausing, .. } = shared;
-            (CredentialWatcher, CredentialArguments { scope, raft, pausing })
+            let NamespaceServer { raft, pausing, entropy, .. } = shared;
+            (CredentialWatcher, CredentialArguments { scope, raft, pausing, entropy })
         }),
     ]
 }

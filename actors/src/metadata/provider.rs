@@ -5,9 +5,11 @@
 //! most once per `FETCH_PAUSE`, whatever tokens arrive.
 
 mod code_flow;
+mod group_map;
 mod signature;
 mod token;
 
+pub(crate) use group_map::end_unmapped_memberships;
 pub(crate) use token::UnverifiedToken;
 
 use bytes::Bytes;
@@ -23,7 +25,7 @@ use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{RwLock, Semaphore};
 use tokio::time::{Instant, timeout};
 
 /// The shortest time between two fetches from one provider.
@@ -41,7 +43,11 @@ const WAITERS_MAX: usize = 16;
 
 /// What the leader knows about the providers. Clones share it.
 #[derive(Clone, Default)]
-pub struct Providers(Arc<Mutex<BTreeMap<String, Arc<ProviderCache>>>>);
+pub struct Providers {
+    caches: Arc<Mutex<BTreeMap<String, Arc<ProviderCache>>>>,
+    /// A change of a provider excludes sign-ins, which could restore the memberships that it ends.
+    pub(crate) changing: Arc<RwLock<()>>,
+}
 
 /// The cache for one generation of a provider's settings.
 struct ProviderCache {
@@ -103,7 +109,7 @@ impl Providers {
     }
 
     fn cache_of(&self, provider: &ProviderRecord) -> Arc<ProviderCache> {
-        let mut caches = self.0.lock();
+        let mut caches = self.caches.lock();
         if let Some(cache) = caches.get(&provider.settings.issuer)
             && cache.generation == provider.generation
         {

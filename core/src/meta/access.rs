@@ -11,8 +11,10 @@
 //! Deliberately absent: grants that deny, grants on files, and any use of the mode bits and owners
 //! of inodes.
 
+pub mod acceptance;
 mod addition;
 pub mod bucket;
+pub mod bucket_mode;
 pub mod bucket_setting;
 pub mod change;
 pub mod console;
@@ -22,6 +24,7 @@ pub mod grant;
 pub mod group_map;
 pub mod key;
 mod listing;
+mod location;
 mod lock;
 pub mod lost_claim;
 pub mod mirror;
@@ -53,7 +56,7 @@ use crate::meta::inode::history::Use;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::{Requester, Rules};
 use crate::meta::inode::{description, inodes, version};
-use crate::meta::record::{Caller, Retention};
+use crate::meta::record::Caller;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, ReadScope, StateError, StateReader};
 use crate::meta::tree::path;
@@ -332,7 +335,7 @@ impl<'v> Access<'v> {
 
     /// Returns what the caller may do with a revision of a file.
     ///
-    /// An old version needs rights both where it was replaced and, if the file still exists, where
+    /// An earlier revision needs rights both where it was replaced and, if the file still exists, where
     /// that is now. So moving a file to somebody does not give them its past.
     fn on_revision(&self, usage: Use, revision: Revision) -> Result<Permit, StateError> {
         // A revision in a snapshot has its own rules.
@@ -347,13 +350,15 @@ impl<'v> Access<'v> {
             return Ok(Permit::NONE);
         }
 
-        // Unless the revision is an old version, the file's own permit applies.
+        // The file's own permit applies to its current revision.
         let current_commit = inodes::get(self.view, revision.inode)?
             .and_then(|record| Some(record.version()?.commit));
-        let is_current = current_commit == Some(revision.commit);
-        let old_version =
-            if is_current { None } else { version::find_old(self.view, None, revision)? };
-        let Some(old_version) = old_version else { return Ok(file_permit.unwrap_or(Permit::NONE)) };
+        if current_commit == Some(revision.commit) {
+            return Ok(file_permit.unwrap_or(Permit::NONE));
+        }
+        let Some(old_version) = version::find_old(self.view, None, revision)? else {
+            return self.on_edited_revision(usage, revision, file_permit);
+        };
 
         // Show an old version's name only if the caller may also list its former location.
         let former_rights = self.requester.on_old_version(self.view, &old_version)?;
@@ -363,16 +368,44 @@ impl<'v> Access<'v> {
             return Ok(Permit { shows_name, ..permit });
         }
 
-        // Users can list an overwritten version, but not one that an edit has displaced.
-        let is_history = old_version.trash.retention != Retention::Brief;
-        let mut rights =
-            former_rights & if is_history { permit.rights.on_history() } else { permit.rights };
+        let mut rights = former_rights.on_history() & permit.rights.on_history();
         if usage == Use::Begun {
             let begun_rights = self.requester.on_begun_version(self.view, &old_version)?;
             rights =
                 rights | file_permit.map_or(begun_rights, |permit| begun_rights & permit.rights);
         }
         Ok(Permit { rights, shows_name })
+    }
+
+    /// Returns what the caller may do with a revision that an in-place change has replaced.
+    ///
+    /// `file_permit` is absent if the file no longer exists.
+    fn on_edited_revision(
+        &self,
+        usage: Use,
+        revision: Revision,
+        file_permit: Option<Permit>,
+    ) -> Result<Permit, StateError> {
+        let permit = file_permit.unwrap_or(Permit::NONE);
+        if self.requester.rules == Rules::Level4 {
+            return Ok(permit);
+        }
+        let Some((id, change)) = version::find_change(self.view, revision)? else {
+            return Ok(permit);
+        };
+
+        let former_rights = self.requester.at_change(self.view, id, &change)?;
+        let rights = match (former_rights, file_permit) {
+            (Some(former_rights), Some(permit)) => former_rights & permit.rights,
+            (Some(former_rights), None) => former_rights,
+            (None, _) => permit.rights,
+        };
+
+        // A change expires soon after its readers have had time to finish.
+        let begun_rights =
+            if usage == Use::Begun { rights & Right::Read.into() } else { Rights::NONE };
+        let shows_name = permit.shows_name && rights.has(Right::List);
+        Ok(Permit { rights: rights.on_history() | begun_rights, shows_name })
     }
 
     /// Returns the rights of the caller's user in the deepest existing directory on `path`.

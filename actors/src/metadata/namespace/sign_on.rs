@@ -3,14 +3,14 @@
 use super::NamespaceServer;
 use crate::metadata::provider::{self, UnverifiedToken};
 use dfs_core::meta::{
-    self, Caller, CloseConsoleSession, MetadataError, OpenConsoleSession, ProviderRecord,
-    RecordSignIn, SessionBasis,
+    self, Caller, CloseConsoleSession, MetadataError, OpenConsoleSession, ProviderChange,
+    ProviderRecord, RecordSignIn, SessionBasis,
 };
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AccessKey, AssumeRole, AssumeWebIdentity, Authorization, AuthorizationCode, CertificateChain,
-    ClientSecret, FindAuthorization, KeyParent, Once, SetProvider, SignIn, SignInProof,
-    SignOnRefusal, Signer,
+    ClientSecret, FindAuthorization, KeyParent, Once, RemoveProvider, SetProvider, SignIn,
+    SignInProof, SignOnRefusal, Signer,
 };
 use dfs_engine::audit;
 
@@ -48,7 +48,10 @@ impl NamespaceServer {
         let query = command.clone();
         match self.raft.read(move |view| query.look_up(view, now)).await? {
             Some(parent) => Ok(parent),
-            None => self.raft.write(command).await,
+            None => {
+                let _unchanged = self.providers.changing.read().await;
+                self.raft.write(command).await
+            }
         }
     }
 
@@ -86,7 +89,35 @@ impl NamespaceServer {
             let plain = secret.clone();
             *secret = self.raft.look_up(move |view| meta::seal_client_secret(view, &plain)).await?;
         }
-        self.write_if_space(request, client).await
+
+        let settings = &*request.request.settings;
+        let change =
+            ProviderChange { issuer: settings.issuer.clone(), settings: Some(settings.clone()) };
+        self.change_provider(change, client, self.write_if_space(request, client)).await
+    }
+
+    pub(super) async fn remove_provider(
+        &self,
+        request: Once<RemoveProvider>,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
+        let change = ProviderChange { issuer: request.request.issuer.clone(), settings: None };
+        let write = async { self.raft.write_for(client, request).await };
+        self.change_provider(change, client, write).await
+    }
+
+    /// Ends the memberships that a change of a provider takes away, and then runs its `write`.
+    ///
+    /// In this order, a retry after an interruption still finds the old map to compare with.
+    async fn change_provider<T>(
+        &self,
+        change: ProviderChange,
+        client: &Caller,
+        write: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        let _changing = self.providers.changing.write().await;
+        provider::end_unmapped_memberships(&self.raft, &self.entropy, client, Some(change)).await?;
+        write.await
     }
 
     /// Returns the issuers of the providers that the console offers.
@@ -127,6 +158,13 @@ impl NamespaceServer {
         let command = match proof {
             SignInProof::Password(user, password) => {
                 let basis = SessionBasis::Password(password.hash(&user));
+                OpenConsoleSession { user, key: key.id(), basis }
+            }
+            SignInProof::OneTimePassword { user, password, replacement } => {
+                let basis = SessionBasis::OneTimePassword {
+                    hash: password.one_time_hash(&user),
+                    replacement: replacement.hash(&user),
+                };
                 OpenConsoleSession { user, key: key.id(), basis }
             }
             SignInProof::Code(code) => {

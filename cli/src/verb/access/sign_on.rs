@@ -30,7 +30,8 @@ Examples:
   dfs-cli sign-on add --issuer https://id.example.org --client-id dfs --require-group staff --home
   dfs-cli sign-on add --issuer https://id.example.org --client-id dfs --anyone --map lab=science
 
-If the provider exists, this replaces all of its settings and ends its temporary keys.";
+If the provider exists, this replaces all of its settings and ends its temporary keys. If a --map is \
+dropped, the provider's users leave its local group until a sign-in gives it back.";
 
 const BIND_EXAMPLES: &str = "\
 Examples:
@@ -60,7 +61,7 @@ enum SignOnVerb {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
-    /// Remove a provider and end its temporary keys
+    /// Remove a provider, its temporary keys, and the memberships that it gave
     #[command(after_help = "Example:\n  dfs-cli sign-on remove https://id.example.org")]
     Remove {
         /// Issuer of the provider

@@ -2,6 +2,7 @@
 
 import base64
 import hashlib
+import re
 import ssl
 import urllib.parse
 import urllib.request
@@ -66,11 +67,24 @@ alice = {"AWS_WEB_IDENTITY_TOKEN_FILE": "token", "AWS_ROLE_ARN": ROLE["RoleArn"]
 run("aws s3 mb s3://alices && aws s3 cp source/one s3://alices/", **alice)
 assert "user/alice_example.com" in run("aws sts get-caller-identity", **alice)
 assert "alice_example.com" in run("dfs-cli ls home")
+for event in ["AssumeRoleWithWebIdentity", "issue the temporary key"]:
+    line = run(f"grep -rhI '{event}' $DFS_CLUSTER").splitlines()[0]
+    assert re.search(r'user\W+alice_example', line), line
 upload_with_changing_keys("web_identity_token_file = token", "alices")
 
-# Only mapped groups count, and the next sign-in replaces them.
+# A group ends with its map, even for a lasting key, and even if another map names it too.
 boto3.client("s3").create_bucket(Bucket="lab")
 run("dfs-cli grant lab --group science --allow list")
+lasting = client("s3", new_key("--user alice_example.com"))
+add = f"{add} --issuer {ISSUER} --ca {AUTHORITY} --require-group staff"
+run(f"{add} --map other=science")
+lasting.list_objects_v2(Bucket="lab")
+run(add.replace("g39=science", "other=science"))
+assert error_of(lasting.list_objects_v2, Bucket="lab") == "AccessDenied"
+run(add)
+assert error_of(lasting.list_objects_v2, Bucket="lab") == "AccessDenied"
+
+# Only mapped groups count, and the next sign-in replaces them.
 s3 = client("s3", sign_in(token))
 s3.list_objects_v2(Bucket="lab")
 Path(ACCOUNTS).write_text(Path(ACCOUNTS).read_text().replace("g39", "science"))
@@ -89,7 +103,11 @@ new_token = id_token("1001")
 wait_until(lambda: not refusal(new_token))
 assert "signature" in refusal(token)
 
+run(f"{add} --map science=science")
+s3 = client("s3", sign_in(new_token))
+lasting.list_objects_v2(Bucket="lab")
 s3.list_buckets()
 run(f"dfs-cli sign-on remove {ISSUER}")
+assert error_of(lasting.list_objects_v2, Bucket="lab") == "AccessDenied"
 assert error_of(s3.list_buckets) and "issuer" in refusal(new_token)
 run(f"! grep -rlF -e {token[-40:]} -e {new_token[-40:]} $DFS_CLUSTER")

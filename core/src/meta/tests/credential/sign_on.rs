@@ -210,3 +210,79 @@ fn a_password_does_not_keep_the_administration_that_a_provider_gave() {
     let command = OpenConsoleSession { user: "dave".to_owned(), key: KeyId([9; 16]), basis };
     assert_eq!(machine.apply(command), Ok(Role::Client));
 }
+
+fn with_map(pairs: &[(&str, &str)]) -> Provider {
+    let group_map = pairs.iter().map(|&(group, local)| (group.into(), local.into())).collect();
+    Provider { group_map, ..*set_provider().settings }
+}
+
+impl Machine {
+    /// Does what the leader does before it changes a provider, or after an election.
+    fn end_unmapped_memberships(&mut self, change: Option<&ProviderChange>) {
+        let mut after = None;
+        loop {
+            let page = unmapped_members(&self.state, change, after).unwrap();
+            for removal in page.removals {
+                self.once(removal).unwrap();
+            }
+            let Some(next) = page.next else { return };
+            after = Some(next);
+        }
+    }
+}
+
+#[test]
+fn a_change_of_a_provider_ends_the_groups_that_it_may_no_longer_give() {
+    let pairs = [("a", "lab"), ("b", "lab"), ("c", "sales"), ("d", "team")];
+    let required = |values: &[&str]| {
+        [("tier".to_owned(), values.iter().map(ToString::to_string).collect())].into()
+    };
+    let old = Provider { required: required(&["1", "2"]), ..with_map(&pairs) };
+    let mapping = |pairs| Some(Provider { group_map: with_map(pairs).group_map, ..old.clone() });
+    let wider = [&pairs[..], &[("e", "lab")]].concat();
+
+    // An administrator has added alice to `team`.
+    let cases: [(Option<Provider>, &[&str]); 10] = [
+        (Some(Provider { buckets: 5, ..old.clone() }), &["lab", "sales", "team"]),
+        (Some(Provider { required: [].into(), ..old.clone() }), &["lab", "sales", "team"]),
+        (mapping(&wider), &["lab", "sales", "team"]),
+        (mapping(&pairs[..2]), &["lab", "team"]),
+        (mapping(&pairs[1..]), &["sales", "team"]),
+        (mapping(&[("x", "lab"), ("c", "sales")]), &["sales", "team"]),
+        (Some(Provider { required: required(&["1"]), ..old.clone() }), &["team"]),
+        (Some(Provider { groups_claim: "roles".into(), ..old.clone() }), &["team"]),
+        (Some(Provider { client_id: "other".into(), ..old.clone() }), &["team"]),
+        (None, &["team"]),
+    ];
+
+    let mut machine = founded();
+    machine.once_with_key(ROOT, SetProvider { settings: Box::new(old.clone()) }).unwrap();
+    machine.once(alice_in_team(true)).unwrap();
+    machine.once(bind("alice", Some("1"))).unwrap();
+    machine.sign_in("1", "alice", &["lab", "sales", "team"]).unwrap();
+
+    let other = ProviderChange { issuer: "https://other.example.com".into(), settings: None };
+    machine.end_unmapped_memberships(Some(&other));
+    for (settings, expected) in cases {
+        let mut machine = machine.clone();
+        let change = ProviderChange { issuer: ISSUER.to_owned(), settings };
+        machine.end_unmapped_memberships(Some(&change));
+        assert_eq!(machine.groups_of("alice"), expected, "{change:?}");
+    }
+}
+
+#[test]
+fn a_new_leader_ends_the_groups_of_every_user_whose_map_is_gone() {
+    let mut machine = founded();
+    let settings = Box::new(Provider { gives_home: false, ..with_map(&[("a", "lab")]) });
+    machine.once_with_key(ROOT, SetProvider { settings }).unwrap();
+
+    let names = Vec::from_iter((0..=crate::limit::CHANGED_MEMBERS_MAX).map(|n| format!("u{n}")));
+    for name in &names {
+        machine.sign_in(name, name, &["lab"]).unwrap();
+    }
+    machine.once(RemoveProvider { issuer: ISSUER.to_owned() }).unwrap();
+
+    machine.end_unmapped_memberships(None);
+    assert!(names.iter().all(|name| machine.groups_of(name).is_empty()));
+}

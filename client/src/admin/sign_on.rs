@@ -2,6 +2,7 @@
 
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
+use dfs_core::types::checksum::Digest;
 use dfs_core::wire::metadata::{
     Authorization, BindUser, ExternalIdentity, FindAuthorization, ListConsoleProviders,
     ListProviders, Password, Provider, RemoveProvider, SetPassword, SetProvider, SignIn,
@@ -25,7 +26,7 @@ impl SignOn<'_> {
         self.0.ask_once(&SetProvider { settings: Box::new(settings) }, Subject::Cluster).await
     }
 
-    /// Removes a provider. Its temporary keys stop working, and its users stay.
+    /// Removes a provider. Its temporary keys stop working, and its users lose its groups.
     ///
     /// # Errors
     /// No provider has this issuer.
@@ -56,8 +57,16 @@ impl SignOn<'_> {
     /// The user does not exist.
     pub async fn new_password(self, user: &str) -> Result<Password, ClientError> {
         let password = Password::from_random(self.0.world.entropy.wide_number());
-        let request = SetPassword { user: user.to_owned(), hash: Some(password.hash(user)) };
-        self.0.ask_once(&request, Subject::Cluster).await.map(|()| password)
+        self.set_password(user, Some(password.hash(user))).await.map(|()| password)
+    }
+
+    /// Gives a user a password that the first sign-in replaces. The cluster needs format level 5.
+    ///
+    /// # Errors
+    /// The user does not exist.
+    pub async fn new_one_time_password(self, user: &str) -> Result<Password, ClientError> {
+        let password = Password::one_time(self.0.world.entropy.wide_number());
+        self.set_password(user, Some(password.one_time_hash(user))).await.map(|()| password)
     }
 
     /// Removes a user's password, and ends the user's sessions.
@@ -65,7 +74,11 @@ impl SignOn<'_> {
     /// # Errors
     /// The user does not exist.
     pub async fn remove_password(self, user: &str) -> Result<(), ClientError> {
-        self.0.ask_once(&SetPassword { user: user.to_owned(), hash: None }, Subject::Cluster).await
+        self.set_password(user, None).await
+    }
+
+    async fn set_password(self, user: &str, hash: Option<Digest>) -> Result<(), ClientError> {
+        self.0.ask_once(&SetPassword { user: user.to_owned(), hash }, Subject::Cluster).await
     }
 
     /// Returns the issuers of the providers that the console offers.

@@ -6,7 +6,7 @@ use crate::format::encoding;
 use crate::limit::{IDENTITY_BYTES_MAX, PROVIDER_BYTES_MAX, PROVIDERS_MAX};
 use crate::types::checksum::Digest;
 use crate::types::id::KeyId;
-use crate::types::name::quoted;
+use crate::types::shell_command::ShellCommand;
 use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,10 +54,31 @@ impl fmt::Debug for ClientSecret {
 pub struct Password(pub String);
 
 impl Password {
+    /// Tells the console to choose the replacement for a password that works once.
+    const ONE_TIME_PREFIX: &str = "once_";
+
     /// Writes 128 random bits as a password.
     #[must_use]
     pub fn from_random(random: u128) -> Password {
         Password(format!("{random:032x}"))
+    }
+
+    /// Writes 128 random bits as a password that works once, and so may appear in a log.
+    #[must_use]
+    pub fn one_time(random: u128) -> Password {
+        Password(format!("{}{random:032x}", Password::ONE_TIME_PREFIX))
+    }
+
+    /// Returns true if the password has the form of one that works once.
+    #[must_use]
+    pub fn is_one_time(&self) -> bool {
+        self.0.trim().starts_with(Password::ONE_TIME_PREFIX)
+    }
+
+    /// Returns the stored hash of a password that works once. No ordinary sign-in matches it.
+    #[must_use]
+    pub fn one_time_hash(&self, user: &str) -> Digest {
+        Digest::of(&encoding::encode(&("the one-time password of a user", user, self.0.trim())))
     }
 
     /// Returns the hash that the cluster stores. Random passwords need no slow hash function.
@@ -78,7 +99,7 @@ impl fmt::Debug for Password {
 pub struct SetPassword {
     /// The user.
     pub user: String,
-    /// The result of [`Password::hash`], or `None` for no password.
+    /// The result of [`Password::hash`] or [`Password::one_time_hash`], or `None` for no password.
     pub hash: Option<Digest>,
 }
 
@@ -209,10 +230,10 @@ pub enum SignOnRefusal {
     Unreachable(String),
     /// Somebody else has, or had, the name or the home directory that a new user would get.
     #[error(
-        "the name {user} is taken; an administrator can give you a user with `dfs-cli sign-on \
-         bind USER --issuer {} --subject {}`",
-        quoted(&.identity.issuer),
-        quoted(&.identity.subject)
+        "the name {user} is taken; an administrator can give you a user with `{}`",
+        ShellCommand::dfs("sign-on bind USER")
+            .option("--issuer", &.identity.issuer)
+            .option("--subject", &.identity.subject)
     )]
     NameTaken {
         /// The name.

@@ -186,7 +186,7 @@ impl Site {
 
         // Forward with a page instead of an HTTP redirect. After a redirect, the browser would
         // withhold the `SameSite=Strict` cookie if the link came from another site.
-        let (home, cookie) = self.sessions.open(None, false);
+        let (home, cookie) = self.sessions.open(None, None, false);
         ([(SET_COOKIE, cookie)], html(StatusCode::OK, notice::entry(&format!("{home}start"))))
             .into_response()
     }
@@ -253,6 +253,10 @@ impl Site {
             notice: None,
         };
         if page == "start" {
+            if let Some(password) = &*session.new_password.lock() {
+                return Ok(html(StatusCode::OK, notice::new_password(&viewer.name, password)));
+            }
+
             let route = if observation.has_leader {
                 page::account::start(client, &viewer).await
             } else {
@@ -295,6 +299,7 @@ impl Site {
         };
         let lookup = connection.lookups.get(&route, &observation, &viewer).await;
         let notice = session.notice.lock().take();
+        *session.new_password.lock() = None;
         let context =
             Context { notice: notice.as_deref(), now: self.world.wall_clock.now(), ..context };
         Ok(html(StatusCode::OK, page::render(context, &route, lookup.as_deref())))

@@ -12,7 +12,7 @@ use dfs_core::model::OBSERVERS;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
 use dfs_core::types::task::TaskName;
-use dfs_core::wire::metadata::UserInfo;
+use dfs_core::wire::metadata::{Password, UserInfo};
 use dfs_transport::world::OwnedTask;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -186,6 +186,8 @@ pub struct Session {
     pub share: UserShare,
     /// The result of the last change, for the next page to show.
     pub notice: Mutex<Option<String>>,
+    /// The password that replaced a one-time one. The start page shows it until the user moves on.
+    pub new_password: Mutex<Option<Password>>,
     used_at: Mutex<Instant>,
 }
 
@@ -207,7 +209,12 @@ impl Sessions {
     }
 
     /// Adds a session. Returns the path below which its pages are, and its `Set-Cookie` value.
-    pub fn open(&self, identity: Option<Identity>, is_https: bool) -> (String, String) {
+    pub fn open(
+        &self,
+        identity: Option<Identity>,
+        new_password: Option<Password>,
+        is_https: bool,
+    ) -> (String, String) {
         let (path, cookie) =
             (access::secret(&self.world.entropy), access::secret(&self.world.entropy));
         let mut session = Session {
@@ -216,6 +223,7 @@ impl Sessions {
             connection: Mutex::default(),
             share: UserShare::default(),
             notice: Mutex::default(),
+            new_password: Mutex::new(new_password),
             used_at: Mutex::new(Instant::now()),
         };
 

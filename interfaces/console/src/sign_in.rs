@@ -27,6 +27,8 @@ const LEADER_WITHIN: Duration = Duration::from_secs(4);
 /// The path to which providers send the browser back.
 const CALLBACK: &str = "/sign-in/callback";
 const NO_LEADER: &str = "No metadata leader is responding, so nobody can sign in right now.";
+const USED_PASSWORD: &str = "The name or the password is wrong, or the password was used already: \
+                             the first one works only once.";
 
 /// Returns the SHA-256 hash of a text, as PKCE's method `S256` encodes it.
 fn hash(text: &str) -> String {
@@ -61,18 +63,33 @@ pub async fn respond(
             None => Err(refusal("it did not begin in this tab")),
         },
         (_, Some(origin)) => {
-            let user = inputs.text("user").trim().to_owned();
-            let proof = SignInProof::Password(user, Password(inputs.text("password").to_owned()));
-            open_session(site, console, proof, origin).await
+            open_session(site, console, password_proof(site, inputs), origin).await
         }
     };
 
     let message = match result {
         Ok(response) => return response,
         Err(error) if error.kind() == ErrorKind::Unavailable => NO_LEADER.to_owned(),
+        Err(ClientError::Refused(Refusal::SignOn(SignOnRefusal::WrongPassword)))
+            if Password(inputs.text("password").to_owned()).is_one_time() =>
+        {
+            USED_PASSWORD.to_owned()
+        }
         Err(error) => Failure::from(error).message,
     };
     sign_in_page(console, StatusCode::FORBIDDEN, inputs, Some(&message)).await
+}
+
+/// Returns the proof in the form for a password. Chooses the replacement for a one-time password.
+fn password_proof(site: &Site, inputs: &Inputs) -> SignInProof {
+    let user = inputs.text("user").trim().to_owned();
+    let password = Password(inputs.text("password").to_owned());
+    if !password.is_one_time() {
+        return SignInProof::Password(user, password);
+    }
+
+    let replacement = Password::from_random(site.world.entropy.wide_number());
+    SignInProof::OneTimePassword { user, password, replacement }
 }
 
 fn refusal(reason: &str) -> ClientError {
@@ -140,7 +157,13 @@ async fn open_session(
     proof: SignInProof,
     origin: &str,
 ) -> Result<Response, ClientError> {
+    let new_password = match &proof {
+        SignInProof::OneTimePassword { replacement, .. } => Some(replacement.clone()),
+        SignInProof::Password(..) | SignInProof::Code(_) => None,
+    };
+
     let identity = console.gateway.sign_on().sign_in(proof).await?;
-    let (home, cookie) = site.sessions.open(Some(identity), origin.starts_with("https:"));
+    let (home, cookie) =
+        site.sessions.open(Some(identity), new_password, origin.starts_with("https:"));
     Ok(([(SET_COOKIE, cookie)], Redirect::to(&format!("{home}start"))).into_response())
 }

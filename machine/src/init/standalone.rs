@@ -50,7 +50,9 @@ pub fn is_initialised(directory: &MachineDirectory) -> Result<bool, Failure> {
 }
 
 impl Standalone {
-    /// Creates the cluster, unless the directory has one by now. `show` must deliver the secrets.
+    /// Creates the cluster, unless the directory has one by now.
+    ///
+    /// `show` must deliver the password, which works once, and the access key, which lasts.
     ///
     /// # Errors
     /// The directory is neither empty nor an unfinished attempt, or `show` fails.
@@ -92,7 +94,8 @@ impl Standalone {
                 let request = CreateBucket { name, owner, adopts: false, has_locking: false, acl };
                 client.buckets().create(&request).await?;
             }
-            secrets = Some((make_administrator(client, &user).await?, key));
+            make_administrator(client, &user).await?;
+            secrets = Some((client.sign_on().new_one_time_password(&user).await?, key));
             Ok(())
         };
         let (file, _) = Box::pin(founding.create(world, directory, fill)).await?;
@@ -156,9 +159,8 @@ pub async fn add_first_user(
     })
 }
 
-/// Makes a user an administrator of the console, and returns its new password.
-pub async fn make_administrator(client: &Client, name: &str) -> Result<Password, ClientError> {
+/// Makes a user an administrator of the console.
+pub async fn make_administrator(client: &Client, name: &str) -> Result<(), ClientError> {
     let users = [name.to_owned()];
-    client.users().set_membership(ADMINISTRATORS, &users, MembershipChange::Add).await?;
-    client.sign_on().new_password(name).await
+    client.users().set_membership(ADMINISTRATORS, &users, MembershipChange::Add).await.map(drop)
 }

@@ -6,6 +6,7 @@ use dfs_tests::s3::{Connection, Request};
 use dfs_tests::site::{Site, process_of};
 use rustix::process::{Signal, kill_process};
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
 /// Returns the command of a first start, on machine 1's own address.
@@ -31,12 +32,22 @@ fn value_after<'t>(text: &'t str, label: &str) -> &'t str {
     text.lines().find_map(|line| line.strip_prefix(label)).expect(label).trim()
 }
 
-fn can_sign_in(site: &Site, user: &str, output: &str) -> bool {
+/// Signs in to the console, and returns the session's start page.
+fn sign_in(site: &Site, user: &str, password: &str) -> Option<String> {
     let address = format!("{}:9001", site.address(1));
     let request =
         Request::new(&address, None, "POST", "/").header("origin", format!("http://{address}"));
-    let password = value_after(output, "Password:");
-    request.body(format!("user={user}&password={password}")).send().header("set-cookie").is_some()
+    let response = request.body(format!("user={user}&password={password}")).send();
+
+    let (cookie, _) = response.header("set-cookie")?.split_once(';')?;
+    let start = Request::new(&address, None, "GET", response.header("location")?);
+    Some(start.header("cookie", cookie).send().text())
+}
+
+/// Signs in with the printed password, and returns the one that replaces it.
+fn redeem_password(site: &Site, user: &str, output: &str) -> String {
+    let page = sign_in(site, user, value_after(output, "Password:")).expect(output);
+    page.split_once("<code>").expect(&page).1.split_once('<').unwrap().0.to_owned()
 }
 
 fn s3(site: &Site, key: &Key, method: &str, target: &str) -> Request {
@@ -47,11 +58,14 @@ fn s3(site: &Site, key: &Key, method: &str, target: &str) -> Request {
 fn the_first_start_shows_the_way_in_and_the_second_changes_nothing() {
     let site = Site::new();
     let output = start(&site, serve(&site));
+    let exports = fs::read_to_string(site.path("m1/s3.env")).unwrap();
     let [id, secret] = ["export AWS_ACCESS_KEY_ID=", "export AWS_SECRET_ACCESS_KEY="]
-        .map(|label| value_after(&output, label).to_owned());
+        .map(|label| value_after(&exports, label).to_owned());
     let key = Key { id, secret };
 
-    assert!(output.contains("only one copy") && can_sign_in(&site, "admin", &output), "{output}");
+    assert!(output.contains("only one copy") && output.contains("m1/s3.env"), "{output}");
+    assert_eq!(fs::metadata(site.path("m1/s3.env")).unwrap().mode() & 0o777, 0o600);
+    let password = redeem_password(&site, "admin", &output);
     s3(&site, &key, "PUT", "/photos").send().succeeds();
     s3(&site, &key, "PUT", "/photos/first").body("content").send().succeeds();
     let warns = || site.admin("status --cluster m1").stdout.contains("recovery.key is still on m1");
@@ -71,6 +85,9 @@ fn the_first_start_shows_the_way_in_and_the_second_changes_nothing() {
         assert_eq!(stopping.join().unwrap(), Some(0));
     });
 
+    let printed = output.clone() + &site.log(1);
+    assert!(!printed.contains(&key.secret) && !printed.contains(&password), "{printed}");
+
     site.run(1, "serve --check").fails(5, "not running");
     fs::rename(site.path("m1/recovery.key"), site.path("recovery.key")).unwrap();
     let settings = fs::read(site.path("m1/machine.toml")).unwrap();
@@ -80,7 +97,8 @@ fn the_first_start_shows_the_way_in_and_the_second_changes_nothing() {
     assert_eq!(start(&site, again), "");
     assert_eq!(fs::read(site.path("m1/machine.toml")).unwrap(), settings);
     assert_eq!(s3(&site, &key, "GET", "/photos/first").send().succeeds().text(), "content");
-    assert!(can_sign_in(&site, "admin", &output));
+    assert_eq!(sign_in(&site, "admin", value_after(&output, "Password:")), None);
+    assert!(sign_in(&site, "admin", &password).is_some());
     wait_until("status no longer warns", || !warns());
 }
 
@@ -127,7 +145,8 @@ fn an_attempt_that_cannot_show_the_password_is_repeated() {
     second.env("DFS_USER", "ci").env("DFS_BUCKETS", "first,second");
     second.env("DFS_ACCESS_KEY_ID", "CIKEY").env("DFS_SECRET_ACCESS_KEY_FILE", "secret");
     let output = start(&site, second);
-    assert!(!output.contains("of-my-own") && can_sign_in(&site, "ci", &output), "{output}");
+    assert!(!output.contains("of-my-own") && !site.path("m1/s3.env").exists(), "{output}");
+    redeem_password(&site, "ci", &output);
 
     let key = Key { id: "CIKEY".to_owned(), secret: "a-secret-of-my-own".to_owned() };
     assert_eq!(s3(&site, &key, "GET", "/").send().values("Name"), ["first", "second"]);

@@ -33,6 +33,13 @@ pub enum SessionBasis {
     Password(Digest),
     /// The binding and the provider with these generations.
     Binding(u64, u64),
+    /// A password that works once.
+    OneTimePassword {
+        /// Its hash.
+        hash: Digest,
+        /// The hash of the password that replaces it.
+        replacement: Digest,
+    },
 }
 
 /// Ends one of the caller's sessions of the console.
@@ -65,6 +72,12 @@ impl OpenConsoleSession {
             SessionBasis::Password(hash) if record.password != Some(hash) => {
                 return Err(SignOnRefusal::WrongPassword.into());
             }
+            // Accept the replacement too, because the reply to an earlier attempt may have been lost.
+            SessionBasis::OneTimePassword { hash, replacement }
+                if ![Some(hash), Some(replacement)].contains(&record.password) =>
+            {
+                return Err(SignOnRefusal::WrongPassword.into());
+            }
             SessionBasis::Binding(binding, provider)
                 if !sign_on::is_binding_current(view, name, binding, provider)? =>
             {
@@ -72,7 +85,7 @@ impl OpenConsoleSession {
             }
             _ => user::check_enabled(view, name)?,
         }
-        let has_password = matches!(self.basis, SessionBasis::Password(_));
+        let has_password = !matches!(self.basis, SessionBasis::Binding(..));
         Ok(if is_administrator(&record, has_password) { Role::Admin } else { Role::Client })
     }
 }
@@ -91,6 +104,15 @@ pub fn open(tx: &mut Transaction<'_>, command: &OpenConsoleSession) -> Result<Ro
     let role = command.check(&tx.state)?;
     let OpenConsoleSession { user, key, basis } = command;
 
+    if let SessionBasis::OneTimePassword { hash, replacement } = *basis
+        && user::existing(&tx.state, user)?.password == Some(hash)
+    {
+        // The replacement gets the maker of the first password.
+        tx.request.credential = Some(CredentialId::Password(user.clone()));
+        tx.request.user = user.clone();
+        set_password(tx, &SetPassword { user: user.clone(), hash: Some(replacement) })?;
+    }
+
     // Expired sessions need no other cleanup: their certificates expire, and they are the oldest.
     let sessions = sessions_of(&tx.state, user)?;
     if sessions.len() >= CONSOLE_SESSIONS_PER_USER_MAX
@@ -100,7 +122,7 @@ pub fn open(tx: &mut Transaction<'_>, command: &OpenConsoleSession) -> Result<Ro
     }
 
     let binding = match *basis {
-        SessionBasis::Password(_) => None,
+        SessionBasis::Password(_) | SessionBasis::OneTimePassword { .. } => None,
         SessionBasis::Binding(binding, provider) => Some((binding, provider)),
     };
     let history = current_history(&tx.state)?;

@@ -29,7 +29,7 @@ use crate::meta::access::lost_claim::TakeClaims;
 use crate::meta::access::sign_on::{self, RecordSignIn};
 use crate::meta::access::signer::{self, ExpireCredentials};
 use crate::meta::access::{
-    bucket, bucket_setting, credential, grant, key, lost_claim, mirrored_directory, user,
+    acceptance, bucket, bucket_mode, bucket_setting, credential, grant, key, lost_claim, mirrored_directory, user,
 };
 use crate::meta::blob::allocation::{Allocation, PlaceGroup};
 use crate::meta::blob::report;
@@ -83,7 +83,7 @@ use crate::model::SetPassword;
 use crate::model::encryption::EncryptionKey;
 use crate::model::token::TokenSecret;
 use crate::model::{
-    AbandonedReference, AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey,
+    AbandonedReference, AbortMultipart, AbortUpload, AcceptBucket, AccessKeyInfo, AddUser, AdmitKey,
     AdvanceCoding, AdvanceMirror, AppliedClass, ApplyClass, BatchResult, BindUser, BucketInfo,
     CacheClaim, ChangeBucket, ChangeGrant, ChangeMirror, ChangeObject, ChangeSettings,
     ChangeSnapshot, ChangeUser, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication,
@@ -96,7 +96,7 @@ use crate::model::{
     PrivateKey, Purge, Purged, PutDirectory, RaiseLevel, RecordMirrorCopy, RecordOriginals,
     RecordPrepared, RecordSetup, RemoveBucket, RemoveDirectory, RemoveHost, RemoveProvider,
     RemoveUser, ReportStoppedQueue, RequestKey, ReserveInodes, ResumeSession, RevokeAccessKey,
-    RevokeInvitation, RevokeIssuers, RootReadiness, SetAttributes, SetBucketLimit, SetBucketOwner,
+    RevokeInvitation, RevokeIssuers, RootReadiness, SetAttributes, SetBucketLimit, SetBucketMode, SetBucketOwner,
     SetClaim, SetClass, SetIssuer, SetKeyHost, SetMembership, SetMirroredFacts, SetNodeMode,
     SetNote, SetProvider, SetQuota, SetReferenceCopies, SetReplication, SetSnapshotSchedule,
     SkipRevocationLists, SnapshotInfo, StoredObject, TakeMirrorSnapshot, TouchFiles,
@@ -465,6 +465,11 @@ commands! {
 
     [RELEASE_0_5]
     repeatable NarrowGrants    => (),              level_4::narrow;
+    repeatable AcceptBucket    => Option<String>,  acceptance::accept;
+        { name, for_everyone } "{} the bucket {:?}",
+        if *for_everyone { "confirm" } else { "accept" }, name.to_string();
+    once       SetBucketMode   => (),              bucket_mode::set;
+        { bucket, mode } "set the mode of the bucket #{bucket} to {:04o}", u32::from(*mode);
 
     [TRIAL]
     once       SetNote         => u64,             user::set_note;

@@ -75,6 +75,15 @@ pub enum SignInProof {
     Password(String, Password),
     /// A code, which the leader redeems at the provider.
     Code(AuthorizationCode),
+    /// A password that works once. Only clusters from format level 5 on have them.
+    OneTimePassword {
+        /// The user.
+        user: String,
+        /// The password.
+        password: Password,
+        /// The random password that replaces it.
+        replacement: Password,
+    },
 }
 
 /// A provider's authorisation code, with the details of the request that led to it.

@@ -6,7 +6,14 @@ const callback = document.querySelector("#callback");
 // Tell the next page that its session is this browser's own.
 const noteSignIn = () => sessionStorage.setItem("signing in", "1");
 sessionStorage.removeItem("signing in");
-document.querySelector("form.fields")?.addEventListener("submit", noteSignIn);
+
+// A second click would discard the reply to a password that works once.
+document.querySelector("form.fields")?.addEventListener("submit", (event) => {
+  if (event.target.ariaBusy) event.preventDefault();
+  event.target.ariaBusy = "true";
+  noteSignIn();
+});
+addEventListener("pageshow", () => document.querySelector("[aria-busy]")?.removeAttribute("aria-busy"));
 
 if (link) {
   sessionStorage.setItem("attempt", JSON.stringify({ ...link.dataset }));

@@ -1,10 +1,12 @@
 //! The public pages, which reveal nothing about the cluster.
 
-use super::command::command;
-use super::element::{banner, main_button};
+use super::command::{command, copyable};
+use super::element::{banner, facts, main_button};
 use super::tone::Tone;
 use crate::form::Inputs;
-use crate::route::Link;
+use crate::route::{Link, Route};
+use dfs_client::ShellCommand;
+use dfs_core::wire::metadata::Password;
 use maud::{DOCTYPE, Html, html};
 
 /// Renders the `<head>` elements that all pages share.
@@ -46,7 +48,7 @@ pub fn unauthenticated() -> Html {
     let body = html! {
         div { "Each dashboard link works only once. You can find a new one in the terminal where \
                the dashboard is running. To start the dashboard:" }
-        (command("dfs-cli dashboard"))
+        (command(&ShellCommand::dfs("dashboard")))
     };
     notice("You need a new link", None, body)
 }
@@ -90,6 +92,17 @@ pub fn sign_in(issuers: &[String], user: &str, refusal: Option<&str>) -> Html {
         (script())
     };
     notice("Sign in to dfs", None, body)
+}
+
+/// Renders the page that follows a sign-in with a one-time password.
+pub fn new_password(user: &str, Password(password): &Password) -> Html {
+    let body = html! {
+        p { "The first password no longer works. Save this one now, because it is not shown again." }
+        (facts([("Name", html! { (user) }), ("Password", copyable("the password", password))]))
+        (main_button(Route::Overview, "Continue"))
+        script src="/assets/live.js" type="module" {}
+    };
+    notice("Your new password", None, body)
 }
 
 fn script() -> Html {

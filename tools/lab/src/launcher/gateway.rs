@@ -57,7 +57,8 @@ impl Launcher {
         }
 
         let client = self.client(ClientSettings::default())?;
-        let password = make_administrator(&client, DEV_USER).await?;
+        make_administrator(&client, DEV_USER).await?;
+        let password = client.sign_on().new_password(DEV_USER).await?;
         client.close().await;
         local_file::replace(&path, format!("{}\n", password.0).as_bytes(), 0o600)
     }

@@ -1,4 +1,7 @@
 //! `serve --init`: reads the options of a first start, and prints the way into the new cluster.
+//!
+//! A container engine keeps a service's output, even that to a terminal. So the output has no
+//! lasting secret.
 
 use crate::command::machine_options::{HostArgs, MachineArgs};
 use crate::command::runtime;
@@ -6,9 +9,11 @@ use crate::verb::machine::console::DEFAULT_ADDRESS;
 use crate::verb::machine::join::GatewayArgs;
 use crate::view::output::print;
 use clap::Args;
+use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::input::principal_name;
-use dfs_client::s3::{Credentials, quoted};
+use dfs_client::local_file;
+use dfs_client::s3::Credentials;
 use dfs_core::model::Password;
 use dfs_machine::directory::{MachineDirectory, RECOVERY_KEY};
 use dfs_machine::enrolment::HostOptions;
@@ -17,6 +22,9 @@ use dfs_machine::init::standalone::{Standalone, is_initialised};
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::Path;
+
+/// The file with the generated access key, as `export` lines.
+const KEY_FILE: &str = "s3.env";
 
 #[derive(Args, Debug)]
 pub struct FirstStartArgs {
@@ -75,7 +83,8 @@ impl FirstStartArgs {
         let request = request?;
         let (user, has_own_key) = (request.user.clone(), request.key.is_some());
         let show = |file: &MachineFile, password: &Password, key: &Credentials| {
-            print(greeting(&directory, file, &user, password, (!has_own_key).then_some(key)))
+            let s3 = deliver_key(&directory, file, (!has_own_key).then_some(key))?;
+            print(greeting(&directory, file, &user, password, &s3))
         };
         runtime::run_interruptible(async |world| request.run(&world, &directory, show).await)?;
         Ok(directory)
@@ -121,37 +130,56 @@ impl FirstStartArgs {
     }
 }
 
-/// Describes the way into a new cluster. `key` is absent if the caller has chosen it.
+/// Returns the URL at which this machine reaches the address in a setting of the gateway.
+fn url(file: &MachineFile, setting: &str) -> String {
+    let settings = &file.settings.gateway;
+    let scheme = if settings.contains_key("tls_certificate") { "https" } else { "http" };
+    let address = settings[setting].as_str().and_then(|text| text.parse::<SocketAddr>().ok());
+
+    match address.expect("the gateway's addresses were just written") {
+        address if address.ip().is_unspecified() => {
+            format!("{scheme}://127.0.0.1:{}", address.port())
+        }
+        address => format!("{scheme}://{address}"),
+    }
+}
+
+/// Writes a generated key to its file, and returns the way to S3. A caller's own `key` is absent.
+fn deliver_key(
+    directory: &MachineDirectory,
+    file: &MachineFile,
+    key: Option<&Credentials>,
+) -> Result<String, Failure> {
+    let endpoint = url(file, "listen");
+    let Some(key) = key else {
+        // An interrupted attempt may have left its key.
+        directory.remove(KEY_FILE)?;
+        return Ok(format!("S3 is at {endpoint}, with the access key that you set."));
+    };
+
+    let path = directory.path(KEY_FILE);
+    local_file::replace(&path, key.exports(&endpoint).as_bytes(), 0o600)?;
+    Ok(format!("S3 is at {endpoint}. The access key is in {}, as `export` lines.", path.display()))
+}
+
+/// Describes the way into a new cluster.
 fn greeting(
     directory: &MachineDirectory,
     file: &MachineFile,
     user: &str,
     Password(password): &Password,
-    key: Option<&Credentials>,
+    s3: &str,
 ) -> String {
-    let settings = &file.settings.gateway;
-    let scheme = if settings.contains_key("tls_certificate") { "https" } else { "http" };
-    let [console, endpoint] = ["console_listen", "listen"].map(|setting| {
-        let address = settings[setting].as_str().and_then(|text| text.parse::<SocketAddr>().ok());
-        match address.expect("the gateway's addresses were just written") {
-            address if address.ip().is_unspecified() => {
-                format!("{scheme}://127.0.0.1:{}", address.port())
-            }
-            address => format!("{scheme}://{address}"),
-        }
-    });
-
-    let s3 = match key {
-        Some(key) => format!("For S3 clients:\n\n{}", key.exports(&endpoint)),
-        None => format!("S3 is at {endpoint}, with the access key that you set.\n"),
-    };
+    let console = url(file, "console_listen");
     format!(
         "Created a cluster of one machine. The following is shown only once.\n\n\
-         Console:  {console}\nName:     {user}\nPassword: {password}\n\n{s3}\n\
-         For the command line:\n\nexport DFS_CLUSTER={}\n\n\
+         Console:  {console}\nName:     {user}\nPassword: {password}\n\n\
+         Sign in now. This password works once, and the console then shows a lasting one.\n\
+         {s3}\n\n\
+         For the command line:\n\n{:#}\n\n\
          The cluster keeps only one copy of each file until you add machines.\n\
          Move {} to a safe place: it unlocks the whole cluster.\n\n",
-        quoted(&directory.root().to_string_lossy()),
+        ShellCommand::export("DFS_CLUSTER", directory.root()),
         directory.path(RECOVERY_KEY).display(),
     )
 }

@@ -143,3 +143,33 @@ fn a_second_promotion_does_not_revive_a_session() {
     }
     assert!(!machine.serves(&session));
 }
+
+#[test]
+fn a_one_time_password_opens_one_session_even_after_a_recovery() {
+    let first = Password("once".to_owned()).one_time_hash("alice");
+    let redeem = |machine: &mut Machine, number, replacement| {
+        let basis = SessionBasis::OneTimePassword { hash: first, replacement: hash(replacement) };
+        machine.apply(OpenConsoleSession { user: "alice".into(), key: key(number), basis })
+    };
+    let wrong = Refusal::from(SignOnRefusal::WrongPassword);
+
+    let mut machine = founded();
+    machine.once_with_key(ROOT, SetPassword { user: "alice".into(), hash: Some(first) }).unwrap();
+    assert_eq!(machine.open_console(50, "once"), Err(wrong.clone()));
+    let backup = machine.clone();
+
+    // The console repeats a request whose reply was lost.
+    for _ in 0..2 {
+        assert_eq!(redeem(&mut machine, 50, "lasting"), Ok(Role::Client));
+    }
+    assert!(machine.serves(&Caller::Console {
+        name: "alice".into(),
+        is_admin: false,
+        key: key(50)
+    }));
+    assert!(machine.open_console(51, "lasting").is_ok());
+
+    for mut machine in [recovered(backup, &machine), machine] {
+        assert_eq!(redeem(&mut machine, 52, "the reader's"), Err(wrong.clone()));
+    }
+}

@@ -52,7 +52,7 @@ pub mod sample;
 pub use admin::secret_file;
 pub use files::cluster;
 pub use operator::{
-    diagnosis, failure, home, input, local_file, mount_point, naming, rate_limit, report, s3, why,
+    audience, diagnosis, failure, home, input, left_behind, local_file, mount_point, naming, rate_limit, report, s3, why,
 };
 
 pub use admin::access::{Grants, MembershipChange, Users};
@@ -65,6 +65,7 @@ pub use admin::cluster::{
     PrecautionError, PreparedDescent, ReferencesAtRisk, UpgradeStatus,
 };
 pub use admin::deletion::{Deletion, Excerpt};
+pub use admin::effective_access::EffectiveAccess;
 pub use admin::invitation::{InvalidInvitation, Invitation};
 pub use admin::joining::Joining;
 pub use admin::mirror::{
@@ -111,6 +112,7 @@ pub use dfs_core::lease::delegation::{Confirmation, SubqueueId};
 pub use dfs_core::types::id::{InodeId, OperationId, Revision, SessionId};
 pub use dfs_core::types::name::{FileName, NameBytes};
 pub use dfs_core::types::range::ByteRange;
+pub use dfs_core::types::shell_command::ShellCommand;
 pub use dfs_core::types::time::WallTime;
 pub use dfs_core::types::unit::ChunkSize;
 pub use dfs_core::wire::metadata::{

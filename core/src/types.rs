@@ -1,5 +1,5 @@
-//! The basic value types: ids, file names, sizes, times, byte ranges and checksums, and the names
-//! of background tasks.
+//! The basic value types: ids, file names, sizes, times, byte ranges and checksums, the names
+//! of background tasks, and commands for a shell.
 
 pub mod backup;
 pub mod checksum;
@@ -9,6 +9,7 @@ pub mod mask;
 pub mod name;
 pub mod position;
 pub mod range;
+pub mod shell_command;
 pub mod task;
 pub mod time;
 pub mod traffic;

@@ -13,7 +13,7 @@ use dfs_client::cluster::ClusterFile;
 use dfs_client::diagnosis::EXPIRY_WARNING;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::{remaining, utc};
-use dfs_client::{ClientError, local_file};
+use dfs_client::{ClientError, ShellCommand, local_file};
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::types::time::WallTime;
 use dfs_transport::authority::{Authority, AuthorityError, CertificateSummary, describe};
@@ -100,7 +100,10 @@ impl CertificateDirectory {
                 FailureKind::NotFound,
                 format_args!("there is no certificate authority in {directory}"),
             )
-            .hint(format_args!("create one with `dfs-cli certs ca --dir {directory}`")));
+            .hint(format_args!(
+                "create one with `{}`",
+                ShellCommand::dfs("certs ca").option("--dir", &self.path)
+            )));
         }
 
         Authority::from_pem(&read(&files.certificate)?, &read(&files.key)?).map_err(|cause| {

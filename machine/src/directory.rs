@@ -14,18 +14,18 @@ use super::lock::LockFile;
 use super::privileges::{Owner, Privileges, user_name};
 use crate::system::Lock;
 use crate::system::{Linux, System};
-use crate::{Program, format, local};
+use crate::{Program, format, local, route};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientError, ClientSettings, local_file};
+use dfs_client::{Client, ClientError, ClientSettings, ShellCommand, local_file};
 use dfs_core::types::id::ClusterId;
 use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
 use dfs_transport::identity::Identity;
 use dfs_transport::key::{OwnKey, certificates_pem};
 use dfs_transport::world::World;
 use std::fmt::Display;
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,6 +73,11 @@ impl MachineDirectory {
             Ok(metadata) => Owner { user: metadata.uid(), group: metadata.gid() },
         };
 
+        // The owner's links are harmless, because the command continues as that user.
+        if let Some(route) = route::for_root(&path)? {
+            route.check_links(owner.user)?;
+        }
+
         let directory = MachineDirectory::enter(path, owner, program)?;
         directory.check_release()?;
         Ok(directory)
@@ -109,6 +114,7 @@ impl MachineDirectory {
     /// Opens a machine's state directory, creating it if needed, and switches to its owner.
     ///
     /// If root creates the default directory, the service user owns it. Otherwise the caller does.
+    /// Root sets up no machine at a path that an account other than its owner can redirect.
     pub fn create(path: PathBuf, program: Program) -> Result<MachineDirectory, Failure> {
         let caller = Owner::of_process();
         if !path.exists() {
@@ -120,10 +126,21 @@ impl MachineDirectory {
                 _ => caller,
             };
 
-            create_private_directory(&path, owner).map_err(|cause| {
-                Failure::local_file("create directory", &path, &cause)
-                    .hint("run this as root, or choose another one with --dir")
+            create_private_directory(&path, owner).map_err(|failure| match failure.hint {
+                Some(_) if caller.user == route::ROOT => failure,
+                _ => failure.hint("run this as root, or choose another one with --dir"),
             })?;
+        }
+
+        if let Ok(metadata) = path.metadata()
+            && !path.join(FILE).exists()
+        {
+            // If root stays root, its files in the directory must be safe too.
+            let is_roots = metadata.uid() == route::ROOT;
+            let checked_path = if is_roots { path.join(FILE) } else { path.clone() };
+            if let Some(route) = route::for_root(&checked_path)? {
+                route.check(metadata.uid())?;
+            }
         }
 
         MachineDirectory::open(path, program)
@@ -437,15 +454,12 @@ impl MachineDirectory {
 }
 
 /// Creates a directory that only `owner` can enter, and any missing parents.
-fn create_private_directory(path: &Path, owner: Owner) -> std::io::Result<()> {
-    fs::create_dir_all(local_file::directory_of(path))?;
+fn create_private_directory(path: &Path, owner: Owner) -> Result<(), Failure> {
+    route::create_directories(local_file::directory_of(path), 0o777)?;
+    route::create_directories(path, 0o700)?;
 
-    match DirBuilder::new().mode(0o700).create(path) {
-        Ok(()) => chown(path, Some(owner.user), Some(owner.group)),
-        // A concurrent command created the directory first.
-        Err(cause) if cause.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
-        Err(cause) => Err(cause),
-    }
+    lchown(path, Some(owner.user), Some(owner.group))
+        .map_err(|cause| Failure::local_file("create directory", path, &cause))
 }
 
 /// Reads a file with a private key. Returns `None` if it does not exist.
@@ -492,12 +506,11 @@ pub fn runs_under_systemd(directory: &Path) -> bool {
 }
 
 /// Returns the command that starts the service of `directory`.
-#[must_use]
-pub fn start_command(directory: &Path) -> String {
+pub fn start_command(directory: &Path) -> ShellCommand {
     if runs_under_systemd(directory) {
-        "systemctl enable --now dfs".to_owned()
+        ShellCommand::new("systemctl enable --now dfs")
     } else {
-        format!("dfs-cli serve --dir {}", directory.display())
+        ShellCommand::dfs("serve").option("--dir", directory)
     }
 }
 

@@ -4,7 +4,7 @@ use crate::Notes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::span;
 use dfs_client::report::words::repair_advice;
-use dfs_client::{Client, DrainProgress};
+use dfs_client::{Client, DrainProgress, ShellCommand};
 use dfs_core::model::WaitReason;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::unit::{ByteCount, count};
@@ -154,8 +154,9 @@ fn too_many_copies(notes: Notes, node: NodeName, progress: &DrainProgress) -> Fa
     };
     let alternative = if progress.oversized.iter().any(can_be_lowered) {
         format!(
-            "run `dfs-cli replication --name NAME --copies {remaining_nodes}` for each file that \
-             is not locked"
+            "run `{}` for each file that is not locked",
+            ShellCommand::dfs("replication --name NAME")
+                .option("--copies", remaining_nodes.to_string())
         )
     } else {
         "let the uploads finish".to_owned()

@@ -11,10 +11,11 @@ use super::directory::{HOST, MachineDirectory, PENDING};
 use super::disk::{NamedPath, NewDirectory};
 use super::file::{FORMAT, MachineFile, MachineNode, RESERVE, RoleTables};
 use super::network;
+use crate::encryption::{self, Exposure};
 use crate::local::LocalPlace;
 use crate::mount_point;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientError};
+use dfs_client::{Client, ClientError, ShellCommand};
 use dfs_core::limit::JOINED_NODES_MAX;
 use dfs_core::meta::numbered_host_name;
 use dfs_core::model::refusal::Refusal;
@@ -176,11 +177,13 @@ pub(crate) struct Enrolment<'d> {
     nodes: Vec<NewNode>,
     /// Warnings that are shown after the nodes have been added.
     warnings: Vec<String>,
+    /// A new disk that holds keys without `--same-disk`, which an encrypted cluster refuses.
+    exposure: Option<Exposure>,
 }
 
 impl<'d> Enrolment<'d> {
     pub fn new(directory: &'d MachineDirectory, file: MachineFile) -> Enrolment<'d> {
-        Enrolment { directory, file, nodes: Vec::new(), warnings: Vec::new() }
+        Enrolment { directory, file, nodes: Vec::new(), warnings: Vec::new(), exposure: None }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -243,11 +246,22 @@ impl<'d> Enrolment<'d> {
             self.warnings.extend(disk.check_space(self.file.reserve())?);
         }
 
+        if !same_disk {
+            let data: Vec<_> = new_disks.iter().map(|disk| disk.path().to_owned()).collect();
+            let keys = encryption::key_directories(self.directory, &self.file);
+            self.exposure = encryption::exposures(self.directory, &data, &keys).pop();
+        }
+
         let ports = free_ports(&self.file, new_disks.len())?;
         for (disk, port) in new_disks.into_iter().zip(ports) {
             self.nodes.push(NewNode { role: Role::Storage, port, disk: Some(disk), home: None });
         }
         Ok(())
+    }
+
+    /// Returns the directories of the new storage nodes.
+    pub fn disks(&self) -> Vec<PathBuf> {
+        self.nodes.iter().filter_map(|node| Some(node.disk.as_ref()?.path().to_owned())).collect()
     }
 
     /// Returns the new nodes' UDP ports that need checking.
@@ -314,9 +328,9 @@ impl<'d> Enrolment<'d> {
         if let Some(source) = network::unadvertised_source_address(&self.file).await {
             // A machine that has not joined yet has the id 0.
             let fix = if self.file.id == 0 {
-                format!("use --address {source}")
+                format!("use {}", ShellCommand::of_option("--address", source.to_string()))
             } else {
-                format!("run `dfs-cli set-address {source}`")
+                format!("run `{}`", ShellCommand::dfs("set-address").operand(source.to_string()))
             };
             let message = format!(
                 "the cluster cannot reach {address}; this machine reaches it from {source}"
@@ -428,7 +442,13 @@ impl<'d> Enrolment<'d> {
     pub async fn complete(self, world: &World, client: &Client) -> Result<MachineFile, Failure> {
         let (reply, keys) = self.send_keys(world, client).await?;
         let pending_names = self.pending_names();
-        let Enrolment { directory, mut file, nodes, mut warnings } = self;
+        let Enrolment { directory, mut file, nodes, mut warnings, exposure } = self;
+
+        // Only the reply tells a joining machine that the cluster is encrypted. The pending keys
+        // stay, so a corrected command can use the same invitation.
+        if let Some(exposure) = exposure.filter(|_| reply.is_encrypted) {
+            return Err(exposure.refusal());
+        }
 
         // The first certificate is the host's. The nodes' certificates follow in the order of their
         // keys.
@@ -476,7 +496,7 @@ impl<'d> Enrolment<'d> {
         }
 
         if reply.is_encrypted {
-            warnings.extend(crate::encryption::unprotected_disks(directory, &file));
+            warnings.extend(encryption::unprotected_disks(directory, &file));
         }
         for warning in &warnings {
             directory.note(format_args!("warning: {warning}"));

@@ -7,7 +7,7 @@ use crate::format;
 use crate::retirement::{Removal, Retirement, retire};
 use crate::{original, serve};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientError};
+use dfs_client::{Client, ClientError, ShellCommand};
 use dfs_core::health::Majority;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeId, NodeName, Role};
@@ -157,8 +157,8 @@ async fn check_can_leave(client: &Client, file: &MachineFile) -> Result<Option<N
         )
         .hint(format_args!(
             "add --force when `dfs-cli nodes` no longer lists it; an administrator can use \
-             `drain` and `nodes remove` with --host {}",
-            file.name
+             `drain` and `nodes remove` with {}",
+            ShellCommand::of_option("--host", file.name.to_string())
         )),
         error => error.into(),
     })?;

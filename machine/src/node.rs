@@ -9,6 +9,7 @@ mod watchdog;
 pub use service_disk::ServiceDisk;
 
 use crate::interrupt::Interrupt;
+use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind, USE_CLUSTER_RELEASE};
 use dfs_core::format::build::Build;
 use dfs_core::model::refusal::Refusal;
@@ -191,7 +192,10 @@ fn explain_start_error(error: StartError, disk: Option<&ServiceDisk>) -> Failure
 
     let advice = match disk {
         Some(disk) => {
-            format!("if it was replaced, run `dfs-cli disks replace {}`", disk.path.display())
+            format!(
+                "if it was replaced, run `{}`",
+                ShellCommand::dfs("disks replace").local_path(&disk.path)
+            )
         }
         None => "if the node is new or its disk was replaced, start it once with --join".to_owned(),
     };

@@ -1,7 +1,9 @@
 //! Tests the web console: guarantees A242 to A246 of `docs/reference/guarantees.md`.
 
+mod access;
 mod attacks;
 mod browser;
+mod commands;
 mod dashboard;
 mod limits;
 mod pages;

@@ -217,6 +217,33 @@ fn a_cluster_has_one_name_for_all_commands_and_the_shell_completes_names() {
     );
 }
 
+/// Hints and completions can be pasted, and listings cannot be reordered by a name.
+#[test]
+fn a_printed_name_is_neither_run_nor_changed() {
+    User::new().run(
+        r#"for name in 'pasted/$(touch ran)' 'pasted/`touch ran`' $'pasted/it\'s\n\xe9' 'pasted/a\x41' -pasted '~pasted' dfs:pasted; do
+            dfs-cli mkdir "dfs:/$name/inner"
+            hint=$(dfs-cli revoke "dfs:/$name" --user nobody-here 2>&1 || true); hint=${hint#*hint: \`}
+            dfs-cli grant "dfs:/$name" --group pasters --allow list
+            [[ $(eval "${hint%%\`*}") == *pasters* ]]
+
+            hint=$(dfs-cli rmdir "dfs:/$name" 2>&1 || true)
+            eval "dfs-cli delete --yes ${hint#*: dfs-cli delete }"; fails 3 'no such' dfs-cli stat "dfs:/$name/inner"
+        done
+        [[ ! -e ran ]]
+
+        echo x >x; dfs-cli put x $'reversed/a\xe2\x80\xaeb'; dfs-cli put x 'reversed/$(id)'; dfs-cli put x reversed/c
+        is '$(id) a\xe2\x80\xaeb c' dfs-cli ls reversed; is x dfs-cli cat $'reversed/a\xe2\x80\xaeb'
+        [[ $(dfs-cli ls reversed --json) == *$'a\xe2\x80\xaeb'* ]]
+        [[ $(dfs-cli du $'reversed/a\xe2\x80\xaeb' --json) == *$'a\xe2\x80\xaeb'* ]]
+        mkdir $'a\xe2\x80\xaeb'; [[ $(dfs-cli get $'reversed/a\xe2\x80\xaeb' . 2>&1 || true) == *'a\xe2\x80\xaeb is a directory'* ]]
+
+        source <(dfs-cli completions bash)
+        tab() { COMP_WORDS=(dfs-cli cat "$1"); COMP_CWORD=2; _dfs_cli; printf '%s\n' "${COMPREPLY[@]}"; }
+        is reversed/c tab '"reversed/'; is 'reversed/$(id) reversed/c' tab "'reversed/""#,
+    );
+}
+
 /// Commands exit with code 8 if they need a standard stream that is closed or full.
 ///
 /// In the script, `is TEXT COMMAND` checks the output, and `fails CODE TEXT COMMAND` the error.

@@ -14,6 +14,7 @@ use dfs_core::limit::PRINCIPAL_NAME_BYTES_MAX;
 use dfs_core::model::Principal;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{History, KeyId, NodeId, Role};
+use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::types::time::WallTime;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
@@ -309,7 +310,11 @@ pub enum IdentityError {
         source: io::Error,
     },
     /// Users other than its owner can access a file with a private key.
-    #[error("other users can read the private key in {0}; run `chmod 600 {0}`", path.display())]
+    #[error(
+        "other users can read the private key in {}; run `{}`",
+        path.display(),
+        ShellCommand::new("chmod 600").local_path(path)
+    )]
     ExposedKey {
         /// The path of the file.
         path: PathBuf,

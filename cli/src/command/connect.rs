@@ -10,7 +10,7 @@ use dfs_client::local_file;
 use dfs_client::naming::base_directory::local_cluster;
 use dfs_client::naming::cluster_name::ClusterName;
 use dfs_client::report::moment;
-use dfs_client::{Client, ClientSettings};
+use dfs_client::{Client, ClientSettings, ShellCommand};
 use dfs_core::model::refusal::Refusal;
 use dfs_machine::directory::HOST;
 use dfs_machine::format;
@@ -75,7 +75,7 @@ impl ClusterChoice {
         {
             note_local_cluster(
                 &path,
-                &format!("the one you joined (--cluster {})", joined.display()),
+                &format!("the one you joined ({})", ShellCommand::of_option("--cluster", &joined)),
             );
         }
         Ok(path)

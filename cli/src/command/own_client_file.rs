@@ -2,6 +2,7 @@
 
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::ShellCommand;
 use dfs_client::cluster::FILE_NAME;
 use dfs_client::failure::Failure;
 use dfs_client::naming::base_directory::{BaseDirectory, local_cluster};
@@ -45,7 +46,7 @@ pub fn report(path: &Path, identity: &Identity) {
     let usage = if is_default {
         "commands use it by default".to_owned()
     } else {
-        format!("use it with --cluster {}", path.display())
+        format!("use it with {}", ShellCommand::of_option("--cluster", path.as_os_str()))
     };
 
     note(format_args!(

@@ -60,6 +60,10 @@ stands for one byte with that hexadecimal value. This form is used for bytes tha
 UTF-8, for control characters, and for a backslash that is followed by `x` and two hexadecimal
 digits. To get the name back, replace every `\xNN` in one pass. Commands take the raw bytes: `--name
 $'caf\xe9'`.
+
+Terminals, logs, messages and the console also use `\xNN` for direction marks and other invisible
+characters, so that a name cannot reorder a listing. You can type this form into the console's
+fields for names.
 ";
 
 const ONE_OBJECT: &str = "The output is a single JSON object.";

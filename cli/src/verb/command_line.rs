@@ -3,6 +3,7 @@
 use crate::verb::{Verb, help, synonyms};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser};
+use dfs_client::ShellCommand;
 use dfs_client::naming::cluster_name::ClusterName;
 use std::ffi::OsString;
 
@@ -83,7 +84,8 @@ fn without_bad_tips(mut error: clap::Error) -> clap::Error {
     if let Ok(cluster) = input.trim_end_matches(':').parse::<ClusterName>()
         && cluster.path().is_ok()
     {
-        let tip = format!("to use the cluster {cluster}, write '--cluster {cluster}'");
+        let option = ShellCommand::of_option("--cluster", cluster.to_string());
+        let tip = format!("to use the cluster {cluster}, write '{option}'");
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
 

@@ -11,6 +11,7 @@ pub mod serve;
 pub mod set_address;
 
 use crate::view::output::note;
+use dfs_client::ShellCommand;
 use dfs_client::failure::Failure;
 use dfs_machine::directory::{MachineDirectory, runs_under_systemd, start_command};
 use dfs_machine::file::MachineFile;
@@ -82,14 +83,15 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
 
 /// Adds a hint on how to finish or cancel an interrupted `leave` or `disks remove`.
 ///
-/// `nodes` is inserted into the suggested command, such as `storage-4` or `--host oak`.
-fn explain_interruption(failure: Failure, nodes: &str) -> Failure {
+/// `drain` is the `dfs-cli drain` command that selects the same nodes.
+fn explain_interruption(failure: Failure, drain: ShellCommand) -> Failure {
     if failure.kind != Failure::interrupted().kind {
         return failure;
     }
 
     failure.hint(format_args!(
         "any drain already started will continue, so do not wipe a disk yet; run this again to \
-         finish, or cancel with `dfs-cli drain {nodes} --cancel`"
+         finish, or cancel with `{}`",
+        drain.words("--cancel")
     ))
 }

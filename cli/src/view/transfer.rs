@@ -53,7 +53,7 @@ impl FileResult<'_> {
                 Err(_) => "failed",
             },
             name: self.name.cloned(),
-            path: self.path.map(|path| NameBytes::from(path.as_os_str()).to_string()),
+            path: self.path.map(|path| NameBytes::from(path).to_json_text()),
             id: self.id,
             bytes: self.bytes,
             resumed_bytes: self.result.as_ref().map_or(0, |transferred| transferred.resumed_bytes),
@@ -301,7 +301,9 @@ impl Observer for TreeView<'_> {
                 let mut totals = self.totals.borrow_mut();
                 if let Err(failure) = result {
                     let source = match path {
-                        Some(path) if self.is_upload => path.display().to_string(),
+                        Some(path) if self.is_upload => {
+                            NameBytes::from(path.as_os_str()).to_string()
+                        }
                         _ => full_name.to_string(),
                     };
                     self.progress

@@ -37,6 +37,7 @@ pub use runner::{DescribeMirrorError, MirrorJob, MirrorRunner};
 pub use verification::{ComparedBytes, MirrorDifference, MirrorVerification};
 
 use crate::admin::access::{Grants, Users};
+use crate::admin::cluster::Admin;
 use crate::admin::joining::Joining;
 use crate::admin::rollback::IncompleteRollback;
 use crate::files::error::{ClientError, ErrorKind, Subject};
@@ -88,6 +89,8 @@ pub struct TargetOptions {
     pub keep: Option<String>,
     /// If true, the source can be a bucket with versioning. Only its current objects are copied.
     pub accepts_versions: bool,
+    /// If true, a cluster without encryption at rest can copy an encrypted source.
+    pub accepts_plain_text: bool,
 }
 
 /// Why a mirror operation failed. No failure changes the last complete round's snapshot.
@@ -111,6 +114,11 @@ pub enum MirrorError {
          retention periods"
     )]
     HasVersions,
+    /// A new source is encrypted at rest, and the target's cluster is not.
+    #[error(
+        "the source is encrypted at rest, but this cluster would store its files as plain text"
+    )]
+    DropsEncryption,
     /// The name belongs to a user who may have more rights than a mirror needs.
     #[error(
         "{0} is the name of an ordinary user, an administrator or a target, whose permissions the \
@@ -168,6 +176,7 @@ impl Default for TargetOptions {
             needs_schedule: true,
             keep: None,
             accepts_versions: false,
+            accepts_plain_text: false,
         }
     }
 }
@@ -338,6 +347,9 @@ impl Mirrors {
                     SourceVersions::Refuse
                 };
                 self.check_new_source(&source_status, versions).await?;
+                if !options.accepts_plain_text {
+                    self.check_encryption(source).await?;
+                }
                 self.become_target(source, source_status.place, options.clone()).await?
             }
         };
@@ -352,6 +364,17 @@ impl Mirrors {
             .grant(self.0.target(), Principal::User(user.clone()), rights)
             .await?;
         Ok(user)
+    }
+
+    /// Checks that this cluster is encrypted at rest if the cluster of `source` is.
+    ///
+    /// # Errors
+    /// [`MirrorError::DropsEncryption`]. It also fails if a cluster does not answer.
+    pub async fn check_encryption(&self, source: &Mirrors) -> Result<(), MirrorError> {
+        let source = Admin(&source.0.tree.client);
+        let is_dropped = !Admin(&self.0.tree.client).settings().await?.is_encrypted
+            && source.settings().await.map_err(MirrorError::Source)?.is_encrypted;
+        if is_dropped { Err(MirrorError::DropsEncryption) } else { Ok(()) }
     }
 
     /// Checks that the directory may become a mirror of `source`.

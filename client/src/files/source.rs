@@ -6,6 +6,7 @@ use crate::files::error::SourceChanged;
 use bytes::Bytes;
 use dfs_core::limit::KEPT_HOLE_BYTES_MIN;
 use dfs_core::types::checksum::crc32c_append;
+use dfs_core::types::name::NameBytes;
 use dfs_core::types::range::FileSpan;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{ACCESS_ACL, Acl, FileAttributes};
@@ -154,7 +155,7 @@ impl FileSource {
         if !metadata.is_file() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("{} is not a regular file", path.display()),
+                format!("{} is not a regular file", NameBytes::from(path.as_os_str())),
             ));
         }
 
@@ -205,7 +206,7 @@ impl FileSource {
     }
 
     fn changed_error(&self) -> io::Error {
-        SourceChanged { what: self.path.display().to_string() }.into()
+        SourceChanged { what: NameBytes::from(self.path.as_os_str()).to_string() }.into()
     }
 
     /// Checks once, after the last byte was read, that the file has not changed.

@@ -13,6 +13,7 @@ use crate::files::error::ClientError;
 use dfs_core::health;
 use dfs_core::limit::CLIENT_CLOCK_AHEAD_MAX_MS;
 use dfs_core::types::id::NodeName;
+use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{ClusterSummary, Leadership, NodeDescription};
 use dfs_core::wire::problem;
@@ -65,7 +66,7 @@ pub struct Problem {
     /// What to do. If there is a command, the advice ends with the step that the command performs.
     pub advice: String,
     /// A command line to copy, such as `dfs-cli fsck --unavailable`.
-    pub command: Option<String>,
+    pub command: Option<ShellCommand>,
 }
 
 impl Problem {

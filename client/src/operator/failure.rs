@@ -20,6 +20,7 @@ pub use mirror::of_mirror;
 pub use node::no_such_node;
 
 use crate::files::error::ClientError;
+use dfs_core::types::name::NameBytes;
 use std::fmt::{self, Display};
 use std::io;
 use std::path::Path;
@@ -100,7 +101,7 @@ impl Failure {
     pub fn local_file(action: &str, path: &Path, cause: &io::Error) -> Failure {
         Failure::new(
             FailureKind::LocalFile,
-            format_args!("cannot {action} {}: {}", path.display(), plain(cause)),
+            format_args!("cannot {action} {}: {}", NameBytes::from(path), plain(cause)),
         )
     }
 

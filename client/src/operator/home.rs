@@ -3,6 +3,7 @@
 use crate::files::client::Client;
 use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::types::name::FileName;
+use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::wire::metadata::{FileAttributes, FileOwner};
 
 /// The mode bit that lets all users write.
@@ -36,8 +37,8 @@ pub async fn check_default_home(
 
     let failure =
         Failure::new(FailureKind::AlreadyExists, format_args!("{home} exists and {exposure}"));
-    Err(failure
-        .hint(format_args!("move it aside, or accept it with `dfs-cli users add --home {home}`")))
+    let accept = ShellCommand::dfs("users add").option("--home", home);
+    Err(failure.hint(format_args!("move it aside, or accept it with `{accept}`")))
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ mod verify;
 mod why;
 pub mod words;
 
-pub use crate::admin::mirror::mirror_name;
+pub use crate::admin::mirror::{mirror_command, mirror_name};
 pub use access::*;
 pub use bucket::*;
 pub use credential::*;

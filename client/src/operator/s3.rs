@@ -14,7 +14,7 @@ pub use key_limit::{key_lifetime, scope_path};
 pub use link::{object_path, validity};
 pub use signature::{Request, presign};
 
-pub use dfs_core::types::name::quoted;
+use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::wire::metadata::{AccessKey, AccessKeyId, AccessSecret};
 use serde::{Deserialize, Serialize};
 
@@ -49,7 +49,7 @@ impl Credentials {
             ("AWS_REGION", REGION),
             ("AWS_DEFAULT_REGION", REGION),
         ];
-        variables.map(|(name, value)| format!("export {name}={}\n", quoted(value))).concat()
+        variables.map(|(name, value)| format!("{:#}\n", ShellCommand::export(name, value))).concat()
     }
 }
 

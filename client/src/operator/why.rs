@@ -12,6 +12,7 @@ use dfs_core::model::{CopyChange, HostDisk, ReceiptRecord};
 use dfs_core::placement::survival::Survival;
 use dfs_core::types::id::{ChunkIndex, NodeId, NodeName};
 use dfs_core::types::name::FileName;
+use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::membership::CopyReason;
 use dfs_core::wire::metadata::{
@@ -414,19 +415,18 @@ fn next_for_node(
                     chunks"
                 .to_owned();
         }
-        let directory = words::argument(disk.directory.clone());
-        return format!(
-            "mount a new disk there, and run on {host}: `dfs-cli disks replace {directory}`"
-        );
+        let replace = ShellCommand::dfs("disks replace").local_path(&disk.directory);
+        return format!("mount a new disk there, and run on {host}: `{replace}`");
     }
 
+    let on_node = |verb| ShellCommand::dfs(verb).operand(name.to_string());
     match (info.mode, info.health) {
         _ if !responds => "check that it is running, and that this machine can reach it".to_owned(),
         (NodeMode::Active, Health::Dead) if info.disk.is_some() && totals.unavailable == 0 => {
             format!(
                 "start its host and its service, and see `dfs-cli doctor` there; if the host is \
-                 lost, run `dfs-cli nodes remove --host {}`",
-                info.location.host
+                 lost, run `{}`",
+                ShellCommand::dfs("nodes remove").option("--host", info.location.host.to_string())
             )
         }
         (_, Health::Dead) if totals.unavailable > 0 => {
@@ -436,12 +436,12 @@ fn next_for_node(
             "start it before its maintenance ends".to_owned()
         }
         (NodeMode::Draining, _) if totals.under_replicated == 0 => {
-            format!("switch it off, and run `dfs-cli nodes remove {name}`")
+            format!("switch it off, and run `{}`", on_node("nodes remove"))
         }
         (NodeMode::Draining, _) => {
-            format!("`dfs-cli drain {name}` shows what the drain is waiting for")
+            format!("`{}` shows what the drain is waiting for", on_node("drain"))
         }
-        (_, Health::Dead) => format!("start it, or run `dfs-cli nodes remove {name}`"),
+        (_, Health::Dead) => format!("start it, or run `{}`", on_node("nodes remove")),
         (_, Health::Suspect | Health::Unknown) => {
             "it will be used again after its next heartbeat".to_owned()
         }

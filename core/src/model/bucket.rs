@@ -1,11 +1,13 @@
 //! Buckets: top-level directories that the S3 gateway serves, with their settings.
 
 use super::{
-    ChangedGrant, ExtendedAttributes, InvalidScope, Principal, RetentionMode, Rights, TAG_ATTRIBUTE,
+    AttributeChange, ChangedGrant, ExtendedAttributes, FileMode, FileTarget, InvalidScope,
+    Principal, RetentionMode, Rights, SetAttributes, TAG_ATTRIBUTE,
 };
-use crate::limit::{BUCKET_NAME_BYTES, LIFECYCLE_RULES_MAX};
+use crate::limit::{BUCKET_ACCEPTANCES_MAX, BUCKET_NAME_BYTES, LIFECYCLE_RULES_MAX};
 use crate::types::id::InodeId;
 use crate::types::name::{FileName, NameBytes};
+use crate::types::shell_command::ShellCommand;
 use crate::types::time::{FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -417,6 +419,48 @@ pub struct SetBucketLimit {
     pub buckets: u32,
 }
 
+/// Lets the caller's native writes enter a bucket that another user has created. Gives no rights.
+///
+/// The result is the bucket's owner, unless there was nothing to accept.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AcceptBucket {
+    /// The top-level directory. It may have been kept when its bucket was removed.
+    pub name: FileName,
+    /// True to confirm the bucket for all users, which only an administrator may do.
+    pub for_everyone: bool,
+}
+
+/// Sets the mode of a bucket's directory. Needs the `manage` right on the bucket.
+///
+/// New objects do not inherit [`FileMode::PRIVATE_DIRECTORY`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetBucketMode {
+    /// The directory of the bucket.
+    pub bucket: InodeId,
+    /// The new mode.
+    pub mode: FileMode,
+}
+
+impl From<SetBucketMode> for SetAttributes {
+    fn from(SetBucketMode { bucket, mode }: SetBucketMode) -> SetAttributes {
+        SetAttributes {
+            target: FileTarget::Inode(bucket),
+            change: AttributeChange { mode: Some(mode), ..AttributeChange::default() },
+            owner: None,
+            extended: None,
+        }
+    }
+}
+
+/// A bucket that another user has created, and that the caller has not accepted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForeignBucket {
+    /// The name of its directory.
+    pub name: NameBytes,
+    /// Its owner.
+    pub owner: String,
+}
+
 /// Why a request about a bucket, an object or an access key is refused.
 ///
 /// This type is stored in saved request results.
@@ -551,4 +595,19 @@ pub enum BucketRefusal {
          exclude each other; grant access to the individual directories instead"
     )]
     PublicRoot,
+    /// A native write would enter a bucket that the caller may take for an ordinary directory.
+    #[error(
+        "{} was created as a bucket, and its owner {} can read all files in it; to write there \
+         anyway, run `{}`",
+        .0.name,
+        .0.owner,
+        ShellCommand::dfs("s3 bucket accept").operand(.0.name.clone())
+    )]
+    NotAccepted(Box<ForeignBucket>),
+    /// [`BUCKET_ACCEPTANCES_MAX`] users have accepted the bucket.
+    #[error(
+        "{BUCKET_ACCEPTANCES_MAX} users have accepted this bucket; an administrator can run \
+         `dfs-cli s3 bucket confirm` for all others"
+    )]
+    TooManyAcceptances,
 }

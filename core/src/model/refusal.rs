@@ -19,6 +19,7 @@ use crate::types::id::{Epoch, KeyId, NodeId, NodeName};
 use crate::types::name::NameBytes;
 use crate::types::position::LeaderTime;
 use crate::types::range::FileSpan;
+use crate::types::shell_command::ShellCommand;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -467,7 +468,8 @@ pub enum Refusal {
     /// The recovered metadata does not know the sender's key.
     #[error(
         "the cluster no longer recognises this key after its recovery; an administrator can run \
-         `dfs-cli certs admit {key}`"
+         `{}`",
+        ShellCommand::dfs("certs admit").operand(.key.to_string())
     )]
     KeyNotAdmitted {
         /// The key.

@@ -5,7 +5,7 @@
 
 mod bytes;
 
-pub use bytes::NameBytes;
+pub use bytes::{NameBytes, is_invisible};
 
 use crate::limit::{COMPONENT_BYTES_MAX, DEPTH_MAX, NAME_BYTES_MAX};
 use crate::types::id::{BlobNumber, InodeId};
@@ -152,14 +152,6 @@ impl From<&FileName> for NameBytes {
     fn from(name: &FileName) -> NameBytes {
         name.0.clone()
     }
-}
-
-/// Quotes a word for a POSIX shell, if that is necessary.
-#[must_use]
-pub fn quoted(word: &str) -> String {
-    let is_safe =
-        word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+,-./:=_".contains(&byte));
-    if is_safe { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]

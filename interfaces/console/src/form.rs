@@ -3,12 +3,11 @@
 //! One function both shows a form and carries it out. It declares the fields, which gives it their
 //! present values, and calls [`Form::submit`]. That call returns early unless the form was sent.
 
-use crate::page::command::quoted;
 use crate::route::Route;
 use axum::body::{Body, to_bytes};
 use axum::http::request::Parts;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{ClientError, Deletion, FileName, NameBytes, SnapshotError};
+use dfs_client::{ClientError, Deletion, FileName, NameBytes, ShellCommand, SnapshotError};
 use dfs_core::types::checksum::Digest;
 use maud::{Html, html};
 use std::fmt::Display;
@@ -68,7 +67,7 @@ impl Inputs {
 pub enum Outcome {
     /// The browser goes back to the form's origin, which shows this message.
     Done(String),
-    /// The browser shows this once, because it contains a secret.
+    /// The browser shows this once: a secret, or a list that is too long for a message.
     Show(Html),
 }
 
@@ -155,17 +154,13 @@ impl Field {
     }
 
     /// Returns the value as an argument of a command, or `placeholder` while it is empty.
-    pub fn argument(&self, placeholder: &str) -> String {
-        if self.value.is_empty() { placeholder.to_owned() } else { quoted(self.value.as_bytes()) }
+    pub fn argument(&self, placeholder: &'static str) -> &str {
+        self.given().unwrap_or(placeholder)
     }
 
-    /// Returns ` --KEY VALUE` for a command, or nothing while the field is empty.
-    pub fn option(&self) -> String {
-        if self.value.is_empty() {
-            String::new()
-        } else {
-            format!(" --{} {}", self.key, self.argument(""))
-        }
+    /// Returns the value without its surrounding spaces, unless it is empty.
+    pub fn given(&self) -> Option<&str> {
+        Some(self.value.trim()).filter(|value| !value.is_empty())
     }
 }
 
@@ -179,7 +174,7 @@ pub struct Form<'i> {
     pub introduction: Html,
     pub fields: Vec<Field>,
     /// The command that does the same.
-    pub command: String,
+    pub command: Option<ShellCommand>,
     /// The label of the button; empty if the form cannot be sent.
     pub button: &'static str,
     /// True if the button removes something.
@@ -195,7 +190,7 @@ impl<'i> Form<'i> {
             back: Route::ROOT,
             introduction: html! {},
             fields: Vec::new(),
-            command: String::new(),
+            command: None,
             button: "",
             is_destructive: false,
         }
@@ -245,8 +240,11 @@ impl<'i> Form<'i> {
     }
 
     /// Adds the button. Returns [`Stop::Unsubmitted`] unless it was pressed.
-    pub fn submit(&mut self, button: &'static str, command: impl Display) -> Result<(), Stop> {
-        (self.button, self.command) = (button, command.to_string());
+    ///
+    /// An empty `command` is not shown.
+    pub fn submit(&mut self, button: &'static str, command: ShellCommand) -> Result<(), Stop> {
+        self.button = button;
+        self.command = Some(command).filter(|command| *command != ShellCommand::default());
         if self.is_submitted { Ok(()) } else { Err(Stop::Unsubmitted) }
     }
 
@@ -254,7 +252,7 @@ impl<'i> Form<'i> {
     pub fn submit_removal(
         &mut self,
         button: &'static str,
-        command: impl Display,
+        command: ShellCommand,
     ) -> Result<(), Stop> {
         self.is_destructive = true;
         self.submit(button, command)
@@ -262,7 +260,8 @@ impl<'i> Form<'i> {
 
     /// Shows the form again with `lines` and a box to tick, unless it was ticked for these values.
     pub fn confirm(&mut self, label: &'static str, lines: Vec<String>) -> Result<(), Stop> {
-        let values = Digest::of(self.command.as_bytes()).to_string();
+        let command = self.command.as_ref().map_or_default(ToString::to_string);
+        let values = Digest::of(command.as_bytes()).to_string();
         if lines.is_empty() || self.inputs.text("confirmed") == values {
             return Ok(());
         }

@@ -8,7 +8,7 @@ use crate::certificate::{CertificateDirectory, DAY, is_root_of};
 use dfs_client::cluster::{ClusterFile, Pem};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::rfc3339;
-use dfs_client::{Client, ClientError, local_file};
+use dfs_client::{Client, ClientError, ShellCommand, local_file};
 use dfs_core::types::id::{ClusterId, Role};
 use dfs_core::wire::metadata::KeyHolder;
 use dfs_transport::identity::IdentityPart;
@@ -98,11 +98,17 @@ pub struct PreparedClientFile {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct IssuedClientFile {
     /// Path of the client file.
-    pub path: String,
+    #[serde(serialize_with = "lossy_path")]
+    #[schemars(with = "String")]
+    pub path: PathBuf,
     /// The id of its key, for `certs revoke`.
     pub key: String,
     /// When its certificate expires, in RFC 3339 format.
     pub expires: String,
+}
+
+fn lossy_path<S: serde::Serializer>(path: &Path, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&path.display())
 }
 
 impl PreparedClientFile {
@@ -136,7 +142,7 @@ impl PreparedClientFile {
         );
         local_file::replace(&file.path, text.as_bytes(), 0o600)?;
 
-        let path = file.path.display().to_string();
+        let path = file.path.clone();
         let key = summary.key.to_string();
         Ok(IssuedClientFile { path, key, expires: rfc3339(summary.not_after) })
     }
@@ -146,8 +152,12 @@ impl fmt::Display for IssuedClientFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let IssuedClientFile { path, key, expires } = self;
         let day = expires.split('T').next().unwrap_or_default();
-        writeln!(f, "created {path} with key {key}, valid until {day}")?;
-        writeln!(f, "hand it over securely; use it with --cluster {path}")
+        writeln!(f, "created {} with key {key}, valid until {day}", path.display())?;
+        writeln!(
+            f,
+            "hand it over securely; use it with {}",
+            ShellCommand::of_option("--cluster", path)
+        )
     }
 }
 

@@ -9,7 +9,7 @@ use dfs_client::diagnosis::EXPIRY_WARNING;
 use dfs_client::failure::{Failure, FailureKind, SET_CLOCK};
 use dfs_client::report::moment::{span_ms, utc};
 use dfs_client::report::words::names;
-use dfs_client::{Client, ClientError, Identity};
+use dfs_client::{Client, ClientError, Identity, ShellCommand};
 use dfs_core::limit::JOIN_CLOCK_DIFFERENCE_MAX_MS;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeName, Role};
@@ -69,7 +69,7 @@ pub async fn check_machine(
         findings.push(Finding::problem(
             "address",
             text,
-            format_args!("dfs-cli set-address {new_address}"),
+            ShellCommand::dfs("set-address").operand(new_address),
         ));
     }
 
@@ -309,7 +309,7 @@ async fn check_inbound_ports(world: &World, client: &Client, file: &MachineFile)
                     "the leader cannot reach {}; this machine reaches it from {source}",
                     file.address
                 ),
-                format_args!("dfs-cli set-address {source}"),
+                ShellCommand::dfs("set-address").operand(source.to_string()),
             )
         }
         Ok(closed_ports) => Finding::problem(

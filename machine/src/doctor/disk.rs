@@ -5,6 +5,7 @@ use crate::disk::check_not_device;
 use crate::label::{DiskLabel, MOUNT_ADVICE};
 use crate::probe::DiskCondition;
 use crate::{format, mount_point, probe};
+use dfs_client::ShellCommand;
 use dfs_client::report::moment::span;
 use dfs_core::types::id::Role;
 use dfs_core::types::unit::ByteCount;
@@ -34,7 +35,8 @@ pub async fn check(
     }
 
     let path_text = path.display();
-    let replace_advice = format!("mount a new one and run: dfs-cli disks replace {path_text}");
+    let replace_advice =
+        format!("mount a new one and run: {}", ShellCommand::dfs("disks replace").local_path(path));
     let repair_advice = match label {
         Some(_) => format!("check `dmesg` and `df`; if the disk has failed, {replace_advice}"),
         None => "mount the disk, check `dmesg`, and run this as root".to_owned(),

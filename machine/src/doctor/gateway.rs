@@ -3,8 +3,8 @@
 use super::{Finding, REPLACE_KEYS, SEE_LOG};
 use crate::directory::MachineDirectory;
 use crate::file::{MachineFile, MachineNode};
-use dfs_client::ClientError;
 use dfs_client::failure::{Failure, plain};
+use dfs_client::{ClientError, ShellCommand};
 use dfs_core::model::refusal::Refusal;
 use dfs_nodes::settings::GatewaySettings;
 use dfs_transport::world::World;
@@ -53,7 +53,10 @@ pub async fn check(
         Ok(_) if !directory.node_lock(name).is_held()? => Finding::problem(
             "nodes",
             format_args!("{name} is not serving {listen}, but another program is listening there"),
-            format!("find it with `ss -ltnp sport {}`, and stop it", listen.port()),
+            format!(
+                "find it with `{}`, and stop it",
+                ShellCommand::new("ss -ltnp sport").operand(listen.port().to_string())
+            ),
         ),
         Ok(stream) => match with_timeout(ask_health(stream)).await {
             // An HTTPS gateway answers this plain HTTP request with a TLS alert. Accept that as

@@ -5,7 +5,9 @@ use crate::file::MachineNode;
 use crate::label::DiskLabel;
 use crate::privileges::{Owner, Privileges, user_name};
 use crate::probe::DiskCondition;
+use crate::route::Route;
 use crate::space::DiskSpace;
+use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{self, directory_of, sync_directory};
 use dfs_core::types::unit::ByteCount;
@@ -15,7 +17,7 @@ use rustix::fs::{Access, AtFlags, CWD, accessat, major, minor};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
+use std::fs::{self, DirBuilder, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::os::unix::process::CommandExt;
@@ -57,6 +59,12 @@ impl System for Linux {
         }
     }
 
+    fn trace(&self, path: &Path) -> io::Result<Route> {
+        // Fail for a dangling link.
+        self.resolve(path)?;
+        Route::trace(&std::path::absolute(path)?)
+    }
+
     fn replace(&self, path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
         local_file::replace(path, bytes, mode)
     }
@@ -70,7 +78,8 @@ impl System for Linux {
     }
 
     fn try_lock(&self, path: &Path, kind: LockKind) -> io::Result<Option<Lock>> {
-        let file = File::options().read(true).append(true).create(true).open(path)?;
+        let mut options = local_file::to_read(local_file::Links::Refused);
+        let file = options.append(true).create(true).open(path)?;
         let outcome = match kind {
             LockKind::Shared => file.try_lock_shared(),
             LockKind::Exclusive => file.try_lock(),
@@ -139,7 +148,8 @@ impl System for Linux {
                 format!("{path_text} belongs to the user {}", user_name(user)),
             )
             .hint(format_args!(
-                "choose another directory, or run: chown {service_user} {path_text}"
+                "choose another directory, or run: {}",
+                ShellCommand::new("chown").operand(&service_user).local_path(path)
             ))),
         })
     }

@@ -6,7 +6,7 @@ mod workload;
 
 use crate::launcher::Launcher;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{ClientSettings, World};
+use dfs_client::{ClientSettings, ShellCommand, World};
 use dfs_core::types::id::{NodeName, Role};
 use dfs_machine::interrupt::Interrupt;
 use experiment::Experiments;
@@ -87,7 +87,10 @@ impl Chaos {
                 "a gateway can only be killed, paused or restarted".to_owned()
             }
             (fault, Some(_)) => format!("{fault} needs a storage node"),
-            (fault, None) => format!("specify a node, as in `dfs-cli chaos {fault} storage-2`"),
+            (fault, None) => format!(
+                "specify a node, as in `{}`",
+                ShellCommand::dfs("chaos").operand(fault.to_string()).operand("storage-2")
+            ),
         };
         Err(Failure::new(FailureKind::Usage, message))
     }

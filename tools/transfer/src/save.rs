@@ -9,7 +9,9 @@ use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{Links, blocking, directory_of, to_read};
 use dfs_client::report::Omissions;
-use dfs_client::{Client, DownloadRequest, FileReader, LocalCopy, LostRange, Preserve, Progress};
+use dfs_client::{
+    Client, DownloadRequest, FileReader, LocalCopy, LostRange, NameBytes, Preserve, Progress,
+};
 use dfs_core::types::range::ByteRange;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileMode, FileType};
@@ -402,8 +404,10 @@ async fn write_sparse(
 
         // The existing file may be the only complete copy.
         if !reader.lost_ranges().is_empty() && out.symlink_metadata().is_ok() {
-            let message =
-                format!("{} exists, and a salvaged file never replaces one", out.display());
+            let message = format!(
+                "{} exists, and a salvaged file never replaces one",
+                NameBytes::from(out.as_os_str())
+            );
             return Err(Failure::new(FailureKind::AlreadyExists, message)
                 .hint("choose another local path, or move that file away"));
         }

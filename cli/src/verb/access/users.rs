@@ -18,8 +18,9 @@ use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, labelled};
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::left_behind::{self, Departure};
 use dfs_client::report::{UserReport, UserRightsReport};
-use dfs_client::{Client, ClientError, FileName, World};
+use dfs_client::{Client, ClientError, FileName, ShellCommand, World};
 use dfs_core::meta::descent::Ancestor;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
@@ -311,7 +312,8 @@ impl AddArgs {
 
         if let Some(client_file) = client_file {
             let add_hint = |failure: Failure| {
-                failure.hint(format_args!("create the file with `dfs-cli users issue {name}`"))
+                let issue = ShellCommand::dfs("users issue").operand(name);
+                failure.hint(format_args!("create the file with `{issue}`"))
             };
             self.issue.report(&client_file.issue(client).await.map_err(add_hint)?)?;
         }
@@ -320,7 +322,10 @@ impl AddArgs {
         }
 
         if let Some(buckets @ 1..) = self.settings.buckets {
-            let hint = format!("finish with `dfs-cli users set {name} --buckets {buckets}`");
+            let set = ShellCommand::dfs("users set")
+                .operand(name)
+                .option("--buckets", buckets.to_string());
+            let hint = format!("finish with `{set}`");
             allow_buckets(client, name, buckets).await.map_err(|failure| failure.hint(hint))?;
         }
 
@@ -384,10 +389,22 @@ async fn set_disabled(client: &Client, name: &str, is_disabled: bool) -> Result<
     client.users().change(&change).await?;
 
     note(format_args!("{} is {}", name, if is_disabled { "disabled" } else { "enabled" }));
-    if is_disabled && let Err(error) = note_remaining_keys(client, name).await {
+    if !is_disabled {
+        return Ok(());
+    }
+
+    note_left_behind(client, name, Departure::Disabled).await;
+    if let Err(error) = note_remaining_keys(client, name).await {
         note(format_args!("cannot list the keys that {name} created for others: {error}"));
     }
     Ok(())
+}
+
+/// Names the public places and the links of a user.
+async fn note_left_behind(client: &Client, user: &str, departure: Departure) {
+    for line in left_behind::describe(client, user, departure).await {
+        note(format_args!("note: {line}"));
+    }
 }
 
 /// Names the valid keys that a disabled administrator made for others, and may have kept.
@@ -425,8 +442,8 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
 /// Prints the groups, settings and rights of the user `name`.
 async fn describe(client: &Client, name: &str, as_json: bool) -> Result<(), Failure> {
     let user = client.users().show(name).await?;
-    let grants = client.grants().usable_by(&user).await?;
-    let report = UserRightsReport::new(user, grants);
+    let grants = client.grants().held_by(&user).await?;
+    let report = UserRightsReport::new(user, grants.clone());
 
     let text = || {
         let fields = [("user", report.user.name.clone()), ("groups", names(&report.user.groups))];
@@ -445,7 +462,7 @@ async fn describe(client: &Client, name: &str, as_json: bool) -> Result<(), Fail
         let grants = if report.grants.is_empty() {
             "No grant applies.\n".into()
         } else {
-            grant_table(&report.grants).to_string()
+            grant_table(&grants).to_string()
         };
         format!("{fields}\n{grants}")
     };
@@ -485,6 +502,7 @@ async fn remove(
     if !is_confirmed {
         descent::report(&descendants.plan(), "would be revoked");
     }
+    note_left_behind(client, name, Departure::Removed).await;
     let question = format!(
         "remove {name}? Their certificates will stop working, and the name cannot be reused. [y/N] "
     );

@@ -12,7 +12,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::AbandonReport;
-use dfs_client::{Client, FileName, LostReference};
+use dfs_client::{Client, FileName, LostReference, NameBytes};
 use dfs_core::wire::metadata::{
     BlobReference, Health, ObjectVersion, ReferenceFate, ReferenceRole,
 };
@@ -178,7 +178,7 @@ impl AbandonArgs {
     fn show(&self, loss: &LostReference, fate: Option<ReferenceFate>) -> Result<(), Failure> {
         let (result, description) = fate.map(describe).unzip();
         if self.json {
-            let name = loss.reference.name.to_string();
+            let name = NameBytes::from(&loss.reference.name);
             let reference = loss.reference.role.into();
             return print_lines(&[AbandonReport {
                 name,

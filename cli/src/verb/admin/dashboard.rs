@@ -4,6 +4,7 @@ use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use clap::Args;
+use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_console::Dashboard;
 use std::io::ErrorKind;
@@ -54,10 +55,10 @@ impl DashboardArgs {
                     let link = |token: &str| format!("http://127.0.0.1:{port}/?token={token}\n");
                     note("open the dashboard with this link, which works once:");
                     print(link(&tokens.borrow_and_update()))?;
-                    note(format_args!(
-                        "from another machine, first run: ssh -L {port}:127.0.0.1:{port} {}",
-                        host()
-                    ));
+                    let tunnel = ShellCommand::new("ssh")
+                        .option("-L", format!("{port}:127.0.0.1:{port}"))
+                        .operand(host());
+                    note(format_args!("from another machine, first run: {tunnel}"));
                     note("press Ctrl-C to stop it");
 
                     while tokens.changed().await.is_ok() {

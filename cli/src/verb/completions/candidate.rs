@@ -14,6 +14,7 @@ use dfs_client::naming::remote_path::{RemotePath, split_cluster, strip_root};
 use dfs_client::{FileName, InodeId, NameBytes};
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::types::id::{NodeName, Role};
+use dfs_core::types::name::is_invisible;
 use dfs_core::wire::metadata::ListLevel;
 use std::any::TypeId;
 use std::ffi::{OsStr, OsString};
@@ -187,7 +188,7 @@ fn remote_names(input: &OsStr) -> Vec<CompletionCandidate> {
     // display them.
     let printable_names = names
         .filter_map(|name| String::from_utf8(name).ok())
-        .filter(|name| !name.contains(char::is_control));
+        .filter(|name| !name.contains(is_invisible));
     printable_names.map(CompletionCandidate::new).collect()
 }
 

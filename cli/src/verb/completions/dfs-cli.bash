@@ -18,6 +18,9 @@ _dfs_cli() {
         if [[ $typed != [\"\']* ]]; then
             printf -v candidate %q "${candidate#"$kept"}"
             [[ $typed == '~'* ]] && candidate=${candidate#\\}
+        elif [[ $typed == \'* && $candidate == *\'* || $typed == \"* && $candidate == *[\"\\\$\`!]* ]]; then
+            # The open quote would not protect this name from the shell.
+            continue
         fi
         COMPREPLY+=("$candidate")
     done < <(COMPLETE=bash _CLAP_COMPLETE_INDEX=$((${#words[@]} - 1)) "${words[0]}" -- "${words[@]}" 2>/dev/null)

@@ -15,7 +15,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{blocking, directory_of, is_stream, open_stream, sync};
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{Client, DownloadRequest, IfUnreadable, PARALLEL_MAX, Progress};
+use dfs_client::{Client, DownloadRequest, IfUnreadable, NameBytes, PARALLEL_MAX, Progress};
 use dfs_core::model::EntryKind;
 use dfs_core::types::name::FileName;
 use dfs_core::types::range::ByteRange;
@@ -386,7 +386,7 @@ impl Download<'_> {
             (Outcome::Unchanged, Some(out)) => {
                 drop(progress);
                 if !arguments.is_quiet() {
-                    note(format_args!("{} is up to date", out.display()));
+                    note(format_args!("{} is up to date", NameBytes::from(out.as_os_str())));
                 }
             }
             _ => progress.finish(arguments.past_verb()),

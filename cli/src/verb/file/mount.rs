@@ -15,7 +15,7 @@ use dfs_client::mount_point::MountPoint;
 use dfs_client::naming::base_directory::BaseDirectory;
 use dfs_client::naming::location::Location;
 use dfs_client::report::moment;
-use dfs_client::{Client, ClientSettings, FileName, World};
+use dfs_client::{Client, ClientSettings, FileName, ShellCommand, World};
 use dfs_core::limit::backoff::Backoff;
 use dfs_core::types::task::TaskName;
 use dfs_core::types::unit::{ByteCount, InvalidByteCount};
@@ -312,6 +312,12 @@ impl MountArgs {
         let client = connect::open(world, &cluster, self.bandwidth.limit(client_settings))?;
         self.check_not_hidden(&cluster)?;
 
+        if !self.read_only
+            && let Some(Ok(Location::Cluster(source))) = self.source.as_deref().map(Location::parse)
+        {
+            source.accept_bucket(&client).await?;
+        }
+
         let mut log = if self.detached { Some(self.open_log()?) } else { None };
         let settings = self.mount_settings(&cluster)?;
         // Do not list an earlier mount, which may be waiting for its cluster.
@@ -522,13 +528,16 @@ impl MountArgs {
         match error {
             MountError::Client(error) => error.into(),
             MountError::NoPrefix(ref name) => Failure::new(FailureKind::NotFound, &error)
-                .hint(format_args!("create it: dfs-cli mkdir {name}")),
+                .hint(format_args!("create it: {}", ShellCommand::dfs("mkdir").path(name))),
             MountError::MountPoint(cause) => {
                 Failure::local_file("mount on", &self.directory, &cause)
             }
-            MountError::AlreadyMounted => Failure::new(FailureKind::AlreadyExists, error).hint(
-                format_args!("unmount it first: dfs-cli umount {}", self.directory.display()),
-            ),
+            MountError::AlreadyMounted => {
+                Failure::new(FailureKind::AlreadyExists, error).hint(format_args!(
+                    "unmount it first: {}",
+                    ShellCommand::dfs("umount").local_path(&self.directory)
+                ))
+            }
             MountError::TemporaryDirectory(cause) => {
                 Failure::local_file("write to", &self.temp_dir, &cause).hint(OTHER_DIRECTORY)
             }

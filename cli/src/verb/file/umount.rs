@@ -3,6 +3,7 @@
 use crate::command::runtime;
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::mount_point::{MountPoint, MountStatus, Unmount};
 use dfs_machine::local::Process;
@@ -135,8 +136,8 @@ impl UmountArgs {
         let directory = self.directory.display();
         Failure::new(FailureKind::Refused, format_args!("{directory} is still in use")).hint(
             format_args!(
-                "stop the programs using it, or leave the directory; `fuser -vm \
-                 {directory}` lists them"
+                "stop the programs using it, or leave the directory; `{}` lists them",
+                ShellCommand::new("fuser -vm").local_path(&self.directory)
             ),
         )
     }

@@ -17,7 +17,8 @@ use dfs_client::failure::{Failure, FailureKind, of_upload, plain};
 use dfs_client::local_file::{Links, to_read};
 use dfs_client::report::Omissions;
 use dfs_client::{
-    Client, ClientError, FileSource, PARALLEL_MAX, PipeSource, Replace, Resume, UploadRequest,
+    Client, ClientError, FileSource, NameBytes, PARALLEL_MAX, PipeSource, Replace, Resume,
+    UploadRequest,
 };
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::types::name::FileName;
@@ -176,7 +177,7 @@ impl UploadArgs {
             },
             async |world, client| {
                 let uploads = async {
-                    operands.target.check_bucket(client).await?;
+                    operands.target.accept_bucket(client).await?;
                     for_each(&operands.plan(client).await?, async |upload| {
                         self.upload(world, client, upload).await
                     })
@@ -296,7 +297,7 @@ impl UploadArgs {
     ) -> Result<(), Failure> {
         let root = upload.source;
         if root.is_file() {
-            let message = format!("{} is a file", root.display());
+            let message = format!("{} is a file", NameBytes::from(root.as_os_str()));
             return Err(Failure::new(FailureKind::LocalFile, message).hint("upload it without -r"));
         }
         // Fail early if the directory cannot be read.
@@ -410,7 +411,7 @@ impl UploadArgs {
             path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > file.size)
         };
         if !self.quiet && !self.json && has_grown() {
-            let path = path.display();
+            let path = NameBytes::from(path.as_os_str());
             let size = ByteCount(file.size);
             note(format_args!("{path} grew during the upload; its first {size} were stored"));
         }
@@ -443,14 +444,14 @@ fn check_regular(path: &Path) -> Result<(), Failure> {
     if metadata.is_dir() {
         return Err(Failure::new(
             FailureKind::LocalFile,
-            format_args!("{} is a directory", path.display()),
+            format_args!("{} is a directory", NameBytes::from(path.as_os_str())),
         )
         .hint("upload it with -r, or as an archive: tar c DIR | dfs-cli put - NAME"));
     }
     if !metadata.is_file() {
         return Err(Failure::new(
             FailureKind::LocalFile,
-            format_args!("{} is not a regular file", path.display()),
+            format_args!("{} is not a regular file", NameBytes::from(path.as_os_str())),
         )
         .hint("pipe its contents into dfs-cli put - NAME"));
     }

@@ -8,7 +8,7 @@ use crate::view::progress::{ProgressDisplay, Verbosity};
 use crate::view::table::lay_out;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{FileName, World};
+use dfs_client::{FileName, ShellCommand, World};
 use dfs_lab::demo;
 use dfs_lab::demo::Journal;
 use std::path::{Path, PathBuf};
@@ -74,11 +74,14 @@ impl DemoArgs {
                 "this build is not optimised; for realistic speeds: cargo run --release -- demo"
             ));
         }
-        if let Some(root) = kept_directory.as_deref().map(Path::display) {
-            note(format_args!("to use the cluster: export DFS_CLUSTER={root}"));
+        if let Some(root) = kept_directory.as_deref() {
+            note(format_args!("to use the cluster: {}", ShellCommand::export("DFS_CLUSTER", root)));
             note("for S3 clients: eval \"$(dfs-cli cluster env)\"");
             note("to see it in a browser: dfs-cli dashboard");
-            note(format_args!("to delete it: dfs-cli cluster down --purge --cluster {root}"));
+            note(format_args!(
+                "to delete it: {}",
+                ShellCommand::dfs("cluster down --purge").option("--cluster", root)
+            ));
         } else {
             note("to see a cluster in a browser: dfs-cli cluster up -d && dfs-cli dashboard");
         }

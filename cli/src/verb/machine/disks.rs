@@ -8,6 +8,7 @@ use crate::verb::file::class::class_preference;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
+use dfs_client::ShellCommand;
 use dfs_client::failure::Failure;
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::types::id::NodeName;
@@ -194,7 +195,8 @@ impl DisksArgs {
 
         match node_to_remove {
             Some(node) => {
-                outcome.map_err(|failure| super::explain_interruption(failure, &node.to_string()))
+                let drain = ShellCommand::dfs("drain").operand(node.to_string());
+                outcome.map_err(|failure| super::explain_interruption(failure, drain))
             }
             None => outcome,
         }

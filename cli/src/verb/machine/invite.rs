@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::InvitationReport;
 use dfs_client::report::moment::{parse_span, span, utc};
-use dfs_client::{Client, ClientError, FileName};
+use dfs_client::{Client, ClientError, FileName, ShellCommand};
 use dfs_core::limit::INVITATION_VALIDITY_MAX_MS;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{Home, InvitationInfo, InvitedRole, JoinRefusal, Quota};
@@ -189,8 +189,8 @@ pub async fn invite(
         && client.joining().has_administrator(name).await?
     {
         note(format_args!(
-            "warning: an administrator is also called {name}, and `dfs-cli users remove {name}` \
-             locks out both"
+            "warning: an administrator is also called {name}, and `{}` locks out both",
+            ShellCommand::dfs("users remove").operand(name)
         ));
         note(
             "this invitation is for an ordinary user; `dfs-cli invite admin NAME` invites an \
@@ -209,15 +209,15 @@ pub async fn invite(
     print(invitation.reveal() + "\n")?;
 
     // Only machines with disks need `--data` in the suggested command.
-    let data_option = if matches!(invitation.role, InvitedRole::Storage | InvitedRole::Metadata) {
-        " --data DIR…"
+    let join = if matches!(invitation.role, InvitedRole::Storage | InvitedRole::Metadata) {
+        "dfs-cli join INVITATION --data DIR…"
     } else {
-        ""
+        "dfs-cli join INVITATION"
     };
     let id = invitation.id().to_string();
     let uses = count(uses.into(), "machine", "machines");
     note(format_args!(
-        "invitation {} lets {uses} join within {}: dfs-cli join INVITATION{data_option}",
+        "invitation {} lets {uses} join within {}: {join}",
         &id[..ID_DIGITS],
         span(time)
     ));

@@ -5,8 +5,8 @@ use crate::command::own_client_file::OwnFileArgs;
 use crate::command::{own_client_file, runtime};
 use crate::view::output::{NOTES, note};
 use clap::Args;
-use dfs_client::Invitation;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Invitation, ShellCommand};
 use dfs_core::wire::metadata::InvitedRole;
 use dfs_machine::disk::NamedPath;
 use dfs_machine::join::{GatewayOptions, Joining, join_user};
@@ -80,7 +80,7 @@ impl JoinArgs {
         self.check_role(&invitation.role)?;
 
         if matches!(invitation.role, InvitedRole::User(_) | InvitedRole::Admin(_)) {
-            let path = self.file.path()?;
+            let path = self.file.prepare()?;
             let machine = self.machine.path();
             let identity = runtime::run_interruptible(async |world| {
                 join_user(&world, &invitation, &path, &machine, NOTES).await
@@ -162,7 +162,7 @@ impl JoinArgs {
 /// Parses an invitation, or reads it from standard input if `argument` is `-`.
 ///
 /// `command` names the command that prints such invitations, for the hint in an error.
-pub fn read_invitation(argument: &str, command: &str) -> Result<Invitation, Failure> {
+pub fn read_invitation(argument: &str, command: &'static str) -> Result<Invitation, Failure> {
     let mut text = argument.to_owned();
     if text == "-" {
         text.clear();
@@ -176,6 +176,6 @@ pub fn read_invitation(argument: &str, command: &str) -> Result<Invitation, Fail
         result.map_err(|cause| Failure::local_file("read", Path::new("standard input"), &cause))?;
     }
 
-    let hint = format!("copy the whole line that `dfs-cli {command}` printed");
+    let hint = format!("copy the whole line that `{}` printed", ShellCommand::dfs(command));
     text.parse().map_err(|error| Failure::new(FailureKind::Usage, error).hint(hint))
 }

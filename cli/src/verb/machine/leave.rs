@@ -5,6 +5,7 @@ use crate::command::machine_options::MachineArgs;
 use crate::command::runtime::run_interruptible;
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_machine::directory::runs_under_systemd;
 use dfs_machine::disks::Removal;
@@ -82,6 +83,9 @@ impl LeaveArgs {
             }
             Ok(())
         })
-        .map_err(|failure| super::explain_interruption(failure, &format!("--host {}", file.name)))
+        .map_err(|failure| {
+            let drain = ShellCommand::dfs("drain").option("--host", file.name.to_string());
+            super::explain_interruption(failure, drain)
+        })
     }
 }

@@ -5,6 +5,7 @@ use crate::command::own_client_file::default_path;
 use crate::command::runtime::run_interruptible;
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::ShellCommand;
 use dfs_client::failure::Failure;
 use dfs_core::types::id::Role;
 use dfs_machine::address::AddressChange;
@@ -57,7 +58,8 @@ impl SetAddressArgs {
                 let address = file.address_of(node);
                 note(format_args!(
                     "if no other metadata node has kept its address, run this on the other \
-                     machines: dfs-cli set-address --metadata {address}"
+                     machines: {}",
+                    ShellCommand::dfs("set-address").option("--metadata", address.to_string())
                 ));
             }
         }

@@ -2,6 +2,7 @@
 
 use super::Problem;
 use dfs_core::types::id::NodeName;
+use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::wire::metadata::{Leadership, NodeDescription};
 use dfs_core::wire::problem;
 
@@ -60,7 +61,7 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
     let message = format!(
         "{wiped_nodes} of {total} metadata nodes {loss}, so the others cannot elect a leader"
     );
-    let command = Some("dfs-cli meta recover --help".to_owned());
+    let command = Some(ShellCommand::dfs("meta recover --help"));
     Problem {
         command,
         ..problem(message, "start them with their old disks, or recover the metadata")

@@ -2,8 +2,8 @@
 
 use super::Problem;
 use crate::operator::report::moment::span;
-use crate::operator::report::words::{argument, disk_failure};
-use crate::operator::report::{mirror_copy_text, mirror_name, rfc3339};
+use crate::operator::report::words::disk_failure;
+use crate::operator::report::{mirror_command, mirror_copy_text, mirror_name, rfc3339};
 use dfs_core::health::{MACHINES_MIN, SPACE_LOW_PERCENT};
 use dfs_core::limit::{REPLICATION_MAX, SESSIONS_MAX};
 use dfs_core::model::refusal::Refusal;
@@ -13,6 +13,7 @@ use dfs_core::placement::survival::Exposure;
 use dfs_core::settings::write_quorum;
 use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::{NodeId, NodeName};
+use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{
     ClusterSummary, ExpiringKeys, Health, HeldBackups, MemberFault, MetadataNodeInfo, MirrorStatus,
@@ -36,7 +37,7 @@ const ROTATE: &str = "certs rotate --recovery-key recovery.key";
 /// What to do about a problem.
 struct Remedy {
     advice: String,
-    command: Option<String>,
+    command: Option<ShellCommand>,
 }
 
 /// Creates a remedy without a command.
@@ -45,9 +46,13 @@ fn advise(advice: impl Into<String>) -> Remedy {
 }
 
 impl Remedy {
-    /// Adds a `dfs-cli` command for the operator to run.
-    fn run(self, arguments: impl AsRef<str>) -> Remedy {
-        Remedy { command: Some(format!("dfs-cli {}", arguments.as_ref())), ..self }
+    /// Adds a `dfs-cli` command with fixed arguments for the operator to run.
+    fn run(self, arguments: &'static str) -> Remedy {
+        self.with_command(ShellCommand::dfs(arguments))
+    }
+
+    fn with_command(self, command: ShellCommand) -> Remedy {
+        Remedy { command: Some(command), ..self }
     }
 }
 
@@ -59,18 +64,14 @@ pub(super) fn explain(problem: &Reported, summary: &ClusterSummary) -> Problem {
 
 /// Returns the message and the remedy for a mirror's fault.
 ///
-/// `status` is `None` if the cluster summary omits the mirror. Its directory is then unknown, so
-/// the suggested command ends with `--help` instead.
+/// `status` is `None` if the cluster summary omits the mirror.
 fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, Remedy) {
     let name = status.map_or("a directory".to_owned(), mirror_name);
-    let directory = match status.and_then(|status| status.directory.as_ref()) {
-        Some(directory) => argument(format!("dfs:/{directory}")),
-        None => "--help".to_owned(),
-    };
+
     let target = status.and_then(MirrorStatus::target);
     let activity = status.and_then(|status| status.activity.as_ref());
     let failure = activity.and_then(|activity| activity.failure.as_ref());
-    let run = |advice: &str, verb: &str| advise(advice).run(format!("mirror {verb} {directory}"));
+    let run = |advice: &str, verb| advise(advice).with_command(mirror_command(verb, status));
 
     match (fault, failure) {
         (MirrorFault::Unconfirmed, _) => (
@@ -301,7 +302,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 count(*domains, "host", "hosts")
             ),
             advise("raise the setting when enough hosts are back")
-                .run(format!("settings set write_domains_max={}", write_quorum(REPLICATION_MAX))),
+                .with_command(ShellCommand::dfs("settings set").operand(format!("write_domains_max={}", write_quorum(REPLICATION_MAX)))),
         ),
         Reported::NoLeader => (
             "the metadata nodes have no leader".to_owned(),
@@ -317,6 +318,20 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::KeysExpire(keys) | Reported::IdleKeys(keys) => {
             (key_expiry_message(keys), advise(key_expiry_advice(keys)).run("certs list"))
+        }
+        Reported::BucketModesOpen(buckets, names) => {
+            let message = format!(
+                "all local users of a shared mount can enter {}",
+                count(*buckets, "private bucket", "private buckets")
+            );
+            if names.is_empty() {
+                return (message, advise("an administrator sees their names in `dfs-cli status`"));
+            }
+
+            let chmod = ShellCommand::dfs("s3 bucket chmod 0700");
+            let chmod = names.iter().fold(chmod, |command, name| command.operand(name.as_str()));
+            let remedy = advise("close their directories, or choose the mode 0755 to keep them open");
+            (message, remedy.with_command(chmod))
         }
         Reported::RecoveryKeyOnHost(host) => (
             format!(
@@ -546,9 +561,16 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
 }
 
 /// Returns a remedy whose command is `dfs-cli VERB NODE`, for the first of `nodes`.
-fn advise_on_first(nodes: &[NodeId], summary: &ClusterSummary, advice: &str, verb: &str) -> Remedy {
+fn advise_on_first(
+    nodes: &[NodeId],
+    summary: &ClusterSummary,
+    advice: &str,
+    verb: &'static str,
+) -> Remedy {
     match nodes.first() {
-        Some(node) => advise(advice).run(format!("{verb} {}", argument(summary.label(*node)))),
+        Some(node) => {
+            advise(advice).with_command(ShellCommand::dfs(verb).operand(summary.label(*node)))
+        }
         None => advise(advice),
     }
 }
@@ -562,8 +584,8 @@ fn failed_disk(node: NodeId, summary: &ClusterSummary) -> (String, Remedy) {
 
     let advice =
         format!("mount a new disk there, or the old one if it works; then, on {}", disk.host);
-    let command = format!("disks replace {}", argument(disk.disk.directory.clone()));
-    (disk_failure(disk), advise(advice).run(command))
+    let command = ShellCommand::dfs("disks replace").local_path(&disk.disk.directory);
+    (disk_failure(disk), advise(advice).with_command(command))
 }
 
 /// Returns the message and the remedy for S3 gateways that are down.
@@ -758,7 +780,11 @@ fn incomplete(metadata_nodes: u64, storage_hosts: u64) -> (String, Remedy) {
         advise(
             "run `dfs-cli join INVITATION --data DIR` on each new machine; create the invitation",
         )
-        .run(format!("invite {role} --uses {uses}")),
+        .with_command(
+            ShellCommand::dfs("invite")
+                .operand(role.to_string())
+                .option("--uses", uses.to_string()),
+        ),
     )
 }
 
@@ -861,7 +887,7 @@ fn faulty_member(node: NodeName, fault: MemberFault) -> (String, Remedy) {
         MemberFault::DiskFailed => (
             format!("{node} {fault}"),
             advise("mount its disk if it still has the data; otherwise, on its machine")
-                .run(format!("disks replace {node}")),
+                .with_command(ShellCommand::dfs("disks replace").operand(node.to_string())),
         ),
         MemberFault::WrongClock => (format!("{node} {fault}"), advise(SYNCHRONISE_CLOCKS)),
         MemberFault::Stalled => (
@@ -902,7 +928,7 @@ fn degraded_storage(summary: &ClusterSummary) -> (String, Remedy) {
     let remedy = match nodes[..] {
         [] => advise("see the state of all nodes").run("nodes"),
         [node] => advise(format!("{}; see the details", advice(node)))
-            .run(format!("why {}", argument(name(node)))),
+            .with_command(ShellCommand::dfs("why").operand(name(node))),
         [node, ..] => advise(format!("begin with {}: {}; see all nodes", name(node), advice(node)))
             .run("nodes"),
     };

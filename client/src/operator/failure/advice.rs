@@ -8,6 +8,7 @@ use dfs_core::health::maintenance::MaintenanceRisk;
 use dfs_core::model::SignOnRefusal;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::FileName;
+use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal, MirrorRefusal, SnapshotRefusal};
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::IdentityError;
@@ -73,13 +74,16 @@ fn hint(error: &ClientError) -> Option<String> {
     let advice = match error {
         ClientError::Settings(cause) => return Some(cause.fix()),
         ClientError::Refused(Refusal::AccessDenied { user, right, .. }) => {
+            let grant = ShellCommand::dfs("grant DIRECTORY")
+                .option("--user", &**user)
+                .option("--allow", right.to_string());
             return Some(format!(
-                "an administrator, or a user with `manage` there, can run: dfs-cli grant \
-                 DIRECTORY --user {user} --allow {right}"
+                "an administrator, or a user with `manage` there, can run: {grant}"
             ));
         }
         ClientError::Refused(Refusal::NotObserver { user }) => {
-            return Some(format!("an administrator can run: dfs-cli groups add observers {user}"));
+            let add = ShellCommand::dfs("groups add observers").operand(user);
+            return Some(format!("an administrator can run: {add}"));
         }
         ClientError::Refused(Refusal::Snapshot(
             SnapshotRefusal::NoSuchSnapshot | SnapshotRefusal::TooDeep,
@@ -303,7 +307,15 @@ fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
 fn bucket_hint(refusal: &BucketRefusal) -> Option<String> {
     let advice = match refusal {
         BucketRefusal::TooManyBuckets { user, .. } => {
-            return Some(format!("an administrator can run: dfs-cli users set {user} --buckets N"));
+            let set = ShellCommand::dfs("users set").operand(user).words("--buckets N");
+            return Some(format!("an administrator can run: {set}"));
+        }
+        BucketRefusal::NotAccepted(bucket) => {
+            let confirm = ShellCommand::dfs("s3 bucket confirm").operand(bucket.name.clone());
+            return Some(format!(
+                "if you meant another directory, choose another name; to accept the bucket for \
+                 all users, an administrator can run: {confirm}"
+            ));
         }
         BucketRefusal::RemovedBucketsFull => "an administrator can run: dfs-cli purge -r BUCKET",
         BucketRefusal::NoSuchBucket => "see `dfs-cli s3 bucket list`",
@@ -370,7 +382,10 @@ pub fn of_directory(error: ClientError, name: &FileName) -> Failure {
         .hint("choose another name"),
         ClientError::Refused(refusal @ Refusal::DirectoryNotEmpty) => {
             Failure::new(FailureKind::Refused, format_args!("cannot remove {name}: {refusal}"))
-                .hint(format_args!("delete it and everything in it: delete -r {name}/"))
+                .hint(format_args!(
+                    "delete it and everything in it: {}",
+                    ShellCommand::dfs("delete -r").path(name.prefix())
+                ))
         }
         other => other.into(),
     }

@@ -3,6 +3,7 @@
 use crate::admin::boundary::{BoundaryKind, CrossedBoundary, CrossingDirection, CrossingItem};
 use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::types::name::FileName;
+use dfs_core::types::shell_command::ShellCommand;
 
 /// The command that copies a directory. Unlike `cp -r`, it keeps hard links.
 const COPY_TREE: &str = "sync dfs:SOURCE dfs:TARGET";
@@ -32,10 +33,11 @@ pub fn of_crossing(from: &FileName, boundary: &CrossedBoundary) -> Failure {
         CrossingItem::LinkedFile => ("the file has several names (hard links)", "cp"),
     };
 
+    let command = ShellCommand::dfs(command);
     let message =
         format!("cannot move {from} {direction} {directory}, which {property}: {obstacle}");
     Failure::new(FailureKind::Refused, message).hint(format_args!(
-        "copy it with `dfs-cli {command}`, and delete the source once that has succeeded; grants, \
+        "copy it with `{command}`, and delete the source once that has succeeded; grants, \
          quotas and snapshots are not copied"
     ))
 }

@@ -5,6 +5,7 @@ use crate::admin::cluster::{NodeLookupError, PrecautionError};
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::words::names;
 use dfs_core::types::id::NodeName;
+use dfs_core::types::shell_command::ShellCommand;
 
 impl From<NodeLookupError> for Failure {
     fn from(error: NodeLookupError) -> Failure {
@@ -32,8 +33,9 @@ impl From<PrecautionError> for Failure {
             PrecautionError::Request(cause) => cause.into(),
             PrecautionError::Lookup(cause) => cause.into(),
             PrecautionError::NotDrained(node) => refusal.hint(format_args!(
-                "run `dfs-cli drain {node}` first; if it has just stopped, wait until `dfs-cli \
-                 nodes` shows it as dead"
+                "run `{}` first; if it has just stopped, wait until `dfs-cli nodes` shows it as \
+                 dead",
+                ShellCommand::dfs("drain").operand(node.to_string())
             )),
             PrecautionError::HasLastCopies { .. } => refusal.hint(
                 "start and drain it, or abandon these files with --force; `dfs-cli fsck` lists \

@@ -7,6 +7,7 @@
 
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::naming::base_directory::BaseDirectory;
+use dfs_core::types::shell_command::ShellCommand;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::{fmt, fs, io};
@@ -121,7 +122,8 @@ impl ClusterNames {
                 format_args!("{name} is already the name of {}", existing_path.display()),
             )
             .hint(format_args!(
-                "choose another name, or run `dfs-cli cluster forget {name}` first"
+                "choose another name, or run `{}` first",
+                ShellCommand::dfs("cluster forget").operand(name.to_string())
             ))),
             None => Err(Failure::local_file("create", &entry, &cause)),
         }
@@ -149,8 +151,8 @@ impl ClusterNames {
             Failure::new(FailureKind::NotFound, format_args!("no cluster is named {name}"));
 
         if known_names.is_empty() {
-            return failure
-                .hint(format_args!("assign the name with `dfs-cli cluster add {name} DIR|FILE`"));
+            let add = ShellCommand::dfs("cluster add").operand(name.to_string()).operand("PATH");
+            return failure.hint(format_args!("assign the name with `{add}`"));
         }
         failure.hint(format_args!(
             "the known names are {}; `dfs-cli cluster add` adds one",

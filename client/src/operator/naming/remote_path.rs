@@ -13,7 +13,8 @@ use crate::operator::failure::{Failure, FailureKind, where_to_look};
 use crate::operator::naming::cluster_name::{CURRENT_CLUSTER, ClusterName};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::{FileName, InvalidName, NameBytes};
-use dfs_core::wire::metadata::{FileTarget, ListEntry, ReferenceNames};
+use dfs_core::types::shell_command::ShellCommand;
+use dfs_core::wire::metadata::{AcceptBucket, FileTarget, ListEntry, ReferenceNames};
 use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;
@@ -163,8 +164,10 @@ impl RemotePath {
 
     fn ambiguity(&self) -> Failure {
         let message = format!("/{self} could be a path on this machine or in the cluster");
-        Failure::new(FailureKind::Usage, message)
-            .hint(format_args!("if you mean the cluster, leave out the leading slash: {self}"))
+        Failure::new(FailureKind::Usage, message).hint(format_args!(
+            "if you mean the cluster, leave out the leading slash: {}",
+            self.add_to(ShellCommand::default())
+        ))
     }
 
     /// Checks a name that a command may create.
@@ -178,9 +181,10 @@ impl RemotePath {
             && let Some(name) = &self.name
             && let Some((Some(cluster), _)) = split_cluster(name.as_bytes(), |_| true)
         {
+            let spelling = NameBytes::concat(&[CURRENT_CLUSTER.as_bytes(), b":", &self.bytes()]);
             let hint = format!(
-                "see `dfs-cli cluster list`; for a name with a colon, write \
-                 {CURRENT_CLUSTER}:{self}"
+                "see `dfs-cli cluster list`; for a name with a colon, write {}",
+                ShellCommand::default().operand(spelling)
             );
             return Err(Failure::new(
                 FailureKind::NotFound,
@@ -212,6 +216,19 @@ impl RemotePath {
         }
     }
 
+    /// Prepares a write: [checks](Self::check_bucket) the bucket of an `s3://` path, and accepts it.
+    pub async fn accept_bucket(&self, client: &Client) -> Result<(), Failure> {
+        self.check_bucket(client).await?;
+        let Some(name) = self.bucket() else { return Ok(()) };
+        let Ok(bucket) = name.to_string().parse() else { return Ok(()) };
+
+        // Let the write report why the lookup has failed. Most buckets need no log entry.
+        if client.buckets().find(&bucket).await.is_ok_and(|found| *found.is_unaccepted) {
+            client.buckets().accept(&AcceptBucket { name, for_everyone: false }).await?;
+        }
+        Ok(())
+    }
+
     fn bucket(&self) -> Option<FileName> {
         let name = self.name.as_ref().filter(|_| self.spelling == Spelling::Bucket)?;
         FileName::new(name.as_bytes().split(|byte| *byte == b'/').next()?).ok()
@@ -241,6 +258,23 @@ impl RemotePath {
     /// Returns the path as the target of a request. The target can be the root.
     pub fn target(&self) -> FileTarget {
         self.name.clone().map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from)
+    }
+
+    /// Adds the path, with its cluster, to a command as a positional argument.
+    pub fn add_to(&self, command: ShellCommand) -> ShellCommand {
+        match &self.cluster {
+            Some(cluster) => command.operand(NameBytes::concat(&[
+                cluster.to_string().as_bytes(),
+                b":/",
+                &self.bytes(),
+            ])),
+            None => command.path(self.bytes()),
+        }
+    }
+
+    /// Returns the name with its trailing slash, if it has one. The root is empty.
+    fn bytes(&self) -> NameBytes {
+        self.file().map_or_else(|| self.prefix(), NameBytes::from)
     }
 
     /// Returns the common prefix of all names below this directory.
@@ -331,10 +365,7 @@ impl From<FileName> for RemotePath {
 
 impl fmt::Display for RemotePath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(name) = &self.name {
-            write!(f, "{name}")?;
-        }
-        f.write_str(if self.is_directory() { "/" } else { "" })
+        write!(f, "{}", self.bytes().or_root())
     }
 }
 

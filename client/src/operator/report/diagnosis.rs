@@ -44,6 +44,7 @@ pub struct ProblemReport {
 impl From<&Problem> for ProblemReport {
     fn from(problem: &Problem) -> ProblemReport {
         let Problem { cause, message, advice, command } = problem.clone();
+        let command = command.map(|command| command.to_string());
         ProblemReport {
             kind: cause.kind().name(),
             severity: cause.severity().word(),

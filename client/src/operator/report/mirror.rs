@@ -3,6 +3,7 @@
 use super::moment::{span, utc};
 use super::rfc3339;
 use crate::admin::mirror::{MirrorVerification, mirror_name};
+use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::whole_milliseconds;
 use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{MirrorCopy, MirrorCopyState, MirrorRole, MirrorStatus, MirrorWork};
@@ -13,7 +14,8 @@ use serde::Serialize;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct MirrorReport {
     /// The directory's full path, or `/`; null if only administrators may see it.
-    pub directory: Option<String>,
+    #[schemars(with = "Option<String>")]
+    pub directory: Option<NameBytes>,
     /// The directory's inode id, which labels the mirror's metrics.
     pub inode: u64,
     /// `source` or `target`.
@@ -51,6 +53,10 @@ pub struct MirrorReport {
     /// Number of changes that `mirror prepare` would make or refuse. Only `mirror status` reports
     /// it, and only to administrators.
     pub setup_differences: Option<u64>,
+    /// For a target: `encrypted`; `none` if neither site is encrypted at rest; `dropped` if only
+    /// the source is; or `unknown` if the source could not be asked. Only `mirror status` reports
+    /// it.
+    pub encryption: Option<&'static str>,
     /// Time since the last verification.
     pub verified_ago_ms: Option<u64>,
     /// Number of differences that the last verification found.
@@ -154,7 +160,7 @@ impl From<&MirrorStatus> for MirrorReport {
 
         let last_verification = target.and_then(|target| target.verified);
         MirrorReport {
-            directory: status.directory.as_ref().map(|name| name.or_root().to_string()),
+            directory: status.directory.as_ref().map(NameBytes::or_root),
             inode: status.place.root.0,
             role: if target.is_some() { "target" } else { "source" },
             state,
@@ -174,6 +180,7 @@ impl From<&MirrorStatus> for MirrorReport {
             error: failure.map(|failure| failure.message.clone()),
             advice: failure.map(|failure| failure.advice.clone()),
             setup_differences: None,
+            encryption: None,
             verified_ago_ms: last_verification
                 .map(|verdict| whole_milliseconds(status.now.since(verdict.time))),
             differences: last_verification.map(|verdict| verdict.differences),

@@ -1,6 +1,7 @@
 //! The part of a report that identifies a reference: the file, older version or other item that
 //! keeps bytes stored.
 
+use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::ReferenceRole;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -46,7 +47,8 @@ impl From<ReferenceRole> for ReferenceReport {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct AbandonReport {
     /// The reference's full path.
-    pub name: String,
+    #[schemars(with = "String")]
+    pub name: NameBytes,
     /// The reference.
     #[serde(flatten)]
     pub reference: ReferenceReport,

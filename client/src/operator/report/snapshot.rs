@@ -2,6 +2,7 @@
 
 use super::rfc3339;
 use crate::admin::rollback::Rollback;
+use dfs_core::types::name::NameBytes;
 use dfs_core::types::unit::{count, join_list};
 use dfs_core::wire::metadata::{
     Difference, DifferenceKind, DirectorySetting, RootInfo, SnapshotAuthor, SnapshotInfo,
@@ -14,7 +15,8 @@ use std::fmt;
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct SnapshotRootReport {
     /// The directory's full path, or `/`.
-    pub directory: String,
+    #[schemars(with = "String")]
+    pub directory: NameBytes,
     /// Number of hourly snapshots that the schedule keeps.
     pub hourly: u16,
     /// Number of daily snapshots that the schedule keeps.
@@ -57,9 +59,11 @@ pub struct DifferenceReport {
     /// The path relative to the compared directory, which itself is `./`.
     ///
     /// The path of a directory ends with a slash.
-    pub name: String,
+    #[schemars(with = "String")]
+    pub name: NameBytes,
     /// The name before a move; otherwise null.
-    pub from: Option<String>,
+    #[schemars(with = "Option<String>")]
+    pub from: Option<NameBytes>,
 }
 
 /// What no restore brings back.
@@ -88,14 +92,16 @@ pub struct RollbackReport {
     /// The directories that were restored without some of their former settings.
     pub missing_settings: Vec<MissingSettings>,
     /// The directories that are not in the snapshot, but were kept because of their settings.
-    pub kept_directories: Vec<String>,
+    #[schemars(with = "Vec<String>")]
+    pub kept_directories: Vec<NameBytes>,
 }
 
 /// A name that could not be restored.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct UnrestoredName {
     /// The path relative to the restored file or directory.
-    pub name: String,
+    #[schemars(with = "String")]
+    pub name: NameBytes,
     /// The reason.
     pub error: String,
 }
@@ -104,7 +110,8 @@ pub struct UnrestoredName {
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct MissingSettings {
     /// The directory's full path.
-    pub directory: String,
+    #[schemars(with = "String")]
+    pub directory: NameBytes,
     /// One or more of `grants`, `quota`, `bucket settings` and `replication setting`.
     pub settings: Vec<&'static str>,
 }
@@ -122,13 +129,13 @@ impl RollbackReport {
         };
         let missing_settings =
             rollback.missing_settings.iter().map(|(directory, settings)| MissingSettings {
-                directory: directory.to_string(),
+                directory: directory.into(),
                 settings: settings.iter().map(name_of).collect(),
             });
-        let failures = rollback.failed.iter().map(|(name, error)| UnrestoredName {
-            name: name.to_string(),
-            error: error.to_string(),
-        });
+        let failures = rollback
+            .failed
+            .iter()
+            .map(|(name, error)| UnrestoredName { name: name.into(), error: error.to_string() });
 
         RollbackReport {
             files: rollback.files,
@@ -137,7 +144,7 @@ impl RollbackReport {
             failed: failures.collect(),
             not_restored: NEVER_RESTORED.to_vec(),
             missing_settings: missing_settings.collect(),
-            kept_directories: rollback.kept_directories.iter().map(ToString::to_string).collect(),
+            kept_directories: rollback.kept_directories.iter().map(Into::into).collect(),
         }
     }
 
@@ -178,7 +185,7 @@ impl SnapshotRootReport {
         snapshots: &[SnapshotInfo],
     ) -> SnapshotRootReport {
         SnapshotRootReport {
-            directory: directory.or_root().to_string(),
+            directory: directory.or_root(),
             hourly: schedule.hourly,
             daily: schedule.daily,
             weekly: schedule.weekly,
@@ -217,10 +224,10 @@ impl From<Difference> for DifferenceReport {
             DifferenceKind::Added => ("+", None),
             DifferenceKind::Removed => ("-", None),
             DifferenceKind::Modified => ("M", None),
-            DifferenceKind::Renamed(from) => ("R", Some(from.to_string())),
+            DifferenceKind::Renamed(from) => ("R", Some(from)),
         };
 
-        let name = if name.is_empty() { "./".to_owned() } else { name.to_string() };
+        let name = if name.is_empty() { "./".into() } else { name };
         DifferenceReport { change, name, from }
     }
 }

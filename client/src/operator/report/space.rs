@@ -14,7 +14,8 @@ use serde::Serialize;
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ReferenceUsageReport {
     /// The full path of the directory or file.
-    pub name: String,
+    #[schemars(with = "String")]
+    pub name: NameBytes,
     /// The kind: `file`, `older_version`, `part`, `deleted_open`, `trash`, `overwritten`, `upload` or
     /// `snapshot`.
     pub reference: &'static str,
@@ -74,7 +75,7 @@ fn empty_usage(name: &NameBytes, kind: ReferenceKind) -> ReferenceUsageReport {
     let quota = kind.quota_effect().into();
 
     let (_singular, plural) = kind.words();
-    let name = name.or_root().to_string();
+    let name = name.or_root();
     ReferenceUsageReport {
         name,
         reference: kind.key(),

@@ -9,7 +9,8 @@ use serde::Serialize;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct UsageReport {
     /// The full path. A directory's path ends with a slash, and the root is `/`.
-    pub name: String,
+    #[schemars(with = "String")]
+    pub name: NameBytes,
     /// The size of the blobs that the files use, before replication. Quotas limit this number.
     pub stored_bytes: u64,
     /// The size of the files, including their holes.
@@ -37,7 +38,8 @@ pub struct UsageReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct QuotaReport {
     /// The directory's full path, with a slash at the end.
-    pub directory: String,
+    #[schemars(with = "String")]
+    pub directory: NameBytes,
     /// The directory's inode id.
     pub id: u64,
     /// The user, if this is a user's quota.
@@ -76,7 +78,7 @@ impl UsageReport {
         let Usage { files, directories, bytes, stored_bytes, quota, unnamed, .. } = *usage;
 
         UsageReport {
-            name: name.or_root().to_string(),
+            name: name.or_root(),
             stored_bytes,
             size_bytes: bytes,
             files,
@@ -93,7 +95,7 @@ impl UsageReport {
 impl From<&QuotaInfo> for QuotaReport {
     fn from(info: &QuotaInfo) -> QuotaReport {
         QuotaReport {
-            directory: format!("{}/", info.directory),
+            directory: NameBytes::concat(&[&info.directory, b"/"]),
             id: info.inode.0,
             user: info.user.clone(),
             unused_bytes: info.unused_bytes,

@@ -130,13 +130,6 @@ pub fn gateway_state(gateway: &GatewayInfo) -> &'static str {
     }
 }
 
-/// Quotes a shell argument if it contains special characters.
-pub fn argument(text: String) -> String {
-    let is_plain =
-        text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/".contains(letter));
-    if is_plain { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
-}
-
 /// Returns the role of a metadata node in Raft, or its fault.
 pub fn member_role(node: &MetadataNodeInfo) -> &'static str {
     match node.fault {

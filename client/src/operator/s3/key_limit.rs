@@ -4,7 +4,8 @@ use crate::files::client::Client;
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::moment::parse_span;
 use dfs_core::limit::KEY_LIFETIME_MAX;
-use dfs_core::types::name::FileName;
+use dfs_core::types::name::{FileName, NameBytes};
+use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::wire::metadata::{
     BucketName, KeyLimits, KeyScope, ListEntry, Right, Rights, ScopeEntry,
 };
@@ -56,9 +57,12 @@ impl Client {
             {
                 return Err(Failure::new(
                     FailureKind::Usage,
-                    format_args!("{path} is a directory"),
+                    format_args!("{} is a directory", NameBytes::from(path)),
                 )
-                .hint(format_args!("write {path}/ to include everything in it")));
+                .hint(format_args!(
+                    "write {} to include everything in it",
+                    ShellCommand::default().operand(format!("{path}/"))
+                )));
             }
         }
 

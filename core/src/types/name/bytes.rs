@@ -6,15 +6,17 @@ use std::ffi::{OsStr, OsString};
 use std::fmt::{self, Write};
 use std::ops::Deref;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
 
 /// The length of an escape sequence, `\xNN`.
 const ESCAPE_BYTES: usize = 4;
 
 /// An unvalidated name, component, prefix or listing cursor. It need not be UTF-8.
 ///
-/// For display and in JSON, some bytes are escaped as `\xNN`: invalid UTF-8, control characters,
-/// and a backslash that would look like the start of an escape. So the text is safe for a terminal,
-/// and [`NameBytes::from_escaped`] recovers the bytes.
+/// For display, some bytes are escaped as `\xNN`: invalid UTF-8, [invisible](is_invisible)
+/// characters, and a backslash that would look like the start of an escape. So the text is safe for
+/// a terminal or a web page, and [`NameBytes::from_escaped`] recovers the bytes. JSON uses the same
+/// escapes, but of the invisible characters only for control characters.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NameBytes(Vec<u8>);
 
@@ -56,6 +58,54 @@ impl NameBytes {
         let length = self.0.iter().rposition(|byte| *byte != b'/').map_or(0, |last| last + 1);
         &self.0[..length]
     }
+
+    /// Returns the escaped form that programs read, as in JSON.
+    #[must_use]
+    pub fn to_json_text(&self) -> String {
+        self.escaped(char::is_control)
+    }
+
+    /// Returns the text with `\xNN` for invalid UTF-8 and the characters that `is_unsafe` selects.
+    fn escaped(&self, is_unsafe: fn(char) -> bool) -> String {
+        let escape = |text: &mut String, bytes: &[u8]| {
+            for byte in bytes {
+                let _ = write!(text, "\\x{byte:02x}");
+            }
+        };
+        let mut text = String::with_capacity(self.0.len());
+
+        for chunk in self.0.utf8_chunks() {
+            for (offset, character) in chunk.valid().char_indices() {
+                let rest = &chunk.valid().as_bytes()[offset..];
+                // Escape a backslash only if it would be read back as the start of an escape.
+                if is_unsafe(character) || escape_at(rest).is_some() {
+                    escape(&mut text, &rest[..character.len_utf8()]);
+                } else {
+                    text.push(character);
+                }
+            }
+            escape(&mut text, chunk.invalid());
+        }
+
+        text
+    }
+}
+
+/// Returns true if a character has no glyph, or changes how the text around it is laid out.
+///
+/// These are Unicode's categories Cc, Cf, Zl and Zp, and its `Default_Ignorable_Code_Point`s. The
+/// exceptions are U+FE0E and U+FE0F, which follow many emoji and only choose their style.
+#[must_use]
+pub fn is_invisible(character: char) -> bool {
+    character.is_control()
+        || matches!(
+            u32::from(character),
+            0xad | 0x34f | 0x600..=0x605 | 0x61c | 0x6dd | 0x70f | 0x890..=0x891 | 0x8e2
+                | 0x115f..=0x1160 | 0x17b4..=0x17b5 | 0x180b..=0x180f | 0x200b..=0x200f
+                | 0x2028..=0x202e | 0x2060..=0x206f | 0x3164 | 0xfe00..=0xfe0d | 0xfeff | 0xffa0
+                | 0xfff0..=0xfffb | 0x1_10bd | 0x1_10cd | 0x1_3430..=0x1_343f
+                | 0x1_bca0..=0x1_bca3 | 0x1_d173..=0x1_d17a | 0xe_0000..=0xe_0fff
+        )
 }
 
 /// Decodes the `\xNN` escape at the start of `text`, if there is one.
@@ -65,27 +115,9 @@ fn escape_at(text: &[u8]) -> Option<u8> {
 }
 
 impl fmt::Display for NameBytes {
-    /// Writes the name, with control characters and invalid UTF-8 escaped as `\xNN`.
+    /// Writes the name, with invisible characters and invalid UTF-8 escaped as `\xNN`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let escape = |text: &mut String, bytes: &[u8]| {
-            bytes.iter().try_for_each(|byte| write!(text, "\\x{byte:02x}"))
-        };
-        let mut text = String::with_capacity(self.0.len());
-
-        for chunk in self.0.utf8_chunks() {
-            for (offset, character) in chunk.valid().char_indices() {
-                let rest = &chunk.valid().as_bytes()[offset..];
-                // Escape a backslash only if it would be read back as the start of an escape.
-                if character.is_control() || escape_at(rest).is_some() {
-                    escape(&mut text, &rest[..character.len_utf8()])?;
-                } else {
-                    text.push(character);
-                }
-            }
-            escape(&mut text, chunk.invalid())?;
-        }
-
-        f.pad(&text)
+        f.pad(&self.escaped(is_invisible))
     }
 }
 
@@ -128,13 +160,16 @@ made_from! {
     &str: Vec::from;
     OsString: OsString::into_vec;
     &OsStr: |name: &OsStr| name.as_bytes().to_vec();
+    &Path: |path: &Path| path.as_os_str().as_bytes().to_vec();
+    &PathBuf: |path: &PathBuf| path.as_os_str().as_bytes().to_vec();
+    PathBuf: |path: PathBuf| path.into_os_string().into_vec();
     &NameBytes: |name: &NameBytes| name.0.clone();
 }
 
 impl Serialize for NameBytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
-            serializer.collect_str(self)
+            serializer.serialize_str(&self.to_json_text())
         } else {
             serializer.serialize_bytes(&self.0)
         }
@@ -165,6 +200,9 @@ mod tests {
             (b"caf\xe9", r"caf\xe9"),
             (b"a\nb\x1b[2J", r"a\x0ab\x1b[2J"),
             ("\u{9b}".as_bytes(), r"\xc2\x9b"),
+            ("a\u{202e}b\u{200b}".as_bytes(), r"a\xe2\x80\xaeb\xe2\x80\x8b"),
+            ("\u{2066}\u{61c}\u{e0041}".as_bytes(), r"\xe2\x81\xa6\xd8\x9c\xf3\xa0\x81\x81"),
+            ("שלום ❤\u{fe0f}".as_bytes(), "שלום ❤\u{fe0f}"),
             (br"C:\xerox\x4", r"C:\xerox\x4"),
             (br"caf\xe9", r"caf\x5cxe9"),
         ] {
@@ -172,11 +210,17 @@ mod tests {
         }
     }
 
+    #[test]
+    fn json_keeps_direction_marks_and_escapes_control_characters() {
+        let json = serde_json::to_value(NameBytes::from("a\u{202e}\n")).unwrap();
+        assert_eq!(json, "a\u{202e}\\x0a");
+    }
+
     proptest! {
         #[test]
-        fn the_text_is_lossless(bytes in prop::collection::vec(prop::sample::select(b"\\x5cE\n\xc3\xa9\xff".to_vec()), 0..12)) {
+        fn the_text_is_lossless(bytes in prop::collection::vec(prop::sample::select(b"\\x5cE\n\xc3\xa9\xff\xe2\x80\xae".to_vec()), 0..12)) {
             let name = NameBytes::from(bytes);
-            prop_assert!(!name.to_string().chars().any(char::is_control));
+            prop_assert!(!name.to_string().chars().any(is_invisible));
             prop_assert_eq!(&NameBytes::from_escaped(&name.to_string()), &name);
             prop_assert_eq!(postcard::from_bytes::<NameBytes>(&postcard::to_vec(&name).unwrap()).unwrap(), name);
         }

@@ -1,9 +1,10 @@
 //! Makes the viewer's own credentials: access keys, share links and invitations.
 
+use super::settings::RIGHTS;
 use super::{ActionResult, Call, done};
 use crate::form::{Form, Options, Outcome};
 use crate::listing::bucket_of;
-use crate::page::command::{command, copyable, quoted};
+use crate::page::command::{command, copyable};
 use crate::page::element::facts;
 use crate::route::Route;
 use dfs_client::failure::{Failure, FailureKind};
@@ -11,19 +12,14 @@ use dfs_client::report::moment::{span, utc};
 use dfs_client::s3::{
     Credentials, REGION, Request, key_lifetime, object_path, presign, scope_path, validity,
 };
-use dfs_client::{FileName, NameBytes, Right};
+use dfs_client::{FileName, NameBytes, Right, ShellCommand};
 use dfs_core::limit::OWN_INVITATION_VALIDITY;
 use dfs_core::wire::metadata::{AccessKeyId, InvitedRole};
 use maud::html;
 
 pub async fn create_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
-    const RIGHTS: Options = &[
-        ("list,read,write", "Read and write"),
-        ("list,read", "Read only"),
-        ("all", "Also create buckets and change their settings"),
-    ];
     form.begin("New access key", Route::Keys);
-    form.explain("An access key lets an S3 client act as you, within the limits that you choose.");
+    form.explain("An access key lets an S3 client act as you, within the limits that you choose. Only a key with all rights can create buckets.");
     let only = form.text(
         "only",
         "Only for",
@@ -33,11 +29,11 @@ pub async fn create_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let allow = form.choice("allow", "Rights", "list,read,write", RIGHTS);
     let expires = form.text("expires", "Expires after", "", "Such as 12h or 30d; empty for never");
     let has_limits = !only.value.is_empty() || allow.value != "all";
-    let rights_option = if has_limits { allow.option() } else { String::new() };
-    form.submit(
-        "Create",
-        format_args!("dfs-cli s3 key create{}{rights_option}{}", only.option(), expires.option()),
-    )?;
+    let create = ShellCommand::dfs("s3 key create")
+        .optional("--only", only.given())
+        .optional("--allow", allow.given().filter(|_| has_limits))
+        .optional("--expires", expires.given());
+    form.submit("Create", create)?;
 
     let paths = Vec::from_iter(only.optional(scope_path)?);
     let rights = has_limits.then_some(allow.parse(str::parse)?);
@@ -55,7 +51,7 @@ pub async fn create_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
             ("Secret", copyable("the secret", credentials.secret.reveal())),
         ]))
         p { "For aws, the AWS SDKs, rclone and restic:" }
-        (command(credentials.exports(&endpoint).trim_end()))
+        (copyable("the command", credentials.exports(&endpoint).trim_end()))
     }))
 }
 
@@ -77,7 +73,7 @@ pub async fn revoke_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let subject = format!("the {kind} {name}");
     form.begin(format_args!("Revoke {}?", subject.trim_end()), Route::Keys);
     form.explain(format_args!("{effect} This cannot be undone."));
-    form.submit_removal("Revoke", format_args!("dfs-cli s3 key revoke {id}"))?;
+    form.submit_removal("Revoke", ShellCommand::dfs("s3 key revoke").operand(id.as_str()))?;
 
     let owner = call.client.access_keys().revoke(&id).await?.user;
     if owner != call.viewer.name {
@@ -125,7 +121,7 @@ pub async fn share(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let expires = form.choice("expires", "Valid for", "1d", LIFETIMES);
     form.submit(
         "Create link",
-        format_args!("dfs-cli s3 presign {}{}", quoted(object.as_bytes()), expires.option()),
+        ShellCommand::dfs("s3 presign").operand(&object).optional("--expires", expires.given()),
     )?;
 
     let (lifetime, endpoint) = (expires.parse(validity)?, call.endpoint().await?);
@@ -144,7 +140,7 @@ pub async fn invite(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = &call.viewer.name;
     form.begin("Connect a computer", Route::Account);
     form.explain("An invitation lets one computer use the command line and mount your files. It replaces your previous invitation.");
-    form.submit("Create invitation", format_args!("dfs-cli invite user {name}"))?;
+    form.submit("Create invitation", ShellCommand::dfs("invite user").operand(name))?;
 
     let invitation = call
         .client
@@ -153,6 +149,6 @@ pub async fn invite(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         .await?;
     Ok(Outcome::Show(html! {
         p { "Run this on the computer within " (span(OWN_INVITATION_VALIDITY)) ". It works once, so keep it to yourself." }
-        (command(&format!("dfs-cli join {}", invitation.reveal())))
+        (command(&ShellCommand::dfs("join").operand(invitation.reveal())))
     }))
 }

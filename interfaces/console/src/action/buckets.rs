@@ -3,20 +3,20 @@
 use super::{ActionResult, Call, done};
 use crate::form::{Form, Inputs, Options, Stop};
 use crate::listing::parent;
-use crate::page::buckets::{files_of, is_public};
-use crate::page::command::quoted;
+use crate::page::buckets::files_of;
 use crate::route::Route;
+use dfs_client::audience::{self, Audience};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::s3::object_path;
 use dfs_client::{
-    BucketDirectory, Client, ClientError, FileInfo, FileTarget, Principal, Right, Rights,
+    BucketDirectory, Client, ClientError, FileInfo, FileTarget, InodeId, NameBytes, ShellCommand,
 };
 use dfs_core::model::Governance;
 use dfs_core::types::id::CommitNumber;
 use dfs_core::wire::metadata::{
-    ANONYMOUS, BucketChange, BucketName, CommitTarget, CreateBucket, DeleteObject, FoundBucket,
-    LifecycleRule, NewObject, ObjectExpiry, ObjectFilter, ObjectKey, ObjectProperties,
-    ObjectVersion, OpenObject, OpenedObject, PublicAccessBlock, Versioning,
+    AcceptBucket, BucketChange, BucketName, CommitTarget, CreateBucket, DeleteObject, Exposure,
+    FoundBucket, LifecycleRule, NewObject, ObjectExpiry, ObjectFilter, ObjectKey, ObjectProperties,
+    ObjectVersion, OpenObject, OpenedObject, Versioning,
 };
 
 fn usage(error: impl std::fmt::Display) -> Failure {
@@ -24,7 +24,7 @@ fn usage(error: impl std::fmt::Display) -> Failure {
 }
 
 /// Begins a form about an existing bucket.
-async fn begin(call: Call<'_>, form: &mut Form<'_>, title: &str) -> Result<FoundBucket, Stop> {
+pub async fn begin(call: Call<'_>, form: &mut Form<'_>, title: &str) -> Result<FoundBucket, Stop> {
     let name: BucketName = call.inputs.text("name").parse().map_err(usage)?;
     form.begin(format_args!("{title} {name}"), Route::Bucket(name.clone()));
     Ok(call.client.buckets().find(&name).await?)
@@ -32,10 +32,19 @@ async fn begin(call: Call<'_>, form: &mut Form<'_>, title: &str) -> Result<Found
 
 pub async fn create(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     form.begin("New bucket", Route::Buckets);
-    form.explain("A bucket is a top-level folder that S3 clients can use. It starts out private.");
+    let root = call.client.grants().effective(FileTarget::Inode(InodeId::ROOT)).await?;
+    let start = match root.exposure.map(Exposure::without_parts) {
+        Some(inherited) if Audience::of(inherited) == Audience::Private => {
+            "It starts out private.".to_owned()
+        }
+        inherited => {
+            format!("The grants on / will apply to it ({}).", audience::describe(inherited))
+        }
+    };
+    form.explain(format_args!("A bucket is a top-level folder that S3 clients can use. {start}"));
     let bucket =
         form.text("bucket", "Name", "", "3 to 63 lower-case letters, digits, hyphens and dots");
-    form.submit("Create", format_args!("dfs-cli s3 bucket create {}", bucket.argument("NAME")))?;
+    form.submit("Create", ShellCommand::dfs("s3 bucket create").operand(bucket.argument("NAME")))?;
 
     let name = bucket.parse(str::parse::<BucketName>)?;
     let request = CreateBucket {
@@ -51,10 +60,27 @@ pub async fn create(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     done(format_args!("{} is now a bucket owned by {}", info.name, info.owner))
 }
 
+pub async fn accept(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
+    let bucket = begin(call, form, "Accept the bucket").await?.info;
+    form.back = files_of(&bucket.name);
+    form.explain(format_args!(
+        "This bucket belongs to {}, who can read and publish all files that you store in it.",
+        bucket.owner
+    ));
+    form.submit("Accept", ShellCommand::dfs("s3 bucket accept").operand(bucket.name.as_str()))?;
+
+    let request = AcceptBucket { name: bucket.name.directory(), for_everyone: false };
+    call.client.buckets().accept(&request).await?;
+    done(format_args!("accepted the bucket {}", bucket.name))
+}
+
 pub async fn remove(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let bucket = begin(call, form, "Remove the bucket").await?.info;
     form.explain("The bucket must be empty. Its settings and its unfinished uploads are lost.");
-    form.submit_removal("Remove", format_args!("dfs-cli s3 bucket remove {}", bucket.name))?;
+    form.submit_removal(
+        "Remove",
+        ShellCommand::dfs("s3 bucket remove").operand(bucket.name.as_str()),
+    )?;
 
     let buckets = call.client.buckets();
     if let Err(error) = buckets.remove(bucket.directory, BucketDirectory::Remove).await {
@@ -67,59 +93,9 @@ pub async fn remove(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     done(format_args!("removed the bucket {}", bucket.name))
 }
 
-pub async fn set_access(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
-    const ACCESS: Options = &[
-        ("private", "Private: block all public access"),
-        ("public", "Public: anyone who knows a file's name can read it and its old versions"),
-    ];
-    let found = begin(call, form, "Access to").await?;
-    let access = form.choice(
-        "access",
-        "Who can read",
-        if is_public(&found) { "public" } else { "private" },
-        ACCESS,
-    );
-    let (name, directory) = (&found.info.name, found.info.directory);
-    let wants_public = access.value == "public";
-    let command = if wants_public {
-        format!(
-            "aws s3api delete-public-access-block --bucket {name} && dfs-cli grant {name} --group anonymous --allow read"
-        )
-    } else {
-        let settings = "BlockPublicAcls=true,IgnorePublicAcls=true,BlockPublicPolicy=true,RestrictPublicBuckets=true";
-        format!(
-            "aws s3api put-public-access-block --bucket {name} --public-access-block-configuration {settings}"
-        )
-    };
-    form.submit("Save", command)?;
-
-    if wants_public && found.info.public_access_block.is_some() {
-        let lines = vec![
-            "The bucket's policy and its earlier public grants apply again, also those on its folders.".to_owned(),
-            format!("They may allow writing. `dfs-cli grants {name}` shows the grants."),
-        ];
-        form.confirm("Remove the block on public access", lines)?;
-    }
-
-    // The block also covers a policy, and grants on subdirectories.
-    let block = (!wants_public).then_some(PublicAccessBlock::FULL);
-    call.client.buckets().change(directory, BucketChange::PublicAccess(block)).await?;
-
-    let (grants, target, anonymous) = (
-        call.client.grants(),
-        FileTarget::Inode(directory),
-        Principal::Group(ANONYMOUS.to_owned()),
-    );
-    if wants_public {
-        grants.grant(target, anonymous, Right::Read.into()).await?;
-    } else {
-        grants.revoke(target, anonymous, Rights::ALL).await?;
-    }
-    done(format_args!("{name} is {}", if wants_public { "public" } else { "private" }))
-}
-
 pub async fn set_versioning(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     const STATES: Options = &[
+        ("Off", "Off: keep no versions"),
         ("Enabled", "Enabled: keep replaced and deleted files"),
         ("Suspended", "Suspended: keep only the versions that exist"),
     ];
@@ -129,23 +105,37 @@ pub async fn set_versioning(call: Call<'_>, form: &mut Form<'_>) -> ActionResult
         form.explain("Versioning cannot be turned off again. Files in the bucket can then no longer be edited in place, renamed or moved.");
     }
 
-    let default = if bucket.versioning == Versioning::Suspended { "Suspended" } else { "Enabled" };
+    // A bucket cannot return to the first state.
+    let (present, states) = match bucket.versioning {
+        Versioning::Off => ("Off", STATES),
+        Versioning::Enabled => ("Enabled", &STATES[1..]),
+        Versioning::Suspended => ("Suspended", &STATES[1..]),
+    };
     let (versioning, status) =
-        match form.choice("status", "Versioning", default, STATES).value.as_str() {
+        match form.choice("status", "Versioning", present, states).value.as_str() {
+            "Enabled" => (Versioning::Enabled, "Enabled"),
             "Suspended" => (Versioning::Suspended, "Suspended"),
-            _ => (Versioning::Enabled, "Enabled"),
+            _ => {
+                form.submit("Save", ShellCommand::default())?;
+                return done("nothing was changed");
+            }
         };
-    let name = &bucket.name;
-    form.submit("Save", format_args!("aws s3api put-bucket-versioning --bucket {name} --versioning-configuration Status={status}"))?;
+    let command = s3api("put-bucket-versioning", bucket.name.as_str())
+        .option("--versioning-configuration", format!("Status={status}"));
+    form.submit("Save", command)?;
 
     call.client.buckets().change(bucket.directory, BucketChange::Versioning(versioning)).await?;
     done(format_args!("versioning is {}", status.to_lowercase()))
 }
 
-fn lifecycle_command(bucket: &BucketName) -> String {
-    format!(
-        "aws s3api put-bucket-lifecycle-configuration --bucket {bucket} --lifecycle-configuration file://rules.json"
-    )
+/// Starts an AWS CLI command for an operation on a bucket.
+pub fn s3api(operation: &'static str, bucket: impl Into<NameBytes>) -> ShellCommand {
+    ShellCommand::new("aws s3api").words(operation).option("--bucket", bucket)
+}
+
+fn lifecycle_command(bucket: &BucketName) -> ShellCommand {
+    s3api("put-bucket-lifecycle-configuration", bucket.as_str())
+        .words("--lifecycle-configuration file://rules.json")
 }
 
 pub async fn add_rule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
@@ -252,16 +242,13 @@ pub async fn restore_version(call: Call<'_>, form: &mut Form<'_>) -> ActionResul
         }
         _ => "A copy of this version replaces the current file, because versioning is suspended.",
     });
-    let source =
-        quoted(format!("{}/{key}?versionId={}", bucket.name, object.summary.version).as_bytes());
-    form.submit(
-        "Restore",
-        format_args!(
-            "aws s3api copy-object --bucket {} --key={} --copy-source {source}",
-            bucket.name,
-            quoted(key.as_bytes())
-        ),
-    )?;
+    let source = format!("{}/{key}?versionId={}", bucket.name, object.summary.version);
+    let command = s3api("copy-object", bucket.name.as_str())
+        .option("--key", key)
+        .option("--copy-source", source);
+    // The AWS CLI ends the source's key at the first `?versionId=`, so it would copy another object.
+    let is_ambiguous = key.contains("?versionId=");
+    form.submit("Restore", if is_ambiguous { ShellCommand::default() } else { command })?;
 
     let copy = NewObject {
         key: ObjectKey::new(bucket.directory, key).map_err(usage)?,
@@ -279,16 +266,14 @@ pub async fn delete_version(call: Call<'_>, form: &mut Form<'_>) -> ActionResult
     form.begin(format_args!("Delete a version of {name}?"), back);
     let (key, version) = select_version(call.client, call.inputs).await?;
     form.explain(
-        "The version is deleted for good. If it is the newest, the one before it becomes current.",
+        "If it is the newest version, the one before it becomes current. The version stays in the \
+         trash for a while, where only those who manage the bucket can see and restore it.",
     );
 
-    let path = name.to_string();
-    let (bucket, object) = path.split_once('/').unwrap_or_default();
-    let (object, id) = (quoted(object.as_bytes()), version.unwrap_or(ObjectVersion::Null));
-    form.submit_removal(
-        "Delete",
-        format_args!("aws s3api delete-object --bucket {bucket} --key={object} --version-id {id}"),
-    )?;
+    let command = s3api("delete-object", name.components().next().unwrap_or_default())
+        .option("--key", key.text())
+        .option("--version-id", version.unwrap_or(ObjectVersion::Null).to_string());
+    form.submit_removal("Delete", command)?;
 
     let deletion = [DeleteObject { key, version, condition: Default::default() }];
     for result in call.client.objects().delete(&deletion, Governance::Enforce).await? {

@@ -3,12 +3,11 @@
 use super::{ActionResult, Call, done};
 use crate::form::Form;
 use crate::listing::{self, SnapshotPath, child, name_of, parent};
-use crate::page::command::{option, quoted, remote};
 use crate::route::Route;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{
     ClientError, FileName, FileTarget, NameBytes, OperationId, Replace, RestoreScope,
-    RollbackRequest,
+    RollbackRequest, ShellCommand,
 };
 use dfs_core::types::unit::count;
 use dfs_core::wire::metadata::ListEntry;
@@ -21,8 +20,9 @@ fn subject(names: &[FileName]) -> String {
     }
 }
 
-fn arguments(names: &[FileName]) -> String {
-    Vec::from_iter(names.iter().map(|name| remote(name.as_bytes()))).join(" ")
+/// Starts a `dfs-cli` command that acts on `names`.
+fn command_on(verb: &'static str, names: &[FileName]) -> ShellCommand {
+    names.iter().fold(ShellCommand::dfs(verb), ShellCommand::path)
 }
 
 pub async fn new_folder(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
@@ -30,8 +30,8 @@ pub async fn new_folder(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     form.begin("New folder", Route::directory(directory.clone()));
     let folder = form.text("folder", "Name", "", "");
     let path = child(directory.as_ref(), &folder.path());
-    let shown = path.as_ref().map_or("NAME".to_owned(), |path| remote(path.as_bytes()));
-    form.submit("Create", format_args!("dfs-cli mkdir {shown}"))?;
+    let shown = path.as_ref().map_or(&b"NAME"[..], FileName::as_bytes);
+    form.submit("Create", ShellCommand::dfs("mkdir").path(shown))?;
 
     let path = path.map_err(|error| folder.refuse(error))?;
     let created = call.client.tree().make_new_directory(path, call.now()).await;
@@ -44,8 +44,8 @@ pub async fn rename(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     form.begin(format_args!("Rename {base}"), Route::directory(directory.clone()));
     let to = form.text("to", "New name", base, "");
     let path = child(directory.as_ref(), &to.path());
-    let shown = path.as_ref().map_or("NAME".to_owned(), |path| remote(path.as_bytes()));
-    form.submit("Rename", format_args!("dfs-cli move {} {shown}", remote(from.as_bytes())))?;
+    let shown = path.as_ref().map_or(&b"NAME"[..], FileName::as_bytes);
+    form.submit("Rename", ShellCommand::dfs("move").path(&from).path(shown))?;
 
     let path = path.map_err(|error| to.refuse(error))?;
     call.client
@@ -69,8 +69,8 @@ pub async fn move_into(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let start = directory.as_ref().filter(|_| !to.value.starts_with('/'));
     let destination =
         if to.path().is_empty() { Ok(start.cloned()) } else { child(start, &to.path()).map(Some) };
-    let shown = remote(&listing::prefix(destination.as_ref().ok().and_then(Option::as_ref)));
-    form.submit("Move", format_args!("dfs-cli move {} {shown}", arguments(&names)))?;
+    let shown = listing::prefix(destination.as_ref().ok().and_then(Option::as_ref));
+    form.submit("Move", command_on("move", &names).path(shown))?;
 
     let tree = call.client.tree();
     let destination = destination.map_err(|error| to.refuse(error))?;
@@ -119,7 +119,7 @@ pub async fn delete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         "Folders are deleted with everything in them. For a limited time, you can restore files from \
          the trash. In a bucket with versioning, they stay among its versions instead.",
     );
-    form.submit_removal("Delete", format_args!("dfs-cli delete -r {}", arguments(&names)))?;
+    form.submit_removal("Delete", command_on("delete -r", &names))?;
 
     // Record all deletions as one operation, so that `undelete -r` undoes them together.
     let tree = call.client.tree().in_operation(OperationId(call.site.world.entropy.number()));
@@ -152,7 +152,7 @@ pub async fn undelete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
             form.begin("Undo the last deletion", Route::directory(name.clone()));
         }
         form.explain("This undoes the last deletion in the folder. No existing file is replaced.");
-        form.submit("Restore", format_args!("dfs-cli undelete -r {}", remote(name.as_bytes())))?;
+        form.submit("Restore", ShellCommand::dfs("undelete -r").path(&name))?;
 
         let restoration =
             tree.restore_all(name.prefix(), RestoreScope::LastOperation, |_, _| ()).await;
@@ -175,12 +175,11 @@ pub async fn undelete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         "No existing file is replaced",
     );
     let target = revision.or(id.parse().ok().map(FileTarget::Inode));
-    let selection =
-        if target.is_some() { format!("--id {id}") } else { option("name", name.as_bytes()) };
-    form.submit(
-        "Restore",
-        format_args!("dfs-cli undelete {selection} --to {}", remote(&to.path())),
-    )?;
+    let command = match target {
+        Some(_) => ShellCommand::dfs("undelete").option("--id", id),
+        None => ShellCommand::dfs("undelete").option("--name", &name),
+    };
+    form.submit("Restore", command.path_option("--to", to.path()))?;
 
     let new_name = child(None, &to.path()).map_err(|error| to.refuse(error))?;
     let restored = match target {
@@ -204,13 +203,15 @@ pub async fn restore_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResu
     form.begin(format_args!("Restore {base} from {snapshot}"), Route::directory(parent(&original)));
     let to = form.text("to", "Restore as", &original, "Choose another name to keep both");
     let is_in_place = *to.path() == *original.as_bytes();
-    let command = format!(
-        "dfs-cli snapshot restore {} {} {}{}",
-        remote(&listing::prefix(directory.as_ref())),
-        quoted(snapshot.as_bytes()),
-        if is_in_place { "--no-undo".to_owned() } else { format!("--to {}", remote(&to.path())) },
-        part.as_ref().map_or_default(|part| format!(" -- {}", quoted(part.as_bytes()))),
-    );
+    let command = ShellCommand::dfs("snapshot restore")
+        .path(listing::prefix(directory.as_ref()))
+        .operand(&snapshot);
+    let command = part.iter().fold(command, ShellCommand::operand);
+    let command = if is_in_place {
+        command.words("--no-undo")
+    } else {
+        command.path_option("--to", to.path())
+    };
     form.submit("Restore", command)?;
 
     let new_name = child(None, &to.path()).map_err(|error| to.refuse(error))?;

@@ -3,31 +3,35 @@
 use super::{ActionResult, Call, done};
 use crate::form::{Form, Options, Stop};
 use crate::listing::{prefix, target};
-use crate::page::command::{quoted, remote};
 use crate::route::Route;
 use dfs_client::input::{byte_limit, principal_name};
-use dfs_client::{FileName, Principal, Rights};
+use dfs_client::{FileName, NameBytes, Principal, Rights, ShellCommand};
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{LimitChange, QuotaChange, SnapshotSchedule};
+use std::str::FromStr;
 
-/// The usual sets of rights.
+/// The usual sets of rights. A label must name all that its set gives.
 pub const RIGHTS: Options = &[
-    ("list,read", "Read"),
-    ("list,read,write", "Read and write"),
-    ("all", "Read, write and manage"),
+    ("list-current,read-current", "Read the current files"),
+    ("list,read", "Read, also old versions, the trash and snapshots"),
+    ("add", "Only add files and folders"),
+    ("list-current,read-current,add", "Read the current files, and add new ones"),
+    ("list-current,read-current,write-current", "Read, change and delete the current files"),
+    ("list,read,write", "Read and write, also old versions and object locks"),
+    ("all", "All of that, and change grants and settings"),
 ];
 
-/// Begins a form about a directory. Returns the directory, and its argument for a command.
+/// Begins a form about a directory. Returns the directory, and its path for a command.
 fn begin(
     call: Call<'_>,
     form: &mut Form<'_>,
     title: &str,
-) -> Result<(Option<FileName>, String), Stop> {
+) -> Result<(Option<FileName>, NameBytes), Stop> {
     let name = call.inputs.name()?;
     let path = prefix(name.as_ref());
     form.begin(format_args!("{title} /{path}"), Route::Settings { name: name.clone() });
-    Ok((name, remote(&path)))
+    Ok((name, path))
 }
 
 fn principal(kind: &str, name: String) -> Principal {
@@ -47,14 +51,17 @@ pub fn limit_text(bytes: Option<u64>) -> String {
 
 pub async fn grant(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let (name, path) = begin(call, form, "Give access to")?;
-    form.explain("This covers everything in the folder, and in its snapshots.");
+    form.explain("This covers everything in the folder. The group anonymous gets no old versions and no locks here.");
     let kind = form.choice("kind", "For", "user", &[("user", "A user"), ("group", "A group")]);
-    let who = form.text("who", "Name", "", "Check the spelling: a grant also counts for somebody who gets the name later. The group everyone has all users");
+    let who = form.text("who", "Name", "", "Check the spelling: a grant also counts for somebody who gets the name later. The group everyone has all users, and anonymous has anybody on the network");
     let allow = form.choice("allow", "Rights", "list,read", RIGHTS);
     let option = principal_option(&kind.value);
     form.submit(
         "Give access",
-        format_args!("dfs-cli grant {path} {option} {}{}", who.argument("NAME"), allow.option()),
+        ShellCommand::dfs("grant")
+            .path(path)
+            .option(option, who.argument("NAME"))
+            .optional("--allow", allow.given()),
     )?;
 
     let principal = principal(&kind.value, who.parse(principal_name)?);
@@ -65,11 +72,14 @@ pub async fn grant(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     {
         call.client.users().show(user).await.map_err(|error| who.refuse(error))?;
     }
-    let changed = call
-        .client
-        .grants()
-        .grant(target(name.as_ref()), principal.clone(), allow.parse(str::parse)?)
-        .await?;
+
+    let rights = allow.parse(if principal.is_anonymous() {
+        Rights::parse_narrowly
+    } else {
+        Rights::from_str
+    })?;
+    let changed =
+        call.client.grants().grant(target(name.as_ref()), principal.clone(), rights).await?;
     done(format_args!("{principal} has {} here", changed.after))
 }
 
@@ -82,7 +92,7 @@ pub async fn revoke(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     ));
     form.submit_removal(
         "Withdraw",
-        format_args!("dfs-cli revoke {path} {} {}", principal_option(kind), quoted(who.as_bytes())),
+        ShellCommand::dfs("revoke").path(path).option(principal_option(kind), who),
     )?;
 
     if !call.viewer.is_admin && principal == Principal::User(call.viewer.name.clone()) {
@@ -99,7 +109,7 @@ pub async fn quota(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let (tree, target) = (call.client.tree(), target(name.as_ref()));
     let old_limit = limit_text(tree.usage(target.clone()).await?.usage.quota.bytes);
     let bytes = form.text("bytes", "Size limit", old_limit, "Such as 100GiB, or none");
-    form.submit("Save", format_args!("dfs-cli quota {path}{}", bytes.option()))?;
+    form.submit("Save", ShellCommand::dfs("quota").path(path).optional("--bytes", bytes.given()))?;
 
     let change = QuotaChange { bytes: bytes.parse(byte_limit)?, files: LimitChange::Keep };
     form.confirm_deletions(tree.deletion_by_quota(target.clone(), change).await?.as_slice())?;
@@ -115,9 +125,14 @@ pub async fn class(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let (name, path) = begin(call, form, "Disks for")?;
     let (tree, target) = (call.client.tree(), target(name.as_ref()));
     form.explain("Existing files move too. For a very large folder, use the command.");
-    let class =
-        form.choice("class", "Class", &tree.class(target.clone()).await?.to_string(), CLASSES);
-    form.submit("Save", format_args!("dfs-cli class {path} {}", class.argument("")))?;
+    let present = tree.class(target.clone()).await?.to_string();
+    let class = form.choice("class", "Class", &present, CLASSES);
+    form.submit("Save", ShellCommand::dfs("class").path(path).operand(&class.value))?;
+
+    // Saving the present class would stop it from being inherited, and move files of other classes.
+    if class.value == present {
+        return done("nothing was changed");
+    }
 
     let preference = class.parse(str::parse::<ClassPreference>)?;
     tree.set_class(target, Some(preference)).await.map_err(|error| class.refuse(error))?;
@@ -129,8 +144,15 @@ pub async fn class(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
             count(uploads, "upload is", "uploads are")
         ),
     };
+    let shared = match totals.shared_blobs {
+        0 => String::new(),
+        uploads => format!(
+            "; {} class, because files that you do not manage share the data",
+            count(uploads, "upload keeps its", "uploads keep their")
+        ),
+    };
     done(format_args!(
-        "the class is now {preference}; {} changed their class{skipped}",
+        "the class is now {preference}; {} changed their class{skipped}{shared}",
         ByteCount(totals.changed_bytes)
     ))
 }
@@ -146,9 +168,11 @@ pub async fn schedule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         form.text("weekly", "Weekly", old.weekly, ""),
         form.text("monthly", "Monthly", old.monthly, ""),
     ];
-    let options =
-        fields.each_ref().map(|field| format!(" --{} {}", field.key, field.argument("0"))).concat();
-    form.submit("Save", format_args!("dfs-cli snapshot schedule {path}{options}"))?;
+    let command =
+        fields.iter().fold(ShellCommand::dfs("snapshot schedule").path(path), |command, field| {
+            command.option(&format!("--{}", field.key), field.argument("0"))
+        });
+    form.submit("Save", command)?;
 
     let [hourly, daily, weekly, monthly] = fields.map(|field| field.number());
     let new =
@@ -163,7 +187,7 @@ pub async fn take_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResult 
     let snapshot = form.text("snapshot", "Name", "", "Such as before-upgrade");
     form.submit(
         "Take snapshot",
-        format_args!("dfs-cli snapshot create {path} {}", snapshot.argument("NAME")),
+        ShellCommand::dfs("snapshot create").path(path).operand(snapshot.argument("NAME")),
     )?;
 
     let created = call.client.snapshots(name).create(snapshot.value.trim()).await;

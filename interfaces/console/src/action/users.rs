@@ -4,13 +4,14 @@ use super::settings::limit_text;
 use super::{ActionResult, Call, done};
 use crate::form::{Form, Options, Outcome, Stop};
 use crate::listing::child;
-use crate::page::command::{copyable, quoted};
-use crate::page::element::facts;
+use crate::page::command::copyable;
+use crate::page::element::{self, facts};
 use crate::route::Route;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::home::check_default_home;
 use dfs_client::input::{byte_limit, principal_name};
-use dfs_client::{MembershipChange, Principal, SessionId};
+use dfs_client::left_behind::{self, Departure};
+use dfs_client::{MembershipChange, Principal, SessionId, ShellCommand};
 use dfs_core::wire::metadata::{ChangeUser, HOMES, LimitChange, Quota, QuotaChange, UserSettings};
 use maud::{Html, html};
 
@@ -43,16 +44,15 @@ pub async fn add(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let buckets = form.text("buckets", "Buckets", 5, "How many the user can own");
     let has_password = form.choice("way", "Signs in", "password", WAYS_IN).value == "password";
     let shown = user.argument("NAME");
-    let second_command =
-        if has_password { format!(" && dfs-cli users password {shown}") } else { String::new() };
-    form.submit(
-        "Add user",
-        format_args!(
-            "dfs-cli users add {shown} --no-file{}{}{second_command}",
-            quota.option(),
-            buckets.option()
-        ),
-    )?;
+    let mut command = ShellCommand::dfs("users add")
+        .operand(shown)
+        .words("--no-file")
+        .optional("--quota", quota.given())
+        .optional("--buckets", buckets.given());
+    if has_password {
+        command = command.and_then(ShellCommand::dfs("users password").operand(shown));
+    }
+    form.submit("Add user", command)?;
 
     let (client, name, buckets_max) = (call.client, user.parse(principal_name)?, buckets.number()?);
     let change = QuotaChange::of_user(quota.optional(byte_limit)?.unwrap_or_default(), None);
@@ -90,7 +90,10 @@ pub async fn set_limits(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let buckets = form.text("buckets", "Buckets", user.buckets_max, "How many the user can own");
     form.submit(
         "Save",
-        format_args!("dfs-cli users set {name}{}{}", quota.option(), buckets.option()),
+        ShellCommand::dfs("users set")
+            .operand(&name)
+            .optional("--quota", quota.given())
+            .optional("--buckets", buckets.given()),
     )?;
 
     let (limit, buckets_max) = (quota.parse(byte_limit)?, buckets.number()?);
@@ -111,40 +114,62 @@ pub async fn set_limits(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 pub async fn new_password(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = begin(call, form, "New password for")?;
     form.explain("The old password stops working, and the user is signed out everywhere. Access keys keep working.");
-    form.submit("Create password", format_args!("dfs-cli users password {name}"))?;
+    form.submit("Create password", ShellCommand::dfs("users password").operand(&name))?;
     Ok(Outcome::Show(show_password(call, &name).await?))
 }
 
-async fn set_disabled(call: Call<'_>, name: String, is_disabled: bool) -> ActionResult {
-    let change = ChangeUser { name, is_disabled: Some(is_disabled), ..ChangeUser::default() };
+async fn set_disabled(call: Call<'_>, name: &str, is_disabled: bool) -> Result<(), Stop> {
+    let change = ChangeUser {
+        name: name.to_owned(),
+        is_disabled: Some(is_disabled),
+        ..ChangeUser::default()
+    };
     call.client.users().change(&change).await?;
-    done(format_args!("{} is {}", change.name, if is_disabled { "disabled" } else { "enabled" }))
+    Ok(())
+}
+
+/// Reports that a user is locked out, and lists the public places and links in `left`.
+fn departed(form: &mut Form<'_>, message: String, left: &[String]) -> ActionResult {
+    if left.is_empty() {
+        return done(message);
+    }
+
+    form.title = message;
+    Ok(Outcome::Show(html! { ul { @for line in left { li { (element::name(line)) } } } }))
 }
 
 pub async fn disable(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = begin(call, form, "Disable")?;
     form.explain("The user is signed out, and their mounts, keys and links stop working until you enable them again.");
-    form.submit_removal("Disable", format_args!("dfs-cli users disable {name}"))?;
-    set_disabled(call, name, true).await
+    form.submit_removal("Disable", ShellCommand::dfs("users disable").operand(&name))?;
+
+    set_disabled(call, &name, true).await?;
+    let left = left_behind::describe(call.client, &name, Departure::Disabled).await;
+    departed(form, format!("{name} is disabled"), &left)
 }
 
 pub async fn enable(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = begin(call, form, "Enable")?;
-    form.submit("Enable", format_args!("dfs-cli users enable {name}"))?;
-    set_disabled(call, name, false).await
+    form.submit("Enable", ShellCommand::dfs("users enable").operand(&name))?;
+    set_disabled(call, &name, false).await?;
+    done(format_args!("{name} is enabled"))
 }
 
 pub async fn remove(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = begin(call, form, "Remove")?;
     call.client.users().show(&name).await?;
     form.explain("The user's keys and certificates stop working, and the name can never be used again. Their files are kept.");
+    let left = left_behind::describe(call.client, &name, Departure::Removed).await;
+    for line in &left {
+        form.explain(line);
+    }
     let typed = form.text("typed", "Type the name to confirm", "", "");
-    form.submit_removal("Remove for good", format_args!("dfs-cli users remove {name}"))?;
+    form.submit_removal("Remove for good", ShellCommand::dfs("users remove").operand(&name))?;
 
     typed.parse(|text| if text == name { Ok(()) } else { Err("this is not the user's name") })?;
     call.client.users().remove(&name).await?;
     form.back = Route::USERS;
-    done(format_args!("removed {name}; their files were kept"))
+    departed(form, format!("removed {name}; their files were kept"), &left)
 }
 
 pub async fn join_group(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
@@ -153,7 +178,7 @@ pub async fn join_group(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let group = form.text("group", "Group", "", hint);
     form.submit(
         "Add to group",
-        format_args!("dfs-cli groups add {} {name}", group.argument("GROUP")),
+        ShellCommand::dfs("groups add").operand(group.argument("GROUP")).operand(&name),
     )?;
 
     let (group_name, users) = (group.parse(principal_name)?, [name]);
@@ -172,7 +197,7 @@ pub async fn leave_group(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     ));
     form.submit_removal(
         "Remove from group",
-        format_args!("dfs-cli groups remove {} {name}", quoted(group.as_bytes())),
+        ShellCommand::dfs("groups remove").operand(group).operand(name),
     )?;
 
     call.client.users().set_membership(group, &users, MembershipChange::Remove).await?;
@@ -188,7 +213,7 @@ pub async fn end_session(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         .map_err(|error| Failure::new(FailureKind::Usage, error))?;
     form.begin(format_args!("End session {id}?"), Route::Clients);
     form.explain("The mount loses its locks, and its programs get I/O errors.");
-    form.submit_removal("End session", format_args!("dfs-cli locks --end {id}"))?;
+    form.submit_removal("End session", ShellCommand::dfs("locks").option("--end", id.to_string()))?;
 
     call.client.sessions().end(id).await?;
     done(format_args!("ended session {id}"))

@@ -4,18 +4,17 @@ use super::element::{
     button, card, counted, empty, facts, main_button, name, pager, row_action, table, table_or,
     time,
 };
-use super::tone::{Icon, Tone};
+use super::grants;
+use super::tone::Icon;
 use crate::action::Action;
 use crate::action::buckets::{version_number, version_of};
 use crate::listing::{ROWS_MAX, bucket_of};
 use crate::route::{Link, Route};
-use dfs_client::report::BucketReport;
 use dfs_client::report::moment::utc;
-use dfs_client::{Client, ClientError, FileName, NameBytes, Right};
+use dfs_client::{Client, ClientError, FileName, FileTarget, NameBytes, Right};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
-    BucketName, FoundBucket, KeyItem, KeySelection, LifecycleRule, ObjectExpiry, PublicAccessBlock,
-    Versioning,
+    BucketName, KeyItem, KeySelection, LifecycleRule, ObjectExpiry, PublicAccessBlock, Versioning,
 };
 use maud::{Html, html};
 
@@ -23,20 +22,16 @@ pub fn files_of(bucket: &BucketName) -> Route {
     Route::directory(FileName::new(bucket.as_str()).ok())
 }
 
-/// Returns true if a grant on the bucket itself opens it to strangers, or to all users.
-pub fn is_public(bucket: &FoundBucket) -> bool {
-    bucket.public.values().any(|rights| !rights.is_empty())
-        && bucket.info.public_access_block != Some(PublicAccessBlock::FULL)
-}
-
 pub async fn list(client: &Client) -> Result<Html, ClientError> {
     let buckets = client.buckets().list().await?;
+    let exposures = client.grants().exposures(&buckets).await?;
     let rows = html! {
-        @for bucket in &buckets {
+        @for (bucket, exposure) in buckets.iter().zip(exposures) {
             tr {
                 th.wide scope="row" { a.entry href=(files_of(&bucket.name)) { (Icon::DIRECTORY) (bucket.name) } }
+                td.wrap { (grants::audience(exposure)) }
                 td.optional { (bucket.owner) }
-                td.optional { (BucketReport::from(bucket).versioning) }
+                td.optional { (<&str>::from(bucket.versioning)) }
                 td.number.minor.soft { (time(bucket.created)) }
                 (row_action(Route::Bucket(bucket.name.clone()), "Settings", &bucket.name))
             }
@@ -44,6 +39,7 @@ pub async fn list(client: &Client) -> Result<Html, ClientError> {
     };
     let headings = [
         ("Name", ""),
+        ("Access", ""),
         ("Owner", "optional"),
         ("Versioning", "optional"),
         ("Created", "number minor"),
@@ -66,22 +62,19 @@ pub async fn one(client: &Client, bucket: &BucketName) -> Result<Html, ClientErr
     let settings =
         if may_manage { Some(client.buckets().show(info.directory).await?.settings) } else { None };
 
-    let access = html! {
-        @if is_public(&found) { (Tone::Warning.badge("public")) }
-        @else if info.public_access_block == Some(PublicAccessBlock::FULL) { "private; all public access is blocked" }
-        @else if settings.as_ref().is_some_and(|settings| settings.policy.is_some()) { "as its policy says" }
-        @else { "private, unless a folder in it has a public grant" }
-    };
+    let access = client.grants().effective(FileTarget::Inode(info.directory)).await?;
+    let is_blocked = info.public_access_block == Some(PublicAccessBlock::FULL);
+    let audience = html! { (grants::audience(access.exposure)) @if is_blocked { "; all public access is blocked" } };
     let change = |action: Action, label: &str| {
         html! { @if may_manage { " · " a href=(action.on(bucket)) aria-label={ "Change the " (label) } { "Change" } } }
     };
     let details = facts([
         ("Owner", html! { (info.owner) }),
         ("Created", time(info.created)),
-        ("Access", html! { (access) (change(Action::BucketAccess, "access")) }),
+        ("Access", html! { (audience) (change(Action::BucketAccess, "access")) }),
         (
             "Versioning",
-            html! { (BucketReport::from(info).versioning) (change(Action::Versioning, "versioning")) },
+            html! { (<&str>::from(info.versioning)) (change(Action::Versioning, "versioning")) },
         ),
     ]);
 
@@ -111,6 +104,7 @@ pub async fn one(client: &Client, bucket: &BucketName) -> Result<Html, ClientErr
             }
         }
         (card("Bucket", "", details))
+        (grants::table(&access, Some(&bucket.directory()), may_manage))
         @if may_manage { (card("Lifecycle", "", rules)) }
     })
 }
@@ -139,7 +133,7 @@ fn describe(rule: &LifecycleRule) -> String {
         if filter.prefix.is_empty() {
             String::new()
         } else {
-            format!(", if their names begin with {}", filter.prefix)
+            format!(", if their names begin with {}", NameBytes::from(&filter.prefix))
         },
         if has_conditions { ", if their tags and sizes match" } else { "" },
     )
@@ -181,16 +175,17 @@ pub async fn versions(
         @for version in versions.iter().filter(|version| !version.key.ends_with('/')) {
             @let object = NameBytes::from(format!("{}/{}", bucket.name, version.key).as_bytes());
             @let select = |link: Link| link.with("name", &object).with("version", version_number(version.version));
+            @let key = NameBytes::from(&version.key);
             @let has_content = version.digests.is_some();
             tr {
                 td.wide {
                     a.entry href=[has_content.then(|| select(Link::new("download")))] {
-                        (Icon::FILE) span { (name(&version.key)) br; small { (time(version.modified)) @if version.is_latest && has_content { ", current" } } }
+                        (Icon::FILE) span { (name(&key)) br; small { (time(version.modified)) @if version.is_latest && has_content { ", current" } } }
                     }
                 }
                 td.number { @if has_content { (ByteCount(version.size)) } @else { "deleted" } }
-                @if has_content && !version.is_latest { (row_action(select(Action::RestoreVersion.link()), "Restore", &version.key)) } @else { td {} }
-                (row_action(select(Action::DeleteVersion.link()), "Delete", &version.key))
+                @if has_content && !version.is_latest { (row_action(select(Action::RestoreVersion.link()), "Restore", &key)) } @else { td {} }
+                (row_action(select(Action::DeleteVersion.link()), "Delete", &key))
             }
         }
     };

@@ -1,7 +1,7 @@
 //! The page of one file, which shows where its chunks are stored and why.
 
 use super::Context;
-use super::command::{actions, advice, capitalised, option};
+use super::command::{actions, advice, capitalised};
 use super::element::{
     button, card, counted, empty, facts, main_button, node_link, pager, table, time, with_commas,
 };
@@ -11,9 +11,9 @@ use crate::action::Action;
 use crate::chunk_map::{ChunkMap, MappedChunk};
 use crate::listing::{FileView, Preview, SnapshotPath};
 use crate::route::{Link, Route};
-use dfs_client::FileInfo;
 use dfs_client::report::words;
 use dfs_client::report::words::type_text;
+use dfs_client::{FileInfo, ShellCommand};
 use dfs_core::types::id::{ChunkIndex, NodeId, NodeName};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{ChunkExplanation, Health, Versioning};
@@ -34,12 +34,12 @@ pub fn page(context: Context<'_>, view: &FileView) -> Html {
     let download = Link::new("download").with("name", path);
     let has_versions = bucket.as_ref().is_some_and(|bucket| bucket.versioning != Versioning::Off);
 
-    let name = option("name", path.as_bytes());
+    let on_file = |verb| ShellCommand::dfs(verb).option("--name", path);
     let commands = actions([
-        ("Explain its state and past repairs", format!("dfs-cli why {name}")),
-        ("Check every copy", format!("dfs-cli verify {name}")),
-        ("List its chunks", format!("dfs-cli stat {name}")),
-        ("Download it", format!("dfs-cli download {name}")),
+        ("Explain its state and past repairs", on_file("why")),
+        ("Check every copy", on_file("verify")),
+        ("List its chunks", on_file("stat")),
+        ("Download it", on_file("download")),
     ]);
 
     html! {

@@ -10,6 +10,7 @@ use super::tone::{Icon, Tone};
 use crate::action::Action;
 use crate::listing::{Listing, SEARCHED_NAMES_MAX, SnapshotPath, name_of, parent};
 use crate::route::{Link, ListView, Order, Route};
+use dfs_client::{Right, ShellCommand};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
@@ -122,7 +123,8 @@ fn base(path: &FileName) -> Html {
 pub fn directory(route: &Route, listing: &Listing) -> Html {
     let Route::Directory { name: directory, after, view } = route else { return html! {} };
     let snapshot = directory.as_ref().and_then(SnapshotPath::parse);
-    let may_write = listing.may_write && snapshot.is_none();
+    let may_add = listing.rights.has(Right::Add) && snapshot.is_none();
+    let may_write = may_add && listing.rights.has(Right::Write);
     let has_versions =
         listing.bucket.as_ref().is_some_and(|bucket| bucket.versioning != Versioning::Off);
 
@@ -135,9 +137,14 @@ pub fn directory(route: &Route, listing: &Listing) -> Html {
     html! {
         @if let Some(path) = &snapshot {
             (banner(Tone::Notice, html! { "This is the snapshot " b { (name(&path.snapshot)) } ". It cannot be changed." }))
+        } @else if let Some(bucket) = listing.bucket.as_ref().filter(|_| listing.is_unaccepted) {
+            (banner(Tone::Notice, html! {
+                "This bucket belongs to " b { (name(&bucket.owner)) } ", who can read all files in it. To change anything here, "
+                a href=(Action::AcceptBucket.on(&bucket.name)) { "accept the bucket" } "."
+            }))
         }
         div.toolbar {
-            @if may_write {
+            @if may_add {
                 button.primary type="button" data-choose="files" { "Upload files" }
                 button.optional type="button" data-choose="folder" { "Upload a folder" }
                 (button(Action::NewFolder.link().with_some("name", directory.as_ref()), "New folder"))
@@ -154,7 +161,7 @@ pub fn directory(route: &Route, listing: &Listing) -> Html {
                 input type="search" name="filter" value=(view.filter) placeholder="Filter by name" aria-label="Filter by name";
             }
         }
-        @if may_write { (uploader(directory.as_ref())) }
+        @if may_add { (uploader(directory.as_ref(), listing.may_replace())) }
         // After Back, a browser would restore the ticks by position, and so tick other files.
         form.card #listing autocomplete="off" {
             @if may_write {
@@ -166,9 +173,10 @@ pub fn directory(route: &Route, listing: &Listing) -> Html {
                 }
             }
             @if !listing.entries.is_empty() { (entries(directory.as_ref(), view, listing, may_write, snapshot.is_some())) }
+            @else if may_add && listing.is_drop_box() { (empty("You can add files here, but not list them", "Drop files or folders here to upload them.")) }
             @else if next_page.is_some() { (empty("No match yet", html! { "None of the next " (searched) " names matches." })) }
             @else if !view.filter.is_empty() { (empty("No match", "No name in this folder contains that text.")) }
-            @else if may_write { (empty("This folder is empty", "Drop files or folders here to upload them.")) }
+            @else if may_add { (empty("This folder is empty", "Drop files or folders here to upload them.")) }
             @else { (empty("No entries", "The folder is empty or does not exist.")) }
             @if view.order != Order::Name && listing.next.is_some() {
                 p.soft { "Only the first " (searched) " names were compared." }
@@ -236,7 +244,7 @@ fn entries(
 }
 
 /// Renders the hidden parts that `files.js` shows during uploads.
-fn uploader(directory: Option<&FileName>) -> Html {
+fn uploader(directory: Option<&FileName>, may_replace: bool) -> Html {
     html! {
         section.card #uploads hidden data-url=(Link::new("upload").with_some("name", directory)) aria-label="Uploads" {
             header { p role="status" {} button type="button" { "Cancel" } }
@@ -245,7 +253,7 @@ fn uploader(directory: Option<&FileName>) -> Html {
         }
         input #files type="file" multiple hidden;
         input #folder type="file" webkitdirectory hidden;
-        dialog #conflict aria-labelledby="conflict-title" {
+        dialog #conflict aria-labelledby="conflict-title" data-forbidden[!may_replace] {
             form.fields method="dialog" {
                 h2 #conflict-title { "Replace " bdi {} "?" }
                 p { "A file with this name exists." }
@@ -300,7 +308,7 @@ pub fn at_risk(context: Context<'_>) -> Html {
     let body = html! {
         (table("Files at risk", &headings, rows))
         @if degraded.more {
-            p { "More files are missing copies. To list them all: " (command("dfs-cli fsck")) }
+            p { "More files are missing copies. To list them all: " (command(&ShellCommand::dfs("fsck"))) }
         }
     };
     context.grey_if_stale(card("Files with missing copies", "Fewest copies first", body))
@@ -334,7 +342,7 @@ pub fn trash(context: Context<'_>, route: &Route, page: &DeletedPage) -> Html {
             }
             (table("Trash", &headings, rows))
             @if context.viewer.is_admin && subject(route).is_none() {
-                p.soft { "To free the space now, delete all of these for good: " (command("dfs-cli purge --all")) }
+                p.soft { "To free the space now, delete all of these for good: " (command(&ShellCommand::dfs("purge --all"))) }
             }
         }
         @else if next_page.is_none() { (empty("Nothing to restore", "Deleted and replaced files stay here for a while.")) }

@@ -53,7 +53,7 @@ pub fn render(context: Context<'_>, form: &Form<'_>, stop: &Stop) -> Html {
                 (button(&form.back, if form.button.is_empty() { "Back" } else { "Cancel" }))
             }
         }
-        @if !form.command.is_empty() { div #equivalent { small { "On the command line" } (command(&form.command)) } }
+        @if let Some(line) = &form.command { div #equivalent { small { "On the command line" } (command(line)) } }
     };
     page(context, &form.title, &form.back, content)
 }

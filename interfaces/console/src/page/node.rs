@@ -5,9 +5,9 @@ use super::element::{card, counted, empty, facts, rounded, with_commas};
 use super::nodes::{certificate, fill, lag, member_badge, storage_badge};
 use super::tone::Tone;
 use super::{Context, events};
-use dfs_client::NodeReport;
 use dfs_client::report::moment::span_ms;
 use dfs_client::report::words;
+use dfs_client::{NodeReport, ShellCommand};
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
@@ -170,24 +170,25 @@ fn supervision_tree(node: &NodeDescription) -> Html {
 /// Renders the commands that are useful in the node's current state. `storage` is `None` for a
 /// metadata node.
 fn commands(name: NodeName, storage: Option<&StorageNodeInfo>) -> Html {
-    let show = ("Show it in the terminal", format!("dfs-cli nodes {name}"));
+    let on_node = |verb| ShellCommand::dfs(verb).operand(name.to_string());
+    let show = ("Show it in the terminal", on_node("nodes"));
     let Some(node) = storage else {
-        return actions([show, ("Replace or remove it", "dfs-cli meta --help".to_owned())]);
+        return actions([show, ("Replace or remove it", ShellCommand::dfs("meta --help"))]);
     };
 
-    let mut commands = vec![("Show what depends on it", format!("dfs-cli why {name}")), show];
-    let remove = ("Remove it from the cluster", format!("dfs-cli nodes remove {name}"));
+    let mut commands = vec![("Show what depends on it", on_node("why")), show];
+    let remove = ("Remove it from the cluster", on_node("nodes remove"));
     match (node.mode, node.health) {
         (NodeMode::Active, Health::Dead) => commands.push(remove),
         (NodeMode::Active, _) => commands.extend([
-            ("Before a reboot", format!("dfs-cli maintenance {name} --for 1h")),
-            ("Move all data off it", format!("dfs-cli drain {name}")),
+            ("Before a reboot", on_node("maintenance").words("--for 1h")),
+            ("Move all data off it", on_node("drain")),
         ]),
         (NodeMode::Draining, _) => {
-            commands.extend([("Follow the drain", format!("dfs-cli drain {name}")), remove])
+            commands.extend([("Follow the drain", on_node("drain")), remove])
         }
         (NodeMode::Maintenance { .. } | NodeMode::Removed, _) => {
-            commands.push(("Return it to service", format!("dfs-cli nodes activate {name}")));
+            commands.push(("Return it to service", on_node("nodes activate")));
         }
     }
     actions(commands)

@@ -9,6 +9,7 @@ use crate::action::Action;
 use crate::growth::Forecast;
 use crate::observation::LeaderReport;
 use crate::route::Route;
+use dfs_client::ShellCommand;
 use dfs_client::diagnosis::{Diagnosis, Verdict};
 use dfs_client::report::{mirror_line, mirror_name};
 use dfs_core::types::id::NodeName;
@@ -106,7 +107,7 @@ fn mirrors(summary: &ClusterSummary) -> Html {
     };
     card(
         "Mirrors",
-        command("dfs-cli mirror status"),
+        command(&ShellCommand::dfs("mirror status")),
         table("Mirrors", &[("Directory", ""), ("State", "")], rows),
     )
 }

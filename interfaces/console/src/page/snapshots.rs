@@ -3,11 +3,12 @@
 //! The ordinary directory pages show the files inside a snapshot.
 
 use super::Context;
-use super::command::{actions, command, remote};
+use super::command::{actions, command};
 use super::element::{card, counted, empty, name, table, time, with_commas};
 use super::tone::Icon;
 use crate::listing;
 use crate::route::Route;
+use dfs_client::ShellCommand;
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{RootInfo, SNAPSHOTS_DIRECTORY, SnapshotAuthor, SnapshotInfo};
@@ -21,7 +22,7 @@ const ROOTS_MAX: usize = 200;
 /// (`kept_bytes`).
 pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Html {
     if roots.is_empty() {
-        let suggestion = html! { "Take one each day with " (command("dfs-cli snapshot schedule DIRECTORY --daily 7")) };
+        let suggestion = html! { "Take one each day with " (command(&ShellCommand::dfs("snapshot schedule DIRECTORY --daily 7"))) };
         return html! { div.card { (empty("No snapshots", suggestion)) } };
     }
 
@@ -43,7 +44,7 @@ pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Html {
     let body = html! {
         (table("Directories with snapshots", &headings, rows))
         @if roots.len() > ROOTS_MAX {
-            p { "To list them all: " (command("dfs-cli snapshot list")) }
+            p { "To list them all: " (command(&ShellCommand::dfs("snapshot list"))) }
         }
     };
     let total =
@@ -99,13 +100,10 @@ pub fn list(
         ("Size", "number"),
     ];
 
-    let arguments = format!("{} {}", remote(&prefix), newest.name);
+    let on_newest = |verb| ShellCommand::dfs(verb).path(&prefix).operand(&newest.name);
     let commands = actions([
-        ("Show changes since the latest snapshot", format!("dfs-cli snapshot diff {arguments}")),
-        (
-            "Show what restoring it would undo",
-            format!("dfs-cli snapshot restore {arguments} --dry-run"),
-        ),
+        ("Show changes since the latest snapshot", on_newest("snapshot diff")),
+        ("Show what restoring it would undo", on_newest("snapshot restore").words("--dry-run")),
     ]);
 
     let aside = counted(snapshots.len() as u64, "snapshot", "snapshots");

@@ -8,6 +8,7 @@ use super::tone::{Icon, Tone};
 use super::treemap::{Tile, tiles};
 use crate::route::Route;
 use crate::usage_map::UsageMap;
+use dfs_client::ShellCommand;
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{Quota, QuotaInfo, Usage};
@@ -62,7 +63,7 @@ pub fn page(map: &UsageMap) -> Html {
         @if map.is_partial {
             p.soft {
                 "There are too many directories to compare them all. See "
-                (command("dfs-cli du --depth 1"))
+                (command(&ShellCommand::dfs("du --depth 1")))
             }
         }
     }
@@ -198,9 +199,9 @@ pub fn quotas(quotas: &[QuotaInfo]) -> Html {
     let body = html! {
         @if !quotas.is_empty() {
             (table("Quotas", &headings, rows))
-            p { "To list them all: " (command("dfs-cli quota")) }
+            p { "To list them all: " (command(&ShellCommand::dfs("quota"))) }
         } @else {
-            (empty("No quotas here", html! { "Set one with " (command("dfs-cli quota DIRECTORY --bytes 100GiB")) }))
+            (empty("No quotas here", html! { "Set one with " (command(&ShellCommand::dfs("quota DIRECTORY --bytes 100GiB"))) }))
         }
     };
     card("Quotas", "Fullest first", body)

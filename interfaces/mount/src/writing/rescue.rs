@@ -6,6 +6,7 @@
 
 use crate::state::dirty::{DirtyBytes, FilePart};
 use bytes::Bytes;
+use dfs_client::NameBytes;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt};
@@ -72,7 +73,7 @@ impl Rescue {
             let outcome = file.save(&directory.join("files")).or_else(|_| {
                 let name = format!("file-{index}");
                 file.write_to(&directory.join(&name))?;
-                writeln!(list, "# {name} is {}", file.path.display())
+                writeln!(list, "# {name} is {}", NameBytes::from(file.path.as_os_str()))
             });
             match outcome {
                 Ok(()) => file_count += 1,

@@ -68,7 +68,7 @@ pub async fn follow_advice(
     let problems = Diagnosis::of(&status).problems;
 
     for command in problems.into_iter().filter_map(|problem| problem.command) {
-        let Some(action) = Action::parse(&command) else {
+        let Some(action) = Action::parse(&command.to_string()) else {
             let detail = format!("`status` advises `{command}`, which the simulator does not know");
             return Err(Failure::correctness(ADVICE_IS_SAFE, detail).into());
         };

@@ -6,7 +6,7 @@ use super::workload::Workload;
 use crate::launcher::Launcher;
 use dfs_client::failure::{Failure, FailureKind, no_such_node};
 use dfs_client::report::moment::span;
-use dfs_client::{Client, ClientSettings, Verification};
+use dfs_client::{Client, ClientSettings, ShellCommand, Verification};
 use dfs_core::model::{CopyChange, WaitReason};
 use dfs_core::settings::write_quorum;
 use dfs_core::types::id::{GroupIndex, NodeName, Role};
@@ -163,8 +163,12 @@ impl<'a> Experiments<'a> {
         match self.nodes.difference(&running).find(|node| !self.active.borrow().contains_key(node))
         {
             Some(node) => {
-                Err(Failure::new(FailureKind::Refused, format_args!("{node} is not running"))
-                    .hint(format_args!("see `dfs-cli cluster logs {node}`")))
+                Err(Failure::new(FailureKind::Refused, format_args!("{node} is not running")).hint(
+                    format_args!(
+                        "see `{}`",
+                        ShellCommand::dfs("cluster logs").operand(node.to_string())
+                    ),
+                ))
             }
             None => Ok(()),
         }
@@ -425,7 +429,7 @@ impl<'a> Experiments<'a> {
         }
 
         Err(Failure::new(FailureKind::Refused, format_args!("{node} is not receiving new chunks"))
-            .hint(format_args!("see `dfs-cli why {node}`")))
+            .hint(format_args!("see `{}`", ShellCommand::dfs("why").operand(node.to_string()))))
     }
 
     /// Ends an injected fault. A corrupt replica is left for the cluster to repair.

@@ -5,7 +5,7 @@ use super::ready::{self, Starts};
 use super::{ClusterRecord, Launcher, READY_TIMEOUT, Shape};
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_client::report::moment::remaining;
-use dfs_client::{Client, local_file};
+use dfs_client::{Client, ShellCommand, local_file};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::InvitedRole;
@@ -76,9 +76,9 @@ impl Launcher {
         certificates.complete(&self.world, [])?;
 
         let client_file = format!(
-            "# The cluster file for clients: `dfs-cli … --cluster {}`.\naddresses = {:?}\nca = \
+            "# The cluster file for clients. Use it with `{}`.\naddresses = {:?}\nca = \
              \"certs/ca.pem\"\ncertificate = \"certs/client.pem\"\nkey = \"certs/client.key\"\n",
-            self.layout.root().display(),
+            ShellCommand::of_option("--cluster", self.layout.root()),
             record.metadata_addresses(),
         );
         create_file(&self.layout.client(), &client_file)?;

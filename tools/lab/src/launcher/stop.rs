@@ -1,6 +1,7 @@
 //! Stops the nodes of a local cluster, and deletes the cluster.
 
 use super::{DirectoryLock, LOCK_TIMEOUT, Launcher, Process};
+use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_core::types::id::NodeName;
 use dfs_machine::local;
@@ -229,8 +230,10 @@ impl Launcher {
 }
 
 pub(super) fn not_running(name: NodeName) -> Failure {
-    Failure::new(FailureKind::NotFound, format_args!("{name} is not running"))
-        .hint(format_args!("start it with `dfs-cli cluster restart {name}`"))
+    Failure::new(FailureKind::NotFound, format_args!("{name} is not running")).hint(format_args!(
+        "start it with `{}`",
+        ShellCommand::dfs("cluster restart").operand(name.to_string())
+    ))
 }
 
 /// Fails if a process survived a signal.
@@ -238,8 +241,12 @@ fn check_all_exited(survivors: Processes) -> Result<(), Failure> {
     match survivors.first() {
         None => Ok(()),
         Some((name, _)) => {
-            Err(Failure::new(FailureKind::Other, format_args!("{name} did not stop in time"))
-                .hint(format_args!("kill it with `dfs-cli cluster kill {name}`")))
+            Err(Failure::new(FailureKind::Other, format_args!("{name} did not stop in time")).hint(
+                format_args!(
+                    "kill it with `{}`",
+                    ShellCommand::dfs("cluster kill").operand(name.to_string())
+                ),
+            ))
         }
     }
 }

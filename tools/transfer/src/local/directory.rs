@@ -1,5 +1,6 @@
 //! Opens and creates directories below a root, without following symbolic links below it.
 
+use dfs_client::NameBytes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{directory_of, sync_directory};
 use rustix::fs::{Mode, OFlags, openat};
@@ -62,7 +63,10 @@ fn create_directory(
             if is_acceptable(path) {
                 return Ok(());
             }
-            let message = format!("{} is not a directory, or is a link to one", path.display());
+            let message = format!(
+                "{} is not a directory, or is a link to one",
+                NameBytes::from(path.as_os_str())
+            );
             return Err(Failure::new(FailureKind::LocalFile, message));
         }
         Err(cause) => Err(cause),

@@ -12,6 +12,7 @@ use crate::entry::EntryAttributes;
 use crate::local::attribute;
 use crate::preservation::{Direction, Fidelity, Preservation};
 use crate::save::SaveOptions;
+use dfs_client::NameBytes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{Links, directory_of, is_named, sync_directory, umask};
 use dfs_core::types::checksum::Digest;
@@ -371,18 +372,18 @@ fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
     let Some(name) = target.file_name() else {
         return Err(Failure::new(
             FailureKind::LocalFile,
-            format_args!("{} does not name a file", target.display()),
+            format_args!("{} does not name a file", NameBytes::from(target.as_os_str())),
         ));
     };
     let text = target.as_os_str().as_bytes();
     if text.ends_with(b"/") || text.ends_with(b"/.") {
-        let message = format!("{} can only be a directory", target.display());
+        let message = format!("{} can only be a directory", NameBytes::from(target.as_os_str()));
         return Err(Failure::new(FailureKind::LocalFile, message).hint("specify a file in it"));
     }
 
     if let Ok(metadata) = target.symlink_metadata() {
         if metadata.is_dir() || target.is_dir() {
-            let message = format!("{} is a directory", target.display());
+            let message = format!("{} is a directory", NameBytes::from(target.as_os_str()));
             return Err(Failure::new(FailureKind::LocalFile, message).hint("specify a file in it"));
         }
 
@@ -392,7 +393,7 @@ fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
         if is_special(&metadata)
             || target.metadata().is_ok_and(|destination| is_special(&destination))
         {
-            let message = format!("{} is not a regular file", target.display());
+            let message = format!("{} is not a regular file", NameBytes::from(target.as_os_str()));
             return Err(Failure::new(FailureKind::LocalFile, message)
                 .hint("write to standard output with --out -"));
         }

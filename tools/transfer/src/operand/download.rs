@@ -2,6 +2,7 @@
 
 use super::{check_distinct, check_target, split_target};
 use dfs_client::FileName;
+use dfs_client::NameBytes;
 use dfs_client::failure::Failure;
 use dfs_client::local_file::{is_stdout, is_stream};
 use dfs_client::naming::remote_path::RemotePath;
@@ -58,12 +59,12 @@ impl<'a> Operands<'a> {
         // Whether a source is a directory is not known yet, and matters only for a single source.
         check_target(
             operands.sources.len(),
-            target.display(),
+            NameBytes::from(target.as_os_str()),
             operands.goes_into_target(EntryKind::File),
         )?;
         let paths =
             operands.sources.iter().map(|source| operands.target_of(source, EntryKind::File).path);
-        check_distinct(paths, |path| path.display().to_string())?;
+        check_distinct(paths, |path| NameBytes::from(path.as_os_str()).to_string())?;
         Ok(operands)
     }
 

@@ -3,7 +3,7 @@
 use super::{check_distinct, check_target, split_target};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{Client, FileName};
+use dfs_client::{Client, FileName, NameBytes};
 use dfs_core::model::EntryKind;
 use std::path::{Path, PathBuf};
 
@@ -155,7 +155,10 @@ pub fn base_name(path: &Path) -> Result<FileName, Failure> {
     let unusable = |reason: &str| {
         Failure::new(
             FailureKind::Usage,
-            format_args!("cannot use the local name of {}: {reason}", path.display()),
+            format_args!(
+                "cannot use the local name of {}: {reason}",
+                NameBytes::from(path.as_os_str())
+            ),
         )
         .hint(HINT)
     };

@@ -9,6 +9,7 @@ use crate::command::{build, confirmation, runtime};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::words::names;
 use dfs_core::meta::survey::Doubt;
@@ -241,8 +242,9 @@ fn report_administrator(outcome: &Recovered) {
                 note(format_args!("wrote the client file for a new administrator to {path}"));
             }
 
+            let option = ShellCommand::of_option("--cluster", &admin.path);
             note(format_args!(
-                "{name} has immediate access with --cluster {path}; other clients and encrypted disks \
+                "{name} has immediate access with {option}; other clients and encrypted disks \
                  wait until all storage nodes have returned their revocation lists"
             ));
             note(
@@ -311,16 +313,18 @@ fn report_next_steps(Recovered { state, settings, is_new, .. }: &Recovered, has_
         note(format_args!("the service now starts {node}; start the service if it is stopped"));
         if *is_new {
             note(format_args!(
-                "this machine now hosts the new {node}; on every other machine, run: dfs-cli \
-                 set-address --metadata {address}"
+                "this machine now hosts the new {node}; on every other machine, run: {}",
+                ShellCommand::dfs("set-address").option("--metadata", address.to_string())
             ));
             note("give users that address for their client files");
         }
 
         for other in other_nodes {
             note(format_args!(
-                "then, on the machine that ran {other}, move its old data aside and run: dfs-cli \
-                 disks replace {other}; if that machine is lost: dfs-cli meta remove {other}"
+                "then, on the machine that ran {other}, move its old data aside and run: {}; if \
+                 that machine is lost: {}",
+                ShellCommand::dfs("disks replace").operand(other.to_string()),
+                ShellCommand::dfs("meta remove").operand(other.to_string())
             ));
         }
         return;

@@ -6,7 +6,7 @@ use crate::view::output::{note, print, show};
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::report::{PreparationReport, mirror_name};
+use dfs_client::report::{PreparationReport, mirror_command};
 use dfs_client::{Client, ErrorKind, FileName, Preparation, World};
 use dfs_core::transfer::mirror::preparation::{MissingItems, PreparationOptions};
 use dfs_core::wire::metadata::{MirrorStatus, SetupItem};
@@ -230,7 +230,7 @@ impl SetupSummary {
         };
 
         let differences = (plan.steps.len() + plan.refused.len()) as u64;
-        let command = format!("`dfs-cli mirror prepare {}`", mirror_name(status));
+        let command = format!("`{}`", mirror_command("prepare", Some(status)));
         let text = match differences {
             0 if !facts.is_complete => {
                 return unknown(format!("incomplete or out of date; see {command}"));

@@ -9,7 +9,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::{parse_span, span};
 use dfs_client::report::survival_text;
-use dfs_client::{Client, NodeChoice, PreparedDescent};
+use dfs_client::{Client, NodeChoice, PreparedDescent, ShellCommand};
 use dfs_core::meta::descent::{Ancestor, Descendant, Fate};
 use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::types::time::ClusterTime;
@@ -175,8 +175,8 @@ impl DrainArgs {
             for node in nodes {
                 follow_drain(client, node, NOTES).await?;
                 note(format_args!(
-                    "{node} can be switched off; keep its disk until `dfs-cli nodes remove \
-                     {node}` has succeeded"
+                    "{node} can be switched off; keep its disk until `{}` has succeeded",
+                    ShellCommand::dfs("nodes remove").operand(node.to_string())
                 ));
             }
             Ok(())
@@ -203,7 +203,10 @@ impl MaintenanceArgs {
             if let Some(info) = nodes.iter().find(|info| info.mode == NodeMode::Draining) {
                 let node = NodeName::storage(info.address.node);
                 return Err(Failure::new(FailureKind::Refused, format_args!("{node} is draining"))
-                    .hint(format_args!("run `dfs-cli drain {node} --cancel` first")));
+                    .hint(format_args!(
+                        "run `{}` first",
+                        ShellCommand::dfs("drain").operand(node.to_string()).words("--cancel")
+                    )));
             }
 
             if self.cancel {

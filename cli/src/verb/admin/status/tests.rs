@@ -215,8 +215,11 @@ fn every_command_to_copy_is_valid() {
     let diagnosis =
         Diagnosis::with_certificates(&summary.diagnosed(), WallTime(0), certificates, WallTime(0));
 
-    let commands: BTreeSet<String> =
-        diagnosis.problems.into_iter().filter_map(|problem| problem.command).collect();
+    let commands: BTreeSet<String> = diagnosis
+        .problems
+        .into_iter()
+        .filter_map(|problem| Some(problem.command?.to_string()))
+        .collect();
     assert_eq!(commands.len(), 26, "{commands:?}");
     for command in commands {
         // clap also returns `--help` as an error, but prints only real errors to stderr.

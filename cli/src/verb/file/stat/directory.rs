@@ -37,7 +37,7 @@ fn text(report: DirectoryStatReport, info: &DirectoryInfo) -> String {
     };
 
     labelled([
-        ("name", report.name),
+        ("name", report.name.to_string()),
         ("type", report.file_type.to_owned()),
         ("inode", report.id.to_string()),
         (

@@ -3,10 +3,10 @@
 use crate::command::connect::ClusterChoice;
 use crate::view::output::{note, show};
 use crate::view::table::Table;
-use dfs_client::ClientError;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::Failure;
 use dfs_client::naming::cluster_name::{ClusterName, ClusterNames};
+use dfs_client::{ClientError, ShellCommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::path::Path;
@@ -36,7 +36,11 @@ pub fn add(name: &ClusterName, path: &Path) -> Result<(), Failure> {
         std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))?;
     ClusterNames::of_user()?.add(name, &path)?;
 
-    note(format_args!("to use it: --cluster {name}, or export DFS_CLUSTER={name}"));
+    note(format_args!(
+        "to use it: {}, or {}",
+        ShellCommand::of_option("--cluster", name.to_string()),
+        ShellCommand::export("DFS_CLUSTER", name.to_string())
+    ));
     Ok(())
 }
 

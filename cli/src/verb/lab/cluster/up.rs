@@ -6,6 +6,7 @@ use crate::command::connect::ClusterChoice;
 use crate::view::output::{Format, failure_text, note};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::cluster_name::ClusterName;
+use dfs_client::{NameBytes, ShellCommand};
 use dfs_core::types::id::NodeName;
 use dfs_lab::launcher::{Launcher, ReadyCluster, RequestedShape};
 use dfs_machine::interrupt::Interrupt;
@@ -42,13 +43,15 @@ pub async fn up(
 
     // The suggested commands need `--cluster`, unless they would use this cluster anyway.
     let is_current = ClusterChoice::default().path_without_note().is_ok_and(|path| path == root);
-    let selector = name.map_or_else(|| root.display().to_string(), |name| name.to_string());
-    let flag = if is_current { String::new() } else { format!(" --cluster {selector}") };
+    let selector =
+        name.map_or_else(|| NameBytes::from(root.as_os_str()), |name| name.to_string().into());
+    let command =
+        |words| ShellCommand::dfs(words).optional("--cluster", (!is_current).then_some(&selector));
 
     for reason in missing.values() {
         note(&reason.message);
     }
-    let outcome = check_complete(missing.keys(), &flag);
+    let outcome = check_complete(missing.keys(), &command("cluster restart NODE"));
     match &outcome {
         Ok(()) if started.is_empty() => note(format_args!("already running: {shape}")),
         Ok(()) => note(format_args!("ready: {shape}")),
@@ -61,15 +64,15 @@ pub async fn up(
         note("it is encrypted, but only for trials: its keys are in the same directory");
     }
     if !is_current {
-        note(format_args!("to use it: export DFS_CLUSTER={selector}"));
+        note(format_args!("to use it: {}", ShellCommand::export("DFS_CLUSTER", &selector)));
     } else if let Some(joined) = ClusterChoice::default().joined_default() {
         note(format_args!(
-            "commands now use this cluster; for the one you joined: export DFS_CLUSTER={}",
-            joined.display()
+            "commands now use this cluster; for the one you joined: {}",
+            ShellCommand::export("DFS_CLUSTER", joined)
         ));
     }
     if shape.gateways() > 0 {
-        note(format_args!("for S3 clients (`dfs-cli cluster env{flag}` prints this again):"));
+        note(format_args!("for S3 clients (`{}` prints this again):", command("cluster env")));
         // Print a failure instead of returning it: the cluster is already running and must be
         // watched.
         if let Err(failure) = launcher.s3().and_then(|s3| env::print(&s3, Format::Text)) {
@@ -87,7 +90,7 @@ pub async fn up(
     }
 
     if detach {
-        note(format_args!("to stop it: dfs-cli cluster down{flag}"));
+        note(format_args!("to stop it: {}", command("cluster down")));
         return outcome;
     }
 
@@ -108,12 +111,10 @@ async fn supervise(launcher: &Launcher, interrupt: &mut Interrupt) -> Result<(),
     }
 }
 
-/// Fails if any node did not start, and suggests the command that starts it.
-///
-/// `flag` is the option that selects the cluster in that command.
+/// Fails if any node did not start, and suggests the command `restart`.
 fn check_complete<'a>(
     missing: impl Iterator<Item = &'a NodeName>,
-    flag: &str,
+    restart: &ShellCommand,
 ) -> Result<(), Failure> {
     let names: Vec<String> = missing.map(ToString::to_string).collect();
     if names.is_empty() {
@@ -121,7 +122,7 @@ fn check_complete<'a>(
     }
 
     let message = format!("the cluster is running, but {} did not start", names.join(", "));
-    let hint = format!("fix the problem above, then run `dfs-cli cluster restart NODE{flag}`");
+    let hint = format!("fix the problem above, then run `{restart}`");
     Err(Failure::new(FailureKind::Incomplete, message).hint(hint))
 }
 

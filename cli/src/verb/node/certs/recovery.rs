@@ -7,6 +7,7 @@ use crate::command::{own_client_file, runtime};
 use crate::verb::access::principal_name;
 use crate::view::output::{NOTES, note, print};
 use clap::Args;
+use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::utc;
 use dfs_client::report::words::names;
@@ -211,8 +212,8 @@ impl RotateArgs {
             let Some((key, holder)) = info.credential.held_key() else { continue };
             note(format_args!(
                 "key {key} of {holder} was revoked, along with its invitations and access keys: \
-                 the cluster has no record of issuing it. `dfs-cli certs revoke {key}` lists what \
-                 else it created"
+                 the cluster has no record of issuing it. `{}` lists what else it created",
+                ShellCommand::dfs("certs revoke").operand(key.to_string())
             ));
         }
         Ok(())

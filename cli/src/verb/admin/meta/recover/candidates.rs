@@ -2,6 +2,7 @@
 
 use crate::view::output::{note, print};
 use crate::view::table::Table;
+use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::meta::survey::{Candidate, Doubt, Survey};
 use std::io;
@@ -79,22 +80,22 @@ pub fn refusal(doubt: Doubt, survey: &Survey) -> Failure {
         format!(" (choose another row if {} may have been stolen)", best.node)
     };
 
-    let flag = if is_older { " --allow-older" } else { "" };
-    let command = format!("{} --from {}{flag}", command_without_choice(), name(best));
+    let flag = if is_older { "--allow-older" } else { "" };
+    let command = command_without_choice().option("--from", name(best)).words(flag);
     Failure::new(FailureKind::Refused, format_args!("{doubt}{risk}"))
         .hint(format!("{advice}{caution}, run: {command}"))
 }
 
 /// Returns this command line without `--from`, `--until` and `--allow-older`.
-fn command_without_choice() -> String {
-    let mut arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let mut command = "dfs-cli".to_owned();
+fn command_without_choice() -> ShellCommand {
+    let mut arguments = std::env::args_os().skip(1);
+    let mut command = ShellCommand::new("dfs-cli");
 
     while let Some(word) = arguments.next() {
-        match word.split_inclusive('=').next().unwrap_or_default() {
+        match word.to_string_lossy().split_inclusive('=').next().unwrap_or_default() {
             "--from" | "--until" => drop(arguments.next()),
             "--from=" | "--until=" | "--allow-older" => {}
-            _ => command = format!("{command} {}", dfs_client::s3::quoted(&word)),
+            _ => command = command.word(word.as_os_str()),
         }
     }
     command

@@ -16,16 +16,16 @@ use dfs_transport::address::HostAddress;
 use dfs_transport::identity::Identity;
 use dfs_transport::key::{OwnKey, certificates_pem};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 /// Creates the client file's directory, and checks that it is writable.
+///
+/// Fails if the caller is root, and another account can redirect the directory's path.
 pub fn prepare(path: &Path) -> Result<(), Failure> {
     let directory = local_file::directory_of(path);
     let cannot_write = |cause: std::io::Error| Failure::local_file("write to", directory, &cause);
 
-    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(cannot_write)?;
+    crate::route::create_directories(directory, 0o700)?;
     accessat(CWD, directory, Access::WRITE_OK, AtFlags::EACCESS)
         .map_err(|errno| cannot_write(errno.into()))
 }

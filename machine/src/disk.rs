@@ -2,12 +2,13 @@
 //!
 //! The service user can edit `machine.toml`, so root must not trust the paths in it. Root makes
 //! that user the owner of a directory only if root named it on the command line, as a
-//! [`NamedPath`].
+//! [`NamedPath`], and no other account can redirect that path.
 
 use super::directory::FILE;
 use super::label::{self, DiskLabel};
 use super::privileges::Privileges;
 use crate::directory::MachineDirectory;
+use crate::route::{ROOT, Route};
 use crate::system::System;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::types::unit::ByteCount;
@@ -32,6 +33,17 @@ pub(crate) fn check_not_device(path: &Path) -> Result<(), Failure> {
         return Err(Failure::new(FailureKind::Usage, message).hint(FORMAT_ADVICE));
     }
     Ok(())
+}
+
+/// Follows a path as the caller in `privileges`.
+fn trace(
+    path: &Path,
+    privileges: Privileges,
+    machine: &MachineDirectory,
+) -> Result<Route, Failure> {
+    privileges.as_caller(|| {
+        machine.system.trace(path).map_err(|cause| Failure::local_file("find", path, &cause))
+    })
 }
 
 /// A path from the command line.
@@ -75,32 +87,43 @@ pub struct NewDirectory {
 
 impl NewDirectory {
     /// Resolves a path from the command line, with the caller's privileges.
+    ///
+    /// Fails if the caller is root, and another account can redirect the path.
     pub fn named(path: &NamedPath, machine: &MachineDirectory) -> Result<NewDirectory, Failure> {
         check_not_device(path.path())?;
-        let directory = NewDirectory::resolve(path.path(), machine.privileges, machine)?;
-
+        let mut privileges = machine.privileges;
+        let route = trace(path.path(), privileges, machine)?;
         // A symbolic link may lead to a device too.
-        check_not_device(directory.path())?;
-        Ok(directory)
+        check_not_device(&route.path)?;
+
+        if privileges.is_root() {
+            // The owner of the machine's directory gets the disk, so check that path too.
+            let service_user = privileges.owner.user;
+            trace(machine.root(), privileges, machine)?.check(service_user)?;
+            route.check(service_user)?;
+            route.check_links(ROOT)?;
+
+            // Where the service user could still add a link, use only that user's privileges.
+            if !route.weak_entries.is_empty() {
+                privileges = privileges.of_owner();
+            }
+        }
+        NewDirectory::new(route.path, privileges, machine)
     }
 
     /// Resolves a path that the service user could have chosen, with only that user's privileges.
     pub fn of_service(path: &Path, machine: &MachineDirectory) -> Result<NewDirectory, Failure> {
-        NewDirectory::resolve(path, machine.privileges.of_owner(), machine)
+        let privileges = machine.privileges.of_owner();
+        NewDirectory::new(trace(path, privileges, machine)?.path, privileges, machine)
     }
 
-    /// Makes `path` absolute and resolves its symbolic links. Fails unless the result is UTF-8.
-    ///
-    /// Also fails if the directory has the data of an unsupported release.
-    fn resolve(
-        path: &Path,
+    /// Checks a resolved path. It must be UTF-8, and not have the data of an unsupported release.
+    fn new(
+        path: PathBuf,
         privileges: Privileges,
         machine: &MachineDirectory,
     ) -> Result<NewDirectory, Failure> {
         let system = machine.system.clone();
-        let path = privileges.as_caller(|| {
-            system.resolve(path).map_err(|cause| Failure::local_file("find", path, &cause))
-        })?;
         if path.to_str().is_none() {
             return Err(Failure::new(
                 FailureKind::Usage,

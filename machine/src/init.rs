@@ -69,7 +69,8 @@ impl Founding {
         if self.is_encrypted {
             let key_files = [self.recovery_key.clone(), self.client_file.clone()];
             directory.privileges.as_caller(|| {
-                for warning in encryption::disks_that_hold(directory, &file, &key_files) {
+                let data = encryption::data_directories(directory, &file);
+                for warning in encryption::exposures(directory, &data, &key_files) {
                     directory.note(format_args!("warning: {warning}"));
                 }
                 Ok(())
@@ -99,6 +100,7 @@ impl Founding {
         );
         enrolment.add(Role::Metadata, enrolment.file.port);
         enrolment.add_disks(&self.data, self.same_disk)?;
+        self.check_encryption(directory, &enrolment.disks())?;
         enrolment.check_free(world)?;
         if self.gateway.is_given() {
             self.gateway.settings(directory)?;
@@ -161,6 +163,23 @@ impl Founding {
         Ok((file, admin))
     }
 
+    /// Fails if a disk that should be encrypted would also get keys, unless that is accepted.
+    fn check_encryption(
+        &self,
+        directory: &MachineDirectory,
+        data: &[PathBuf],
+    ) -> Result<(), Failure> {
+        if !self.is_encrypted || self.same_disk {
+            return Ok(());
+        }
+
+        let keys = [directory.root(), &self.recovery_key, &self.client_file].map(Path::to_owned);
+        directory.privileges.as_caller(|| {
+            let exposure = encryption::exposures(directory, data, &keys).pop();
+            exposure.map_or(Ok(()), |exposure| Err(exposure.refusal()))
+        })
+    }
+
     /// Checks that `init` would not overwrite another cluster's recovery key or client file.
     ///
     /// Returns the recovery key to use. `interrupted_root` is the root certificate of an
@@ -171,6 +190,7 @@ impl Founding {
         world: &World,
         interrupted_root: Option<&[u8]>,
     ) -> Result<RecoveryKey, Failure> {
+        crate::route::check(local_file::directory_of(&self.recovery_key))?;
         let is_own_key = |path: &Path| {
             RecoveryKey::read(path).is_ok_and(|key| Some(&key.root()[..]) == interrupted_root)
         };

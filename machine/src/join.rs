@@ -148,7 +148,7 @@ impl Joining {
 
 /// Joins as a user, writes the client file `path`, and returns the user's identity.
 ///
-/// `machine` is this machine's directory, which need not exist.
+/// The file's directory must exist. `machine` is this machine's directory, which need not exist.
 pub async fn join_user(
     world: &World,
     invitation: &Invitation,
@@ -156,7 +156,6 @@ pub async fn join_user(
     machine: &Path,
     notes: Notes,
 ) -> Result<Identity, Failure> {
-    crate::client_file::prepare(path)?;
     let pending_key_path = path.with_added_extension("joining");
     let existing_key = existing_client_key(path, invitation)?;
     let (client, _) = connect(world, invitation).await?;

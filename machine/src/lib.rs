@@ -38,6 +38,7 @@ pub mod recovery;
 pub mod recovery_key;
 pub mod replace;
 mod retirement;
+pub mod route;
 pub mod serve;
 pub mod space;
 pub mod system;

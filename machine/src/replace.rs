@@ -3,6 +3,7 @@
 use crate::directory::MachineDirectory;
 use crate::disk::{NamedPath, NewDirectory};
 use crate::disks::DiskChoice;
+use crate::encryption::{self, Exposure};
 use crate::file::{MachineFile, MachineNode};
 use crate::label::{DiskLabel, MOUNT_ADVICE};
 use crate::mount_point;
@@ -14,7 +15,7 @@ use dfs_client::{Client, ClusterNodes};
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::{Health, StorageNodeInfo};
 use dfs_transport::world::World;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -79,6 +80,9 @@ impl Replacement {
             check_old_disk_unneeded(client, &nodes, name).await?;
         }
 
+        let exposure = new_exposure(directory, &file, name, disk.path());
+        warnings.extend(self.check_encryption(client, exposure).await?);
+
         // Record the new disk. The incremented `replacements` counter makes the service restart the
         // node.
         disk.prepare(file.label_of(old_node))?;
@@ -93,14 +97,36 @@ impl Replacement {
         file.nodes[index] = MachineNode { data, replacements, class, ..old_node.clone() };
         directory.write(&file)?;
 
-        let settings = timeout(SETTINGS_TIMEOUT, client.admin().settings()).await;
-        if matches!(settings, Ok(Ok(settings)) if settings.is_encrypted) {
-            warnings.extend(crate::encryption::unprotected_disks(directory, &file));
-        }
         for warning in warnings {
             directory.note(format_args!("warning: {warning}"));
         }
         Ok((name, disk.path().to_owned()))
+    }
+
+    /// Fails for an `exposure`, unless the cluster is known not to be encrypted.
+    ///
+    /// Returns a warning instead if the operator has accepted it, or if the disk is not new.
+    async fn check_encryption(
+        &self,
+        client: &Client,
+        exposure: Option<Exposure>,
+    ) -> Result<Option<String>, Failure> {
+        let Some(exposure) = exposure else { return Ok(None) };
+        let settings = if self.force {
+            timeout(SETTINGS_TIMEOUT, client.admin().settings()).await.ok().and_then(Result::ok)
+        } else {
+            Some(client.admin().settings().await?)
+        };
+
+        let refusal = match settings {
+            Some(settings) if !settings.is_encrypted => return Ok(None),
+            Some(_) => exposure.refusal(),
+            None => Failure {
+                message: format!("the cluster does not answer; if it is encrypted, {exposure}"),
+                ..exposure.refusal()
+            },
+        };
+        if self.same_disk || self.keep_data { Ok(Some(refusal.message)) } else { Err(refusal) }
     }
 
     /// Resolves and checks a node's new directory. Returns it with any warnings about its disk.
@@ -179,6 +205,26 @@ impl Replacement {
             }),
         }
     }
+}
+
+/// Returns a data disk that would begin to hold keys if `node` used the directory `path`.
+fn new_exposure(
+    directory: &MachineDirectory,
+    file: &MachineFile,
+    node: NodeName,
+    path: &Path,
+) -> Option<Exposure> {
+    let new_path = [path.to_owned()];
+    if node.role == Role::Storage {
+        let keys = encryption::key_directories(directory, file);
+        return encryption::exposures(directory, &new_path, &keys).pop();
+    }
+
+    // Ignore the disks that hold the machine's own keys already.
+    let mut data = encryption::data_directories(directory, file);
+    let exposed = encryption::exposures(directory, &data, &[directory.root().to_owned()]);
+    data.retain(|path| exposed.iter().all(|exposure| exposure.data != *path));
+    encryption::exposures(directory, &data, &new_path).pop()
 }
 
 fn storage_info(nodes: &ClusterNodes, node: NodeName) -> Option<&StorageNodeInfo> {

@@ -14,6 +14,7 @@ use crate::file::MachineNode;
 use crate::label::DiskLabel;
 use crate::privileges::{Owner, Privileges};
 use crate::probe::DiskCondition;
+use crate::route::Route;
 use crate::space::DiskSpace;
 use dfs_client::InodeId;
 use dfs_client::failure::Failure;
@@ -66,6 +67,13 @@ pub trait System: Debug + Send + Sync + 'static {
 
     /// Returns an absolute path without links. Its last component need not exist.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf>;
+
+    /// Resolves a path like [`System::resolve`], and finds the accounts that can redirect it.
+    ///
+    /// The default suits a system with one account.
+    fn trace(&self, path: &Path) -> io::Result<Route> {
+        Ok(Route { path: self.resolve(path)?, weak_entries: Vec::new() })
+    }
 
     /// Creates or replaces a file with these permissions.
     fn replace(&self, path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure>;

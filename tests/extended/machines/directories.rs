@@ -3,7 +3,7 @@
 use dfs_tests::cluster::wait_until;
 use dfs_tests::site::Site;
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 
 /// Replaces `old` with `new` in machine 1's `machine.toml`.
 fn edit(site: &Site, old: &str, new: &str) {
@@ -43,21 +43,85 @@ fn a_disk_that_is_smaller_than_the_reserve_is_refused() {
     assert_eq!(doctor.matches("is too small").count(), 2, "{doctor}");
 }
 
-/// Run as root, a command gives a directory to the service's user only if an argument names it.
-#[test]
-fn root_gives_the_service_only_a_directory_that_root_has_named() {
-    /// The user and group id of the service.
-    const SERVICE: u32 = 65_534;
+/// The user and group id of the service.
+const SERVICE: u32 = 65_534;
+
+/// Returns a site whose first machine belongs to [`SERVICE`]. Skips the test unless root runs it.
+fn site_with_service_user() -> Option<Site> {
     let site = Site::new();
     fs::create_dir(site.path("m1")).unwrap();
     if !rustix::process::geteuid().is_root()
         || chown(site.path("m1"), Some(SERVICE), Some(SERVICE)).is_err()
     {
         dfs_tests::cluster::skip("it needs root");
-        return;
+        return None;
     }
 
     fs::set_permissions(site.path(""), Permissions::from_mode(0o755)).unwrap();
+    Some(site)
+}
+
+#[test]
+fn root_refuses_a_path_that_another_account_can_redirect() {
+    const OTHER: u32 = 65_533;
+    let Some(site) = site_with_service_user() else { return };
+    let create = |name: &str, user: u32, mode: u32| {
+        fs::create_dir(site.path(name)).unwrap();
+        chown(site.path(name), Some(user), Some(user)).unwrap();
+        fs::set_permissions(site.path(name), Permissions::from_mode(mode)).unwrap();
+    };
+    create("victim", 0, 0o755);
+    let places = [
+        ("service", SERVICE, 0o755),
+        ("other", OTHER, 0o755),
+        ("open", 0, 0o777),
+        ("tmp", 0, 0o1777),
+    ];
+    for (name, user, mode) in places {
+        create(name, user, mode);
+        let link = site.path(&format!("{name}/link"));
+        symlink("../victim", &link).unwrap();
+        lchown(link, Some(user.max(OTHER)), None).unwrap();
+    }
+    symlink("other/link", site.path("indirect")).unwrap();
+    let init = |options: &str| site.run(1, &format!("init {options} {}", site.host(1)));
+
+    for link in ["service/link", "other/link", "open/link", "tmp/link", "indirect"] {
+        for options in [
+            format!("--data {link}"),
+            format!("--data {link}/disk"),
+            format!("--data a --recovery-key {link}/key"),
+            format!("--data a --client-file {link}/new/client.toml"),
+            format!("--data a --dir {link}"),
+            format!("--data a --dir {link}/new/machine"),
+        ] {
+            init(&options).fails(8, "can change where");
+        }
+        site.run(1, &format!("serve --init {link}")).fails(8, "can change where");
+    }
+
+    // A link could still appear in these places, or another directory could be renamed to them.
+    for options in ["--data other/disk", "--data open/disk", "--data a --dir open"] {
+        init(options).fails(8, "can change where");
+    }
+    create("service/of-root", 0, 0o755);
+    init("--data service/of-root").fails(8, "belongs to the user root");
+
+    // Root's own links work, and so do the service's directories and files in others' directories.
+    symlink("tmp", site.path("own")).unwrap();
+    init("--data own/disk service/disk --same-disk --recovery-key other/key").succeeds();
+    for line in ["disks add other/link --same-disk", "disks replace storage-1 service/link"] {
+        site.run(1, line).fails(8, "can change where");
+    }
+
+    assert_eq!(site.path("victim").metadata().unwrap().uid(), 0);
+    assert_eq!(fs::read_dir(site.path("victim")).unwrap().count(), 0);
+}
+
+/// Run as root, a command gives a directory to the service's user only if an argument names it.
+#[test]
+fn root_gives_the_service_only_a_directory_that_root_has_named() {
+    let Some(site) = site_with_service_user() else { return };
     site.run(1, &format!("init --data a {}", site.host(1))).succeeds();
     let owner = |name| site.path(name).metadata().ok().map(|metadata| metadata.uid());
     assert_eq!(
@@ -75,7 +139,7 @@ fn root_gives_the_service_only_a_directory_that_root_has_named() {
     assert_eq!(owner("storage-1"), Some(0));
 
     // The directory's owner becomes the service's user if the command line names the path.
-    site.run(1, "disks replace ./storage-1 --force").succeeds();
+    site.run(1, "disks replace ./storage-1 --force --same-disk").succeeds();
     assert_eq!(owner("storage-1"), Some(SERVICE));
 }
 

@@ -26,6 +26,8 @@ use std::time::Duration;
 
 /// The lifetime of the invitation with which a mirror joins the target cluster.
 const OWN_INVITATION_VALIDITY: Duration = Duration::from_secs(600);
+/// How long `mirror status` waits for a source.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The suffix of the client file for the source cluster.
 const SOURCE: &str = ".source.toml";
 /// The suffix of the client file for the target, which is this machine's cluster.
@@ -70,6 +72,19 @@ impl MachineDirectory {
     /// Returns the names of all mirror client files, including any left by a failed `mirror add`.
     pub(crate) fn mirror_files(&self) -> Result<Vec<String>, Failure> {
         self.file_names("mirror-", ".toml")
+    }
+
+    /// Asks the source of a mirror whether it is encrypted at rest.
+    ///
+    /// Returns `None` if this machine has no key for the source, or the source does not answer.
+    pub async fn is_source_encrypted(&self, world: &World, target: &MirrorStatus) -> Option<bool> {
+        self.read().ok().filter(|file| file.cluster == target.place.cluster)?;
+        let path = self.mirror_file(target.place.root, SOURCE);
+        let client = Client::from_file(world, &path, ClientSettings::default()).ok()?;
+
+        let settings = tokio::time::timeout(SOURCE_TIMEOUT, client.admin().settings()).await;
+        client.close().await;
+        Some(settings.ok()?.ok()?.is_encrypted)
     }
 
     /// Deletes the client files of a mirror.
@@ -252,6 +267,15 @@ impl<'m> MachineMirror<'m> {
         let name = source.status.directory.as_ref().and_then(|name| FileName::new(name).ok());
         self.mirrors().add(&source.client.mirrors(name), options).await?;
         self.store_keys(source).await.map_err(|failure| MirrorError::Caller(failure.into()))
+    }
+
+    /// Fails if the mirror would store the files of a new, encrypted source as plain text.
+    pub async fn check_encryption(&self, source: &InvitedSource) -> Result<(), MirrorError> {
+        let status = self.mirrors().show().await?;
+        if status.target().is_some_and(|target| target.source == source.status.place) {
+            return Ok(());
+        }
+        self.mirrors().check_encryption(&source.client.mirrors(None)).await
     }
 
     /// Makes the mirror's next update compare the full source and target trees.

@@ -161,9 +161,6 @@ fn the_files_come_back_with_only_the_recovery_key_and_the_data_disks() {
     site.check_test_file(1);
     site.admin("users add alice").fails(6, "removed");
 
-    // The command omits the warning if the leader is slow to answer, as on a busy machine.
-    wait_until("`disks replace` warns", || {
-        let replaced = site.run(1, "disks replace a --keep-data --same-disk --force").succeeds();
-        replaced.stderr.contains("encryption does not protect")
-    });
+    let replaced = site.run(1, "disks replace a --keep-data --same-disk --force").succeeds();
+    assert!(replaced.stderr.contains("encryption does not protect"), "{replaced:?}");
 }

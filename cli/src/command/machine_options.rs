@@ -107,7 +107,8 @@ impl From<HostArgs> for HostOptions {
 /// The option of all commands that take a new disk.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct DiskArgs {
-    /// For trials: allow several directories on one disk, or a disk that is not mounted
+    /// For trials: allow several directories on one disk, a disk that is not mounted, or an
+    /// encrypted disk that also holds keys
     #[arg(long)]
     pub same_disk: bool,
 }

@@ -145,7 +145,7 @@ fn a_node_takes_its_earlier_disk_back_with_its_data() {
     // Replace the first disk with an empty one, and then take that out too.
     take_out("first");
     site.run(1, "disks replace a --keep-data").fails(2, "contains no chunks of storage-1");
-    site.run(1, "disks replace a --force").succeeds();
+    site.run(1, "disks replace a --force --same-disk").succeeds();
     site.start(1);
     take_out("second");
 
@@ -304,14 +304,13 @@ fn an_empty_mount_point_is_not_taken_for_a_new_disk() {
     }
     assert_eq!(fs::read_dir(&disk).unwrap().count(), 0);
 
-    // Disk `b` was never recorded as its own mount point, so it only causes a warning. For disk
-    // `a`, `--same-disk` overrides the check.
-    assert!(
-        site.run(1, "disks replace b --force")
-            .succeeds()
-            .stderr
-            .contains("/b is on the system disk")
-    );
+    // Disk `b` was never recorded as its own mount point, so it only causes a warning, once the
+    // cluster has said that it is not encrypted. For disk `a`, `--same-disk` overrides the check.
+    site.run(1, "disks replace b --force").fails(6, "if it is encrypted");
+    site.start(1);
+    wait_until("the disk is replaced", || {
+        site.run(1, "disks replace b --force").stderr.contains("/b is on the system disk")
+    });
     site.run(1, "disks replace a --force --same-disk").succeeds();
 }
 

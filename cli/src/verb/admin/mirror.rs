@@ -1,10 +1,12 @@
 //! `mirror`: keeps a copy of a directory in another cluster, and switches between the sites.
 
+mod encryption;
 mod prepare;
 mod target;
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
+use crate::command::machine_options::MachineArgs;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
@@ -20,6 +22,7 @@ use dfs_client::{Client, ClientError, MirrorError, Mirrors, World};
 use dfs_core::wire::metadata::{
     InvitedRole, JoinRefusal, MirrorChange, MirrorRefusal, SourceWriter,
 };
+use encryption::CopyEncryption;
 use prepare::{PrepareArgs, SetupSummary};
 use std::time::Duration;
 use target::{AddArgs, PaceArgs, PromoteArgs, ResyncArgs, VerifyArgs};
@@ -126,6 +129,8 @@ struct StatusArgs {
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
+    #[command(flatten)]
+    machine: MachineArgs,
 }
 
 #[derive(Args, Debug)]
@@ -243,14 +248,20 @@ impl StatusArgs {
                 let setup = SetupSummary::of(client, &status).await;
                 mirrors.push((status, setup));
             }
-            Ok(mirrors)
+            Ok((mirrors, client.admin().settings().await?.is_encrypted))
         };
-        let mirrors =
-            run_with_client(|world| self.cluster.of(&self.directory)?.client(world), fetch)?;
+        let cluster = self.cluster.of(&self.directory)?;
+        let (mirrors, is_encrypted) = run_with_client(|world| cluster.client(world), fetch)?;
+
+        let statuses: Vec<_> = mirrors.iter().map(|(status, _)| status).collect();
+        let path = cluster.choice.path_without_note()?;
+        let encryption = CopyEncryption::of(&statuses, is_encrypted, &self.machine, &path)?;
+        let rows = mirrors.iter().zip(encryption);
 
         match (&self.directory, &mirrors[..]) {
             (Some(path), []) => Err(no_role(path)),
-            _ if self.json => print_lines(mirrors.iter().map(|(status, setup)| MirrorReport {
+            _ if self.json => print_lines(rows.map(|((status, setup), encryption)| MirrorReport {
+                encryption: encryption.map(CopyEncryption::word),
                 setup_differences: setup.as_ref().and_then(|setup| setup.differences),
                 ..MirrorReport::from(status)
             })),
@@ -259,8 +270,9 @@ impl StatusArgs {
                 Ok(())
             }
             _ => {
-                let sections = mirrors.iter().map(|(status, setup)| {
+                let sections = rows.map(|((status, setup), encryption)| {
                     let mut lines = mirror_details(status);
+                    lines.extend(encryption.map(|state| ("encryption", state.text().to_owned())));
                     lines.extend(setup.as_ref().map(|setup| ("setup", setup.text.clone())));
                     labelled(lines)
                 });

@@ -57,6 +57,9 @@ impl From<MirrorError> for Failure {
             MirrorError::HasVersions => {
                 refused("use --current-only to copy only the current objects")
             }
+            MirrorError::DropsEncryption => refused(
+                "use a cluster from `dfs-cli init --encrypt`, or accept this with --allow-unencrypted",
+            ),
             MirrorError::OrdinaryUser(_) => refused("choose a new name for the other site"),
             MirrorError::Diverged(_) => {
                 Failure::from(ClientError::Refused(MirrorRefusal::Diverged.into()))

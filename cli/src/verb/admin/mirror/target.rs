@@ -22,7 +22,9 @@ use dfs_client::{
 };
 use dfs_core::types::time::Timestamp;
 use dfs_core::wire::metadata::{MirrorChange, MirrorPace, MirrorRefusal, MirrorWork, SnapshotInfo};
+use dfs_machine::directory::MachineDirectory;
 use dfs_machine::mirror::MachineMirror;
+use std::path::Path;
 use std::time::Duration;
 
 const ADD_HELP: &str = "\
@@ -104,6 +106,9 @@ pub struct AddArgs {
     /// Accept a versioned bucket, and copy only its current objects
     #[arg(long)]
     current_only: bool,
+    /// Accept an encrypted source, although this cluster is not encrypted
+    #[arg(long)]
+    allow_unencrypted: bool,
     /// Do not keep 24 hourly and 7 daily snapshots of the copy
     #[arg(long)]
     no_schedule: bool,
@@ -138,6 +143,9 @@ pub struct ResyncArgs {
     /// Accept a versioned bucket as that source
     #[arg(long, requires = "from")]
     current_only: bool,
+    /// Accept an encrypted source, although this cluster is not encrypted
+    #[arg(long, requires = "from")]
+    allow_unencrypted: bool,
 }
 
 #[derive(Args, Debug)]
@@ -189,11 +197,17 @@ async fn run_round(
     Ok(progress.work(MirrorJob::Update))
 }
 
+/// Opens this machine's directory. If `cluster` is a local one, it defaults to the first machine.
+pub fn open_machine(machine: &MachineArgs, cluster: &Path) -> Result<MachineDirectory, Failure> {
+    let local_machine = dfs_lab::launcher::Layout::of(cluster)?.first_machine();
+    MachineArgs { dir: machine.dir.clone().or(local_machine) }.open()
+}
+
 impl PlaceArgs {
     /// Runs `command` on the directory's mirror, with access to this machine's key for the source.
     ///
     /// The process switches to the Unix user of the machine's service, but connects with the
-    /// caller's client file. In a local test cluster, the machine defaults to the first one.
+    /// caller's client file.
     fn run<T>(
         &self,
         command: impl AsyncFnOnce(&World, &MachineMirror<'_>, &Mirrors) -> Result<T, Failure>,
@@ -201,9 +215,7 @@ impl PlaceArgs {
         let DirectoryArgs { directory, cluster } = &self.place;
         let cluster = cluster.of([directory])?;
 
-        let local_machine = dfs_lab::launcher::Layout::of(&cluster.path()?)?.first_machine();
-        let machine = MachineArgs { dir: self.machine.dir.clone().or(local_machine) }.open();
-        let machine = machine
+        let machine = open_machine(&self.machine, &cluster.path()?)
             .map_err(|failure| failure.hint("run this as root on a machine in the cluster"))?;
 
         run_with_client(
@@ -254,6 +266,7 @@ impl AddArgs {
             needs_schedule: !self.no_schedule,
             keep: self.keep.clone(),
             accepts_versions: self.current_only,
+            accepts_plain_text: self.allow_unencrypted,
         };
 
         self.target.run(async |world, machine_mirror, mirrors| {
@@ -354,6 +367,10 @@ impl ResyncArgs {
                 }
                 None => None,
             };
+            if let Some(source) = source.as_ref().filter(|_| !self.allow_unencrypted) {
+                machine_mirror.check_encryption(source).await?;
+            }
+
             let versions = if self.current_only {
                 SourceVersions::CurrentOnly
             } else {

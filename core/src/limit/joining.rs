@@ -35,6 +35,12 @@ pub const WAITING_KEYS_MAX: usize = 4096;
 /// Users can create these entries. The limit keeps them from filling the list, which would block an
 /// administrator's revocations.
 pub const USER_REVOCATIONS_MAX: u64 = super::REVOCATIONS_MAX / 2;
+/// The end of the revocation list's reserve, which begins at [`USER_REVOCATIONS_MAX`].
+///
+/// It keeps one user who fills the list from leaving the others' withdrawals unrecorded.
+pub const REVOCATION_RESERVE_END: u64 = super::REVOCATIONS_MAX / 20 * 13;
+/// Maximum number of one user's entries in the revocation list's reserve.
+pub const RESERVED_REVOCATIONS_MAX: u64 = 1000;
 /// Replaces [`USER_REVOCATIONS_MAX`] for what an administrator withdraws.
 ///
 /// The rest of the list stays free for revoked keys and removed users.

@@ -1,6 +1,7 @@
 //! Files and directories by their ids: versions, extents and the trash. Nothing here follows a
 //! path.
 
+pub mod acceptance;
 pub mod account;
 pub mod arrival;
 pub mod bucket;
@@ -29,6 +30,7 @@ pub mod requester;
 pub mod reservation;
 pub mod retention;
 pub mod scope;
+pub mod sharing;
 pub mod spared_trash;
 pub mod trash;
 pub mod usage;

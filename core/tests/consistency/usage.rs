@@ -37,9 +37,17 @@ fn check_quotas(tables: &StateTables) -> Result<u64, String> {
     });
     forbid("a trash item precedes its directory's first item", hidden_item)?;
 
+    let wrong_total = tables.spared_trash.iter().find(|&(&directory, spared)| {
+        let keys = tables.trash_below.range((directory, 0)..(directory, spared.end));
+        let items = keys.map(|(_, key)| Amount::file(tables.trash[key].stored_bytes));
+        items.fold(Amount::default(), |sum, item| sum + item) != spared.amount
+    });
+    forbid("the spared trash differs from the sum of its items", wrong_total)?;
+
     let mut excess_trash = BTreeSet::new();
     for (directory, quota) in &tables.quotas {
-        let trash = tables.charges.get(directory).copied().unwrap_or_default().trash;
+        let trash = tables.charges.get(directory).copied().unwrap_or_default().trash
+            - tables.spared_trash.get(directory).copied().unwrap_or_default().amount;
         let exceeds = |limit: Option<u64>, sum: i128| limit.is_some_and(|limit| sum > limit.into());
         if exceeds(quota.bytes, trash.bytes) || exceeds(quota.files, trash.files) {
             excess_trash.insert(*directory);

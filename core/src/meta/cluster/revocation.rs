@@ -7,10 +7,12 @@
 //! be merged in any order.
 
 use super::{issuer, origin};
+use crate::format::FormatLevel;
 use crate::limit::{
-    ADMIN_REVOCATIONS_MAX, REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX,
+    ADMIN_REVOCATIONS_MAX, RESERVED_REVOCATIONS_MAX, REVOCATION_RESERVE_END, REVOCATIONS_MAX,
+    REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX,
 };
-use crate::meta::state::{REVOCATIONS, REVOKED, Transaction, WAITING_KEYS};
+use crate::meta::state::{RESERVED_REVOCATIONS, REVOCATIONS, REVOKED, Transaction, WAITING_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
 use crate::model::{CredentialId, JoinRefusal, Revoked};
@@ -66,18 +68,32 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
 
 /// Lists a deleted access key, right or privilege, so that a recovery cannot restore it.
 ///
-/// Does nothing once the list has [`USER_REVOCATIONS_MAX`] entries, or
-/// [`ADMIN_REVOCATIONS_MAX`] if an administrator sent the request.
+/// Once the list has [`USER_REVOCATIONS_MAX`] entries, a user can add only a share of its reserve.
+/// An administrator can continue up to [`ADMIN_REVOCATIONS_MAX`]. Beyond that, it does nothing.
 pub fn remember_deleted(tx: &mut Transaction<'_>, deleted: &Revoked) -> Result<(), MetadataError> {
     // The cluster itself is privileged too, but has no key.
     let is_administrator =
         tx.request.is_privileged && matches!(tx.request.credential, Some(CredentialId::Key(_)));
     let entries_max = if is_administrator { ADMIN_REVOCATIONS_MAX } else { USER_REVOCATIONS_MAX };
 
-    if tx.counters.revocations < entries_max {
+    if tx.counters.revocations < entries_max || take_from_reserve(tx)? {
         revoke(tx, deleted)?;
     }
     Ok(())
+}
+
+/// Counts one entry towards the caller's share of the reserve. Returns false if none is left.
+fn take_from_reserve(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
+    let has_reserve = tx.state.level >= FormatLevel::RELEASE_0_5
+        && tx.counters.revocations < REVOCATION_RESERVE_END;
+    let user = tx.request.user.clone();
+    let entries = tx.get(RESERVED_REVOCATIONS, user.clone())?.unwrap_or(0);
+    if !has_reserve || entries >= RESERVED_REVOCATIONS_MAX {
+        return Ok(false);
+    }
+
+    tx.put(RESERVED_REVOCATIONS, user, &(entries + 1));
+    Ok(true)
 }
 
 /// Revokes a key, unless it is the sender's own key or the current issuer's.

@@ -3,7 +3,7 @@
 //! It lets running downloads finish, and lets users restore deleted files. Repair maintains an
 //! item's replicas until the item expires.
 
-use super::description;
+use super::{description, spared_trash};
 use crate::limit::{
     DELETE_GRACE_MIN_MS, DISPLACED_KEPT_MS, FREED_VERSIONS_PER_ENTRY_MAX, PURGE_DELAY_MS,
 };
@@ -87,6 +87,7 @@ pub fn take(tx: &mut Transaction<'_>, key: TrashKey) -> Result<TrashRecord, Stat
 
     tx.usage.charge(&record.marked, -charges(key, &record));
     if can_purge(key) {
+        spared_trash::record_change(tx, key, &record.marked, -Amount::file(record.stored_bytes))?;
         for directory in &record.marked.0 {
             tx.delete(TRASH_BELOW, (*directory, key.number));
         }
@@ -107,7 +108,9 @@ pub fn set_bytes(
 
     let old_charges = charges(key, &old);
     let new = TrashRecord { stored_bytes, ..old };
-    tx.usage.charge(&new.marked, charges(key, &new) - old_charges);
+    let difference = charges(key, &new) - old_charges;
+    tx.usage.charge(&new.marked, difference);
+    spared_trash::record_change(tx, key, &new.marked, difference.trash)?;
     tx.put(TRASH, key, &new);
     Ok(())
 }

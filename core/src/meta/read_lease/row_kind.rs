@@ -23,6 +23,8 @@ pub enum RowKind {
     Bucket,
     /// A bucket's policy, whose grants a public access block treats differently.
     BucketSettings,
+    /// The users who have accepted a bucket, without which they cannot write there.
+    Acceptance,
     /// A snapshot root, whose mirror can make it read-only.
     SnapshotRoot,
     /// A snapshot, which shows all changes before it.
@@ -53,6 +55,7 @@ impl RowKind {
             TableId::GrantedBy => Some(RowKind::GrantAuthor),
             TableId::Bucket => Some(RowKind::Bucket),
             TableId::BucketSettings => Some(RowKind::BucketSettings),
+            TableId::UnconfirmedBucket => Some(RowKind::Acceptance),
             TableId::Root => Some(RowKind::SnapshotRoot),
             TableId::Snapshot => Some(RowKind::Snapshot),
             TableId::Quota => Some(RowKind::Quota),
@@ -71,6 +74,7 @@ impl RowKind {
             | TableId::NewestVersion
             | TableId::GrantedTo
             | TableId::OwnedBucket
+            | TableId::UnconfirmedCount
             | TableId::SnapshotName => Some(RowKind::Evidence),
             // Requests reach these only through an inode, a snapshot or another of the rows above.
             TableId::Extent
@@ -83,6 +87,7 @@ impl RowKind {
             | TableId::KeptAs
             | TableId::AbandonedVersions
             | TableId::LockLimit
+            | TableId::BucketMode
             | TableId::Arrival
             | TableId::DeletedSnapshot
             | TableId::Past

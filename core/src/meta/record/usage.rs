@@ -74,6 +74,15 @@ pub struct ChargeRecord {
     pub first_trash: u64,
 }
 
+/// The oldest items of a directory's trash, which its quota does not purge early.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SparedTrash {
+    /// The purgeable items with a lower sequence number are spared.
+    pub end: u64,
+    /// Their total.
+    pub amount: Amount,
+}
+
 /// The trash beyond a directory's bound, which counts for its writers until it is freed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overdraft {

@@ -15,8 +15,8 @@ use crate::meta::record::{
     NodeRecord, OldVersion, OriginRecord, OriginalRecord, Overdraft, PastKey, PastNumbers, PastRow,
     ProviderRecord, RecoveryRecord, ReplacedSigners, RequestRecord, Resource, RootRecord,
     SecretRecord, SessionRecord, SettingsRecord, SetupEntryRecord, SetupRecord, SparedTrash,
-    StoreCensus, TrashKey, TrashRecord, TreeDelegations, TreeUsage, UploadRecord, UserDelegations,
-    UserRecord,
+    StoreCensus, TrashKey, TrashRecord, TreeDelegations, TreeUsage, UnconfirmedBucket,
+    UploadRecord, UserDelegations, UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
@@ -388,6 +388,12 @@ tables! {
     129 SPARED_TRASH: Table<InodeId, SparedTrash> => SparedTrash;
     /// How many entries each user has added to the reserve of the revocation list.
     130 RESERVED_REVOCATIONS: Table<String, u64> => ReservedRevocations;
+    /// The directories that users created as buckets, and that no administrator has confirmed.
+    131 UNCONFIRMED_BUCKETS: Table<InodeId, UnconfirmedBucket> => UnconfirmedBucket;
+    /// The number of rows in `UNCONFIRMED_BUCKETS`. Zero is not stored.
+    132 UNCONFIRMED_COUNT: Table<(), u64> => UnconfirmedCount;
+    /// The buckets whose mode was chosen at their creation, or with `SetBucketMode`.
+    133 BUCKET_MODES: Table<InodeId, ()> => BucketMode;
 }
 
 /// Implements [`Record`] for types that have one version.
@@ -399,7 +405,7 @@ macro_rules! records {
 records! {
     SparedTrash,
     AccessKeyRecord, AccountRecord, ArrivalRecord, BlobNumber, BlobShare, BucketInfo, BucketName,
-    CensusRecord, ChangeRecord, ChargeRecord, ClusterRecord, ClusterTime, CommitNumber, Counters,
+    CensusRecord, ChargeRecord, ClusterRecord, ClusterTime, CommitNumber, Counters,
     DelegationId, DelegationRecord, DeletedSettings, DirectoryGrants, EntryTarget, Event,
     ExcusedMembers, ExpiredLocks, ExpiredSession, FileClaims, FormerName, HolderId, HostDescription,
     HostRecord, IndexedGrant, InodeId, InodeRecord, InodeReservation, InvitationInfo, IssuerRecord,
@@ -413,7 +419,7 @@ records! {
     SetupRecord,
     SnapshotInfo,
     StoreCensus, TrashKey,
-    TrashRecord, TreeDelegations, TreeUsage, UploadRecord, UserDelegations, ProviderRecord, ConsoleSessionRecord, String, bool,
+    TrashRecord, TreeDelegations, TreeUsage, UnconfirmedBucket, UploadRecord, UserDelegations, ProviderRecord, ConsoleSessionRecord, String, bool,
     u64,
 }
 

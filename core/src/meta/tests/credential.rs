@@ -491,10 +491,10 @@ fn users_cannot_fill_the_revocation_list() {
         machine.revoke_with(ROOT, number);
     }
 
-    // At the users' limit, revoked access keys are no longer listed, but other keys can still be
-    // revoked.
+    // At the end of the reserve, revoked access keys are no longer listed, but other keys can still
+    // be revoked.
     let half_full = super::super::record::Counters {
-        revocations: crate::limit::USER_REVOCATIONS_MAX,
+        revocations: crate::limit::REVOCATION_RESERVE_END,
         ..counters(&machine.state).unwrap()
     };
     machine.tamper(|state| COUNTERS.put(state, (), &half_full));
@@ -505,6 +505,33 @@ fn users_cannot_fill_the_revocation_list() {
     machine.change_rights(ROOT, "", "read");
     assert_eq!(counters(&machine.state).unwrap().revocations, half_full.revocations + 1);
     machine.revoke_with(ROOT, 9);
+}
+
+#[test]
+fn one_user_cannot_leave_the_withdrawals_of_others_unrecorded() {
+    use crate::limit::{RESERVED_REVOCATIONS_MAX, USER_REVOCATIONS_MAX};
+    use crate::meta::state::RESERVED_REVOCATIONS;
+
+    let mut machine = Machine::checked();
+    for name in ["alice", "mallory"] {
+        machine.grant("/", super::access::user(name), "all").unwrap();
+    }
+    let revocations = USER_REVOCATIONS_MAX;
+    let full = super::super::record::Counters { revocations, ..counters(&machine.state).unwrap() };
+    machine.tamper(|state| COUNTERS.put(state, (), &full));
+    let share = RESERVED_REVOCATIONS_MAX - 1;
+    machine.tamper(|state| RESERVED_REVOCATIONS.put(state, "mallory".to_owned(), &share));
+
+    // Returns the number of entries in the reserve after `name` has withdrawn a grant.
+    let mut withdraw = |name: &'static str| {
+        machine.wait(1);
+        machine.as_user(name, |machine| {
+            machine.grant("/", super::access::user("bob"), "read").unwrap();
+            machine.revoke("/", super::access::user("bob")).unwrap();
+        });
+        counters(&machine.state).unwrap().revocations - revocations
+    };
+    assert_eq!(["mallory", "mallory", "alice"].map(&mut withdraw), [1, 1, 2]);
 }
 
 /// The stolen key 2 granted `read`. Revoking it leaves the rights that root added to the same

@@ -37,6 +37,65 @@ fn above_one_quota_the_oldest_trash_of_that_directory_is_freed_early() {
     }
 }
 
+/// Returns a machine whose `q` has this quota, and whose users may not purge anything for an hour.
+fn with_protected_trash(quota: Quota) -> Machine {
+    let mut machine = Machine::with_quota(quota);
+    machine.once(ChangeSettings { changes: vec!["purge_after_ms=1h".parse().unwrap()] }).unwrap();
+    machine
+}
+
+/// Stores and deletes the files `q/junk-0` to `q/junk-9`, of 50 bytes each.
+fn churn(machine: &mut Machine) {
+    for number in 0..10 {
+        machine.wait(PURGE_DELAY_MS);
+        machine.reclaim_all();
+        discard(machine, &format!("q/junk-{number}"), 50);
+        machine.reclaim_all();
+    }
+}
+
+#[test]
+fn new_files_do_not_push_older_ones_out_of_a_protected_trash() {
+    for quota in [bytes(100), files(2)] {
+        let mut machine = with_protected_trash(quota);
+        machine.apply(SetOverdraftLimit { bytes: u64::MAX }).unwrap();
+        machine.store("q/a", 50).unwrap();
+        machine.store("q/b", 50).unwrap();
+
+        // The second file is deleted when the trash is already full.
+        machine.remove("q/a");
+        churn(&mut machine);
+        machine.remove("q/b");
+        churn(&mut machine);
+        assert_eq!(restorable(&machine), ["q/a", "q/b", "q/junk-8", "q/junk-9"]);
+
+        assert_eq!(machine.purge("q/a").files, 1);
+        machine.wait(delete_grace_ms());
+        machine.reclaim_all();
+        assert!(restorable(&machine).is_empty());
+    }
+}
+
+#[test]
+fn a_quota_spares_no_more_than_its_own_size() {
+    let mut machine = with_protected_trash(bytes(1000));
+    let names = ["q/a", "q/b", "q/c", "q/d"];
+    for name in names {
+        machine.store(name, 100).unwrap();
+    }
+    for name in names {
+        machine.remove(name);
+    }
+
+    machine.set_quota("q", bytes(200));
+    machine.reclaim_all();
+    assert_eq!(restorable(&machine), names);
+
+    machine.set_quota("q", bytes(100));
+    machine.reclaim_all();
+    assert_eq!(restorable(&machine), ["q/a", "q/d"]);
+}
+
 #[test]
 fn overwritten_versions_count_and_a_lower_quota_frees_them() {
     let mut machine = Machine::with_quota(bytes(1000));

@@ -7,7 +7,7 @@ use crate::limit::{
 use crate::meta::cluster::{event, query};
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{account, description, inodes, mark, quota, trash, usage};
+use crate::meta::inode::{account, description, inodes, mark, quota, spared_trash, trash, usage};
 use crate::meta::record::{
     ChargeRecord, InodePlace, InodeRecord, MarkedDirectories, OldVersion, Retention, TrashItem,
     TrashKey, TrashOrigin, TrashRecord, VersionId, VersionRecord,
@@ -348,7 +348,7 @@ fn report_purge(
     Ok(())
 }
 
-/// Purges a directory's oldest trash item, or returns false if the trash fits the quota.
+/// Purges or spares a directory's next trash item, or returns false if the trash fits the quota.
 fn purge_oldest(
     tx: &mut Transaction<'_>,
     directory: InodeId,
@@ -358,20 +358,36 @@ fn purge_oldest(
     // Include this transaction's pending changes, such as the items that it has already purged.
     let record = CHARGES.referred(&tx.state, directory)?;
     let charges = record.charges + tx.usage.charges.get(&directory).copied().unwrap_or_default();
-    if !usage::has_excess_trash(account::lowest_limits(&tx.state, directory)?, charges.trash) {
+    let spared = spared_trash::read(&tx.state, directory)?;
+    let limits = account::lowest_limits(&tx.state, directory)?;
+    if !usage::has_excess_trash(limits, charges.trash - spared.amount) {
         return Ok(false);
     }
 
     // `first_trash` remembers where the last search ended, so that this one can start there.
-    let oldest = TRASH_BELOW
-        .range((directory, record.first_trash)..=(directory, u64::MAX))
-        .rows(&tx.state, 1)?
-        .pop();
-    let (_, key) = oldest.ok_or_else(|| CHARGES.damaged(directory))?;
-    tx.put(CHARGES, directory, &ChargeRecord { first_trash: key.number, ..record });
+    let oldest = first_item_from(&tx.state, directory, record.first_trash)?;
+    tx.put(CHARGES, directory, &ChargeRecord { first_trash: oldest.number, ..record });
 
-    purge_item(tx, key, purged, budget)?;
+    let mut key = oldest;
+    if oldest.number < spared.end {
+        key = first_item_from(&tx.state, directory, spared.end)?;
+        spared_trash::skip_to(tx, directory, spared, key);
+    }
+    if !spared_trash::spare(tx, directory, key, oldest)? {
+        purge_item(tx, key, purged, budget)?;
+    }
     Ok(true)
+}
+
+/// Returns the first purgeable item of a directory's trash from `number` on, which must exist.
+fn first_item_from(
+    view: &dyn StateReader,
+    directory: InodeId,
+    number: u64,
+) -> Result<TrashKey, StateError> {
+    let items = TRASH_BELOW.range((directory, number)..=(directory, u64::MAX));
+    let (_, key) = items.rows(view, 1)?.pop().ok_or_else(|| CHARGES.damaged(directory))?;
+    Ok(key)
 }
 
 /// Purges one trash item, and counts it in `purged`.

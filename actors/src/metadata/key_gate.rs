@@ -447,12 +447,21 @@ impl KeyGate {
             if lists == RevocationLists::Required && verdict != KeyVerdict::Unknown {
                 meta::check_lists_returned(view, Some(key))?;
             }
-            Ok::<_, MetadataError>(verdict)
+            let revocation = match verdict {
+                KeyVerdict::New => meta::plan_superseded_key(view, &candidate)?,
+                KeyVerdict::Listed | KeyVerdict::Unknown => None,
+            };
+            Ok::<_, MetadataError>((verdict, revocation))
         });
 
-        let verdict = read.await.map_err(|refusal| self.redirect_or(refusal))?;
+        let (verdict, revocation) = read.await.map_err(|refusal| self.redirect_or(refusal))?;
         if verdict == KeyVerdict::Listed {
             return Ok(KeyCheckOutcome::Listed);
+        }
+        if let Some(revocation) = revocation {
+            // If the key was accepted after all, make the sender retry, which repeats all checks.
+            let is_accepted = self.raft.write(revocation).await?;
+            return Err(if is_accepted { Refusal::Unavailable } else { Refusal::Revoked });
         }
 
         // The write returns false if the key must wait for an administrator to admit it.

@@ -307,6 +307,36 @@ async fn whoever_finds_the_lost_keys_of_a_machine_cannot_take_its_place() {
     site.put_test_file(1);
 }
 
+#[tokio::test]
+async fn a_key_that_was_lost_before_its_first_use_is_refused() {
+    let site = Site::with_disks("a1");
+    let world = World::production("test");
+    site.stop(1);
+    let [certificate, key] = ["m1/host.pem", "m1/host.key"].map(|name| site.path(name));
+    let replace_key = || {
+        fs::remove_file(&key).unwrap();
+        site.run(1, "certs renew --recovery-key recovery.key").succeeds();
+        describe(&fs::read_to_string(&certificate).unwrap()).unwrap()
+    };
+
+    let lost = replace_key();
+    let [authority, chain, secret] =
+        [&site.path("m1/ca.pem"), &certificate, &key].map(|path| fs::read_to_string(path).unwrap());
+    // Certificates have their time in whole seconds.
+    wait_until("the next key is newer", || replace_key().not_after > lost.not_after);
+
+    site.start(1);
+    let new_key = describe(&fs::read_to_string(&certificate).unwrap()).unwrap().key.to_string();
+    let has_replaced = |line: &str| line.contains(&new_key) && line.ends_with("recovery key");
+    wait_until("the cluster knows the new key", || {
+        site.admin("certs list").stdout.lines().any(has_replaced)
+    });
+
+    let finder = client(&site, &world, Identity::from_pem(&authority, &chain, &secret).unwrap());
+    let reply = finder.admin().nodes().await;
+    assert!(reply.as_ref().is_err_and(|error| error.to_string().contains("revoked")), "{reply:?}");
+}
+
 /// `certs rotate` is refused while it would lock out a machine that the restored backup lacks.
 #[test]
 fn a_rotation_waits_for_the_machines_that_a_recovery_has_forgotten() {

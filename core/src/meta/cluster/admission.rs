@@ -11,7 +11,7 @@ use super::revocation::{self, is_revoked};
 use super::{event, host, issuer, origin, returned_lists};
 use crate::limit::WAITING_KEYS_MAX;
 use crate::meta::record::RecoveryRecord;
-use crate::meta::state::{HOLDERS, ORIGINS, RECOVERY, Transaction, USED_KEYS, WAITING_KEYS};
+use crate::meta::state::{HOLDERS, HOSTS, ORIGINS, RECOVERY, Transaction, USED_KEYS, WAITING_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
 use crate::model::{
@@ -235,6 +235,35 @@ fn is_replaced_later(
     let Some(current_key) = host::present_key(view, holder)? else { return Ok(false) };
     let origin = ORIGINS.get(view, CredentialId::Key(current_key))?;
     Ok(origin.is_some_and(|origin| origin.maker == Maker::RecoveryKey && origin.made > signed_at))
+}
+
+/// Returns the command that revokes an unlisted key, if a later one has already replaced it.
+///
+/// The recovery key certifies keys offline. So a key can be lost and replaced before the cluster
+/// learns of it.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn plan_superseded_key(
+    view: &dyn StateReader,
+    presented: &PresentedKey,
+) -> Result<Option<RecordRootKey>, StateError> {
+    let is_of_machine = !matches!(presented.holder.role, Role::Client | Role::Admin | Role::Joiner);
+    let Some(signed_at) = presented.signed_after.filter(|_| is_of_machine) else { return Ok(None) };
+
+    // A connection does not tell the key's host.
+    for name in HOSTS.range(..).keys(view, usize::MAX)? {
+        let holder = KeyHolder { host: Some(name), ..presented.holder.clone() };
+        if let Some(current_key) = host::present_key(view, &holder)?
+            && HOLDERS.get(view, current_key)?.as_ref() == Some(&holder)
+            && is_replaced_later(view, &holder, signed_at)?
+        {
+            return Ok(Some(RecordRootKey {
+                presented: PresentedKey { holder, ..presented.clone() },
+            }));
+        }
+    }
+    Ok(None)
 }
 
 /// Accepts an unknown key at an administrator's request. Returns false if already accepted.

@@ -55,6 +55,25 @@ fn a_key_that_was_replaced_before_its_first_use_is_revoked_and_replaces_nothing(
 }
 
 #[test]
+fn a_replaced_key_is_revoked_at_its_first_request() {
+    for role in [Role::Metadata, Role::Storage, Role::Host] {
+        let mut machine = founded();
+        machine.apply(root_key(14, role, 5000)).unwrap();
+        let plan = |age_ms, name: &str| {
+            let RecordRootKey { mut presented } = root_key(24, role, age_ms);
+            presented.holder = KeyHolder { role, name: name.to_owned(), host: None };
+            crate::meta::plan_superseded_key(&machine.state, &presented).unwrap()
+        };
+
+        // A newer key, and the key of another node, are not affected.
+        assert_eq!([plan(1000, "1"), plan(9000, "2")], [None, None]);
+        let revocation = plan(9000, "1").unwrap();
+        assert_eq!(machine.apply(revocation), Ok(false));
+        assert!(is_revoked(&machine.state, &Revoked::Key(key(24))).unwrap());
+    }
+}
+
+#[test]
 fn an_unknown_key_of_a_metadata_node_waits_until_the_node_is_a_member() {
     let mut machine = founded();
     recover(&mut machine, AT);

@@ -10,7 +10,7 @@ pub use response::{Connection, Response};
 
 use crate::cluster::Cluster;
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Value, json};
 use signature::Key;
 use std::process::Command;
 use std::sync::{Arc, Weak};
@@ -87,6 +87,16 @@ impl S3 {
     pub fn bucket(&self, name: &str) -> String {
         self.put(&format!("/{name}")).send().succeeds();
         name.to_owned()
+    }
+
+    /// Sets a policy that lets anybody get the objects below `path`, such as `bucket/web/`.
+    pub fn publish(&self, path: &str) {
+        let resource = format!("arn:aws:s3:::{path}*");
+        let statement = json!({ "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": resource });
+
+        let (bucket, _) = path.split_once('/').expect("a path with a slash");
+        let policy = json!({ "Statement": statement }).to_string();
+        self.put(&format!("/{bucket}?policy")).body(policy).send().succeeds();
     }
 
     /// Opens a connection to the gateway.

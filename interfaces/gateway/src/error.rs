@@ -151,6 +151,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         | Refusal::TooManyExtents { .. } => {
             s3_error!(InvalidRequest, "{refusal}")
         }
+        Refusal::LevelTooLow { .. } => s3_error!(NotImplemented, "{refusal}"),
         Refusal::Overloaded => slow_down(GatewayLimit::Leader),
         Refusal::TooManyUploads | Refusal::TrashFull | Refusal::DisksFullOfTrash { .. } => {
             s3_error!(SlowDown, "{refusal}")
@@ -199,6 +200,7 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         BucketRefusal::Locked
         | BucketRefusal::LockNotAllowed { .. }
         | BucketRefusal::Denied
+        | BucketRefusal::NotAccepted(_)
         | BucketRefusal::PublicAccessBlocked => S3ErrorCode::AccessDenied,
         BucketRefusal::NoSuchVersion => S3ErrorCode::NoSuchVersion,
         BucketRefusal::IsMarker => S3ErrorCode::MethodNotAllowed,
@@ -218,6 +220,7 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         | BucketRefusal::NoLocking
         | BucketRefusal::SettingsTooLarge
         | BucketRefusal::AccessKeyExists
+        | BucketRefusal::TooManyAcceptances
         | BucketRefusal::TooManyAccessKeys
         | BucketRefusal::TooManyLinks => S3ErrorCode::InvalidRequest,
         BucketRefusal::Conflict(_) => return key_conflict(refusal),

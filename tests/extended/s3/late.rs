@@ -63,6 +63,6 @@ fn a_gateway_that_has_stood_still_changes_nothing_for_clients_that_have_gone() {
     assert_eq!(s3.get("/late").send().values("Key"), ["doc", "patient", "source"]);
     assert_eq!(s3.get(&upload).send().succeeds().values("ETag"), [etag]);
     assert!(s3.get("/late/doc?tagging").send().succeeds().values("Key").is_empty());
-    s3.anonymous().get("/late/doc").send().fails(403, "AccessDenied");
+    s3.anonymous().get("/late").send().fails(403, "AccessDenied");
     s3.head("/late-empty").send().succeeds();
 }

@@ -29,10 +29,11 @@ fn the_acl_of_a_bucket_gives_exactly_the_rights_that_it_names() {
     s3.put(&format!("/{bucket}/key")).send().succeeds();
 
     for (header, value, guest_rights, anonymous_rights) in [
-        ("x-amz-acl", "public-read-write", "list,read,write", "list,read,write"),
-        ("x-amz-acl", "public-read", "list,read", "list,read"),
-        ("x-amz-acl", "authenticated-read", "list,read", ""),
+        ("x-amz-acl", "public-read-write", "list,write", "list,write"),
+        ("x-amz-acl", "public-read", "list", "list"),
+        ("x-amz-acl", "authenticated-read", "list", ""),
         ("x-amz-grant-full-control", "id=\"acl-guest\"", "list,read,write,manage", ""),
+        ("x-amz-grant-read", "id=acl-guest", "list", ""),
         ("x-amz-grant-write", "id=acl-guest", "write", ""),
         ("x-amz-acl", "private", "", ""),
     ] {
@@ -57,11 +58,33 @@ fn the_acl_of_a_bucket_gives_exactly_the_rights_that_it_names() {
 
     // The ACL shows a grant made on the command line, and writing the ACL back does not widen that
     // grant.
-    s3.cluster.run(&["grant", bucket, "--user", "acl-guest", "--allow", "list"]).succeeds();
+    s3.cluster.run(&["grant", bucket, "--user", "acl-guest", "--allow", "read"]).succeeds();
     let acl = s3.get(target).send().succeeds();
-    assert_eq!(acl.values("Permission"), ["DFS_LIST", "FULL_CONTROL"]);
+    assert_eq!(acl.values("Permission"), ["DFS_READ", "FULL_CONTROL"]);
     s3.put(target).body(acl.body).send().succeeds();
-    assert_eq!(rights(&guest, bucket, ""), "list");
+    assert_eq!(rights(&guest, bucket, ""), "read");
+}
+
+#[test]
+fn a_private_acl_is_refused_while_something_else_keeps_the_bucket_public() {
+    let s3 = S3::shared();
+    let bucket = &s3.bucket("stays-public");
+    let set = |header, value| s3.put(&format!("/{bucket}?acl")).header(header, value).send();
+    let refusal = |header, value| set(header, value).fails(409, "InvalidBucketState").text();
+
+    set("x-amz-acl", "public-read").succeeds();
+    s3.cluster.run(&["grant", bucket, "--group", "everyone", "--allow", "read"]).succeeds();
+    assert!(refusal("x-amz-acl", "private").contains("group everyone has read on /stays-public"));
+    assert!(refusal("x-amz-grant-full-control", "id=dev").contains("dfs-cli revoke"));
+    s3.cluster.run(&["revoke", bucket, "--group", "everyone"]).succeeds();
+
+    // A list of grants does not claim that the policy is private.
+    s3.publish(&format!("{bucket}/web/"));
+    assert!(refusal("x-amz-acl", "private").contains("/stays-public/web; change or delete"));
+    set("x-amz-grant-full-control", "id=dev").succeeds();
+
+    s3.delete(&format!("/{bucket}?policy")).send().succeeds();
+    set("x-amz-acl", "private").succeeds();
 }
 
 /// Objects have no ACLs of their own. A request may only name the access that the bucket gives.
@@ -83,10 +106,23 @@ fn the_acl_of_an_object_is_accepted_only_if_it_changes_nothing() {
     assert_eq!(private_acl.values("Permission"), ["FULL_CONTROL"]);
     s3.put(acl).body(private_acl.body.clone()).send().succeeds();
 
-    // Once the bucket is public, `private` is refused, and the bucket's own ACL is accepted.
-    for public_acl in ["authenticated-read", "public-read"] {
-        s3.put(&format!("/{bucket}?acl")).header("x-amz-acl", public_acl).send().succeeds();
-        s3.cluster.run(&["grant", bucket, "--user", "acl-writer", "--allow", "write"]).succeeds();
+    // A bucket's READ allows only listing, so its objects stay private.
+    s3.put(&format!("/{bucket}?acl")).header("x-amz-acl", "public-read").send().succeeds();
+    s3.put(object).header("x-amz-acl", "public-read").send().fails(400, refusal_code);
+    s3.put(acl).header("x-amz-acl", "public-read").send().fails(400, refusal_code);
+    assert_eq!(s3.get(acl).send().body, private_acl.body);
+
+    // Once the public can read the object, `private` is refused, and the matching ACL is accepted.
+    s3.cluster.run(&["grant", bucket, "--user", "acl-writer", "--allow", "write"]).succeeds();
+    for (principal, public_acl) in
+        [("arn:aws:iam:::group/everyone", "authenticated-read"), ("*", "public-read")]
+    {
+        let statement = json!({
+            "Effect": "Allow", "Principal": { "AWS": principal }, "Action": "s3:GetObject", "Resource": "*"
+        });
+        let policy = json!({ "Statement": statement }).to_string();
+        s3.put(&format!("/{bucket}?policy")).body(policy).send().succeeds();
+
         writer.put(object).header("x-amz-acl", "private").send().fails(400, refusal_code);
         writer
             .post(&format!("{object}?uploads"))
@@ -96,7 +132,15 @@ fn the_acl_of_an_object_is_accepted_only_if_it_changes_nothing() {
         writer.put(object).header("x-amz-acl", public_acl).send().succeeds();
         s3.put(acl).body(private_acl.body.clone()).send().fails(400, refusal_code);
         s3.put(acl).header("x-amz-acl", public_acl).send().succeeds();
+
+        let public = s3.get(acl).send().succeeds();
+        assert_eq!(public.values("Permission"), ["READ", "FULL_CONTROL"]);
+        s3.put(acl).body(public.body).send().succeeds();
     }
+
+    // The policy does not open versions.
+    let version = s3.put(&format!("{acl}&versionId=null"));
+    version.header("x-amz-acl", "public-read").send().fails(400, refusal_code);
 }
 
 #[test]
@@ -150,12 +194,12 @@ fn a_policy_gives_its_grants_until_it_is_replaced_and_leaves_other_grants_alone(
             .text()
             .contains("Deny")
     );
-    // The right `write` includes deleting, so a policy cannot allow `PutObject` alone.
+    // The right `write` includes uploading, so a policy cannot allow `DeleteObject` alone.
     assert!(
-        set(allow(user, &["s3:PutObject"], "/*"))
+        set(allow(user, &["s3:DeleteObject"], "/*"))
             .fails(501, "NotImplemented")
             .text()
-            .contains("s3:DeleteObject")
+            .contains("s3:PutObject")
     );
     assert_eq!(s3.get(target).send().text(), json!({ "Statement": statements }).to_string());
     assert_eq!(rights(&anonymous, bucket, ""), "");

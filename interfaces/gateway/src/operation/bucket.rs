@@ -1,6 +1,6 @@
 //! Creates, lists and deletes buckets, and serves their versioning and their tags.
 
-use super::acl::{AclHeaders, owner};
+use super::acl::{AclHeaders, AclKind, owner};
 use super::{Operations, public_access};
 use crate::context::Context;
 use crate::error;
@@ -48,8 +48,13 @@ impl Operations {
             write_acp: input.grant_write_acp.as_deref(),
         };
         let has_locking = input.object_lock_enabled_for_bucket == Some(true);
-        let create =
-            CreateBucket { name, owner: None, adopts: false, has_locking, acl: headers.parse()? };
+        let create = CreateBucket {
+            name,
+            owner: None,
+            adopts: false,
+            has_locking,
+            acl: headers.parse(AclKind::Bucket)?,
+        };
         if let Some(ownership) = &input.object_ownership {
             public_access::check_ownership(ownership)?;
             if create.acl.keys().any(Principal::is_public) {

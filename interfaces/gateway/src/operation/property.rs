@@ -4,6 +4,7 @@
 //! valid in a header.
 
 use super::acl::AclHeaders;
+use super::version::Lookup;
 use super::{acl, digest, lock, tagging};
 use crate::context::Context;
 use crate::guard::lenient::VerbatimHeaders;
@@ -88,7 +89,8 @@ impl StatedProperties<'_> {
         self.add_metadata(&mut extended)?;
         check_size(&extended)?;
 
-        acl::check_object_acl(&Context::of(request)?, bucket, self.key, self.acl).await?;
+        let object = Lookup::new(bucket, self.key, None);
+        acl::check_object_acl(&Context::of(request)?, object, self.acl).await?;
         Ok(ObjectProperties { extended, lock })
     }
 

@@ -4,9 +4,7 @@
 
 use crate::context::Context;
 use crate::error;
-use dfs_core::wire::metadata::{
-    BucketChange, BucketDetails, BucketInfo, BucketRefusal, Rights, Signer,
-};
+use dfs_core::wire::metadata::{BucketChange, BucketDetails, BucketInfo, BucketRefusal};
 use s3s::{S3Response, S3Result};
 
 impl Context {
@@ -18,12 +16,6 @@ impl Context {
         } else {
             Ok(bucket.info)
         }
-    }
-
-    /// Returns the rights of anonymous requests on a bucket, including inherited ones.
-    pub(super) async fn anonymous_rights(&self, bucket: &BucketInfo) -> S3Result<Rights> {
-        let client = self.client().signed_by(Signer::Anonymous);
-        Ok(client.buckets().find(&bucket.name).await.map_err(error::of_client)?.rights)
     }
 
     /// Returns all settings of a bucket. The caller needs the `manage` right on it.

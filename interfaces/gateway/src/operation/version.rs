@@ -14,9 +14,9 @@ use s3s::{S3Error, S3ErrorCode, S3Result};
 /// Identifies a version to open, and the details to fetch with it.
 #[derive(Clone, Copy)]
 pub(super) struct Lookup<'a> {
-    bucket: &'a str,
-    key: &'a str,
-    version: Option<&'a str>,
+    pub(super) bucket: &'a str,
+    pub(super) key: &'a str,
+    pub(super) version: Option<&'a str>,
     /// The parts to describe.
     pub(super) parts: PartRange,
     /// True to also fetch the chunk locations, which are needed to read the bytes.

@@ -12,18 +12,59 @@ const AUTHENTICATED_USERS: &str = "http://acs.amazonaws.com/groups/global/Authen
 /// The URI prefix for the cluster's own groups, which S3 does not define.
 const GROUP: &str = "urn:dfs:group:";
 
-/// Returns each permission with its rights, with broader permissions before their subsets.
-///
-/// The `DFS_*` permissions are custom names for single rights that S3 cannot express.
-fn permissions() -> [(&'static str, Rights); 6] {
-    [
-        (Permission::FULL_CONTROL, Rights::ALL),
-        (Permission::READ, Right::List | Right::Read),
-        (Permission::WRITE, Right::Write.into()),
-        ("DFS_LIST", Right::List.into()),
-        ("DFS_READ", Right::Read.into()),
-        ("DFS_MANAGE", Right::Manage.into()),
-    ]
+/// The prefix of the custom permissions. `DFS_READ_CURRENT` stands for the right `read-current`.
+const CUSTOM_PERMISSION: &str = "DFS_";
+
+/// What an ACL is attached to. S3's permissions mean different things on the two.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::operation) enum AclKind {
+    Bucket,
+    Object,
+}
+
+impl AclKind {
+    /// Returns S3's permissions with their rights, the broadest first.
+    fn permissions(self) -> [(&'static str, Rights); 3] {
+        let (read, write) = match self {
+            AclKind::Bucket => (Right::List.broad(), Right::Write.into()),
+            AclKind::Object => (Right::Read.into(), Rights::NONE),
+        };
+        [
+            (Permission::FULL_CONTROL, Rights::ALL),
+            (Permission::READ, read),
+            (Permission::WRITE, write),
+        ]
+    }
+
+    /// Returns the rights of one of S3's permissions, or of a custom one.
+    fn rights_of(self, permission: &str) -> Option<Rights> {
+        match permission.strip_prefix(CUSTOM_PERMISSION) {
+            Some(word) => word.to_ascii_lowercase().replace('_', "-").parse().ok(),
+            None => self
+                .permissions()
+                .into_iter()
+                .find_map(|(name, rights)| (name == permission).then_some(rights)),
+        }
+    }
+
+    /// Returns the permissions that give exactly these rights. It prefers those of S3.
+    fn permissions_for(self, mut rights: Rights) -> Vec<String> {
+        let mut names = Vec::new();
+        for (name, included) in self.permissions() {
+            if !included.is_empty() && included.without(rights).is_empty() {
+                rights = rights.without(included);
+                names.push(name.to_owned());
+            }
+        }
+
+        for word in rights.words() {
+            names.push(format!(
+                "{CUSTOM_PERMISSION}{}",
+                word.to_ascii_uppercase().replace('-', "_")
+            ));
+        }
+        names
+    }
 }
 
 /// The headers `x-amz-acl` and `x-amz-grant-*` of a request.
@@ -43,8 +84,10 @@ impl<'a> AclHeaders<'a> {
         self.grant_headers().next().is_some()
     }
 
-    /// Returns the bucket grants that the headers describe. They need not include the owner.
-    pub(in crate::operation) fn parse(self) -> S3Result<BucketAcl> {
+    /// Returns the grants that the headers describe. They need not include the owner.
+    ///
+    /// Only a bucket's ACL may be a canned one.
+    pub(in crate::operation) fn parse(self, target: AclKind) -> S3Result<BucketAcl> {
         if let Some(canned) = self.canned {
             if self.has_grants() {
                 return Err(s3_error!(
@@ -66,7 +109,7 @@ impl<'a> AclHeaders<'a> {
                 ));
             }
         }
-        combine(&grants)
+        combine(&grants, target)
     }
 
     /// Returns the permission and the value of each grant header that is present.
@@ -87,7 +130,7 @@ impl<'a> AclHeaders<'a> {
 /// The group `ANONYMOUS` stands for unsigned requests, and `EVERYONE` for all authenticated users.
 fn parse_canned(canned: &str) -> S3Result<BucketAcl> {
     let group = |name: &str, rights| BucketAcl::from([(Principal::Group(name.to_owned()), rights)]);
-    let read = Right::List | Right::Read;
+    let read = Right::List.broad();
 
     match canned {
         BucketCannedACL::PRIVATE | "bucket-owner-read" | "bucket-owner-full-control" => {
@@ -104,6 +147,7 @@ fn parse_canned(canned: &str) -> S3Result<BucketAcl> {
 pub(super) fn parse_document(
     document: &dto::AccessControlPolicy,
     owner: &str,
+    target: AclKind,
 ) -> S3Result<BucketAcl> {
     let new_owner = document.owner.as_ref().and_then(|owner| owner.id.as_deref());
     if new_owner.is_some_and(|new_owner| new_owner != owner) {
@@ -129,7 +173,7 @@ pub(super) fn parse_document(
         ));
     }
 
-    combine(&grants)
+    combine(&grants, target)
 }
 
 /// Converts an S3 grantee into a user or group. `kind` is `id`, `uri` or `emailAddress`.
@@ -154,19 +198,24 @@ fn parse_grantee(kind: &str, value: &str) -> S3Result<Principal> {
     })
 }
 
-/// Builds a bucket ACL from pairs of grantee and S3 permission, merging each grantee's rights.
-fn combine(grants: &[(Principal, &str)]) -> S3Result<BucketAcl> {
+/// Builds an ACL from pairs of grantee and S3 permission, merging each grantee's rights.
+fn combine(grants: &[(Principal, &str)], target: AclKind) -> S3Result<BucketAcl> {
     let is_about_acl =
         |permission: &str| matches!(permission, Permission::READ_ACP | Permission::WRITE_ACP);
 
     let mut acl = BucketAcl::new();
     for (principal, permission) in grants.iter().filter(|(_, permission)| !is_about_acl(permission))
     {
-        let entry = permissions().into_iter().find(|(name, _)| name == permission);
-        let (_, new_rights) = entry
+        let new_rights = target
+            .rights_of(permission)
             .ok_or_else(|| s3_error!(MalformedACLError, "unknown permission {permission:?}"))?;
         let rights = acl.entry(principal.clone()).or_default();
         *rights = *rights | new_rights;
+    }
+
+    acl.retain(|_, rights| !rights.is_empty());
+    if !acl.values().all(|rights| rights.is_complete()) {
+        return Err(s3_error!(MalformedACLError, "DFS_WRITE_HISTORY needs WRITE"));
     }
 
     // READ_ACP and WRITE_ACP allow reading and writing the ACL itself. The cluster cannot grant
@@ -189,21 +238,15 @@ pub(in crate::operation) fn owner(name: &str) -> dto::Owner {
 }
 
 /// Converts an ACL into S3 grants. Groups come first, as in Amazon S3.
-pub(super) fn show(acl: &BucketAcl) -> Vec<dto::Grant> {
+pub(super) fn show(acl: &BucketAcl, target: AclKind) -> Vec<dto::Grant> {
     let (groups, users): (Vec<_>, Vec<_>) =
         acl.iter().partition(|(principal, _)| matches!(principal, Principal::Group(_)));
 
     let mut grants = Vec::new();
     for (principal, rights) in groups.into_iter().chain(users) {
-        // Express the rights with the broadest permissions that they fully include.
-        let mut remaining_rights = *rights;
-        for (name, permission_rights) in permissions() {
-            // This tests whether `permission_rights` is a subset of `remaining_rights`.
-            if permission_rights.without(remaining_rights).is_empty() {
-                remaining_rights = remaining_rights.without(permission_rights);
-                let permission = Some(Permission::from_static(name));
-                grants.push(dto::Grant { grantee: Some(show_grantee(principal)), permission });
-            }
+        for name in target.permissions_for(*rights) {
+            let grantee = Some(show_grantee(principal));
+            grants.push(dto::Grant { grantee, permission: Some(name.into()) });
         }
     }
 
@@ -240,20 +283,24 @@ mod tests {
     fn any_rights_of_any_principal_come_back_from_their_acl() {
         let groups = [ANONYMOUS, EVERYONE, "team"].map(|name| Principal::Group(name.to_owned()));
         for principal in groups.into_iter().chain([Principal::User("bob".to_owned())]) {
-            // Each bit mask selects a non-empty subset of the four rights.
-            for bits in 1..16 {
+            // Each bit mask selects a non-empty subset of the rights.
+            for bits in 1..1 << Right::ALL.len() {
                 let subset = Right::ALL.into_iter().filter(|right| bits & (1 << *right as u8) != 0);
                 let rights = subset.fold(Rights::NONE, |rights, right| rights | right.into());
+                if !rights.is_complete() {
+                    continue;
+                }
+
                 let acl = BucketAcl::from([
                     (Principal::User("ann".to_owned()), Rights::ALL),
                     (principal.clone(), rights),
                 ]);
 
                 let document = dto::AccessControlPolicy {
-                    grants: Some(show(&acl)),
+                    grants: Some(show(&acl, AclKind::Bucket)),
                     owner: Some(owner("ann")),
                 };
-                assert_eq!(parse_document(&document, "ann").unwrap(), acl);
+                assert_eq!(parse_document(&document, "ann", AclKind::Bucket).unwrap(), acl);
             }
         }
     }

@@ -6,7 +6,7 @@
 use crate::api::{Operation, Payload};
 use crate::body::ExpectedDigests;
 use crate::context::Context;
-use crate::guard::{BodyUse, Form, Query, RequestInput};
+use crate::guard::{BodyUse, Form, Query, RequestInput, check_version_2_use};
 use crate::host::Addressing;
 use crate::operation::{ENCRYPTION_HEADER, check_encryption};
 use crate::pool::PoolPermit;
@@ -35,6 +35,8 @@ pub(crate) struct Admission {
     addressing: Addressing,
     /// The session token in the request, if any.
     token: Option<String>,
+    /// True for a link with Signature Version 2.
+    is_version_2: bool,
     record: Arc<Mutex<AdmissionRecord>>,
 }
 
@@ -75,7 +77,17 @@ impl Admission {
             Some(form) => form.field(SESSION_TOKEN),
             None => session_token(head),
         };
-        Admission { server, connection, input, form, addressing, token, record: Arc::default() }
+        let is_version_2 = Query::of(&head.uri).is_version_2();
+        Admission {
+            server,
+            connection,
+            input,
+            form,
+            addressing,
+            token,
+            is_version_2,
+            record: Arc::default(),
+        }
     }
 
     /// Returns the temporary key of the request's token, or else the stored key with this id.
@@ -182,6 +194,11 @@ impl Admission {
 
         // Refuse a host name that leaves it unclear which bucket is meant.
         self.addressing.check(&context).await?;
+
+        if self.is_version_2 {
+            let bucket = request.s3_path().get_bucket_name().unwrap_or_default();
+            check_version_2_use(&context, operation, bucket, headers).await?;
+        }
 
         // Look up the operation, which refuses unsupported parameters and headers. Then allow the
         // body to be read: objects and forms are streamed, and any other body is buffered and

@@ -152,11 +152,11 @@ impl Operation {
                 true
             }
             Effect::Changes { headers, .. } => {
-                let mut patterns =
-                    headers.iter().chain([&PROTOCOL_HEADERS, &HARMLESS_HEADERS]).copied().flatten();
-                patterns.any(|pattern| {
-                    *pattern == name || (pattern.ends_with('-') && name.starts_with(pattern))
-                })
+                let mut patterns = headers.iter().copied().flatten();
+                is_general_header(name)
+                    || patterns.any(|pattern| {
+                        *pattern == name || (pattern.ends_with('-') && name.starts_with(pattern))
+                    })
             }
         }
     }
@@ -194,6 +194,11 @@ impl Operation {
     fn unsupported(&self, header: &str) -> S3Error {
         s3_error!(NotImplemented, "{} is not supported in {}", header.escape_default(), self.name)
     }
+}
+
+/// Returns true for an `x-amz-*` header that every operation accepts.
+pub(crate) fn is_general_header(name: &str) -> bool {
+    PROTOCOL_HEADERS.contains(&name) || HARMLESS_HEADERS.contains(&name)
 }
 
 /// Returns true if a query parameter looks like a subresource, such as `?annotation`.

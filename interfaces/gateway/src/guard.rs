@@ -8,7 +8,7 @@
 //! | does not sort that list | sorts it |
 //! | skips headers that are repeated or not UTF-8 | refuses them where that would skip a check |
 //! | accepts a signature for STS in an S3 request, and the reverse | refuses it |
-//! | allows Signature Version 2 everywhere or nowhere | allows it only in links and forms |
+//! | allows Signature Version 2 everywhere or nowhere | allows it only in forms, and in links to objects |
 //! | refuses some valid links of version 2 | verifies all of them: [`version_2`] |
 //! | accepts links and forms of version 2 with any lifetime | allows seven days |
 //! | refuses a link of version 4 for over seven days with 400 | responds with 403 |
@@ -35,7 +35,7 @@ mod version_2;
 pub(crate) use form::Form;
 pub(crate) use input::{BodyUse, RequestInput};
 pub(crate) use setting::LibrarySettings;
-pub(crate) use version_2::Version2Signature;
+pub(crate) use version_2::{Version2Signature, check_version_2_use};
 
 use crate::api::PRESIGNED_HEADERS;
 use crate::body::sha256_mismatch;
@@ -84,9 +84,8 @@ const SIGNED_BY_VERSION_2: &str = "acl cors delete lifecycle location object-loc
                                    policy tagging uploadId uploads versionId versioning versions";
 /// The parameters that Signature Version 2 may leave unsigned, as in Amazon S3.
 ///
-/// They only select a part of a listing.
-const LISTING_IN_VERSION_2: &str = "continuation-token delimiter encoding-type key-marker list-type marker max-keys max-parts \
-     max-uploads part-number-marker prefix start-after upload-id-marker version-id-marker";
+/// They only select a page of an upload's parts.
+const LISTING_IN_VERSION_2: &str = "max-parts part-number-marker";
 
 /// How the body of a request is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +125,7 @@ pub(crate) fn check(request: &mut Parts, now: WallTime) -> S3Result<Framing> {
     // Check that the signature covers all headers and parameters that affect the request.
     if is_signed_in_header {
         check_authorization(&mut request.headers, "s3")?;
-    } else if query.has("Signature") {
+    } else if query.is_version_2() {
         // A presigned URL with Signature Version 2.
         query.check_version_2(now)?;
         check_version_2_headers(headers)?;
@@ -382,7 +381,12 @@ impl Query {
 
     /// Returns true if the query contains a signature of version 4 or 2.
     pub(crate) fn is_presigned(&self) -> bool {
-        self.has("X-Amz-Signature") || self.has("Signature")
+        self.has("X-Amz-Signature") || self.is_version_2()
+    }
+
+    /// Returns true if the query contains a signature of version 2.
+    pub(crate) fn is_version_2(&self) -> bool {
+        self.has("Signature")
     }
 
     /// Checks the parameters and the lifetime of a presigned URL with Signature Version 2.
@@ -400,10 +404,7 @@ impl Query {
 
             if name.contains(['&', '=']) || !is_allowed_in_version_2(name) {
                 let name = name.escape_default();
-                return Err(s3_error!(
-                    AccessDenied,
-                    "Signature Version 2 does not sign the parameter {name}; use version 4"
-                ));
+                return Err(version_2::needs_version_4(format_args!("with the parameter {name}")));
             }
 
             // Refuse a repeated parameter, because the signature covers only one of its values.
@@ -477,7 +478,7 @@ impl Query {
             let name = name.to_ascii_lowercase();
             // Version 2 signs a session token as a header.
             let is_signature = SIGNATURE_PARAMETERS.contains(&name.as_str())
-                && !(name == "x-amz-security-token" && self.has("Signature"));
+                && !(name == "x-amz-security-token" && self.is_version_2());
             let is_amz_header = name.starts_with("x-amz-") && !is_signature;
             let is_put_header = method == Method::PUT && PRESIGNED_HEADERS.contains(&name.as_str());
 

@@ -1,26 +1,46 @@
-//! Verifies the signatures of links with Signature Version 2, in constant time.
+//! Verifies the signatures of links with Signature Version 2, and limits what such links can do.
 //!
-//! s3s refuses two kinds of links that clients make: those of boto3 to a bucket, and those whose
-//! signature is escaped twice. Source: the Amazon S3 User Guide, "Signing and authenticating REST
-//! requests (AWS signature version 2)".
+//! Version 2 does not sign newer subresources such as `?retention`. The holder of such a link could
+//! remove that word, and run another operation. So links work only where that is safe or needed.
+//!
+//! s3s refuses links whose signature is escaped twice, so this module verifies all of them, in
+//! constant time. Source: the Amazon S3 User Guide, "Signing and authenticating REST requests (AWS
+//! signature version 2)".
 
 use super::{Query, is_signed_by_version_2, text};
+use crate::api::is_general_header;
+use crate::context::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use http::HeaderMap;
 use http::request::Parts;
 use percent_encoding::percent_decode_str;
 use ring::hmac;
 use s3s::auth::S3Auth;
-use s3s::{S3Result, s3_error};
+use s3s::{S3Error, S3Result, s3_error};
 use std::collections::BTreeMap;
+use std::fmt::Display;
+
+/// The operations for which a link works. Those of multipart uploads have signed subresources.
+const OPERATIONS: [&str; 9] = [
+    "GetObject",
+    "HeadObject",
+    "PutObject",
+    "CreateMultipartUpload",
+    "UploadPart",
+    "UploadPartCopy",
+    "ListParts",
+    "CompleteMultipartUpload",
+    "AbortMultipartUpload",
+];
 
 /// A signature that is not verified yet.
 pub(crate) struct Version2Signature {
     key_id: String,
     /// An HMAC-SHA1 in Base64.
     signature: String,
-    /// The strings to sign that describe the request. The signature must match one of them.
-    texts: Vec<String>,
+    /// The string to sign that describes the request.
+    text: String,
 }
 
 impl Version2Signature {
@@ -29,18 +49,15 @@ impl Version2Signature {
     /// `host_bucket` is the bucket that the host name stands for.
     pub(crate) fn of_link(head: &Parts, host_bucket: Option<String>) -> S3Result<Option<Self>> {
         let query = Query::of(&head.uri);
-        if !query.has("Signature") {
+        if !query.is_version_2() {
             return Ok(None);
         }
 
-        // boto3 signs `/bucket/` for a link to `/bucket`. Both name the bucket itself.
-        let path = head.uri.path();
-        let is_bucket = path.len() > 1 && !path[1..].contains(['/', '%']);
-        let resources = match host_bucket {
-            Some(bucket) => vec![format!("/{bucket}{path}")],
-            None if is_bucket => vec![path.to_owned(), format!("{path}/")],
-            None => vec![path.to_owned()],
-        };
+        let resource = host_bucket.map_or_default(|bucket| format!("/{bucket}")) + head.uri.path();
+        // Say why a link to a bucket fails. boto3 signs another path, so it would seem forged.
+        if !resource.trim_matches('/').contains(['/', '%']) {
+            return Err(needs_version_4("for a bucket"));
+        }
 
         let headers = signed_headers(head, query.single_value("Expires")?);
         let parameters = signed_parameters(&query);
@@ -49,7 +66,7 @@ impl Version2Signature {
         Ok(Some(Version2Signature {
             key_id: query.single_value("AWSAccessKeyId")?.to_owned(),
             signature: signature.into_owned(),
-            texts: resources.iter().map(|path| format!("{headers}{path}{parameters}")).collect(),
+            text: format!("{headers}{resource}{parameters}"),
         }))
     }
 
@@ -59,12 +76,43 @@ impl Version2Signature {
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.expose().as_bytes());
         let tag = STANDARD.decode(&self.signature).unwrap_or_default();
 
-        if self.texts.iter().any(|text| hmac::verify(&key, text.as_bytes(), &tag).is_ok()) {
-            Ok(())
-        } else {
-            Err(s3_error!(SignatureDoesNotMatch))
-        }
+        hmac::verify(&key, self.text.as_bytes(), &tag).map_err(|_| s3_error!(SignatureDoesNotMatch))
     }
+}
+
+/// Refuses a link of version 2 that may have been signed for another operation.
+pub(crate) async fn check_version_2_use(
+    context: &Context,
+    operation: &str,
+    bucket: &str,
+    headers: &HeaderMap,
+) -> S3Result<()> {
+    if !OPERATIONS.contains(&operation) {
+        return Err(needs_version_4(format_args!("for {operation}")));
+    }
+
+    // A read would ignore the header of another operation. A change refuses it anyway.
+    let is_foreign = |name: &str| name.starts_with("x-amz-") && !is_general_header(name);
+    if matches!(operation, "GetObject" | "HeadObject")
+        && let Some(name) = headers.keys().find(|name| is_foreign(name.as_str()))
+    {
+        return Err(needs_version_4(format_args!("with the header {name}")));
+    }
+
+    // Without its subresource, a link for a retention or a legal hold is one for the object.
+    if context.find_bucket(bucket).await?.info.locking.is_some() {
+        return Err(needs_version_4("in a bucket with object lock"));
+    }
+    Ok(())
+}
+
+/// Returns the error for a link that does not work in this case.
+pub(super) fn needs_version_4(case: impl Display) -> S3Error {
+    s3_error!(
+        AccessDenied,
+        "a link with Signature Version 2 does not work {case}; use version 4, in boto3 with \
+         Config(signature_version='s3v4')"
+    )
 }
 
 /// Returns the lines of the string to sign that precede the resource.
@@ -108,10 +156,10 @@ mod tests {
     use super::*;
     use s3s::auth::SimpleAuth;
 
-    /// Returns true if boto3's signature for a listing of `bkt` is valid for this request.
+    /// Returns true if the signature for a GET of `bkt/key` is valid for this request.
     async fn is_valid(path_and_query: &str, host_bucket: Option<&str>) -> bool {
         let uri = format!(
-            "{path_and_query}&AWSAccessKeyId=a&Signature=6TuZugJ7QZ2GaEDK2eS0R2kBIWo%3D&\
+            "{path_and_query}&AWSAccessKeyId=a&Signature=cGUsHzdUG1KUg%2FaM1RnEE89%2Btto%3D&\
              Expires=1798854077"
         );
         let (head, ()) = http::Request::get(uri).body(()).unwrap().into_parts();
@@ -120,13 +168,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_link_to_a_bucket_is_valid_in_each_spelling_and_for_nothing_else() {
-        assert!(is_valid("/bkt?prefix=a", None).await);
-        assert!(is_valid("/bkt/?", None).await);
-        assert!(is_valid("/?", Some("bkt")).await);
+    async fn a_link_is_valid_in_each_spelling_of_its_object_and_for_nothing_else() {
+        assert!(is_valid("/bkt/key?", None).await);
+        assert!(is_valid("/key?", Some("bkt")).await);
 
-        assert!(!is_valid("/bkt?acl", None).await);
-        assert!(!is_valid("/bkt/key?", None).await);
-        assert!(!is_valid("/bkt?", Some("other")).await);
+        assert!(!is_valid("/bkt/key?acl", None).await);
+        assert!(!is_valid("/bkt/other?", None).await);
+        assert!(!is_valid("/key?", Some("other")).await);
     }
 }

@@ -77,8 +77,23 @@ for forged in ["&attributes", "&retention=1", "&acl&acl", "&x-amz-meta-c=d", "&t
 hidden = link("get_object", ResponseContentType="a/b", VersionId="null").replace("&versionId=", "%26versionId%3D")
 assert "%26versionId" not in hidden or status_of(hidden) in (400, 403)
 assert status_of(link("get_object", -5)) == status_of(link("get_object", 8 * 86400)) == 403
-for listing in ["list_objects", "list_objects_v2", "list_object_versions", "list_multipart_uploads"]:
-    assert status_of(usual.generate_presigned_url(listing, {"Bucket": "boto"})) == 200, listing
+assert status_of(link("head_object"), method="HEAD") == 200
+begun = {"Key": "parted", "UploadId": s3.create_multipart_upload(Bucket="boto", Key="parted")["UploadId"]}
+assert status_of(link("upload_part", **begun, PartNumber=1), **upload | {"headers": {"Content-Type": ""}}) == 200
+assert status_of(link("abort_multipart_upload", **begun), method="DELETE") == 204
+
+# Version 2 does not sign these subresources, so their holder can leave them out.
+s3.create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)
+s3.put_object(Bucket="vault", Key="linked", Body=b"secret")
+for url, word, method in [
+    (link("get_object_retention", Bucket="vault"), "retention", "GET"),
+    (link("put_object_legal_hold", Bucket="vault"), "legal-hold", "PUT"),
+    (link("get_object_attributes", ObjectAttributes=["ETag"]), "attributes", "GET"),
+    (usual.generate_presigned_url("get_public_access_block", {"Bucket": "boto"}), "publicAccessBlock", "GET"),
+    (usual.generate_presigned_url("delete_public_access_block", {"Bucket": "boto"}), "publicAccessBlock", "DELETE"),
+]:
+    assert f"?{word}&" in url and status_of(url.replace(f"?{word}&", "?"), method=method) == 403, url
+assert status_of(link("delete_object"), method="DELETE") == 403
 
 form = usual.generate_presigned_post("boto", "formed", ExpiresIn=60)
 assert "signature" in form["fields"], form

@@ -14,11 +14,12 @@ use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision
 use dfs_core::format::encoding;
 use dfs_core::limit::{DELETED_FILES_MAX, DELETED_NAMES_BYTES, SNAPSHOT_KEEP_ALIVE_MS};
 use dfs_core::model::Governance;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
     AbortMultipart, ChangeObject, CompleteMultipart, CreateMultipart, DeleteObject, DeleteObjects,
     DeletionResult, FileInfo, FileTarget, Multipart, MultipartId, ObjectKey, ObjectVersion,
-    OpenObject, OpenedObject, PutDirectory, RequestKey, StoredObject,
+    OpenObject, OpenedObject, PutDirectory, RequestKey, SignMultipart, StoredObject,
 };
 use std::future::pending;
 use std::sync::Arc;
@@ -159,6 +160,17 @@ impl Objects<'_> {
         request: &CompleteMultipart,
     ) -> Result<StoredObject, ClientError> {
         self.0.ask_once(request, Subject::File(&file_of(&request.upload.key))).await
+    }
+
+    /// Returns the MAC of an upload's id, or `None` if the leader is of release 0.4.0.
+    ///
+    /// # Errors
+    /// This client is not a gateway's.
+    pub async fn multipart_mac(self, id: MultipartId) -> Result<Option<u64>, ClientError> {
+        match self.0.leader.ask(&SignMultipart(id), Subject::Cluster).await {
+            Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(None),
+            mac => mac.map(Some),
+        }
     }
 
     /// Aborts a multipart upload.

@@ -28,6 +28,7 @@ mod put;
 mod s3cmd;
 mod setting;
 mod tagging;
+mod upload_id;
 mod version;
 
 pub(crate) use encryption::{ENCRYPTION_HEADER, check_encryption, report_encryption};

@@ -1,7 +1,7 @@
 //! Tests how users are isolated from each other: quotas, object lock, purges and bucket owners.
 
 use dfs_tests::cluster::{CommandResult, bytes, wait_until};
-use dfs_tests::s3::{S3, key_in};
+use dfs_tests::s3::{S3, etag, key_in};
 use std::io::Write;
 use std::process::Stdio;
 
@@ -197,4 +197,37 @@ fn a_silent_pipe_keeps_its_name_from_becoming_a_bucket() {
         assert!(s3.cluster.get(&name) == bytes(size, 1));
         assert_eq!(listed_names(), 1, "the reservation has ended");
     }
+}
+
+#[test]
+fn a_stranger_cannot_use_the_upload_of_another_stranger() {
+    let s3 = S3::shared();
+    let stranger = s3.anonymous();
+    s3.put("/drop-box").header("x-amz-acl", "public-read-write").send().succeeds();
+    let begin = || stranger.post("/drop-box/a?uploads").send().succeeds().value("UploadId");
+    let target = |id: &str| format!("/drop-box/a?uploadId={id}");
+    let put_part =
+        |id: &str| stranger.put(&target(id)).query("partNumber", "1").body("text").send();
+
+    let id = begin();
+    let listed_id = stranger.get("/drop-box?uploads").send().value("UploadId");
+    let parts = format!(
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>\
+         </CompleteMultipartUpload>",
+        etag(put_part(&id))
+    );
+
+    // Neither the listed id helps, nor the rest of one's own.
+    for guess in [listed_id.clone(), format!("{listed_id}{}", &begin()[listed_id.len()..])] {
+        put_part(&guess).fails(404, "NoSuchUpload");
+        let target = &target(&guess);
+        for request in
+            [stranger.get(target), stranger.delete(target), stranger.post(target).body(&parts)]
+        {
+            request.send().fails(404, "NoSuchUpload");
+        }
+    }
+
+    s3.get(&target(&listed_id)).send().succeeds();
+    stranger.post(&target(&id)).body(&parts).send().succeeds();
 }

@@ -9,6 +9,7 @@ use super::{
     KeyScope, LifecycleRule, Multipart, MultipartId, ObjectKey, ObjectLock, ObjectVersion,
     PartInfo, Rights, SessionToken, Signer,
 };
+use crate::format::{Added, FormatLevel};
 use crate::limit::AWAITED_CHANGE_AGE_MAX_MS;
 use crate::model::refusal::Refusal;
 use crate::types::id::InodeId;
@@ -138,7 +139,7 @@ pub struct FoundBucket {
     pub info: BucketInfo,
     /// The caller's rights on the bucket's directory.
     pub rights: Rights,
-    /// The part of [`BucketDetails::acl`] for the groups `anonymous` and `everyone`.
+    /// The rights that the groups `anonymous` and `everyone` have in the whole bucket.
     pub public: BucketAcl,
     /// The bucket's CORS rules. They are included because browsers send preflight requests without
     /// an access key.
@@ -149,6 +150,8 @@ pub struct FoundBucket {
     pub has_grant_below: bool,
     /// True if the cluster encrypts its data disks.
     pub is_encrypted: bool,
+    /// True if the caller must [accept](crate::model::AcceptBucket) the bucket before it writes.
+    pub is_unaccepted: Added<{ FormatLevel::RELEASE_0_5.0 }, bool>,
 }
 
 /// Requests all settings of a bucket. Needs the `manage` right on it.
@@ -342,6 +345,10 @@ pub struct ListParts {
     /// Which parts are listed.
     pub parts: PartRange,
 }
+
+/// Requests the MAC of a multipart upload's id, which a gateway gives to an anonymous uploader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignMultipart(pub MultipartId);
 
 /// The reply to [`ListParts`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@
 //! ETags again, so a part that is replaced meanwhile cannot give the object a wrong checksum.
 
 use super::digest::{self, with_checksum};
-use super::{Operations, condition, key, multipart};
+use super::{Operations, condition, key, multipart, upload_id};
 use crate::context::Context;
 use crate::{checksum, error};
 use dfs_client::InodeId;
@@ -53,7 +53,7 @@ async fn complete(
     bucket: InodeId,
     input: &CompleteMultipartUploadInput,
 ) -> S3Result<StoredObject> {
-    let upload = key::parse_upload(bucket, &input.key, &input.upload_id)?;
+    let upload = upload_id::parse(context, bucket, &input.key, &input.upload_id).await?;
     let listed_parts = input
         .multipart_upload
         .as_ref()

@@ -1,8 +1,8 @@
-//! Parses and formats object keys, version ids and upload ids.
+//! Parses and formats object keys and version ids.
 
 use crate::error;
 use dfs_client::InodeId;
-use dfs_core::wire::metadata::{BucketRefusal, Multipart, ObjectKey, ObjectVersion};
+use dfs_core::wire::metadata::{ObjectKey, ObjectVersion};
 use s3s::{S3Result, s3_error};
 
 /// Parses an object key. Fails if the key is not a valid file name.
@@ -15,12 +15,6 @@ pub(super) fn parse_version(id: Option<&str>) -> S3Result<Option<ObjectVersion>>
     id.map(str::parse)
         .transpose()
         .map_err(|_| s3_error!(InvalidArgument, "the version id is invalid"))
-}
-
-/// Returns the multipart upload that a request names.
-pub(super) fn parse_upload(bucket: InodeId, key: &str, id: &str) -> S3Result<Multipart> {
-    let id = id.parse().map_err(|_| error::of_bucket(BucketRefusal::NoSuchUpload))?;
-    Ok(Multipart { key: parse(bucket, key)?, id })
 }
 
 /// Returns the version id for the response to a write.

@@ -2,7 +2,7 @@
 
 use super::digest::{self, with_checksum};
 use super::property::stated_properties;
-use super::{Operations, acl, condition, key, put};
+use super::{Operations, acl, condition, key, put, upload_id};
 use crate::body::RequestBody;
 use crate::context::Context;
 use crate::error;
@@ -55,7 +55,7 @@ impl Operations {
             checksum_algorithm: checksum.map(digest::algorithm),
             checksum_type: checksum.map(digest::checksum_type),
             key: Some(key::echo(&input.key)),
-            upload_id: Some(id.to_string()),
+            upload_id: Some(upload_id::issue(context, id).await?),
             ..dto::CreateMultipartUploadOutput::default()
         }))
     }
@@ -111,7 +111,7 @@ impl Operations {
         }
 
         let abort = |bucket| async move {
-            let upload = key::parse_upload(bucket, &input.key, &input.upload_id)?;
+            let upload = upload_id::parse(context, bucket, &input.key, &input.upload_id).await?;
             context.client().objects().abort_multipart(&upload).await.map_err(error::of_client)
         };
         context.in_bucket(&input.bucket, abort).await?;
@@ -154,7 +154,7 @@ impl Operations {
             part_number_marker: Some(range.after.into()),
             parts: Some(page.parts.iter().map(describe).collect()),
             storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
-            upload_id: Some(page.upload.id.to_string()),
+            upload_id: Some(key::echo(&input.upload_id)),
             ..dto::ListPartsOutput::default()
         }))
     }
@@ -182,7 +182,7 @@ async fn list(
     parts: PartRange,
 ) -> S3Result<(Multipart, PartPage)> {
     let list = |bucket| async move {
-        let upload = key::parse_upload(bucket, key, id)?;
+        let upload = upload_id::parse(context, bucket, key, id).await?;
         let page = context
             .client()
             .objects()

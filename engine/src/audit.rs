@@ -69,7 +69,8 @@ impl<'a> AuditedSender<'a> {
         let (user, access_key) = match caller {
             Caller::Signed { signer, .. } => match signer.key_id() {
                 Some(id) => (key_user.unwrap_or_default(), Some(id.as_str())),
-                None => (ANONYMOUS, None),
+                // A sign-in with an ID token is unsigned, but has a user.
+                None => (key_user.unwrap_or(ANONYMOUS), None),
             },
             _ => return AuditedSender { user: caller.name(), access_key: None, gateway: None },
         };

@@ -5,6 +5,7 @@
 use crate::admission::AdmissionRecord;
 use crate::gateway::Gateway;
 use crate::server::{RunningRequest, Server};
+use crate::sts::SignedInUser;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, StatusCode};
@@ -51,6 +52,7 @@ pub(crate) struct AccessRecord {
     /// The value of `x-amz-request-id`.
     pub(crate) id: String,
     pub(crate) admission: AdmissionRecord,
+    pub(crate) signed_in_user: Option<SignedInUser>,
     gateway: Arc<Gateway>,
     pub(crate) running: RunningRequest,
     started_at: Instant,
@@ -74,6 +76,7 @@ impl AccessRecord {
         AccessRecord {
             id: format!("{:016X}", server.world.entropy.number()),
             admission: AdmissionRecord::default(),
+            signed_in_user: None,
             gateway: Arc::clone(&server.gateway),
             running,
             started_at: Instant::now(),
@@ -108,6 +111,11 @@ impl Drop for AccessRecord {
         let key = self.admission.key.as_ref().map(|key| &key.info);
         let duration = self.started_at.elapsed();
 
+        // Log the key's user only if the signature was verified, which is when `operation` gets set.
+        // Anyone can put another user's access key id into a request.
+        let signer = operation.and(key).map(|key| key.user.as_str());
+        let user = self.signed_in_user.as_ref().map(|user| user.0.as_str()).or(signer);
+
         let operation_label = operation.unwrap_or("None");
         self.gateway.metrics.count(
             operation_label,
@@ -122,9 +130,7 @@ impl Drop for AccessRecord {
             request_id = %self.id,
             peer = %self.running.peer(),
             access_key = key.map(|key| key.id.as_str()),
-            // Log the user only if the signature was verified, which is when `operation` gets set.
-            // Anyone can put another user's access key id into a request.
-            user = operation.and(key).map(|key| key.user.as_str()),
+            user,
             method = %self.method,
             bucket = self.bucket.as_str(),
             path = self.path.as_str(),

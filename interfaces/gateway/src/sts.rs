@@ -32,6 +32,13 @@ const PARAMETERS: [&str; 9] = [
     "WebIdentityToken",
 ];
 
+/// The lists that are not supported. SDKs send an empty list as its name without a value.
+const LISTS: [&str; 4] = ["PolicyArns", "ProvidedContexts", "Tags", "TransitiveTagKeys"];
+
+/// The extension of a response that names the user whom an ID token has signed in.
+#[derive(Clone)]
+pub(crate) struct SignedInUser(pub(crate) String);
+
 /// An action of STS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString, strum::Display)]
 pub(crate) enum Action {
@@ -71,6 +78,8 @@ impl StsRequest {
             }
         }
 
+        parameters.retain(|name, value| !value.is_empty() || !LISTS.contains(&name.as_str()));
+
         let action = parameters.get("Action").and_then(|name| name.parse().ok());
         let action = action.ok_or_else(|| {
             let message = "the supported actions are AssumeRole, AssumeRoleWithWebIdentity and \
@@ -94,12 +103,15 @@ impl StsRequest {
         signer: Option<&AccessKey>,
     ) -> S3Result<HttpResponse> {
         let keys = context.client().access_keys();
+        let mut signed_in_user = None;
         let result = match (self.action, signer) {
             (Action::AssumeRoleWithWebIdentity, _) => {
                 let token = self.parameters.get("WebIdentityToken").cloned();
                 let token = IdToken(token.ok_or_else(|| invalid("WebIdentityToken is missing"))?);
                 let request = AssumeWebIdentity { token, limits: self.limits()? };
-                self.describe(&keys.assume_web_identity(&request).await.map_err(error::of_client)?)
+                let key = keys.assume_web_identity(&request).await.map_err(error::of_client)?;
+                signed_in_user = Some(SignedInUser(key.info.user.clone()));
+                self.describe(&key)
             }
             (_, None) => {
                 let message = "this action needs a signature";
@@ -126,7 +138,11 @@ impl StsRequest {
 
         let action = self.action;
         let result = format!("<{action}Result>{result}</{action}Result>");
-        Ok(document(StatusCode::OK, &format!("{action}Response"), &result))
+        let mut response = document(StatusCode::OK, &format!("{action}Response"), &result);
+        if let Some(user) = signed_in_user {
+            response.extensions_mut().insert(user);
+        }
+        Ok(response)
     }
 
     fn limits(&self) -> S3Result<AssumeRole> {

@@ -14,10 +14,12 @@ fn a_block_keeps_a_bucket_private_through_every_interface() {
     let publish = || s3.put("/blocked?acl").header("x-amz-acl", "public-read").send();
     let read = || s3.anonymous().get("/blocked/a").send();
     publish().succeeds();
+    s3.publish("blocked/");
     read().succeeds();
 
     s3.put("/blocked?publicAccessBlock").body(BLOCK).send().succeeds();
     read().fails(403, "AccessDenied");
+    s3.anonymous().get("/blocked").send().fails(403, "AccessDenied");
     s3.new_user("passer-by").get("/blocked/a").send().fails(403, "AccessDenied");
     publish().fails(403, "AccessDenied");
     let grant = s3.cluster.run(&["grant", "blocked", "--group", "everyone", "--allow", "read"]);
@@ -41,6 +43,35 @@ fn only_enforced_ownership_is_accepted() {
     set("BucketOwnerEnforced").succeeds();
     let controls = s3.get("/enforced?ownershipControls").send().succeeds();
     assert_eq!(controls.value("ObjectOwnership"), "BucketOwnerEnforced");
+}
+
+#[test]
+fn a_setting_that_could_not_be_read_back_is_refused() {
+    let s3 = S3::shared();
+    s3.bucket("unreadable");
+
+    for (setting, document) in [
+        (
+            "lifecycle",
+            "<LifecycleConfiguration><Rule><Status>Enabled</Status><Prefix>@</Prefix>\
+             <Expiration><Days>9</Days></Expiration></Rule></LifecycleConfiguration>",
+        ),
+        (
+            "cors",
+            "<CORSConfiguration><CORSRule><AllowedOrigin>@</AllowedOrigin>\
+             <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>",
+        ),
+        ("tagging", "<Tagging><TagSet><Tag><Key>@</Key><Value/></Tag></TagSet></Tagging>"),
+    ] {
+        let target = &format!("/unreadable?{setting}");
+        let put = |text| s3.put(target).body(document.replace('@', text)).send();
+        for text in ["\u{1}", "&#x1B;", "\u{ffff}"] {
+            put(text).fails(400, "MalformedXML");
+        }
+
+        put("a\t\u{7f}\u{85}").succeeds();
+        s3.get(target).send().succeeds();
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! That is dangerous: a lifecycle rule that loses its prefix applies to the whole bucket. So this
 //! module rewrites the document with only known elements and plain text, and s3s parses the result.
 
+use crate::operation::fits_xml;
 use quick_xml::Reader;
 use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesDecl, BytesRef, BytesStart, Event};
@@ -151,6 +152,12 @@ impl DocumentWriter {
 
     /// Appends text to the open leaf element. Anywhere else, only whitespace is allowed.
     fn add_text(&mut self, text: &str) -> S3Result<()> {
+        // No response could show a setting with such a character. But a key may have one.
+        let is_deletion = self.open.first().is_some_and(|root| root.name == "Delete");
+        if !is_deletion && !text.chars().all(fits_xml) {
+            return Err(malformed("it has a control character that XML does not allow"));
+        }
+
         match self.open.last() {
             Some(element) if element.children.is_empty() => {
                 self.output.push_str(
@@ -267,6 +274,8 @@ mod tests {
             "<!DOCTYPE Rule [<!ATTLIST Filter Prefix CDATA 'tmp/'>]><Rule><Filter/></Rule>",
             "<?xml version='1.0' \
              encoding='ISO-8859-1'?><Rule><Filter><Prefix>Ã¤</Prefix></Filter></Rule>",
+            "<Rule><Filter><Prefix>&#1;</Prefix></Filter></Rule>",
+            "<Rule><Filter><Prefix><![CDATA[\u{ffff}]]></Prefix></Filter></Rule>",
             "<Rule/><Rule/>",
             "<Rule/>tmp/",
             "<Rule><Filter></Rule>",

@@ -510,3 +510,6 @@ fn parse_resource(text: &str, attachment: Attachment<'_>) -> Result<Vec<Resource
         (false, false) => Err(unsupported()),
     }
 }
+
+#[cfg(test)]
+mod tests;

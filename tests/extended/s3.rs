@@ -1,5 +1,6 @@
 //! Tests the S3 gateway on real clusters.
 
+mod acceptance;
 mod api;
 mod clients;
 mod commands;
@@ -9,6 +10,7 @@ mod late;
 mod lenient;
 mod public_access;
 mod references;
+mod rights;
 mod server;
 mod uploads;
 mod users;

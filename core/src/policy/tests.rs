@@ -1,18 +1,44 @@
 use super::*;
 use serde_json::{Value, json};
 
-/// Parses policy statements for the bucket `b`, and returns the grants as text, or the error
-/// code.
-fn check(statements: Value, kind: BucketKind) -> String {
+/// Returns the grants of a policy for the bucket `bkt` as text, or the kind of its error.
+fn check(statements: Value) -> String {
     let show = |grant: &PolicyGrant| {
         let directory = grant.below.as_ref().map_or("/".to_owned(), ToString::to_string);
         format!("{} {} {}", directory, grant.principal, grant.rights)
     };
 
-    match parse(&json!({ "Statement": statements }).to_string(), "b", kind) {
-        Ok(grants) => grants.iter().map(show).collect::<Vec<_>>().join("; "),
-        Err(error) => error.code().as_str().to_owned(),
+    parse(&json!({ "Statement": statements }).to_string())
+        .map_or_else(kind_of, |policy| Vec::from_iter(policy.grants.iter().map(show)).join("; "))
+}
+
+/// Returns the scope of a session policy as text, or the kind of its error.
+fn check_session(statements: &[Value]) -> String {
+    let mut statements = statements.to_vec();
+    for statement in &mut statements {
+        statement.as_object_mut().unwrap().remove("Principal");
     }
+
+    session_scope(&json!({ "Statement": statements }).to_string())
+        .map_or_else(kind_of, |scope| scope.to_string())
+}
+
+fn parse(text: &str) -> Result<PolicyGrants, PolicyError> {
+    bucket_grants(text, &"bkt".parse().unwrap())
+}
+
+fn kind_of(error: PolicyError) -> String {
+    match error {
+        Malformed(_) => "malformed".to_owned(),
+        Unsupported(_) => "unsupported".to_owned(),
+    }
+}
+
+/// Builds a statement that allows `bob` to list these prefixes of `bkt`.
+fn allow_listing(prefixes: &[&str]) -> Value {
+    let mut statement = allow(&["s3:ListBucket"], &["bkt"]);
+    statement["Condition"] = json!({ "StringLike": { "s3:prefix": prefixes } });
+    statement
 }
 
 /// Builds a policy statement that allows the user `bob` these actions on these resources.
@@ -24,93 +50,103 @@ fn allow(actions: &[&str], resources: &[&str]) -> Value {
 
 #[test]
 fn statements_become_grants_on_directories() {
-    // Each policy allows the user `bob` some actions in the bucket `b`. Each expected grant
-    // reads "directory principal rights".
+    // Each expected grant reads "directory principal rights".
     for (actions, resources, expected) in [
-        (&["s3:GetObject"][..], &["b/*"][..], "/ user bob read"),
-        (&["s3:listbucket", "s3:GetBucketLocation"], &["b", "b/*"], "/ user bob list"),
-        (&["s3:PutObject", "s3:Delete*"], &["b/in/x/*"], "in/x user bob write"),
-        (&["s3:*"], &["b/*"], "/ user bob read,write"),
-        (&["s3:*"], &["b", "b/in/*"], "/ user bob list; in user bob list,read,write"),
-        (&["s3:*"], &["b", "b/*"], "/ user bob list,read,write,manage"),
+        (&["s3:GetObject"][..], &["bkt/*"][..], "/ user bob read-current"),
+        (&["s3:GetObject*"], &["bkt/*"], "/ user bob read"),
+        (&["s3:listbucket", "s3:GetBucketLocation"], &["bkt", "bkt/*"], "/ user bob list-current"),
+        (&["s3:PutObject"], &["bkt/in/*"], "in user bob add"),
+        (
+            &["s3:PutObject", "s3:Delete*"],
+            &["bkt/in/x/*"],
+            "in/x user bob write-current,write-history",
+        ),
+        (&["s3:*"], &["bkt/*"], "/ user bob read,write"),
+        (&["s3:*"], &["bkt", "bkt/in/*"], "/ user bob list; in user bob list,read,write"),
+        (&["s3:*"], &["bkt", "bkt/*"], "/ user bob list,read,write,manage"),
         (&["s3:Get*", "s3:List*", "s3:Put*", "s3:Delete*"], &["*"], "/ user bob list,read,write"),
     ] {
-        assert_eq!(
-            check(allow(actions, resources), BucketKind::Unversioned),
-            expected,
-            "{actions:?} {resources:?}"
-        );
+        assert_eq!(check(allow(actions, resources)), expected, "{actions:?} {resources:?}");
     }
 }
 
-/// A policy is refused if it lists only some of the actions that a right would allow.
-///
-/// For example, `write` needs both PutObject and DeleteObject on the same directory.
 #[test]
 fn a_right_needs_all_of_its_main_actions_on_the_same_directory() {
-    let put = &["s3:PutObject"];
-    let delete = &["s3:DeleteObject"];
+    let put = |keys| allow(&["s3:PutObject"], &[keys]);
+    let delete = |keys| allow(&["s3:DeleteObject"], &[keys]);
 
-    // `allow` builds a statement for `bob`, and `check` returns the resulting grant or the
-    // error code. Only the third policy allows both actions on the whole bucket `b`.
-    assert_eq!(check(allow(put, &["b/*"]), BucketKind::Unversioned), "NotImplemented");
+    assert_eq!(check(json!([put("bkt/*"), delete("bkt/*")])), "/ user bob write-current");
+    assert_eq!(check(json!([put("bkt/tmp/*"), delete("bkt/*")])), "unsupported");
     assert_eq!(
-        check(json!([allow(put, &["b/*"]), allow(delete, &["b/tmp/*"])]), BucketKind::Unversioned),
-        "NotImplemented"
-    );
-    assert_eq!(
-        check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), BucketKind::Unversioned),
-        "/ user bob write"
-    );
-
-    // A versioned bucket also needs DeleteObjectVersion to write, and GetObjectVersion to read.
-    assert_eq!(
-        check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), BucketKind::Versioned),
-        "NotImplemented"
-    );
-    assert_eq!(check(allow(&["s3:GetObject"], &["b/*"]), BucketKind::Versioned), "NotImplemented");
-
-    // Reading tags is part of `read`, which also needs GetObject.
-    assert_eq!(
-        check(allow(&["s3:GetObjectTagging"], &["b/*"]), BucketKind::Unversioned),
-        "NotImplemented"
+        check(json!([put("bkt/*"), delete("bkt/tmp/*")])),
+        "/ user bob add; tmp user bob write-current"
     );
 }
 
-/// A policy is refused if it cannot be expressed as grants on directories of its bucket, `b`.
+#[test]
+fn a_prefix_without_a_slash_is_reported_as_an_assumed_directory() {
+    let get = allow(&["s3:GetObject"], &["bkt/report-*", "bkt/web/*"]);
+    let text = json!({ "Statement": [get, allow_listing(&["a/b", "c*", "d/", "e/*", ""])] });
+
+    let names = parse(&text.to_string()).unwrap().assumed_directories;
+    assert_eq!(Vec::from_iter(names.iter().map(ToString::to_string)), ["a/b", "c", "report-"]);
+}
+
+#[test]
+fn a_session_policy_keeps_objects_and_prefixes_as_they_are_written() {
+    let get = allow(&["s3:GetObject"], &["bkt/report-*", "bkt/one", "bkt/directory/"]);
+    assert_eq!(
+        check_session(&[get, allow_listing(&["sales"])]),
+        "read-current on bkt/report-*; list-current on bkt/sales*; read-current on bkt/directory/; \
+         read-current on bkt/one"
+    );
+}
+
+#[test]
+fn a_session_policy_drops_what_it_cannot_allow_but_no_restriction() {
+    let get = allow(&["s3:GetObject"], &["bkt/t/*", "bkt/*/t/*"]);
+    let mut decrypt = json!({ "Effect": "Allow", "Action": "kms:Decrypt", "Resource": "*" });
+    decrypt["Condition"] = json!({ "StringLike": { "kms:ViaService": "s3.*.amazonaws.com" } });
+    assert_eq!(
+        check_session(&[get.clone(), decrypt.clone(), allow_listing(&["*/t/*"])]),
+        "read-current on bkt/t/"
+    );
+
+    let mut conditional = allow(&["s3:GetObject"], &["bkt/*/t/*"]);
+    conditional["Condition"] = json!({ "Bool": { "aws:SecureTransport": "true" } });
+    decrypt["Effect"] = json!("Deny");
+    for restriction in [conditional, decrypt] {
+        assert_eq!(check_session(&[get.clone(), restriction]), "unsupported");
+    }
+}
+
+/// A policy is refused if it cannot be expressed as grants on directories of its bucket.
 #[test]
 fn what_no_grant_can_say_is_refused() {
     // Resources that are not a whole directory.
-    for resource in ["b/key", "b/st*rt*", "b/*/x/*", "*/x/*", "b/${aws:username}/*", "b/../*", "b/"]
+    for resource in
+        ["bkt/key", "bkt/st*rt*", "bkt/*/x/*", "*/x/*", "bkt/${aws:username}/*", "bkt/../*", "bkt/"]
     {
-        assert_eq!(
-            check(allow(&["s3:GetObject"], &[resource]), BucketKind::Unversioned),
-            "NotImplemented",
-            "{resource}"
-        );
+        assert_eq!(check(allow(&["s3:GetObject"], &[resource])), "unsupported", "{resource}");
     }
 
     // Resources that include no object of this bucket.
-    for resource in ["other/*", "b"] {
-        assert_eq!(
-            check(allow(&["s3:GetObject"], &[resource]), BucketKind::Unversioned),
-            "MalformedPolicy",
-            "{resource}"
-        );
+    for resource in ["other/*", "bkt"] {
+        assert_eq!(check(allow(&["s3:GetObject"], &[resource])), "malformed", "{resource}");
     }
 
     // Unsupported elements in an otherwise valid statement.
     for (element, value) in [
         ("Effect", json!("Deny")),
         ("Condition", json!({ "Bool": { "aws:SecureTransport": "true" } })),
-        ("NotResource", json!("arn:aws:s3:::b/secret/*")),
+        ("NotResource", json!("arn:aws:s3:::bkt/secret/*")),
         ("Action", json!("s3:PutBucketPolicy")),
         ("Principal", json!({ "AWS": "arn:aws:iam::123456789012:user/bob" })),
         ("Principal", json!({ "Service": "bob" })),
     ] {
-        let mut statement = allow(&["s3:GetObject"], &["b/*"]);
+        let mut statement = allow(&["s3:GetObject"], &["bkt/*"]);
         statement[element] = value;
-        assert_eq!(check(statement, BucketKind::Unversioned), "NotImplemented", "{element}");
+        assert_eq!(check(statement), "unsupported", "{element}");
     }
 }
 
@@ -119,9 +155,5 @@ fn what_no_grant_can_say_is_refused() {
 #[test]
 fn a_repeated_element_cannot_hide_a_deny() {
     let text = r#"{"Statement": {"Effect": "Deny", "Effect": "Allow", "Principal": "*", "Action": "*", "Resource": "*"}}"#;
-    let bucket = "b";
-    assert_eq!(
-        parse(text, bucket, BucketKind::Unversioned).unwrap_err().code().as_str(),
-        "MalformedPolicy"
-    );
+    assert_eq!(kind_of(parse(text).unwrap_err()), "malformed");
 }

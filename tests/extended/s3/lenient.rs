@@ -156,7 +156,16 @@ fn a_prefix_is_public_as_mc_writes_it() {
         {"Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:ListBucket"],"Resource":["arn:aws:s3:::public-prefix"],
             "Condition":{"StringEquals":{"s3:prefix":["pub"]}}},
         {"Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::public-prefix/pub*"]}]}"#;
-    s3.put("/public-prefix?policy").body(policy).send().succeeds();
+
+    // Without that directory, the prefix may stand for the beginning of names.
+    let set = |policy: &str| s3.put("/public-prefix?policy").body(policy).send();
+    for policy in
+        [policy, &policy.replace("/pub*", "/pub/*"), &policy.replace("\"pub\"", "\"pub/\"")]
+    {
+        assert!(set(policy).fails(501, "NotImplemented").text().contains("write pub/*"));
+    }
+    s3.put("/public-prefix/pub/").send().succeeds();
+    set(policy).succeeds();
 
     // An object's ACL is accepted only if it agrees with the bucket's policy for that key.
     let put = |key: &str, acl| {

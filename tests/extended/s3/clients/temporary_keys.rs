@@ -27,6 +27,13 @@ fn clients_work_with_limited_and_temporary_keys() {
 }
 
 #[test]
+fn a_key_for_put_object_uploads_with_aws_and_neither_overwrites_nor_deletes() {
+    if !is_skipped(&NEEDS) {
+        User::new().run_python("", include_str!("upload_only.py"));
+    }
+}
+
+#[test]
 fn clients_sign_in_with_a_real_provider() {
     let groups = Vec::from_iter((0..40).map(|n| format!("g{n}")).chain(["staff".to_owned()]));
     let accounts = json!({
@@ -42,7 +49,15 @@ fn clients_sign_in_with_a_real_provider() {
     let (issuer, authority, accounts) =
         (&provider.issuer, provider.authority(), provider.accounts());
     let variables = format!("export ISSUER={issuer} AUTHORITY={authority:?} ACCOUNTS={accounts:?}");
-    User::new().run_python(&variables, include_str!("sign_on.py"));
+    let user = User::new();
+
+    let settings = user.cluster.settings_file("metadata-1");
+    let audit = user.cluster.path().join("audit.jsonl");
+    let text = format!("audit_log = {audit:?}\n{}", fs::read_to_string(&settings).unwrap());
+    fs::write(&settings, text).unwrap();
+    user.cluster.launcher(&["restart", "metadata-1"]).succeeds();
+
+    user.run_python(&variables, include_str!("sign_on.py"));
 }
 
 #[test]

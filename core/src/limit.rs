@@ -125,6 +125,10 @@ pub const RETENTION_DAYS_MAX: u64 = 36_525;
 pub const LOCATE_PAGE_MAX: usize = 64;
 /// Maximum number of blobs whose first groups one request locates.
 pub const LOCATE_BLOBS_MAX: usize = 128;
+/// Maximum number of chunks, and of spans, that one read permit covers.
+pub const PERMIT_CHUNKS_MAX: usize = 128;
+/// Maximum number of bytes that one read permit covers. A storage node holds them in memory.
+pub const PERMIT_BYTES_MAX: u32 = 4 * 1024 * 1024;
 /// Maximum number of storage nodes with problems that a cluster summary lists.
 pub const TROUBLED_NODES_MAX: usize = 16;
 /// Maximum number of storage nodes in one page of the node list.

@@ -1,12 +1,13 @@
 //! Guarantees 140 to 143: users, groups and grants, as the command line shows them.
 
+mod old_bytes;
 mod requests;
 
 use dfs_tests::cluster::{Cluster, bytes};
 
 /// Tests guarantee 141.
 ///
-/// A read token covers a whole blob, including overwritten bytes. So a copy that other users can
+/// A writer's token covers a whole blob, including overwritten bytes. So a copy that other users can
 /// read must not share such a blob.
 #[tokio::test]
 async fn a_copy_to_other_grants_does_not_share_overwritten_bytes() {

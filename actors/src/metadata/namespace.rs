@@ -32,6 +32,7 @@ mod operation;
 mod overview;
 mod problem;
 mod read_lease;
+mod read_permit;
 mod reference;
 mod revocation;
 mod session;
@@ -67,8 +68,8 @@ use dfs_core::wire::metadata::{
     ClusterStatus, EndLeases, ExplainChunks, FindReferences, ForwardRequest, ListClaims,
     ListDegradedFiles, ListDelegations, ListEvents, ListInSnapshot, ListNodes, ListQuotas,
     ListRoots, ListSessions, ListWriters, LocateBlobs, LocateGroups, NodeHistory, OpenInSnapshot,
-    RenewLeases, RenewSession, ReportHost, ReportMirror, ReportWrites, ShowMirror, ShowSettings,
-    ShowSpace, ShowTime, StartLeases, SurveyCoding, WhoLeads,
+    PermitRead, RenewLeases, RenewSession, ReportHost, ReportMirror, ReportWrites, ShowMirror,
+    ShowSettings, ShowSpace, ShowTime, StartLeases, SurveyCoding, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
@@ -98,6 +99,7 @@ const ACKNOWLEDGING_METHODS: [u8; 2] = [RenewLeases::METHOD, EndLeases::METHOD];
 const STORED_STATE_METHODS: &[u8] = &[
     LocateGroups::METHOD,
     LocateBlobs::METHOD,
+    PermitRead::METHOD,
     OpenInSnapshot::METHOD,
     ListInSnapshot::METHOD,
     ListRoots::METHOD,
@@ -194,6 +196,8 @@ pub struct NamespaceServer {
     pub writers: writer::SharedWriters,
     /// The cached result of the last scan for keys that expire.
     pub expiring_keys: problem::KeyScanCache,
+    /// The cached result of the last search for buckets whose mode admits everybody.
+    pub open_buckets: problem::BucketScanCache,
     /// The keys of the identity providers.
     pub providers: Providers,
     /// The users who pause soon unless they sign in.

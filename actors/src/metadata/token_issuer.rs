@@ -3,9 +3,9 @@
 use dfs_core::limit::READ_TOKEN_MS;
 use dfs_core::meta::{Allocation, StorageNodes};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::token::{Permission, Token};
+use dfs_core::model::token::{Permission, StoreKey, Token};
 use dfs_core::placement::location::Domains;
-use dfs_core::types::id::{BlobId, NodeId};
+use dfs_core::types::id::NodeId;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::GroupPlacement;
@@ -44,6 +44,11 @@ impl TokenIssuer {
     /// Issues a token for a storage node. Returns `None` if the node never registered.
     pub fn issue(&self, node: NodeId, permission: &Permission<'_>) -> Option<Token> {
         self.nodes.key(node).map(|key| key.issue(permission, self.expires))
+    }
+
+    /// Returns the key of a storage node, or `None` if the node never registered.
+    pub fn key(&self, node: NodeId) -> Option<StoreKey> {
+        self.nodes.key(node)
     }
 
     /// Signs the choice of storage nodes, so that any leader can verify it when the client commits.
@@ -87,15 +92,14 @@ impl TokenIssuer {
         self.clone().until(self.now.plus(Duration::from_millis(READ_TOKEN_MS)))
     }
 
-    /// Returns the addresses of `nodes`, and a token to read `blob` from each.
+    /// Returns the addresses of `nodes`, and a short-lived token with `permission` for each.
     pub fn readable(
         &self,
-        blob: BlobId,
         nodes: impl IntoIterator<Item = NodeId>,
-        client: &str,
+        permission: &Permission<'_>,
     ) -> (Vec<NodeAddress>, Vec<Token>) {
         let nodes = self.addresses(nodes);
-        let tokens = self.for_reads().issue_all(&nodes, &Permission::Read { client, blob });
+        let tokens = self.for_reads().issue_all(&nodes, permission);
         (nodes, tokens)
     }
 

@@ -11,7 +11,9 @@
 use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::meter::Meter;
 use crate::storage::storage_node::StorageNode;
-use crate::storage::transfer::{check, held, ordered_write, primary_write, read, replica_write};
+use crate::storage::transfer::{
+    check, held, ordered_write, primary_write, read, read_ranges, replica_write,
+};
 use dfs_core::limit::{
     COPY_CHECKS_MAX, COPY_CHECKS_PER_CLIENT_MAX, PRIMARY_WRITES_MAX, PRIMARY_WRITES_PER_CLIENT_MAX,
     REPLICA_WRITES_MAX, STORE_READS_MAX, STORE_READS_PER_CLIENT_MAX,
@@ -20,7 +22,7 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
 use dfs_core::types::task::TaskName;
 use dfs_core::wire::chunk::{
-    CheckCopies, CopyChunks, HeldChunks, ReadChunks, WriteChunk, WriteReplica,
+    CheckCopies, CopyChunks, HeldChunks, ReadChunks, ReadRanges, WriteChunk, WriteReplica,
 };
 use dfs_core::wire::request::{CHUNKS, REPLICAS};
 use dfs_core::wire::{Request, Service};
@@ -118,7 +120,8 @@ impl ChunkStoreState {
         admitted.serve(&self.node.scope, move |inbound| async move {
             let peer = inbound.peer.clone();
             let is_client_transfer = inbound.service == Service::Chunks
-                && [ReadChunks::METHOD, WriteChunk::METHOD].contains(&inbound.method)
+                && [ReadChunks::METHOD, ReadRanges::METHOD, WriteChunk::METHOD]
+                    .contains(&inbound.method)
                 && peer.role != Role::Storage;
             let is_forwarded_write =
                 (inbound.service, inbound.method) == (Service::Replicas, WriteReplica::METHOD);
@@ -131,6 +134,11 @@ impl ChunkStoreState {
             match (inbound.service, inbound.method) {
                 (Service::Chunks, ReadChunks::METHOD) => {
                     Box::pin(read::serve(node, reads.permit(&peer), inbound)).await
+                }
+                (Service::Chunks, ReadRanges::METHOD) => {
+                    let rebuild_permit = checks.permit(&peer);
+                    Box::pin(read_ranges::serve(node, reads.permit(&peer), rebuild_permit, inbound))
+                        .await
                 }
                 (Service::Chunks, HeldChunks::METHOD) => {
                     Box::pin(held::serve(node, reads.permit(&peer), inbound)).await

@@ -11,6 +11,7 @@
 //! - [`ordered_write`]: stores the chunks of a repair order.
 //! - [`read`]: sends the bytes of a stored chunk to a client.
 //! - [`read_back`]: verifies the checksum of a stored chunk.
+//! - [`read_ranges`]: sends only the permitted ranges of a chunk to a client.
 //! - [`rebuild`]: computes shards of a stripe from others.
 //! - [`check`]: verifies stored chunks for a client.
 //! - [`held`]: lists which chunks are stored here, so that an interrupted upload can resume.
@@ -27,6 +28,7 @@ pub mod ordered_write;
 pub mod primary_write;
 pub mod read;
 pub mod read_back;
+pub mod read_ranges;
 pub mod rebuild;
 pub mod replica_write;
 

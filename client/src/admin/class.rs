@@ -16,6 +16,8 @@ pub struct ClassTotals {
     pub changed_bytes: u64,
     /// Number of blobs that keep their class because they are too large.
     pub oversized_blobs: u64,
+    /// Number of blobs that keep their class because other users' files share them.
+    pub shared_blobs: u64,
 }
 
 impl Tree {
@@ -94,6 +96,7 @@ impl Tree {
             totals.files += u64::from(applied.files);
             totals.changed_bytes += applied.changed_bytes;
             totals.oversized_blobs += applied.oversized_blobs;
+            totals.shared_blobs += *applied.shared_blobs;
             on_progress(totals);
         }
     }

@@ -1,6 +1,7 @@
 //! The class of disks for the data below a directory.
 
 use super::{FilePath, FileTarget};
+use crate::format::{Added, FormatLevel};
 use crate::placement::class::ClassPreference;
 use crate::types::id::BlobNumber;
 use serde::{Deserialize, Serialize};
@@ -37,4 +38,6 @@ pub struct AppliedClass {
     pub changed_bytes: u64,
     /// Number of blobs that keep their class, because they are too large for one log entry.
     pub oversized_blobs: u64,
+    /// Number of blobs that keep their class, because the caller does not manage all their users.
+    pub shared_blobs: Added<{ FormatLevel::RELEASE_0_5.0 }, u64>,
 }

@@ -77,6 +77,9 @@ pub struct SignedPosition {
 /// A domain separator in the MAC of a [`SignedPosition`], distinct from tokens and proofs.
 const POSITION: u8 = COPY_PROOF - 1;
 
+/// A domain separator in the pad that [masks](StoreKey::mask) a checksum.
+const MASK: u8 = POSITION - 1;
+
 /// What a token permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Permission<'a> {
@@ -127,6 +130,20 @@ pub enum Permission<'a> {
         blob: BlobId,
         /// The index of the data group.
         group: GroupIndex,
+    },
+    /// A client can have the replicas of a blob checked, but gets neither bytes nor checksums.
+    Check {
+        /// The name in the client's certificate.
+        client: &'a str,
+        /// The blob whose replicas are checked.
+        blob: BlobId,
+    },
+    /// A client can read some ranges of one chunk.
+    ReadRanges {
+        /// The name in the client's certificate.
+        client: &'a str,
+        /// The digest of the chunk's id, the ranges, and how the node gets them.
+        request: Digest,
     },
 }
 
@@ -188,6 +205,15 @@ impl StoreKey {
         let mac = hmac(&self.0, &(COPY_PROOF, chunk, epoch, checksum, proof.length));
         mac.verify_truncated_left(&proof.mac).ok()?;
         Some(proof.length)
+    }
+
+    /// Encrypts or decrypts a chunk's checksum, so that a client can pass it to this key's node.
+    ///
+    /// A chunk has one checksum in each epoch, so no pad hides two values.
+    #[must_use]
+    pub fn mask(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest) -> Digest {
+        let pad: [u8; 32] = hmac(&self.0, &(MASK, chunk, epoch)).finalize().into_bytes().into();
+        Digest(std::array::from_fn(|index| checksum.0[index] ^ pad[index]))
     }
 
     /// Signs a committed position with the key of the metadata leaders.

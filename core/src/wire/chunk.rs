@@ -9,6 +9,9 @@
 //! a [`ReadAnswer`], the data and a [`ReadTrailer`]. If a stream ends before a read's trailer, that
 //! read has failed.
 //!
+//! **A read of ranges** ([`ReadRanges`]) gets a [`ReadAnswer`] and the bytes of all its ranges. The
+//! reader may not see the rest of the chunk, so the storage node verifies the bytes for it.
+//!
 //! **An ordered copy** is one stream for all chunks of an order. The target answers [`CopyChunks`]
 //! with [`WantedChunks`], receives the data of those chunks, and replies with [`CopiedChunks`].
 //!
@@ -18,12 +21,15 @@
 //! [`STILL_WORKING_INTERVAL_MS`](crate::limit::STILL_WORKING_INTERVAL_MS), so that the other side
 //! can distinguish a slow node from a dead one.
 
+use super::membership::StripeSources;
 use super::metadata::GroupPlacement;
+use crate::format::encoding;
 use crate::model::refusal::Refusal;
-use crate::model::token::{CopyProof, Token};
+use crate::model::token::{CopyProof, Permission, StoreKey, Token};
 use crate::types::checksum::{ChunkSums, Digest};
 use crate::types::id::{BlobId, ChunkId, ChunkIndex, Epoch, NodeId};
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// Writes a chunk to its primary, the storage node that forwards the chunk to the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -193,6 +199,57 @@ pub struct ChunkRead {
     pub token: Token,
     /// True if the reader does not have the chunk's block digests.
     pub needs_digests: bool,
+}
+
+/// Reads exactly the ranges of a chunk that the metadata leader has permitted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadRanges {
+    /// The id of the chunk to read.
+    pub chunk: ChunkId,
+    /// The ranges in ascending order. They do not overlap.
+    pub ranges: Vec<Range<u32>>,
+    /// How the node gets the bytes.
+    pub supply: RangeSupply,
+    /// Covers all other fields.
+    pub token: Token,
+}
+
+/// Tells a storage node where a chunk is, and how to verify it.
+///
+/// It passes through the reader, so all its checksums are [masked](StoreKey::mask) for that node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RangeSupply {
+    /// The epoch in which the chunk was written.
+    pub epoch: Epoch,
+    /// The checksum of the chunk.
+    pub checksum: Digest,
+    /// The shards from which to rebuild the chunk. If absent, the node reads its own replica.
+    pub stripe: Option<StripeSources>,
+}
+
+impl RangeSupply {
+    /// Masks the checksums with a node's key, or unmasks them if they are masked.
+    pub fn toggle_mask(&mut self, key: &StoreKey, chunk: ChunkId) {
+        self.checksum = key.mask(chunk, self.epoch, self.checksum);
+        if let Some(StripeSources { stripe, shards, .. }) = &mut self.stripe {
+            for source in shards {
+                let shard = ChunkId { index: stripe.chunk(source.shard.into()), ..chunk };
+                source.checksum = key.mask(shard, source.epoch, source.checksum);
+            }
+        }
+    }
+
+    /// Returns the permission that `client` needs to read `ranges` of the chunk in this way.
+    #[must_use]
+    pub fn permission<'c>(
+        &self,
+        client: &'c str,
+        chunk: ChunkId,
+        ranges: &[Range<u32>],
+    ) -> Permission<'c> {
+        let request = Digest::of(&encoding::encode(&(chunk, ranges, self)));
+        Permission::ReadRanges { client, request }
+    }
 }
 
 /// The first response of a storage node to each read.

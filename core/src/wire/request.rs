@@ -170,13 +170,15 @@ crate::requests! {
         121 list_grants           ListGrants                => Vec<Grant> [Client, Metadata] User;
         122 show_grants           ShowGrants                => Vec<Grant> [Client, Metadata] Lookup;
         190 list_access           ListAccess                => Vec<EffectiveGrant> [Client, Metadata] User;
-        191 show_access           ShowAccess                => AccessPage [Client, Metadata] Lookup;
+        191 show_access           ShowAccess                => AccessPage [Client, Metadata, Gateway] Lookup;
 
         // Buckets and objects.
         123 create_bucket         Once<CreateBucket>        => BucketInfo [Client, Metadata, Gateway] User;
         124 remove_bucket         Once<RemoveBucket>        => () [Client, Metadata, Gateway] Manage;
         125 set_bucket_owner      Once<SetBucketOwner>      => BucketInfo [Admin, Metadata] Admin;
         126 change_bucket         Once<ChangeBucket>        => ChangedGrants [Client, Metadata, Gateway] Manage;
+        193 accept_bucket         AcceptBucket              => Option<String> [Client, Metadata] Lookup;
+        194 set_bucket_mode       Once<SetBucketMode>       => () [Client, Metadata] Manage;
         127 find_bucket           FindBucket                => FoundBucket [Client, Metadata, Gateway] Lookup;
         128 show_bucket           ShowBucket                => BucketDetails [Client, Metadata, Gateway] Manage;
         129 list_buckets          ListBuckets               => Vec<BucketInfo> [Client, Metadata, Gateway] User;
@@ -256,6 +258,9 @@ crate::requests! {
         186 sign_out              SignOut                   => () [Client] Role;
         187 report_requests       GatewayRequests           => () [Gateway] Role;
         188 list_gateway_requests ListGatewayRequests       => Vec<(String, GatewayRequests)> [Client, Host] Observer;
+
+        // Reads of blobs with hidden bytes.
+        195 permit_read           PermitRead                => ReadPermit [Client, Metadata] Read;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.
@@ -278,6 +283,7 @@ crate::requests! {
         2  read_chunk      ReadChunks     => ReadAnswer        [Client, Gateway, Storage] Token;
         3  held_chunks     HeldChunks     => HeldChunkList     [Client] Token;
         4  check_copies    CheckCopies    => CheckedCopies     [Client] Token;
+        5  read_ranges     ReadRanges     => ReadAnswer        [Client] Token;
     }
 
     /// Requests to store replicas of chunks. Storage nodes serve them for other storage nodes.

@@ -9,6 +9,7 @@ mod gateway;
 use crate::permissions::all_calls;
 use dfs_core::limit::READ_TOKEN_MS;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{
     ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, HolderId, InodeId, MountId, OperationId,
     RequestId, Revision, Role, SessionId, SnapshotId, UploadNonce,
@@ -16,7 +17,9 @@ use dfs_core::types::id::{
 use dfs_core::types::name::FileName;
 use dfs_core::types::time::{ClusterTime, FileTime};
 use dfs_core::types::unit::ChunkSize;
-use dfs_core::wire::chunk::{CheckCopies, ChunkRead, HeldChunks, ReadChunks, WriteChunk};
+use dfs_core::wire::chunk::{
+    CheckCopies, ChunkRead, HeldChunks, RangeSupply, ReadChunks, ReadRanges, WriteChunk,
+};
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::{BACKUPS, CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, RequestRow, Requirement, Service};
@@ -305,6 +308,7 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
             case(by, fixture.once(SetClass { target: directory.clone(), class: None })),
             case(by, ApplyClass { files: vec![path("a")], ..ApplyClass::default() }),
             case(by, ShowGrants { target: target.clone(), skipped: 0 }),
+            case(by, ShowAccess { target: target.clone(), from: AccessCursor::START }),
             case(by, ShowUsage { target: directory.clone() }),
             case(by, PrepareSnapshots { directory: directory.clone() }),
             case(
@@ -477,6 +481,14 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
         case(By::Id, ListExtents { revision: file.revision(), span: (0..9).into() }),
         case(By::Id, LocateGroups { inode: file.inode, blob, first: group, limit: 1 }),
         case(By::Id, LocateBlobs { blobs: vec![FileBlob { inode: file.inode, blob }] }),
+        case(
+            By::Id,
+            PermitRead {
+                revision: file.revision(),
+                spans: vec![(0..9).into()],
+                needs_rebuild: true,
+            },
+        ),
         case(By::Id, ListUsage { directory: fixture.directory, after: None }),
         case(By::Id, FindUnlinked { inodes: vec![fixture.deleted] }),
         case(By::Id, FindUnchanged { revisions: vec![file.revision()] }),
@@ -538,6 +550,15 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
                 token,
                 needs_digests: true,
             }),
+        ),
+        case(
+            By::Id,
+            ReadRanges {
+                chunk,
+                ranges: Vec::new(),
+                supply: RangeSupply { epoch, checksum: Digest::UNKNOWN, stripe: None },
+                token,
+            },
         ),
         case(By::Id, CheckCopies { blob: chunk.blob, copies: vec![], token }),
         case(By::Id, OpenInSnapshot { start: snapshot_root, name: Some(name("secret-file")) }),
@@ -607,6 +628,7 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
         case(By::Nothing, ListRoots { after: None }),
         case(By::Nothing, ListQuotas { after: None }),
         case(By::Nothing, ShowSpace { inode: fixture.directory }),
+        case(By::Nothing, ListAccess(ListGrants { principal: principal.clone(), after: None })),
         case(By::Nothing, ListGrants { principal, after: None }),
         case(By::Nothing, fixture.once(ReserveInodes)),
         case(By::Nothing, fixture.once(OpenSession { label: String::new() })),
@@ -727,6 +749,8 @@ fn object_cases(fixture: &Fixture, user: &str) -> Vec<Case> {
         case(By::Nothing, ListBuckets { after: None }),
         case(By::Name, FindBucket { name: SECRET.parse().unwrap() }),
         case(by, ShowBucket { bucket }),
+        case(By::Name, AcceptBucket { name: name(SECRET), for_everyone: false }),
+        case(by, fixture.once(SetBucketMode { bucket, mode: 0o755.into() })),
         case(
             by,
             fixture.once(ChangeBucket { bucket, change: BucketChange::Acl(BucketAcl::new()) }),

@@ -4,6 +4,7 @@ use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::meta::{Access, Caller, MetadataError};
 use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::Permission;
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::{
     FoundEntry, GroupLocations, GroupPage, LocateBlobs, LocateGroups, LocatedBlob, OpenedEntry,
@@ -69,8 +70,13 @@ impl NamespaceServer {
 
         let holders: BTreeSet<NodeId> =
             groups.iter().flat_map(GroupLocations::all_holders).map(|holder| holder.node).collect();
-        let (addresses, tokens) =
-            TokenIssuer::new(&self.raft)?.readable(blob, holders, client.name());
+        let client = client.name();
+        let permission = if groups.iter().any(GroupLocations::is_concealed) {
+            Permission::Check { client, blob }
+        } else {
+            Permission::Read { client, blob }
+        };
+        let (addresses, tokens) = TokenIssuer::new(&self.raft)?.readable(holders, &permission);
         Ok(GroupPage { groups, addresses, tokens })
     }
 }

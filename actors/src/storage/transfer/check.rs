@@ -7,6 +7,7 @@ use crate::storage::storage_node::StorageNode;
 use dfs_core::limit::{CHUNKS_PER_GROUP, REPORTS_PER_HEARTBEAT_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::Permission;
+use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::ChunkId;
 use dfs_core::wire::chunk::{CheckCopies, CheckedCopies, CopyState, RecordedCopy};
 use dfs_core::wire::membership::Receipt;
@@ -23,25 +24,38 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Waits for `permit` first, and holds it until the replicas are checked.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
     let authorized_request = inbound.decode::<CheckCopies>().and_then(|request| {
-        let permission =
-            Permission::Read { client: &inbound.peer.client_name(), blob: request.blob };
-        node.check_token(&permission, Some(&request.token))?;
+        let client = &inbound.peer.client_name();
+        let CheckCopies { blob, ref token, .. } = request;
+        let is_concealed = match node.check_token(&Permission::Read { client, blob }, Some(token)) {
+            Err(Refusal::TokenInvalid) => {
+                node.check_token(&Permission::Check { client, blob }, Some(token)).map(|()| true)?
+            }
+            outcome => outcome.map(|()| false)?,
+        };
+
         if request.copies.len() > CHUNKS_PER_GROUP as usize {
             Err(Refusal::TooLarge)
         } else {
-            Ok(request)
+            Ok((request, is_concealed))
         }
     });
 
     let deadline = inbound.deadline;
     let mut exchange = inbound.exchange;
     let work = async {
-        let request = authorized_request?;
+        let (request, is_concealed) = authorized_request?;
         let timed_check = timeout_at(deadline, async {
             let _permit = permit.await;
             check(&node, &request).await
         });
-        timed_check.await.unwrap_or(Err(Refusal::Overloaded))
+        let mut states = timed_check.await.unwrap_or(Err(Refusal::Overloaded))?;
+
+        for state in &mut states {
+            if is_concealed && let CopyState::Intact { checksum } = state {
+                *checksum = Digest::UNKNOWN;
+            }
+        }
+        Ok(states)
     };
 
     let _ = match exchange.keep_alive_while(work).await {

@@ -104,6 +104,11 @@ fn authorize(node: &StorageNode, peer: &PeerIdentity, request: &ReadChunks) -> R
             (Err(Refusal::TokenInvalid), Some(reader)) if peer.role == Role::Storage => {
                 node.check_token(&Permission::read_group_of(reader, read.chunk), token)
             }
+            // Clients of release 0.4.0 try the tokens of concealed locations. Spare them the retries.
+            (Err(Refusal::TokenInvalid), _) => {
+                node.check_token(&Permission::Check { client, blob: read.chunk.blob }, token)?;
+                Err(Refusal::NotPermitted)
+            }
             (outcome, _) => outcome,
         }
     })

@@ -97,9 +97,11 @@ impl ClassArgs {
             }
         };
         let totals = tree.apply_class(self.path.prefix(), report_progress).await;
-        let ClassTotals { files, changed_bytes, oversized_blobs } = totals.map_err(|error| {
-            Failure::from(error).hint("run the same command again to change the remaining files")
-        })?;
+        let ClassTotals { files, changed_bytes, oversized_blobs, shared_blobs } =
+            totals.map_err(|error| {
+                Failure::from(error)
+                    .hint("run the same command again to change the remaining files")
+            })?;
 
         let files = count(files, "file", "files");
         if changed_bytes == 0 {
@@ -120,6 +122,16 @@ impl ClassArgs {
                 format_args!("{uploads} too large for a change of class"),
             )
             .hint("upload files of several TiB again to move them"));
+        }
+        if shared_blobs > 0 {
+            let uploads = count(shared_blobs, "upload keeps its", "uploads keep their");
+            return Err(Failure::new(
+                FailureKind::Incomplete,
+                format_args!(
+                    "{uploads} class, because files that you do not manage share the data"
+                ),
+            )
+            .hint("upload the files again to give them their own data, or ask an administrator"));
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ mod comparison;
 mod fetch;
 mod locations;
 mod loss;
+mod permit;
 mod plan;
 mod prefix;
 mod probe;
@@ -53,6 +54,7 @@ use dfs_transport::world::OwnedTask;
 use futures_util::TryFutureExt;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use loss::salvage_plan;
+use permit::PermitReader;
 use plan::{FilePart, LocationScope, Planner, ReadPlan};
 use segment::{leading, segments, skip};
 use std::collections::VecDeque;
@@ -510,7 +512,7 @@ impl Download<'_> {
 
                 planned_bytes += plan.length();
                 let page = Arc::clone(&page);
-                let read = self.read_plan(plan, memory, budget.clone());
+                let read = self.read_plan(plan, Arc::clone(&page), memory, budget.clone());
                 // Without the box, the queue would allocate and copy the large future several times.
                 reads.push_back(Box::pin(read.map_err(move |error| match error {
                     ClientError::NotFound { .. } => {
@@ -545,10 +547,11 @@ impl Download<'_> {
     async fn read_plan(
         &self,
         plan: ReadPlan,
+        page: Arc<ExtentList>,
         memory: MemoryPermit,
         budget: MemoryBudget,
     ) -> Result<Piece, ClientError> {
-        let Download { client, locations, request, .. } = *self;
+        let Download { client, file, locations, request } = *self;
         let if_unreadable = &request.if_unreadable;
         let fetcher = Fetcher {
             client,
@@ -559,9 +562,12 @@ impl Download<'_> {
             neighbours: &Vec::new,
         };
 
-        let (parts, lost) = match (fetcher.fetch_all(&plan.reads).await, if_unreadable) {
+        let revision = file.info.revision();
+        let reader = PermitReader { client, revision, extents: &page.extents, if_unreadable };
+
+        let (parts, lost) = match (reader.fetch_plan(&fetcher, &plan).await, if_unreadable) {
             (Err(ClientError::ChunkUnreadable { .. }), IfUnreadable::Salvage(_)) => {
-                Box::pin(salvage_plan(client, &plan, &budget, if_unreadable)).await?
+                Box::pin(salvage_plan(reader, &plan, &budget)).await?
             }
             (fetched, _) => (plan.assemble(&fetched?), Vec::new()),
         };

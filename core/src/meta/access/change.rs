@@ -5,17 +5,21 @@
 //! parent. A mirror's rounds are exempt within their target.
 
 use super::{Access, Permit, directory_of};
+use crate::format::FormatLevel;
+use crate::meta::cluster::upgrade;
 use crate::meta::inode::history::Use;
+use crate::meta::inode::requester::Rules;
 use crate::meta::inode::{inodes, mark};
 use crate::meta::record::EntryTarget;
 use crate::meta::table::MetadataError;
 use crate::meta::tree::path::{self, NameLookup};
-use crate::meta::tree::replication;
+use crate::meta::tree::{class, replication};
 use crate::model::{
     ApplyClass, DeleteFiles, ExchangeNames, FilePath, FileTarget, MakeLink, MoveName, Purge,
     RemoveDirectory, Right, SetReplication,
 };
 use crate::types::id::InodeId;
+use crate::types::name::NameBytes;
 
 impl Access<'_> {
     /// Checks that the caller has `write` on the parent directory of every file to delete.
@@ -142,6 +146,14 @@ impl Access<'_> {
     ) -> Result<Permit, MetadataError> {
         for path in &request.files {
             self.require_above(path, Right::Manage)?;
+        }
+
+        if self.requester.rules == Rules::Narrowing
+            && upgrade::format_level(self.view)? < FormatLevel::RELEASE_0_5
+            && let Some(path) = class::find_shared(self.view, &self.requester, request)?
+        {
+            let copy = NameBytes::concat(&[b"a file that shares data with ", path.name.as_bytes()]);
+            return Err(self.requester.lacks(Right::Manage, copy).into());
         }
         Ok(Permit::ALL)
     }

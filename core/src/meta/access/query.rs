@@ -2,13 +2,11 @@
 
 use super::{Access, Permit};
 use crate::format::FormatLevel;
-use crate::limit::{CHUNKS_PER_GROUP, LOCATE_BLOBS_MAX};
+use crate::limit::CHUNKS_PER_GROUP;
 use crate::meta::blob::locations;
-use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::{event, query};
 use crate::meta::inode::history::Use;
-use crate::meta::inode::reference::ReferenceRecord;
-use crate::meta::inode::{bucket, content, fence, inodes, mark, past_file};
+use crate::meta::inode::{bucket, content, fence, inodes, mark};
 use crate::meta::replica::assessment::Assessment;
 use crate::meta::replica::census::CensusView;
 use crate::meta::replica::copy_count;
@@ -24,10 +22,10 @@ use crate::model::{
 use crate::placement::class::ClassPreference;
 use crate::placement::location::Domains;
 use crate::repair::DegradedBlobs;
-use crate::types::id::{GroupIndex, InodeId, NodeId, Revision};
+use crate::types::id::{GroupIndex, InodeId, NodeId};
 use crate::wire::metadata::{
-    AssessCopies, AssessedCopies, CountCopies, CountedCopies, DegradedFiles, ExtentList, FileBlob,
-    FoundEntry, GroupLocations, ListExtents, LocateBlobs, LocateGroups,
+    AssessCopies, AssessedCopies, CountCopies, CountedCopies, DegradedFiles, ExtentList,
+    FoundEntry, GroupLocations, ListExtents, LocateGroups,
 };
 use std::collections::BTreeMap;
 
@@ -71,7 +69,12 @@ impl Access<'_> {
         // mirror.
         let WriteRestrictions { is_sealed, is_read_only } =
             self.write_restrictions(target, rights)?;
-        let rights = if is_read_only { rights.without(Right::Write.broad()) } else { rights };
+        let is_unaccepted = rights.has(Right::Add) && self.must_accept(target)?;
+        let rights = if is_read_only || is_unaccepted {
+            rights.without(Right::Write.broad())
+        } else {
+            rights
+        };
         Ok(FoundEntry { entry, rights, is_sealed, is_read_only })
     }
 
@@ -202,7 +205,7 @@ impl Access<'_> {
 
         let request = LocateGroups { inode: file.inode, blob, first: GroupIndex(0), limit: 1 };
         if file.inode.is_in_snapshots() {
-            self.locate_snapshot_blob(&request)
+            Ok(locations::of_groups(self.view, &request, &BLOBS.referred(self.view, blob)?)?)
         } else {
             content::locate(self.view, &request)
         }
@@ -233,85 +236,6 @@ impl Access<'_> {
     pub fn list_extents(&self, request: &ListExtents) -> Result<ExtentList, MetadataError> {
         self.require_for(Use::Begun, &FileTarget::Revision(request.revision), Right::Read.into())?;
         content::list_extents(self.view, request)
-    }
-
-    /// Returns the storage nodes that hold consecutive groups of a blob.
-    ///
-    /// # Errors
-    /// The caller may not read the file, or none of its readable versions uses the blob.
-    pub fn locate(&self, request: &LocateGroups) -> Result<Vec<GroupLocations>, MetadataError> {
-        if request.inode.is_in_snapshots() {
-            let can_read = past_file::can_read_blob(
-                self.view,
-                &self.requester,
-                request.inode.original(),
-                request.blob,
-            )?;
-            let scope_rights =
-                self.requester.scope_on(self.view, &FileTarget::Inode(request.inode))?;
-            return if can_read && scope_rights.has(Right::Read) {
-                self.locate_snapshot_blob(request)
-            } else {
-                Err(Refusal::NotFound.into())
-            };
-        }
-
-        if !self.requester.is_privileged {
-            self.require_for(Use::Begun, &self.owner_of_blob(request)?, Right::Read.into())?;
-        }
-        content::locate(self.view, request)
-    }
-
-    /// Locates the first group of each requested blob that the caller may read outside snapshots.
-    ///
-    /// # Errors
-    /// The request has too many blobs.
-    pub fn locate_blobs(
-        &self,
-        request: &LocateBlobs,
-    ) -> Result<BTreeMap<FileBlob, Vec<GroupLocations>>, MetadataError> {
-        if request.blobs.len() > LOCATE_BLOBS_MAX {
-            return Err(Refusal::TooLarge.into());
-        }
-
-        let mut locations = BTreeMap::new();
-        for &FileBlob { inode, blob } in &request.blobs {
-            // The check of one such blob can search a thousand snapshots.
-            if inode.is_in_snapshots() {
-                continue;
-            }
-
-            let groups =
-                match self.locate(&LocateGroups { inode, blob, first: GroupIndex(0), limit: 1 }) {
-                    Err(MetadataError::Refused(_)) => continue,
-                    groups => groups?,
-                };
-            locations.insert(FileBlob { inode, blob }, groups);
-        }
-        Ok(locations)
-    }
-
-    /// Locates the chunk groups of a blob that a snapshot refers to. Does not check rights.
-    fn locate_snapshot_blob(
-        &self,
-        request: &LocateGroups,
-    ) -> Result<Vec<GroupLocations>, MetadataError> {
-        Ok(locations::of_groups(self.view, request, &BLOBS.referred(self.view, request.blob)?)?)
-    }
-
-    /// Returns the target whose rights decide whether the requested blob may be read.
-    ///
-    /// This is the file itself or, if the file is gone, its old version that uses the blob.
-    fn owner_of_blob(&self, request: &LocateGroups) -> Result<FileTarget, StateError> {
-        let LocateGroups { inode, blob, .. } = *request;
-        if inodes::get(self.view, inode)?.is_none()
-            && let Some(record) = BLOBS.get(self.view, blob)?
-            && let Some(user) = BlobUsers::among(blob, &record, inode..=inode).next(self.view)?
-            && let ReferenceRecord::Old(_, old) = ReferenceRecord::of_user(self.view, user)?
-        {
-            return Ok(FileTarget::Revision(Revision { inode, commit: old.version.commit }));
-        }
-        Ok(FileTarget::Inode(inode))
     }
 
     /// Returns one page of numbered events, starting at `first`.

@@ -132,7 +132,7 @@ impl Access<'_> {
     }
 
     /// Returns the rules that decide which trash items have expired at the current cluster time.
-    fn grace(&self) -> Result<RemovalGrace, StateError> {
+    pub(super) fn grace(&self) -> Result<RemovalGrace, StateError> {
         RemovalGrace::read(self.view, query::time(self.view)?)
     }
 }

@@ -147,6 +147,7 @@ impl Access<'_> {
             _ => require(Right::Write)?,
         };
         admission::check_writable(self.view, target, &self.requester.user)?;
+        self.require_accepted_upload(target)?;
 
         // Overriding the target's replication factor needs `manage`.
         if let Some(copies) = copies
@@ -343,7 +344,7 @@ impl Access<'_> {
     /// That is the case if their nearest marked ancestors differ. A directory is marked if it is a
     /// bucket, or has grants, a quota or snapshots.
     ///
-    /// A read token covers a whole blob, so the target's readers could also read the parts that
+    /// A writer's token covers a whole blob, so the target's writers could also read the parts that
     /// were left out. This applies to administrators too.
     fn check_sharing(&self, commit: &CheckedCommit, base: Revision) -> Result<(), MetadataError> {
         if commit.target == CommitTarget::Inode(base.inode) {

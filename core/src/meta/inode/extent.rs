@@ -9,14 +9,18 @@ use super::past_view::PastView;
 use super::version::FoundVersion;
 use crate::limit::RANGE_BYTES;
 use crate::meta::record::{ExtentRecord, SEVERAL_RANGES, VersionLayout, VersionRecord};
-use crate::meta::state::{DISPLACED, EXTENTS};
+use crate::meta::state::{BLOBS, DISPLACED, EXTENTS, SHARES};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
-use crate::types::id::CommitNumber;
+use crate::types::id::{BlobNumber, CommitNumber};
 use crate::types::range::FileSpan;
+use rangemap::RangeSet;
 
 /// The factor by which each batch of rows in [`overlapping`] is larger than the last.
 const BATCH_GROWTH: usize = 4;
+
+/// Maximum number of extents that [`covers_blob`] reads.
+const COVERING_EXTENTS_MAX: usize = 256;
 
 /// The first extents of a span, cut to that span.
 pub struct ExtentPage {
@@ -30,6 +34,44 @@ pub struct ExtentPage {
 pub fn whole(version: &VersionRecord) -> Option<ExtentRecord> {
     let VersionLayout::Whole(blob) = version.layout else { return None };
     Some(ExtentRecord { span: (0..version.size).into(), blob, from: 0, commit: version.created })
+}
+
+/// Returns true if a version's current extents contain every byte of a blob.
+///
+/// May return false for an edited version with many extents, which would take too long to read.
+pub fn covers_blob(
+    view: &dyn StateReader,
+    version: &VersionRecord,
+    blob: BlobNumber,
+) -> Result<bool, StateError> {
+    let totals = match version.layout {
+        VersionLayout::Whole(own) => return Ok(own == blob),
+        VersionLayout::Extents(totals) => totals,
+    };
+    let length = BLOBS.referred(view, blob)?.length().ok_or_else(|| BLOBS.damaged(blob))?;
+    let used_bytes = SHARES.get(view, (version.created, blob))?.unwrap_or_default().current;
+    if used_bytes < length {
+        return Ok(false);
+    }
+
+    // The share counts a byte twice if a copy of a range has repeated it. Uploads repeat none.
+    // A sparse upload's version has its number before its commit, so recognise it by its one blob.
+    let is_unedited =
+        totals.merges == 0 && (version.commit == version.created || totals.stored_bytes == length);
+    let is_multipart = version.object.as_ref().is_some_and(|object| object.upload.is_some());
+    let has_many_extents = totals.count > COVERING_EXTENTS_MAX as u64;
+    if is_unedited && used_bytes == length && (is_multipart || has_many_extents) {
+        return Ok(true);
+    }
+
+    let extents =
+        overlapping(view, version.created, (0..version.size).into(), COVERING_EXTENTS_MAX)?;
+    let ranges: RangeSet<u64> = extents
+        .iter()
+        .filter(|extent| extent.blob == blob)
+        .map(|extent| extent.from..extent.from + extent.span.length)
+        .collect();
+    Ok(ranges.gaps(&(0..length)).next().is_none())
 }
 
 /// Returns the first `limit` extents of a version that overlap `span`, without trimming them.

@@ -5,7 +5,8 @@
 //! The cost depends only on the extents that the commit adds and overwrites.
 
 use super::past::VersionWriter;
-use super::{extent, trash};
+use super::{extent, history, trash};
+use crate::format::FormatLevel;
 use crate::limit::{
     COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED,
     RANGE_EXTENTS_MAX,
@@ -223,10 +224,15 @@ impl ExtentEditor {
             let ranges = self.displaced_in.into_iter().collect();
             let user = tx.request.user.clone();
             allotment::add(tx, &user, Resource::DisplacedBytes, unused_bytes.cast_signed())?;
+
+            let records_place = tx.state.level >= FormatLevel::RELEASE_0_5;
+            let marked = records_place.then(|| history::place_of(&tx.state, id.inode));
+            let marked = marked.transpose()?.into();
+            let version = self.version.created;
             tx.put(
                 CHANGES,
                 id,
-                &ChangeRecord { version: self.version.created, ranges, trash, user, unused_bytes },
+                &ChangeRecord { version, ranges, trash, user, unused_bytes, marked },
             );
         }
 

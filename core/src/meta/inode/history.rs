@@ -3,11 +3,14 @@
 //! Removed and replaced files need rights on history. But a program that has begun to read or write
 //! one must be able to finish with the rights that it began with.
 
-use super::bucket;
 use super::requester::Requester;
+use super::{bucket, mark, requester};
 use crate::limit::DISPLACED_KEPT_MS;
 use crate::meta::cluster::query;
-use crate::meta::record::{InodePlace, InodeRecord, OldVersion, TrashItem, TrashRecord};
+use crate::meta::record::{
+    ChangeId, ChangeRecord, InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem,
+    TrashRecord,
+};
 use crate::meta::state::{CLAIMS, KEPT_AS, KEPT_VERSIONS, SESSIONS, TRASH};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{FileTarget, RemovalReason, Right, Rights};
@@ -52,7 +55,35 @@ pub fn is_deleted_version(view: &dyn StateReader, item: &TrashRecord) -> Result<
     }))
 }
 
+/// Returns the marked directories above a file's names, which govern the bytes that it loses now.
+pub fn place_of(view: &dyn StateReader, file: InodeId) -> Result<MarkedDirectories, StateError> {
+    let record = super::inodes::referred(view, file)?;
+    let mut marked = mark::of_inode(view, file, &record)?;
+
+    let mut directories = requester::other_directories(view, file, &record)?;
+    directories.dedup();
+    for directory in directories {
+        for ancestor in mark::above(view, directory)?.0 {
+            if !marked.0.contains(&ancestor) {
+                marked.0.push(ancestor);
+            }
+        }
+    }
+    Ok(marked)
+}
+
 impl Requester {
+    /// Returns the rights where an in-place change was made, or `None` if that is not recorded.
+    pub fn at_change(
+        &self,
+        view: &dyn StateReader,
+        id: ChangeId,
+        change: &ChangeRecord,
+    ) -> Result<Option<Rights>, StateError> {
+        let item = |marked| TrashRecord::new(TrashItem::Change(id), marked);
+        change.marked.0.clone().map(|marked| self.at_removal(view, &item(marked))).transpose()
+    }
+
     /// Returns the rights to [go on](Use::Begun) with an inode that has no name.
     pub fn on_begun_inode(
         &self,

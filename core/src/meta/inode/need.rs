@@ -12,7 +12,7 @@ use super::reference::{BlobReferences, FoundReference, ReferenceRecord};
 use super::trash::RemovalGrace;
 use crate::meta::blob::uses::{self, BlobUsers};
 use crate::meta::cluster::query;
-use crate::meta::record::{BlobRecord, BlobState, VersionId};
+use crate::meta::record::{BlobRecord, BlobState};
 use crate::meta::state::{BLOBS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::ReferenceKind;
@@ -185,7 +185,7 @@ pub fn highest_replication(
     number: BlobNumber,
     record: &BlobRecord,
     enough: u8,
-    is_included: impl Fn(VersionId) -> bool,
+    is_included: impl Fn(&ReferenceRecord) -> Result<bool, StateError>,
 ) -> Result<u8, StateError> {
     let mut copies = 0;
     let mut versions = BlobUsers::of(number, record);
@@ -201,8 +201,9 @@ pub fn highest_replication(
         }
 
         files.push(version.inode);
-        if is_included(version) {
-            copies = copies.max(ReferenceRecord::of_user(view, version)?.copies());
+        let reference = ReferenceRecord::of_user(view, version)?;
+        if is_included(&reference)? {
+            copies = copies.max(reference.copies());
         }
     }
 
@@ -237,7 +238,8 @@ pub fn lower(
     let Some(record) = tx.get(BLOBS, number)?.filter(|record| record.length().is_some()) else {
         return Ok(());
     };
-    let replication = highest_replication(&tx.state, number, &record, record.copies(), |_| true)?;
+    let replication =
+        highest_replication(&tx.state, number, &record, record.copies(), |_| Ok(true))?;
 
     // A result of zero means that no version uses the blob, which is then left alone.
     if (1..record.copies()).contains(&replication) && u64::from(record.groups()) <= *group_budget {

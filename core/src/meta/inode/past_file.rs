@@ -275,29 +275,19 @@ pub fn references_of(
     Ok(references)
 }
 
-/// Returns true if some snapshot of a file uses the blob, and `requester` may read it there.
-pub fn can_read_blob(
-    view: &dyn StateReader,
-    requester: &Requester,
-    inode: InodeId,
-    blob: BlobNumber,
-) -> Result<bool, StateError> {
-    // Search the snapshots of every directory that contains the file now, or contained it earlier.
+/// Returns the snapshots of every directory that contains a file now, or contained it earlier.
+///
+/// Each directory's newest snapshot comes first.
+pub fn snapshots_of(view: &dyn StateReader, inode: InodeId) -> Result<Vec<Snapshot>, StateError> {
     let mut roots: BTreeSet<InodeId> = past::former_roots(view, inode)?.into_iter().collect();
     if let Some(link) = INODES.get(view, inode)?.as_ref().and_then(InodeRecord::first_link) {
         roots.extend(past::find_roots(view, link.directory)?);
     }
 
+    let mut snapshots = Vec::new();
     for root in roots {
-        for number in ROOTS.referred(view, root)?.snapshots.into_iter().rev() {
-            if let Some(file) = PastFile::read(view, Snapshot { root, number }, inode)?
-                && file.keeps(view, blob)?
-                && file.rights(view, requester)?.has(Right::Read)
-            {
-                return Ok(true);
-            }
-        }
+        let numbers = ROOTS.referred(view, root)?.snapshots.into_iter().rev();
+        snapshots.extend(numbers.map(|number| Snapshot { root, number }));
     }
-
-    Ok(false)
+    Ok(snapshots)
 }

@@ -4,8 +4,8 @@ use super::past_file::PastFile;
 use super::past_view::Snapshot;
 use super::{inodes, mark, trash};
 use crate::meta::record::{
-    ChangeId, InodeBody, InodeRecord, OldVersion, Retention, TrashItem, TrashRecord, VersionId,
-    VersionRecord,
+    ChangeId, ChangeRecord, InodeBody, InodeRecord, OldVersion, Retention, TrashItem, TrashRecord,
+    VersionId, VersionRecord,
 };
 use crate::meta::state::{CHANGES, OLD_REVISIONS, OLD_VERSIONS, Transaction};
 use crate::meta::table::{StateError, StateReader};
@@ -137,11 +137,7 @@ pub fn find(
     }
 
     // Look for an in-place change that replaced the revision. Readers can undo it.
-    let key = |number| ChangeId { inode, before: commit, commit: Reverse(CommitNumber(number)) };
-    let Some((change_id, change)) = CHANGES.range(key(u64::MAX)..=key(0)).rows(view, 1)?.pop()
-    else {
-        return Ok(None);
-    };
+    let Some((change_id, change)) = find_change(view, revision)? else { return Ok(None) };
 
     // Changes expire in order, so if this one can still be undone, all later ones can too.
     if trash::has_expired(view, now, change.trash)? {
@@ -153,6 +149,16 @@ pub fn find(
         _ => readable_old(view, now, VersionId { inode, created: change.version })?.map(of_old),
     };
     Ok(changed_version.map(|version| FoundVersion { undone: Some(change_id.commit.0), ..version }))
+}
+
+/// Finds the in-place change that replaced a revision, even if it has expired.
+pub fn find_change(
+    view: &dyn StateReader,
+    Revision { inode, commit }: Revision,
+) -> Result<Option<(ChangeId, ChangeRecord)>, StateError> {
+    // Merges leave the revision as it is, so the newest change is the one that replaced it.
+    let key = |number| ChangeId { inode, before: commit, commit: Reverse(CommitNumber(number)) };
+    Ok(CHANGES.range(key(u64::MAX)..=key(0)).rows(view, 1)?.pop())
 }
 
 /// Finds the old version that ended with the given revision, unless it has expired.

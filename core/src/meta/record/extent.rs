@@ -1,6 +1,7 @@
 //! The records of extents, which map a version's bytes to blobs, and of recent changes to them.
 
-use super::TrashKey;
+use super::{MarkedDirectories, TrashKey};
+use crate::format::{Added, FormatLevel};
 use crate::limit::RANGE_BYTES;
 use crate::meta::table::{Key, Record};
 use crate::types::id::{BlobNumber, CommitNumber, InodeId};
@@ -60,6 +61,8 @@ pub struct ChangeRecord {
     /// The size of the blobs that the change left unused, in bytes. They are charged to `user`
     /// until the change expires.
     pub unused_bytes: u64,
+    /// The marked directories above the file's names when it was changed. Level 4 records none.
+    pub marked: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<MarkedDirectories>>,
 }
 
 impl ExtentRecord {
@@ -96,6 +99,10 @@ impl Record for ExtentRecord {
         self.span.length > 0
             && self.from.max(self.span.offset).checked_add(self.span.length).is_some()
     }
+}
+
+impl Record for ChangeRecord {
+    const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
 }
 
 impl Key for ChangeId {

@@ -1,6 +1,7 @@
 //! Users, groups and grants, and what they allow.
 
 mod listing;
+mod old_bytes;
 mod oracle;
 mod sequences;
 mod shares;
@@ -87,7 +88,7 @@ impl Machine {
     }
 
     /// Runs a query with the rights of `user`.
-    fn query_as<T>(
+    pub(in crate::meta::tests) fn query_as<T>(
         &self,
         user: &str,
         ask: impl FnOnce(&Access<'_>) -> Result<T, MetadataError>,

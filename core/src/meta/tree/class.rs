@@ -2,19 +2,27 @@
 //!
 //! A file has no class. Each blob gets the class of the directory that it is committed to, and
 //! keeps it until [`apply`] reaches one of its files. The balancer moves the replicas later.
+//!
+//! A shared blob moves to HDDs only for a caller who manages all its references. Whoever manages the
+//! oldest one may move it to SSDs, so that a reader's copy cannot hold the original back.
 
 use super::path::{self, NameLookup};
+use crate::format::FormatLevel;
 use crate::limit::{CLASS_FILES_MAX, CLASS_ROWS_MAX, REPLICATED_GROUPS_MAX};
 use crate::meta::cluster::query;
 use crate::meta::inode::inodes;
+use crate::meta::inode::requester::Requester;
+use crate::meta::inode::sharing::Management;
 use crate::meta::record::{
     BlobRecord, Counters, EntryTarget, InodeBody, InodeRecord, VersionLayout,
 };
 use crate::meta::state::{BLOBS, SHARES, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
-use crate::model::{AppliedClass, ApplyClass, CommitTarget, FileTarget, SetClass, UploadTarget};
-use crate::placement::class::ClassPreference;
+use crate::model::{
+    AppliedClass, ApplyClass, CommitTarget, FilePath, FileTarget, SetClass, UploadTarget,
+};
+use crate::placement::class::{ClassPreference, DiskClass};
 use crate::types::id::{BlobNumber, InodeId};
 
 /// Returns the class of the nearest directory that has one, or else `Auto`.
@@ -130,6 +138,9 @@ pub fn apply(
 
     let mut result = AppliedClass { next_blob: request.first_blob, ..AppliedClass::default() };
     let mut rows = 0;
+    let is_checked = tx.state.level >= FormatLevel::RELEASE_0_5;
+    let requester = is_checked.then(|| Requester::of(tx)).transpose()?;
+
     'files: for path in &request.files {
         if let NameLookup::Found(link, EntryTarget::File(file)) = path::look(&tx.state, path)? {
             let preference = inherited(&tx.state, link.directory)?;
@@ -140,7 +151,22 @@ pub fn apply(
                     result.next_blob = number;
                     break 'files;
                 }
-                rows += 1 + change_blob(tx, number, preference, &mut result)?;
+
+                rows += 1;
+                let old = BLOBS.referred(&tx.state, number)?;
+                if old.preference == preference {
+                    continue;
+                }
+
+                if let Some(requester) = &requester {
+                    let management = Management::read(&tx.state, requester, file, number, &old)?;
+                    rows += management.rows;
+                    if !may_change(&management, &old, preference) {
+                        *result.shared_blobs += 1;
+                        continue;
+                    }
+                }
+                rows += change_blob(tx, number, old, preference, &mut result);
             }
         }
 
@@ -150,6 +176,50 @@ pub fn apply(
 
     tx.counters.class_changes += u64::from(result.changed_bytes > 0);
     Ok(result)
+}
+
+/// Returns the first of a request's files with a shared blob that `requester` may not change.
+///
+/// [`apply`] does not skip such blobs at format level 4, so the leader refuses the request.
+pub fn find_shared<'r>(
+    view: &dyn StateReader,
+    requester: &Requester,
+    request: &'r ApplyClass,
+) -> Result<Option<&'r FilePath>, MetadataError> {
+    let mut first_blob = request.first_blob;
+    let mut blob_count = 0;
+
+    for path in request.files.iter().take(CLASS_FILES_MAX) {
+        if let NameLookup::Found(link, EntryTarget::File(file)) = path::look(view, path)? {
+            let preference = inherited(view, link.directory)?;
+            for number in blobs_from(view, &inodes::referred(view, file)?, first_blob)? {
+                let record = BLOBS.referred(view, number)?;
+                if record.preference != preference {
+                    let management = Management::read(view, requester, file, number, &record)?;
+                    if !may_change(&management, &record, preference) {
+                        return Ok(Some(path));
+                    }
+                }
+
+                // The request changes no more blobs than this.
+                blob_count += 1;
+                if blob_count == CLASS_ROWS_MAX {
+                    return Ok(None);
+                }
+            }
+        }
+        first_blob = BlobNumber(0);
+    }
+    Ok(None)
+}
+
+/// Returns true if a caller who manages these references may give a blob a new preference.
+fn may_change(management: &Management, record: &BlobRecord, preference: ClassPreference) -> bool {
+    let class = preference.class_for(record.length());
+    // A blob's size is fixed, so a preference that keeps its class makes no difference.
+    class == record.class()
+        || management.has_all
+        || (class == DiskClass::Ssd && management.has_oldest)
 }
 
 /// Returns a file's blobs from `first` on: all of them, or one more than a request can handle.
@@ -172,24 +242,21 @@ fn blobs_from(
 fn change_blob(
     tx: &mut Transaction<'_>,
     number: BlobNumber,
+    old: BlobRecord,
     preference: ClassPreference,
     result: &mut AppliedClass,
-) -> Result<u64, StateError> {
-    let old = BLOBS.referred(&tx.state, number)?;
-    if old.preference == preference {
-        return Ok(0);
-    }
+) -> u64 {
     if is_oversized(&old, preference) {
         result.oversized_blobs += 1;
-        return Ok(0);
+        return 0;
     }
 
     let new = BlobRecord { preference, ..old.clone() };
     tx.put(BLOBS, number, &new);
     if new.class() == old.class() {
-        return Ok(0);
+        return 0;
     }
 
     result.changed_bytes += new.length().unwrap_or(0);
-    Ok(new.groups().into())
+    new.groups().into()
 }

@@ -3,16 +3,19 @@
 //! A blob that several files share gets the highest factor among them.
 
 use super::path;
+use crate::format::FormatLevel;
 use crate::limit::{REPLICATED_GROUPS_MAX, REPLICATION_MAX};
 use crate::meta::blob::uses;
 use crate::meta::cluster::query;
+use crate::meta::inode::reference::ReferenceRecord;
+use crate::meta::inode::requester::Requester;
 use crate::meta::inode::{description, inodes, need, retention};
 use crate::meta::record::{InodeBody, InodeRecord, VersionLayout, VersionRecord};
 use crate::meta::state::{BLOBS, SHARES, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
 use crate::model::refusal::Refusal;
 use crate::model::{
-    ChangedReplication, EventPlace, FileTarget, Governance, Replication, SetReplication,
+    ChangedReplication, EventPlace, FileTarget, Governance, Replication, Right, SetReplication,
 };
 use crate::placement::quorum::Redundancy;
 use crate::types::id::{BlobNumber, InodeId};
@@ -152,8 +155,15 @@ fn adjust_blob(
     let record = BLOBS.referred(&tx.state, blob)?;
 
     // Ignore this file's old versions. Otherwise the factor could not fall until they expire.
-    let copies_for_others =
-        need::highest_replication(&tx.state, blob, &record, u8::MAX, |user| user.inode != file)?;
+    // Those that were replaced where the caller has no `manage` still count.
+    let is_other = |reference: &ReferenceRecord| match reference {
+        ReferenceRecord::Old(inode, old) if *inode == file => Ok(tx.state.level
+            >= FormatLevel::RELEASE_0_5
+            && !Requester::of(tx)?.on_old_version(&tx.state, old)?.has(Right::Manage)),
+        ReferenceRecord::Current(inode, _) => Ok(*inode != file),
+        _ => Ok(true),
+    };
+    let copies_for_others = need::highest_replication(&tx.state, blob, &record, u8::MAX, is_other)?;
     let copies = redundancy.copies().max(copies_for_others);
 
     if copies == record.copies() {

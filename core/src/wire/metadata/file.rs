@@ -175,6 +175,24 @@ pub struct ParityLocations {
 }
 
 impl GroupLocations {
+    /// Removes the checksums, for a caller who may read only parts of the blob.
+    ///
+    /// With a checksum and the rest of a chunk, a reader could test guesses at its hidden bytes.
+    pub fn conceal(&mut self) {
+        let parity = self.parity.iter_mut().flat_map(|parity| &mut parity.chunks);
+        for chunk in self.chunks.iter_mut().chain(parity) {
+            chunk.checksum = Digest::UNKNOWN;
+        }
+    }
+
+    /// Returns true if reads of this group need a [permit](super::PermitRead).
+    ///
+    /// The tokens that come with it allow only checks.
+    #[must_use]
+    pub fn is_concealed(&self) -> bool {
+        self.chunks.iter().any(|chunk| chunk.checksum == Digest::UNKNOWN)
+    }
+
     /// Returns the locations of this group's parity chunks as a separate group, if it has parity.
     #[must_use]
     pub fn parity_group(&self) -> Option<GroupLocations> {

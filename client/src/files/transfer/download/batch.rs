@@ -7,7 +7,7 @@
 //! retries, decodes and salvages. If a batch is late, that path races against it.
 
 use super::cache::{BlockCache, LocationCache, ReadCache};
-use super::fetch::{CHUNK_MISSING, fetch_part, read_patience};
+use super::fetch::{fetch_part, read_patience};
 use super::locations::{Location, STRIPE};
 use super::plan::{BlobRead, FetchedBytes};
 use super::race::{Arrival, ExtraRead, Race, RaceStep};
@@ -126,7 +126,7 @@ impl Fetcher<'_> {
 
         let mut by_node = BTreeMap::<NodeId, Vec<LocatedRead<'_>>>::new();
         for (&read, locations) in reads.iter().zip(all_locations) {
-            let mut location = locations.find(read.target.index, &ranks).ok_or(CHUNK_MISSING)?;
+            let mut location = locations.find_readable(read.target.index, &ranks)?;
             location.exclude(&offline_nodes);
             let node = location.replicas.first().map_or(STRIPE, |replica| replica.node);
             by_node.entry(node).or_default().push(LocatedRead { read, location });

@@ -15,6 +15,7 @@ pub(super) use location::LocationCache;
 
 use super::FileRevision;
 use super::batch::Fetcher;
+use super::permit::PermitReader;
 use super::plan::{BlobRead, FilePart, LocationScope, Planner};
 use super::segment::{Segment, chunk_index, segments};
 use super::target::{IfUnreadable, ReadTarget};
@@ -113,7 +114,7 @@ impl ReadCache {
             let page_span = FileSpan::from(position..span.end().min(page.end));
             let segments = segments(&page.extents, page_span);
 
-            match self.read_segments(client, file, position, segments).await {
+            match self.read_segments(client, file, &page.extents, position, segments).await {
                 Ok(new_pieces) => {
                     pieces.extend(new_pieces);
                     position = page_span.end();
@@ -132,6 +133,7 @@ impl ReadCache {
         &self,
         client: &ClientContext,
         file: &FileRevision,
+        extents: &[Extent],
         offset: u64,
         segments: Vec<Segment>,
     ) -> Result<Vec<Bytes>, ClientError> {
@@ -145,7 +147,10 @@ impl ReadCache {
             plans.push(plan);
         }
 
-        let fetches: Vec<_> = plans.iter().map(|plan| fetcher.fetch_all(&plan.reads)).collect();
+        let revision = file.info.revision();
+        let reader =
+            PermitReader { client, revision, extents, if_unreadable: fetcher.if_unreadable };
+        let fetches: Vec<_> = plans.iter().map(|plan| reader.fetch_plan(&fetcher, plan)).collect();
         let results = try_join_all(fetches).await?;
         let parts = plans.iter().zip(&results).flat_map(|(plan, fetched)| plan.assemble(fetched));
         let pieces = parts.map(|part| match part {

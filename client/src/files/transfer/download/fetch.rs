@@ -44,9 +44,6 @@ use tokio::time::sleep;
 ///
 /// One round is not enough, because the chunk may have moved since it was located.
 const ROUNDS_MIN: u32 = 2;
-/// The error for a chunk that the leader's locations do not contain.
-pub(super) const CHUNK_MISSING: ClientError =
-    ClientError::InvalidReply("a chunk of the file is missing");
 
 /// Lets the race observe and abort a running read.
 struct ReadHandle {
@@ -84,7 +81,7 @@ pub(super) async fn fetch_part(
     let stopwatch = client.world.scope.stopwatch();
     let ReadTarget { inode, blob, index, .. } = target;
     let mut failures = Failures::new();
-    let mut location = locations.find(index, &client.peer_health.ranks()).ok_or(CHUNK_MISSING)?;
+    let mut location = locations.find_readable(index, &client.peer_health.ranks())?;
     let mut is_overloaded = false;
     let mut overloaded_until = Duration::ZERO;
 
@@ -134,7 +131,7 @@ pub(super) async fn fetch_part(
         // Locate the chunk again before the next round, because a repair may have moved it.
         sleep(PEER_BACKOFF.after(round, client.world.entropy.number())).await;
         let new_locations = Box::pin(Locations::of(client, inode, blob, index.group(), 1)).await?;
-        location = new_locations.find(index, &client.peer_health.ranks()).ok_or(CHUNK_MISSING)?;
+        location = new_locations.find_readable(index, &client.peer_health.ranks())?;
     }
 
     // List only real storage nodes in the error. `STRIPE` is the pseudo node for erasure decoding.

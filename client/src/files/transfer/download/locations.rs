@@ -5,6 +5,7 @@ use crate::files::connection::ClientContext;
 use crate::files::connection::peer_health::PeerRank;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::limit::READ_TOKEN_MS;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::erasure::{DATA_SHARDS, Stripe};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId};
@@ -79,6 +80,8 @@ pub(super) struct ShardLocation {
 pub(super) struct Locations {
     groups: Vec<GroupLocations>,
     nodes: Vec<(NodeId, ReadableNode)>,
+    /// True if the tokens of any page allow no reads.
+    is_concealed: bool,
     located_at: Instant,
     has_failed: AtomicBool,
 }
@@ -88,6 +91,7 @@ impl Default for Locations {
         Locations {
             groups: Vec::new(),
             nodes: Vec::new(),
+            is_concealed: false,
             located_at: Instant::now(),
             has_failed: AtomicBool::new(false),
         }
@@ -180,6 +184,7 @@ impl Locations {
                     "a page of locations does not match the requested groups",
                 ));
             }
+            self.is_concealed |= group.is_concealed();
             self.groups.push(group);
         }
 
@@ -199,6 +204,21 @@ impl Locations {
             };
             group.worth_in_copies(index, is_held) > 0
         })
+    }
+
+    /// Returns the location of a chunk that the tokens allow to read.
+    ///
+    /// # Errors
+    /// [`Refusal::NotPermitted`] if the read needs a [permit](super::permit).
+    pub(super) fn find_readable(
+        &self,
+        index: ChunkIndex,
+        ranks: &BTreeMap<NodeId, PeerRank>,
+    ) -> Result<Location, ClientError> {
+        if self.is_concealed {
+            return Err(ClientError::Refused(Refusal::NotPermitted));
+        }
+        self.find(index, ranks).ok_or(ClientError::InvalidReply("a chunk of the file is missing"))
     }
 
     /// Returns a chunk's location, or `None` if the leader has not sent it.

@@ -2,13 +2,14 @@
 
 use super::fetch::fetch_part;
 use super::locations::Locations;
+use super::permit::PermitReader;
 use super::plan::{FilePart, ReadPlan, split};
-use super::target::{IfUnreadable, ReadTarget};
-use crate::files::connection::ClientContext;
+use super::target::ReadTarget;
 use crate::files::error::ClientError;
 use crate::files::transfer::memory::MemoryBudget;
 use bytes::Bytes;
 use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::types::range::FileSpan;
 use std::collections::BTreeMap;
 
@@ -39,10 +40,9 @@ impl LostRange {
 ///
 /// The offsets of the returned ranges count from the start of the plan.
 pub(super) async fn salvage_plan(
-    client: &ClientContext,
+    reader: PermitReader<'_>,
     plan: &ReadPlan,
     budget: &MemoryBudget,
-    if_unreadable: &IfUnreadable,
 ) -> Result<(Vec<FilePart<Bytes>>, Vec<LostRange>), ClientError> {
     let mut parts = Vec::new();
     let mut lost = Vec::new();
@@ -52,7 +52,7 @@ pub(super) async fn salvage_plan(
         let part = match part {
             FilePart::Data(read) => {
                 let (bytes, ranges) =
-                    fetch_intact_blocks(client, read.target, offset, budget, if_unreadable).await?;
+                    fetch_intact_blocks(reader, read.target, offset, budget).await?;
                 lost.extend(ranges);
                 FilePart::Data(bytes)
             }
@@ -66,12 +66,13 @@ pub(super) async fn salvage_plan(
 
 /// Salvages one part of a plan, which begins `start` bytes into the plan.
 async fn fetch_intact_blocks(
-    client: &ClientContext,
+    reader: PermitReader<'_>,
     target: ReadTarget,
     start: u64,
     budget: &MemoryBudget,
-    if_unreadable: &IfUnreadable,
 ) -> Result<(Bytes, Vec<LostRange>), ClientError> {
+    let PermitReader { client, if_unreadable, .. } = reader;
+
     // Locate the chunk again, so that outdated locations cannot cause a loss.
     let ReadTarget { inode, blob, index, .. } = target;
     let locations = Locations::of(client, inode, blob, index.group(), 1).await?;
@@ -80,7 +81,14 @@ async fn fetch_intact_blocks(
 
     for part in split(target.part, BLOCK_BYTES) {
         let block = ReadTarget { part, ..target };
-        match fetch_part(client, block, &locations, budget, if_unreadable).await {
+        let outcome = match fetch_part(client, block, &locations, budget, if_unreadable).await {
+            Err(ClientError::Refused(Refusal::NotPermitted)) => {
+                reader.read(&[block]).await.map(|mut parts| parts.swap_remove(0))
+            }
+            outcome => outcome,
+        };
+
+        match outcome {
             Err(ClientError::ChunkUnreadable { .. }) => {
                 let span =
                     FileSpan { offset: start + bytes.len() as u64, length: part.length.into() };

@@ -209,6 +209,11 @@ impl ReadPlan {
         ReadPlan { parts, reads }
     }
 
+    /// Returns the parts that are not holes, in file order.
+    pub(super) fn data(&self) -> impl Iterator<Item = &BlobRead> {
+        data_of(&self.parts)
+    }
+
     /// Returns the number of bytes of the file that the plan covers, holes included.
     pub(super) fn length(&self) -> u64 {
         let length = |part: &FilePart<BlobRead>| match part {

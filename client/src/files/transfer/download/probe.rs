@@ -3,6 +3,7 @@
 use super::LOCATION_BYTES_MAX;
 use super::batch::Fetcher;
 use super::cache::LocationCache;
+use super::permit::PermitReader;
 use super::plan::BlobRead;
 use super::revision::FileRevision;
 use super::segment::{Segment, chunk_index, groups_of, segments};
@@ -11,6 +12,7 @@ use crate::files::connection::ClientContext;
 use crate::files::error::ClientError;
 use crate::files::transfer::memory::MemoryBudget;
 use dfs_core::limit::LOCATE_BLOBS_MAX;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::types::range::{ChunkSpan, FileSpan};
 use dfs_core::wire::metadata::FileInfo;
 use std::collections::BTreeMap;
@@ -48,7 +50,16 @@ pub(crate) async fn is_readable(
             return Ok(false);
         }
 
-        match fetcher.fetch_all(reads).await {
+        let outcome = match fetcher.fetch_all(reads).await {
+            Err(ClientError::Refused(Refusal::NotPermitted)) => {
+                let revision = file.revision();
+                let reader = PermitReader { client, revision, extents: &extents, if_unreadable };
+                let targets: Vec<_> = reads.iter().map(|read| read.target).collect();
+                Box::pin(reader.read(&targets)).await.map(drop)
+            }
+            outcome => outcome.map(drop),
+        };
+        match outcome {
             Err(ClientError::ChunkUnreadable { .. }) => return Ok(false),
             result => result?,
         };

@@ -260,6 +260,7 @@ impl StateTables {
                 trash,
                 user: String::new(),
                 unused_bytes: 0,
+                marked: Default::default(),
             },
         );
 

@@ -107,7 +107,7 @@ pub fn check_backup(backup: &BackupSource, path: &Path, levels: LevelRange) -> R
 
     Err(match directory_level::unsupported_level(&cause) {
         Some(unsupported) => refusal(path, unsupported)
-            .hint("a backup needs its own release: run `dfs-cli meta recover` with that one"),
+            .hint("run `dfs-cli meta recover` with the release that wrote the backup"),
         None => Failure::local_file("read", path, &cause),
     })
 }

@@ -2,6 +2,7 @@
 
 mod earlier_release;
 
+use dfs_core::format::{FormatLevel, LevelRange};
 use dfs_tests::cluster::{Cluster, CommandResult, build, executable, this_build, wait_until};
 
 #[test]
@@ -65,12 +66,14 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
         command.args(["cluster", "restart", node, "--dir"]).arg(cluster.path());
         CommandResult::run(command).succeeds();
     };
+    let next_level = FormatLevel::TRIAL;
     let old = this_build();
     let new = env!("CARGO_BIN_EXE_dfs-next-release");
     let backup = scratch.path().join("backup");
     let finalize = || cluster.run(&["upgrade", "finalize", "--backup", backup.to_str().unwrap()]);
 
     cluster.put("a", b"content");
+    assert_eq!(cluster.json(&["upgrade", "status"])["level"], FormatLevel::NEWEST.0);
     assert!(finalize().succeeds().stderr.contains("nothing to do"));
 
     // Finalizing fails while any node runs the old build.
@@ -83,9 +86,8 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
     assert!(!backup.exists());
 
     restart(new, "metadata-1");
-    assert!(
-        cluster.run(&["upgrade", "status"]).succeeds().stdout.contains("All nodes support level 5")
-    );
+    let status = cluster.run(&["upgrade", "status"]).succeeds().stdout;
+    assert!(status.contains(&format!("All nodes support level {next_level}")), "{status}");
     finalize().succeeds();
     assert!(cluster.data("metadata-1").join("raft/snapshot").exists());
 
@@ -94,10 +96,10 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
         cluster.run(&["meta", "recover", "--dry-run", "--from", path.to_str().unwrap()])
     };
     check_backup(&backup).succeeds();
-    check_backup(&scratch.path().join("backup-after-level-5.backup"))
-        .fails(2, "needs its own release");
+    check_backup(&scratch.path().join(format!("backup-after-level-{next_level}.backup")))
+        .fails(2, "the release that wrote the backup");
 
-    assert_eq!(cluster.json(&["upgrade", "status"])["level"], 5);
+    assert_eq!(cluster.json(&["upgrade", "status"])["level"], next_level.0);
     assert_eq!(cluster.get("a"), b"content", "a client of the release before keeps working");
     // The older client can save a backup, but cannot check its newer format.
     assert!(
@@ -112,13 +114,15 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
     for node in ["storage-1", "metadata-1"] {
         wait_until("the node has stored the level", || {
             std::fs::read_to_string(cluster.data(node).join("FORMAT"))
-                .is_ok_and(|text| text.starts_with("level 5 "))
+                .is_ok_and(|text| text.starts_with(&format!("level {next_level} ")))
         });
         cluster.launcher(&["kill", node]).succeeds();
         let mut command = executable();
         command
             .args(["node", node.trim_end_matches("-1"), "--config"])
             .arg(cluster.settings_file(node));
-        CommandResult::run(command).fails(2, "has format level 5, but this build supports level 4");
+        let supported = LevelRange::default();
+        let refusal = format!("has format level {next_level}, but this build supports {supported}");
+        CommandResult::run(command).fails(2, &refusal);
     }
 }

@@ -7,8 +7,8 @@ use crate::view::output::{note, show};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::report::UpgradeReport;
 use dfs_client::report::words::names;
+use dfs_client::report::{NarrowedGrantReport, UpgradeReport};
 use dfs_client::{Client, UpgradeStatus};
 use dfs_core::format::FormatLevel;
 use dfs_core::types::id::NodeName;
@@ -27,16 +27,19 @@ you can roll back until you finalize.";
 const STATUS_EXAMPLES: &str = "\
 Examples:
   dfs-cli upgrade status
-  dfs-cli upgrade status --json | jq -r '.lacking[]'";
+  dfs-cli upgrade status --json | jq -r '.lacking[]'
+
+Before the upgrade from release 0.4.0, the command also lists the grants that lose rights.";
 
 const FINALIZE_EXAMPLES: &str = "\
 Examples:
   dfs-cli upgrade finalize
   dfs-cli upgrade finalize --backup /srv/backups/before-upgrade.backup
 
-The command saves a metadata backup, raises the format level, and then saves a full backup of the \
-new level beside the first, with -after-level-N added to its name. Afterwards, nodes running the \
-previous release can no longer start, but older clients keep working.";
+The command saves a metadata backup, raises the format level, and waits until the grants that \
+`upgrade status` lists have lost their rights. It then saves a full backup of the new level beside \
+the first, with -after-level-N added to its name. Afterwards, nodes running the previous release \
+can no longer start, but older clients keep working.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -74,7 +77,12 @@ impl UpgradeArgs {
                 |world| cluster.client(world),
                 async |_, client| {
                     let status = client.admin().upgrade_status().await?;
-                    show(json, || UpgradeReport::from(&status), || status_text(&status))
+                    let grants = client.admin().narrowed_grants().await?;
+                    let grants = grants.map(|grants| grants.into_iter().map(Into::into).collect());
+
+                    let report = UpgradeReport::new(&status, grants);
+                    let grants = report.narrowed_grants.as_deref();
+                    show(json, || &report, || status_text(&status, grants))
                 },
             ),
             UpgradeVerb::Finalize { backup, cluster } => run_with_client(
@@ -113,8 +121,13 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
     client.admin().raise_level(next_level).await?;
     note(format_args!("the cluster is at format level {next_level}"));
 
-    // The release after this one restores only backups that begin at the new level.
+    // A backup has only one level, so save a full one that has the result of the upgrade.
     let save_new_backup = async {
+        if !client.admin().until_grants_narrowed().await? {
+            let message = "the leader is still narrowing the grants that `upgrade status` lists";
+            return Err(Failure::new(FailureKind::Unavailable, message));
+        }
+
         note("taking a Raft snapshot of the metadata");
         client.admin().take_raft_snapshot().await?;
         back_up(world, client, &new_backup).await
@@ -135,8 +148,8 @@ fn backup_after(given: Option<&Path>, level: FormatLevel) -> PathBuf {
     path.into()
 }
 
-/// Formats the nodes grouped by build, and the next step of the upgrade.
-fn status_text(status: &UpgradeStatus) -> String {
+/// Formats the nodes grouped by build, the grants that lose rights, and the next step.
+fn status_text(status: &UpgradeStatus, grants: Option<&[NarrowedGrantReport]>) -> String {
     let mut builds = BTreeMap::<_, Vec<NodeName>>::new();
     for (node, build) in &status.nodes {
         builds.entry(*build).or_default().push(*node);
@@ -162,5 +175,42 @@ fn status_text(status: &UpgradeStatus) -> String {
             format!("Level {next} needs the new release on {}.", names(&outdated_nodes))
         }
     };
-    format!("{table}\nThe cluster is at format level {}.\n{advice}\n", status.level)
+
+    let grants = match grants {
+        None | Some([]) if status.level >= FormatLevel::RELEASE_0_5 => String::new(),
+        _ => narrowing_text(grants),
+    };
+    format!("{table}\n{grants}The cluster is at format level {}.\n{advice}\n", status.level)
+}
+
+/// Describes what the upgrade from format level 4 does to grants. `None` if they are unknown.
+fn narrowing_text(grants: Option<&[NarrowedGrantReport]>) -> String {
+    let grants = match grants {
+        Some([]) => return "Every grant keeps all its rights at level 5.\n\n".to_owned(),
+        Some(grants) => grants,
+        None => {
+            return "Some grants may lose rights at level 5. An administrator sees them here once \
+                    the leader runs the new release.\n\n"
+                .to_owned();
+        }
+    };
+
+    let mut table = Table::new(["DIRECTORY", "GRANTED TO", "KEEPS", "LOSES"]);
+    for grant in grants {
+        let remark = if grant.missing { " (missing)" } else { "" };
+        table.row([
+            &format!("{}{remark}", grant.directory),
+            &format!("{} {}", grant.kind, grant.name),
+            &grant.keeps.join(","),
+            &grant.loses.join(","),
+        ]);
+    }
+
+    format!(
+        "These grants lose rights that their bucket policies do not name, or that `anonymous` no \
+         longer gets:\n{table}\n\
+         A leader with the new release already withholds these rights, and level 5 removes them.\n\
+         All other grants keep their rights: those from commands and ACLs, for mirrors and for \
+         Kubernetes.\n\n"
+    )
 }

@@ -4,13 +4,18 @@ use super::Admin;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::format::FormatLevel;
 use dfs_core::format::build::Build;
+use dfs_core::model::NarrowedGrant;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::NodeName;
-use dfs_core::wire::metadata::{NodeMode, RaiseLevel, TakeSnapshot};
+use dfs_core::wire::metadata::{ListNarrowings, NodeMode, RaiseLevel, TakeSnapshot};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-/// Pause between two checks whether a Raft snapshot is complete.
-const SNAPSHOT_POLL: Duration = Duration::from_millis(250);
+/// Pause between two checks whether the leader has finished a step of an upgrade.
+const POLL: Duration = Duration::from_millis(250);
+
+/// Maximum time to wait until the leader has narrowed the grants of format level 4.
+const NARROWING_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// The format level of a cluster, and the builds of its nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,11 +66,48 @@ impl Admin<'_> {
         Ok(UpgradeStatus { level, nodes: metadata.chain(storage).collect() })
     }
 
+    /// Returns the stored grants that lose rights in the upgrade from format level 4.
+    ///
+    /// Returns `None` if the leader runs release 0.4.0, or if the caller is no administrator.
+    pub async fn narrowed_grants(self) -> Result<Option<Vec<NarrowedGrant>>, ClientError> {
+        let mut grants = Vec::new();
+        let mut request = ListNarrowings::default();
+        loop {
+            let page = match self.0.leader.ask(&request, Subject::Cluster).await {
+                Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::NotPermitted)) => {
+                    return Ok(None);
+                }
+                page => page?,
+            };
+
+            grants.extend(page.grants.into_iter().filter(|grant| grant.after != grant.before));
+            request.after = page.next;
+            if request.after.is_none() {
+                return Ok(Some(grants));
+            }
+        }
+    }
+
+    /// Waits until the leader has narrowed the grants of format level 4, which must have been raised.
+    ///
+    /// Returns false if the leader is still working after ten minutes.
+    pub async fn until_grants_narrowed(self) -> Result<bool, ClientError> {
+        let start = Instant::now();
+        let first_page = ListNarrowings::default();
+        while self.0.leader.ask(&first_page, Subject::Cluster).await?.next.is_some() {
+            if start.elapsed() > NARROWING_WAIT_MAX {
+                return Ok(false);
+            }
+            sleep(POLL).await;
+        }
+        Ok(true)
+    }
+
     /// Makes the metadata leader write an up-to-date Raft snapshot, and waits for it.
     pub async fn take_raft_snapshot(self) -> Result<(), ClientError> {
         let request = TakeSnapshot { index: self.status().await?.applied };
         while !self.0.leader.ask(&request, Subject::Cluster).await? {
-            sleep(SNAPSHOT_POLL).await;
+            sleep(POLL).await;
         }
         Ok(())
     }

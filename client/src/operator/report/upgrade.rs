@@ -2,7 +2,9 @@
 
 use crate::admin::cluster::UpgradeStatus;
 use dfs_core::format::build::Build;
+use dfs_core::model::{NarrowedGrant, Principal};
 use dfs_core::types::id::NodeName;
+use dfs_core::types::name::NameBytes;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -17,6 +19,44 @@ pub struct UpgradeReport {
     pub lacking: Vec<String>,
     /// All nodes that are not removed.
     pub nodes: Vec<NodeBuildReport>,
+    /// The grants that lose rights in the upgrade from format level 4. Null if the leader runs
+    /// release 0.4.0, or if the caller is no administrator.
+    pub narrowed_grants: Option<Vec<NarrowedGrantReport>>,
+}
+
+/// A grant that loses rights in the upgrade.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct NarrowedGrantReport {
+    /// The name of the directory, or `/` for the root.
+    #[schemars(with = "String")]
+    pub directory: NameBytes,
+    /// True if a bucket policy names the directory, but it does not exist now.
+    pub missing: bool,
+    /// `user` or `group`.
+    pub kind: &'static str,
+    /// The name of the user or group.
+    pub name: String,
+    /// The rights that the grant keeps.
+    pub keeps: Vec<&'static str>,
+    /// The rights that the grant loses.
+    pub loses: Vec<&'static str>,
+}
+
+impl From<NarrowedGrant> for NarrowedGrantReport {
+    fn from(grant: NarrowedGrant) -> NarrowedGrantReport {
+        let (kind, name) = match grant.principal {
+            Principal::User(name) => ("user", name),
+            Principal::Group(name) => ("group", name),
+        };
+        NarrowedGrantReport {
+            directory: if grant.name.is_empty() { "/".into() } else { grant.name },
+            missing: grant.is_missing,
+            kind,
+            name,
+            keeps: grant.after.words(),
+            loses: grant.before.without(grant.after).words(),
+        }
+    }
 }
 
 /// The build of a node. All fields but the name are null for a metadata node that does not respond.
@@ -34,8 +74,13 @@ pub struct NodeBuildReport {
     pub newest_level: Option<u16>,
 }
 
-impl From<&UpgradeStatus> for UpgradeReport {
-    fn from(status: &UpgradeStatus) -> UpgradeReport {
+impl UpgradeReport {
+    /// Describes the state of an upgrade, and the grants that it narrows if these are known.
+    #[must_use]
+    pub fn new(
+        status: &UpgradeStatus,
+        narrowed_grants: Option<Vec<NarrowedGrantReport>>,
+    ) -> UpgradeReport {
         let report = |(node, build): &(NodeName, Option<Build>)| NodeBuildReport {
             name: node.to_string(),
             version: build.map(|build| build.version.to_string()),
@@ -45,6 +90,7 @@ impl From<&UpgradeStatus> for UpgradeReport {
         };
 
         UpgradeReport {
+            narrowed_grants,
             level: status.level.0,
             next_level: status.next_level().map(|level| level.0),
             lacking: status.lacking().iter().map(NodeName::to_string).collect(),

@@ -6,7 +6,7 @@ use dfs_core::format::{FormatLevel, LevelRange};
 use dfs_core::model::{RaiseLevel, RequestKey};
 use dfs_core::wire::metadata::BackupPosition;
 
-/// The levels of the release after the trial one, which has dropped this tree's level.
+/// The levels of a build that cannot apply an entry from before the trial level.
 const AFTER_TRIAL: LevelRange =
     LevelRange { oldest: FormatLevel::TRIAL, newest: FormatLevel::TRIAL };
 

@@ -36,10 +36,20 @@ pub use host::{HostProblems, ObservedHosts};
 pub use majority::{Majority, indispensable_domain, member_host};
 pub use redundancy::{NodeDoubts, repair_problem};
 
+use crate::format::FormatLevel;
 use crate::wire::metadata::ClusterSummary;
 use crate::wire::problem::{Problem, ProblemKind, Severity};
 
 impl ClusterSummary {
+    /// Removes the problems that a build of this format level cannot decode.
+    #[must_use]
+    pub fn for_level(mut self, level: FormatLevel) -> ClusterSummary {
+        if level < FormatLevel::RELEASE_0_5 {
+            self.problems.retain(|problem| !matches!(problem, Problem::BucketModesOpen(..)));
+        }
+        self
+    }
+
     /// Removes the names of files, unless the summary is for an administrator.
     #[must_use]
     pub fn shown_to(mut self, is_privileged: bool) -> ClusterSummary {
@@ -51,6 +61,9 @@ impl ClusterSummary {
             mirror.hide_names();
         }
         for problem in &mut self.problems {
+            if let Problem::BucketModesOpen(_, names) = problem {
+                names.clear();
+            }
             if let Problem::WastefulFiles(_, files) = problem {
                 for file in files {
                     file.name = None;

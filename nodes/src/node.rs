@@ -311,6 +311,7 @@ impl RoleOpener<'_> {
             ids: IdPool::default(),
             full_quotas: Default::default(),
             expiring_keys: Default::default(),
+            open_buckets: Default::default(),
             writers: Default::default(),
             ample_space: Default::default(),
             contacts: Default::default(),

@@ -253,6 +253,7 @@ impl ErrorKind {
             | Rule::Locked
             | Rule::LockNotAllowed { .. }
             | Rule::NameReserved
+            | Rule::NotAccepted(_)
             | Rule::KeyExpired
             | Rule::PublicAccessBlocked => ErrorKind::Denied,
             Rule::TooManyBuckets { .. }

@@ -167,6 +167,8 @@ impl BucketRefusal {
             BucketRefusal::NoSuchBucket
             | BucketRefusal::NameTaken
             | BucketRefusal::NameReserved
+            | BucketRefusal::NotAccepted(_)
+            | BucketRefusal::TooManyAcceptances
             | BucketRefusal::AlreadyOwned
             | BucketRefusal::TooManyBuckets { .. }
             | BucketRefusal::RemovedBucketsFull

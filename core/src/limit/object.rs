@@ -44,6 +44,10 @@ pub const AWAITED_CHANGE_AGE_MAX_MS: u64 = 5 * 1000;
 ///
 /// Beyond it, the oldest name becomes free.
 pub const FORMER_BUCKETS_PER_OWNER_MAX: u64 = 10_000;
+/// Maximum number of users who accept one bucket. An administrator can confirm it for all others.
+pub const BUCKET_ACCEPTANCES_MAX: usize = 256;
+/// Maximum number of buckets with an open mode that the cluster's status names.
+pub const NAMED_OPEN_BUCKETS_MAX: usize = 20;
 
 /// Maximum number of listings and batch deletions that a gateway sends at once for one user.
 pub const GATEWAY_BULK_REQUESTS_PER_USER_MAX: usize = 8;

@@ -4,6 +4,7 @@ mod authorization;
 pub mod batch;
 pub mod command;
 pub mod decision;
+mod destination;
 pub mod digest;
 pub mod entry;
 mod name_guard;

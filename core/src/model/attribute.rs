@@ -87,6 +87,8 @@ impl FileMode {
     pub const DEFAULT_FILE: FileMode = FileMode(0o644);
     /// The mode that a mount shows for a directory without one.
     pub const DEFAULT_DIRECTORY: FileMode = FileMode(0o755);
+    /// The mode of a directory that only its owner can use.
+    pub const PRIVATE_DIRECTORY: FileMode = FileMode(0o700);
 
     const SET_USER_ID: u32 = 0o4000;
     const SET_GROUP_ID: u32 = 0o2000;

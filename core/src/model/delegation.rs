@@ -1,9 +1,11 @@
 //! Batches of a mount's changes, and the [delegations](crate::lease::delegation) that they ask for.
 
+use super::BucketRefusal;
 use super::{
     Commit, Committed, DeleteFile, DirectoryInfo, FileInfo, FileOwner, ListEntry, MakeDirectory,
     MoveName, MovedName, RemoveDirectory, RequestKey, SetAttributes,
 };
+use crate::format::FormatLevel;
 use crate::model::refusal::Refusal;
 use crate::types::id::{DelegationId, HolderId, InodeId};
 use serde::{Deserialize, Serialize};
@@ -124,6 +126,18 @@ pub struct BatchResult {
     pub refusal: Option<Refusal>,
     /// The sender's delegation after the batch, if it has one.
     pub grant: Option<DelegationGrant>,
+}
+
+impl BatchResult {
+    /// Replaces a refusal that a build of this format level cannot decode.
+    #[must_use]
+    pub fn for_level(mut self, level: FormatLevel) -> BatchResult {
+        let is_new = matches!(self.refusal, Some(Refusal::Bucket(BucketRefusal::NotAccepted(_))));
+        if is_new && level < FormatLevel::RELEASE_0_5 {
+            self.refusal = Some(BucketRefusal::Denied.into());
+        }
+        self
+    }
 }
 
 /// A mount's delegation, as far as one batch has extended it.

@@ -9,8 +9,8 @@ mod kind;
 pub use kind::{Finder, Impact, ProblemKind, Severity};
 
 use crate::format::FormatLevel;
-use crate::model::WaitReason;
 use crate::model::refusal::Refusal;
+use crate::model::{BucketName, WaitReason};
 use crate::placement::erasure::CodingObstacle;
 use crate::placement::location::DomainKind;
 use crate::placement::survival::Exposure;
@@ -183,6 +183,10 @@ pub enum Problem {
     StorageNodesAwaitKey(Vec<NodeId>),
     /// This machine keeps the cluster's root key in its directory.
     RecoveryKeyOnHost(String),
+    /// The modes of this many private buckets admit all local users of a shared mount.
+    ///
+    /// Only administrators get the names of the first ones.
+    BucketModesOpen(u64, Vec<BucketName>),
 }
 
 impl Problem {
@@ -222,6 +226,7 @@ impl Problem {
             Problem::RevocationsAwaited(_) => ProblemKind::RevocationsAwaited,
             Problem::KeysWaiting(_) => ProblemKind::KeysWaiting,
             Problem::KeysExpire(_) => ProblemKind::KeysExpire,
+            Problem::BucketModesOpen(..) => ProblemKind::BucketModesOpen,
             Problem::IdleKeys(_) => ProblemKind::IdleKeys,
             Problem::SignInsDue(..) => ProblemKind::SignInsDue,
             Problem::RecoveryKeyOnHost(_) => ProblemKind::RecoveryKeyOnHost,

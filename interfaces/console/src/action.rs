@@ -3,6 +3,7 @@
 //! Actions check no rights: the cluster does that.
 
 mod account;
+mod bucket_access;
 pub mod buckets;
 mod files;
 mod settings;
@@ -91,8 +92,9 @@ actions! {
     Schedule => settings::schedule,
     TakeSnapshot => settings::take_snapshot,
     NewBucket => buckets::create,
+    AcceptBucket => buckets::accept,
     RemoveBucket => buckets::remove,
-    BucketAccess => buckets::set_access,
+    BucketAccess => bucket_access::set_access,
     Versioning => buckets::set_versioning,
     NewRule => buckets::add_rule,
     RemoveRule => buckets::remove_rule,

@@ -4,10 +4,12 @@ use crate::chunk_map::ChunkMap;
 use crate::route::{ListView, Order};
 use crate::transfer::picture_type;
 use dfs_client::{
-    ByteRange, Client, ClientError, DownloadRequest, FileInfo, FileName, FileTarget, InodeId,
-    NameBytes, Right,
+    ByteRange, Client, ClientError, DownloadRequest, ErrorKind, FileInfo, FileName, FileTarget,
+    InodeId, NameBytes, Right, Rights,
 };
-use dfs_core::wire::metadata::{BucketInfo, FileType, ListEntry, ListLevel, SNAPSHOTS_DIRECTORY};
+use dfs_core::wire::metadata::{
+    BucketInfo, FileType, FoundBucket, ListEntry, ListLevel, SNAPSHOTS_DIRECTORY, Versioning,
+};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,7 +34,10 @@ pub struct Listing {
     pub next: Option<NameBytes>,
     /// The bytes below some of the subdirectories.
     pub sizes: BTreeMap<InodeId, u64>,
-    pub may_write: bool,
+    /// The viewer's rights in the directory, without those that its being read-only rules out.
+    pub rights: Rights,
+    /// True if the viewer cannot write here before accepting the bucket.
+    pub is_unaccepted: bool,
     pub bucket: Option<BucketInfo>,
 }
 
@@ -115,8 +120,12 @@ pub fn name_of(entry: &ListEntry) -> &FileName {
 
 /// Returns the bucket at or above `path`, if the user can see one.
 pub async fn bucket_of(client: &Client, path: Option<&FileName>) -> Option<BucketInfo> {
+    find_bucket(client, path).await.map(|found| found.info)
+}
+
+async fn find_bucket(client: &Client, path: Option<&FileName>) -> Option<FoundBucket> {
     let name = str::from_utf8(path?.components().next()?).ok()?.parse().ok()?;
-    client.buckets().find(&name).await.ok().map(|found| found.info)
+    client.buckets().find(&name).await.ok()
 }
 
 impl Listing {
@@ -129,12 +138,15 @@ impl Listing {
     ) -> Result<Listing, ClientError> {
         let tree = client.tree();
         let (found, bucket) =
-            tokio::join!(tree.find_with_rights(target(directory)), bucket_of(client, directory));
-        let mut listing = Listing { next: after, bucket, ..Listing::default() };
+            tokio::join!(tree.find_with_rights(target(directory)), find_bucket(client, directory));
+        let is_unaccepted = bucket.as_ref().is_some_and(|bucket| *bucket.is_unaccepted);
+        let bucket = bucket.map(|bucket| bucket.info);
+        let mut listing = Listing { next: after, bucket, is_unaccepted, ..Listing::default() };
 
         // A user can pass through a directory to a grant, without any right on it.
         if let Ok(found) = found {
-            listing.may_write = found.rights.has(Right::Write) && !found.is_read_only;
+            let ruled_out = if found.is_read_only { Right::Write.broad() } else { Rights::NONE };
+            listing.rights = found.rights.without(ruled_out);
             if let Some(ListEntry::Directory(info)) = found.entry
                 && let Ok(page) = tree.usage_page(info.inode, None).await
             {
@@ -154,7 +166,12 @@ impl Listing {
                 after: listing.next.take(),
                 limit,
             };
-            let page = tree.list_level_page(&request).await?;
+            let page = match tree.list_level_page(&request).await {
+                Err(error) if error.kind() == ErrorKind::Denied && listing.is_drop_box() => {
+                    return Ok(listing);
+                }
+                page => page?,
+            };
             listing.next = page.entries.last().filter(|_| page.more).map(ListEntry::text);
             searched_names += page.entries.len();
 
@@ -166,6 +183,18 @@ impl Listing {
                 return Ok(listing);
             }
         }
+    }
+
+    /// Returns true if the viewer may add files, but not list them.
+    pub fn is_drop_box(&self) -> bool {
+        self.rights.has(Right::Add) && !self.rights.has(Right::List)
+    }
+
+    /// Returns true if an upload may take the name of a file. With `add`, it must keep the old one.
+    pub fn may_replace(&self) -> bool {
+        let keeps_versions =
+            self.bucket.as_ref().is_some_and(|bucket| bucket.versioning == Versioning::Enabled);
+        self.rights.has(Right::Write) || keeps_versions
     }
 
     /// Keeps the entries that come first in `order`. Returns true if no later name can be among them.

@@ -36,7 +36,9 @@ use crate::workload::work_gate::WorkGate;
 use crate::world::random::Random;
 use contents::Contents;
 use dfs_client::Client;
-use dfs_core::wire::metadata::{BucketChange, BucketInfo, CreateBucket, Signer, Versioning};
+use dfs_core::wire::metadata::{
+    AcceptBucket, BucketChange, BucketInfo, CreateBucket, Signer, Versioning,
+};
 use futures_util::future::try_join_all;
 use key::Key;
 use std::cell::{Cell, RefCell};
@@ -81,6 +83,8 @@ pub struct ObjectUsers<'w> {
     signer: Signer,
     /// Another key of the owner, which may only read below `plain/d/`.
     limited: Signer,
+    /// The owner's keys that lack one of the finer rights.
+    narrow_keys: credential::NarrowKeys,
     /// The number of people who have tried to sign in.
     people: Cell<u64>,
     /// The access keys and temporary keys whose revocation was acknowledged.
@@ -124,7 +128,12 @@ impl<'w> ObjectUsers<'w> {
             let name = name.parse()?;
             let acl = Default::default();
             let request = CreateBucket { name, owner: None, adopts: false, has_locking, acl };
-            Ok::<_, AnyError>(owner_client.buckets().create(&request).await?)
+            let bucket = owner_client.buckets().create(&request).await?;
+
+            // The administrator writes to the buckets too, with the plain client and the mount.
+            let confirmation = AcceptBucket { name: bucket.name.directory(), for_everyone: true };
+            client.buckets().accept(&confirmation).await?;
+            Ok::<_, AnyError>(bucket)
         };
 
         let users = ObjectUsers {
@@ -133,6 +142,7 @@ impl<'w> ObjectUsers<'w> {
             gateways: gateways.to_vec(),
             signer,
             limited: credential::create_limited_key(client).await?,
+            narrow_keys: credential::NarrowKeys::create(client).await?,
             people: Cell::default(),
             revoked: RefCell::default(),
             plain: create_bucket("plain", false).await?,

@@ -108,7 +108,7 @@ struct Fixture {
     placement: GroupPlacement,
     /// The locations of the file's chunks, with the admin's tokens.
     locations: GroupPage,
-    /// Two multipart uploads of the admin.
+    /// Two multipart uploads of the writer.
     multiparts: Vec<Multipart>,
     now: ClusterTime,
     /// The number of unique ids that [`Fixture::number`] has returned.
@@ -217,7 +217,7 @@ impl Fixture {
         for _ in 0..2 {
             let create_request = fixture.create_multipart();
             let key = create_request.request.key.clone();
-            let id = admin.call(&metadata, &create_request).await.unwrap();
+            let id = writer.call(&metadata, &create_request).await.unwrap();
             fixture.multiparts.push(Multipart { key, id });
         }
 

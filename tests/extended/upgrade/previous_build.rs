@@ -7,16 +7,19 @@ use dfs_tests::cluster::{
     Cluster, CommandResult, TIMEOUT, build, bytes, this_build, wait_until, wait_within,
 };
 use dfs_tests::recovery::text;
-use dfs_tests::s3::{Request, key_in};
+use dfs_tests::s3::{Request, S3, key_in};
 use dfs_tests::site::Site;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+/// The format level of the last release.
+const OLD_LEVEL: u16 = FormatLevel::BASE.0;
 /// The format level of the cluster after the upgrade.
-const NEW_LEVEL: u16 = FormatLevel::OLDEST.0 + 1;
+const NEW_LEVEL: u16 = OLD_LEVEL + 1;
 /// The machines with a metadata node and two disks.
 const SERVERS: [u8; 3] = [1, 2, 3];
 /// Only the second bucket keeps versions.
@@ -43,9 +46,9 @@ enum Interface {
     Gateway(String),
 }
 
-/// Returns the path of the last release's program, or of this tree's before the first release.
+/// Returns the path of the last release's program.
 fn previous_build() -> String {
-    std::env::var("PREVIOUS_BUILD").unwrap_or_else(|_| this_build().to_owned())
+    std::env::var("PREVIOUS_BUILD").expect("scripts/upgrade sets PREVIOUS_BUILD")
 }
 
 /// Returns the path of a program that supports [`NEW_LEVEL`].
@@ -287,7 +290,7 @@ impl MixedCluster {
         self.site.start_as(machine, self.site.command_of(build(program), machine, "serve"));
 
         // Wait until both storage nodes of the machine report the program's newest level.
-        let level = if program == new_build() { NEW_LEVEL } else { NEW_LEVEL - 1 };
+        let level = if program == new_build() { NEW_LEVEL } else { OLD_LEVEL };
         let names = [2 * machine - 1, 2 * machine].map(|id| format!("storage-{id}"));
         wait_until("the nodes of the machine run the program", || {
             let status = self.site.json("upgrade status");
@@ -547,7 +550,7 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
         }
     }
 
-    assert_eq!(mixed.site.json("upgrade status")["level"], FormatLevel::OLDEST.0);
+    assert_eq!(mixed.site.json("upgrade status")["level"], OLD_LEVEL);
     repeat_during(
         || mixed.write_and_read_files(2 * steps.len()),
         || drop(mixed.run(new_build(), "upgrade finalize --backup backup")),
@@ -607,6 +610,91 @@ fn a_local_cluster_is_upgraded_node_by_node() {
     assert_eq!(cluster.get("a"), b"content");
 }
 
+#[test]
+#[ignore = "slow; run scripts/upgrade"]
+fn buckets_are_private_before_the_upgrade_is_finalized_and_unconfirmed_only_after_it() {
+    let cluster = Arc::new(start_local("-m 1 -s 1 -g 1"));
+    let s3 = S3::of(cluster.clone()).new_user("eve");
+    s3.bucket("older");
+    for node in ["metadata-1", "storage-1", "gateway-1"] {
+        upgrade_local(&cluster, node);
+    }
+
+    s3.bucket("meanwhile");
+    let status = cluster.run(&["status"]).succeeds().stdout;
+    assert!(status.contains("s3 bucket chmod 0700 older\n"), "{status}");
+
+    let backup = cluster.path().join("backup");
+    cluster.run(&["upgrade", "finalize", "--backup", text(&backup)]).succeeds();
+    s3.bucket("newer");
+    cluster.put("older/a", b"content");
+    cluster.put("meanwhile/a", b"content");
+    cluster.run(&["mkdir", "newer/a"]).fails(11, "s3 bucket accept newer");
+
+    // The previous build does not know the notice, but can still read the status.
+    let mut status = build(&previous_build());
+    status.arg("status").env("DFS_CLUSTER", cluster.path());
+    CommandResult::run(status).succeeds();
+}
+
+/// The gateway and the command line of release 0.4.0 know only rights that include history.
+#[test]
+#[ignore = "slow; run scripts/upgrade"]
+fn the_clients_of_release_0_4_give_only_the_rights_that_they_name() {
+    let cluster = Arc::new(start_local("-m 1 -s 1 -g 1"));
+    let s3 = S3::of(cluster.clone());
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+
+    // Publishes `web/` with a policy and `open/` with a command. Returns the old versions' targets.
+    let publish = |bucket: &str| {
+        s3.bucket(bucket);
+        let statement = json!({"Effect": "Allow", "Principal": "*",
+            "Action": "s3:GetObject", "Resource": format!("arn:aws:s3:::{bucket}/web/*")});
+        let policy = json!({"Statement": [statement]}).to_string();
+        s3.put(&format!("/{bucket}?policy")).body(policy).send().succeeds();
+
+        s3.put(&format!("/{bucket}?versioning")).body(versioning).send().succeeds();
+        let targets = ["web", "open"].map(|directory| {
+            let object = format!("/{bucket}/{directory}/page");
+            let [old, _] = ["old", "new"].map(|text| s3.put(&object).body(text).send().succeeds());
+            format!("{object}?versionId={}", old.header("x-amz-version-id").unwrap())
+        });
+
+        let mut grant = build(&previous_build());
+        grant.args(format!("grant {bucket}/open --group anonymous --allow read").split(' '));
+        grant.env("DFS_CLUSTER", cluster.path());
+        CommandResult::run(grant).succeeds();
+        targets
+    };
+    let check = |targets: &[String]| {
+        for target in targets {
+            let (object, _) = target.split_once('?').unwrap();
+            assert_eq!(s3.anonymous().get(object).send().succeeds().text(), "new");
+            s3.anonymous().get(target).send().fails(403, "AccessDenied");
+        }
+    };
+
+    let early_targets = publish("early");
+    assert_eq!(cluster.json(&["upgrade", "status"])["narrowed_grants"], Value::Null);
+
+    for node in ["metadata-1", "storage-1"] {
+        upgrade_local(&cluster, node);
+    }
+    let status = cluster.run(&["upgrade", "status"]).succeeds().stdout;
+    assert!(status.contains("early/web") && status.contains("early/open"), "{status}");
+    check(&early_targets);
+
+    let backup = cluster.path().join("backup");
+    cluster.run(&["upgrade", "finalize", "--backup", text(&backup)]).succeeds();
+    check(&early_targets);
+    check(&publish("late"));
+
+    s3.put("/late?acl").header("x-amz-acl", "public-read").send().succeeds();
+    s3.put("/late/top").send().succeeds();
+    s3.anonymous().get("/late").send().succeeds();
+    s3.anonymous().get("/late/top").send().fails(403, "AccessDenied");
+}
+
 /// The recovery takes the metadata back to the old level, while the disks stay at the new one.
 #[test]
 #[ignore = "slow; run scripts/upgrade"]
@@ -621,7 +709,7 @@ fn the_backups_of_both_levels_are_recovered() {
     let new_backup = cluster.path().join(format!("old-after-level-{NEW_LEVEL}.backup"));
     cluster.run(&["upgrade", "finalize", "--backup", text(&old_backup)]).succeeds();
 
-    for (backup, level) in [(new_backup, NEW_LEVEL), (old_backup, NEW_LEVEL - 1)] {
+    for (backup, level) in [(new_backup, NEW_LEVEL), (old_backup, OLD_LEVEL)] {
         cluster.launcher(&["kill", "metadata-1"]).succeeds();
         fs::remove_dir_all(cluster.data("metadata-1")).unwrap();
 

@@ -1,9 +1,14 @@
 //! Serves requests about buckets and objects. Their data arrives through ordinary commits.
 
 use super::NamespaceServer;
+use dfs_core::format::FormatLevel;
 use dfs_core::meta::{Caller, LogCommand};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::wire::metadata::{BucketInfo, CreateBucket, Once, OpenObject, OpenedObject};
+use dfs_core::types::id::RequestId;
+use dfs_core::wire::metadata::{
+    BucketInfo, CreateBucket, FileMode, Once, OpenObject, OpenedObject, RequestKey, SetAttributes,
+    SetBucketMode,
+};
 
 impl NamespaceServer {
     /// Writes a request that adds records, if the metadata has free space for them.
@@ -38,12 +43,24 @@ impl NamespaceServer {
         Ok(OpenedObject { locations: self.with_tokens(groups, client)?, ..object })
     }
 
+    /// Creates a bucket. At format level 4, a second log entry makes its new directory private.
     pub(super) async fn create_bucket(
         &self,
         request: Once<CreateBucket>,
         client: &Caller,
     ) -> Result<BucketInfo, Refusal> {
-        self.check_space_for(request.key).await?;
-        self.raft.write_for(client, request).await
+        let key = request.key;
+        let needs_mode =
+            !request.request.adopts && self.raft.state().level < FormatLevel::RELEASE_0_5;
+        let bucket = self.write_if_space(request, client).await?;
+
+        if needs_mode {
+            // Derive the id from the request's, so that a retry does not undo a later chmod.
+            let key = RequestKey { id: RequestId(!key.id.0), session: None, ..key };
+            let mode =
+                SetBucketMode { bucket: bucket.directory, mode: FileMode::PRIVATE_DIRECTORY };
+            self.raft.write(key.of(SetAttributes::from(mode))).await?;
+        }
+        Ok(bucket)
     }
 }

@@ -23,12 +23,16 @@ const QUOTA_COUNT_KEPT: Duration = Duration::from_secs(10);
 /// Timeout for a quota scan. After a timeout, the result covers only the quotas read so far.
 const QUOTA_COUNT_WITHIN: Duration = Duration::from_millis(300);
 
-/// How long a scan for expiring keys is cached for each key that it read, which bounds its load.
-const KEY_SCAN_KEPT_PER_KEY: Duration = Duration::from_millis(2);
+/// How long a scan of keys or buckets is cached for each row that it read, which bounds its load.
+const SCAN_KEPT_PER_ROW: Duration = Duration::from_millis(2);
 
 /// The last scan for expiring keys, and when it finished. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct KeyScanCache(Arc<Mutex<Option<(meta::ExpiryScan, Instant)>>>);
+
+/// The last search for buckets with an open mode, and when it finished. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct BucketScanCache(Arc<Mutex<Option<(meta::OpenBuckets, Instant)>>>);
 
 /// The cached result of the last quota scan. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -126,6 +130,7 @@ impl NamespaceServer {
         let is_recovered = cluster.history.is_recovered();
         problems.extend(self.key_problems(nodes, is_recovered).await?);
         problems.extend(self.expiry_problems().await?);
+        problems.extend(self.bucket_problem().await?);
         Ok(problems)
     }
 
@@ -243,7 +248,7 @@ impl NamespaceServer {
     async fn expiry_problems(&self) -> Result<Vec<Problem>, Refusal> {
         let last_scan = self.expiring_keys.0.lock().clone();
         if let Some((scan, finished_at)) = last_scan
-            && finished_at.elapsed() < KEY_SCAN_KEPT_PER_KEY * scan.key_count
+            && finished_at.elapsed() < SCAN_KEPT_PER_ROW * scan.key_count
         {
             return Ok(scan.problems);
         }
@@ -252,6 +257,24 @@ impl NamespaceServer {
         let scan = self.raft.read_local(move |view| meta::scan_expiries(view, now)).await?;
         *self.expiring_keys.0.lock() = Some((scan.clone(), Instant::now()));
         Ok(scan.problems)
+    }
+
+    /// Reports private buckets that a shared mount shows to everybody. The result is cached.
+    async fn bucket_problem(&self) -> Result<Option<Problem>, Refusal> {
+        let last_scan = self.open_buckets.0.lock().clone();
+        let buckets = match last_scan {
+            Some((buckets, finished_at))
+                if finished_at.elapsed() < SCAN_KEPT_PER_ROW * buckets.searched =>
+            {
+                buckets
+            }
+            _ => {
+                let buckets = self.raft.read_local(|view| meta::open_buckets(view)).await?;
+                *self.open_buckets.0.lock() = Some((buckets.clone(), Instant::now()));
+                buckets
+            }
+        };
+        Ok((buckets.count > 0).then_some(Problem::BucketModesOpen(buckets.count, buckets.names)))
     }
 
     /// Reports quotas that are nearly full or that waste space. The result is cached.

@@ -195,7 +195,7 @@ impl CopyArgs {
         sources: &[RemotePath],
         target: &RemotePath,
     ) -> Result<(), Failure> {
-        target.check_bucket(clients.target).await?;
+        target.accept_bucket(clients.target).await?;
 
         // Decide whether the sources go into the target, or the target is the copy's name. With
         // `--to` or a single source directory, only a trailing slash means "into". Otherwise an

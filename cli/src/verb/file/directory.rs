@@ -8,9 +8,9 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, of_directory};
-use dfs_client::{Client, ClientError, World};
+use dfs_client::naming::remote_path::RemotePath;
+use dfs_client::{Client, World};
 use dfs_core::model::IfNotEmpty;
-use dfs_core::types::name::FileName;
 
 const MAKE_EXAMPLES: &str = "\
 Examples:
@@ -60,8 +60,11 @@ impl MakeDirectoryArgs {
             path.check_new()?;
         }
 
-        self.common.change_each("created", async |world, client, name| {
-            client.tree().make_directory(name, world.wall_clock.now()).await.map(drop)
+        self.common.change_each("created", async |world, client, path| {
+            path.accept_bucket(client).await?;
+            let name = path.below_root()?;
+            let result = client.tree().make_directory(name.clone(), world.wall_clock.now()).await;
+            result.map(drop).map_err(|error| of_directory(error, name))
         })
     }
 }
@@ -69,9 +72,15 @@ impl MakeDirectoryArgs {
 impl RemoveDirectoryArgs {
     /// Removes each directory. Fails for a directory that is not empty.
     pub fn run(self) -> Result<(), Failure> {
-        self.common.change_each("removed", async |_, client, name| {
+        self.common.change_each("removed", async |_, client, path| {
+            path.check_bucket(client).await?;
+            let name = path.below_root()?;
             let expected_inode = None;
-            client.tree().remove_directory(name, IfNotEmpty::Fail, expected_inode).await
+            let result = client
+                .tree()
+                .remove_directory(name.clone(), IfNotEmpty::Fail, expected_inode)
+                .await;
+            result.map_err(|error| of_directory(error, name))
         })
     }
 }
@@ -81,7 +90,7 @@ impl CommonArgs {
     fn change_each(
         &self,
         verb: &str,
-        change: impl AsyncFn(&World, &Client, FileName) -> Result<(), ClientError>,
+        change: impl AsyncFn(&World, &Client, &RemotePath) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let paths = self.names.paths();
 
@@ -89,10 +98,8 @@ impl CommonArgs {
             |world| self.cluster.of(&paths)?.client(world),
             async |world, client| {
                 for_each(&paths, async |path| {
-                    path.check_bucket(client).await?;
                     let name = path.below_root()?;
-                    let result = change(world, client, name.clone()).await;
-                    let outcome = result.map_err(|error| of_directory(error, name));
+                    let outcome = change(world, client, path).await;
                     suggest_home(client, Some(path), outcome).await?;
 
                     if !self.quiet {

@@ -88,7 +88,7 @@ impl MoveArgs {
             let single_move = self.from.clone().map(RemotePath::from).zip(self.to.clone());
             return Ok(single_move.into_iter().collect());
         };
-        target.check_bucket(client).await?;
+        target.accept_bucket(client).await?;
 
         let is_directory = target.means_directory(client).await?;
         check_target(sources.len(), target, is_directory)?;

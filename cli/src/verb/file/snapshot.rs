@@ -324,9 +324,7 @@ impl RestoreArgs {
             part: self.path.clone(),
             to: self.to.as_ref().and_then(|path| path.name.clone()),
         };
-        if let Some(path) = &self.to {
-            path.check_bucket(client).await?;
-        }
+        self.to.as_ref().unwrap_or(directory).accept_bucket(client).await?;
 
         // A restore in place changes existing files, so ask first, and take a snapshot that can
         // undo it.

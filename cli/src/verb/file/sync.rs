@@ -137,11 +137,16 @@ pub async fn synchronise(
     let source = open(source)?;
     let target = open(target_location)?;
 
-    if let (Location::Cluster(root), Side::Cluster(side)) = (target_location, &target)
-        && let Err(failure) = root.check_bucket(&side.client).await
-    {
-        tokio::join!(source.close(), target.close());
-        return Err(failure);
+    if let (Location::Cluster(root), Side::Cluster(side)) = (target_location, &target) {
+        let result = if options.dry_run {
+            root.check_bucket(&side.client).await
+        } else {
+            root.accept_bucket(&side.client).await
+        };
+        if result.is_err() {
+            tokio::join!(source.close(), target.close());
+            return result;
+        }
     }
 
     let view = SyncView::new(options, target_location.to_string());

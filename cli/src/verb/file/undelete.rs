@@ -138,6 +138,14 @@ impl UndeleteArgs {
         path: &RemotePath,
         scope: RestoreScope,
     ) -> Result<(), Failure> {
+        // The path may name a removed bucket, whose directory this command restores.
+        if self.to.is_none()
+            && let Err(failure) = path.accept_bucket(client).await
+            && failure.kind != FailureKind::NotFound
+        {
+            return Err(failure);
+        }
+
         if let Some(name) = path.file() {
             // With `-r`, the name may have belonged to a file or to a directory. Restore whichever
             // was deleted last. With `--as-of`, always treat it as a directory.
@@ -164,7 +172,7 @@ impl UndeleteArgs {
                 .hint("specify the full new name"));
         }
 
-        path.check_bucket(client).await?;
+        path.accept_bucket(client).await?;
         Ok(path.name.clone())
     }
 

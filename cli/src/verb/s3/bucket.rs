@@ -2,7 +2,7 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::deletion::DeletionArgs;
-use crate::command::name_argument::bucket_name;
+use crate::command::name_argument::{bucket_name, directory_name};
 use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
@@ -11,8 +11,10 @@ use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::BucketReport;
 use dfs_client::report::moment::utc;
-use dfs_client::{BucketDirectory, Client};
-use dfs_core::wire::metadata::{BucketAcl, BucketName, CreateBucket, Versioning};
+use dfs_client::{BucketDirectory, Client, FileName, audience};
+use dfs_core::wire::metadata::{
+    AcceptBucket, BucketAcl, BucketName, CreateBucket, FileMode, Versioning,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -42,6 +44,27 @@ Example:
 
 The new owner gets full access, and the bucket counts towards their quota. The former owner loses \
 their grant on the bucket.";
+
+const ACCEPT_EXAMPLES: &str = "\
+Example:
+  dfs-cli s3 bucket accept reports
+
+A bucket's owner can read all files in it. So if another user has created a bucket, dfs-cli, mounts \
+and the console write there only after you have accepted it. A write to an s3:// path accepts its \
+bucket too. You still need a grant.";
+
+const CONFIRM_EXAMPLES: &str = "\
+Example:
+  dfs-cli s3 bucket confirm reports
+
+First check that no program uses the name for files that the bucket's owner must not read.";
+
+const CHMOD_EXAMPLES: &str = "\
+Examples:
+  dfs-cli s3 bucket chmod 0700 payroll backups
+  dfs-cli s3 bucket chmod 0755 photos
+
+A new bucket has the mode 0700. Only shared mounts enforce modes. You need `manage` on the bucket.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
@@ -90,6 +113,24 @@ enum BucketVerb {
         #[command(flatten)]
         cluster: ClusterArgs,
     },
+    /// Let your writes enter a bucket that another user has created
+    #[command(after_help = ACCEPT_EXAMPLES)]
+    Accept(AcceptArgs),
+    /// Accept a user's bucket for all users (administrators only)
+    #[command(after_help = CONFIRM_EXAMPLES)]
+    Confirm(AcceptArgs),
+    /// Decide which local users of a shared mount can enter buckets
+    #[command(after_help = CHMOD_EXAMPLES)]
+    Chmod {
+        /// Mode for the buckets' directories, in octal
+        #[arg(value_parser = octal_mode)]
+        mode: FileMode,
+        /// Names of the buckets
+        #[arg(value_name = "NAME", required = true, value_parser = bucket_name())]
+        names: Vec<BucketName>,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
     /// List the buckets in which you have a grant; administrators see all buckets
     #[command(visible_alias = "ls", after_help = "Example:\n  dfs-cli s3 bucket list")]
     List {
@@ -126,11 +167,23 @@ struct NewBucketArgs {
     cluster: ClusterArgs,
 }
 
+#[derive(Args, Debug)]
+struct AcceptArgs {
+    /// Name of the bucket
+    #[arg(value_parser = directory_name())]
+    name: FileName,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
 impl BucketArgs {
     pub fn run(self) -> Result<(), Failure> {
         let (BucketVerb::Create { bucket: NewBucketArgs { cluster, .. }, .. }
         | BucketVerb::Adopt { bucket: NewBucketArgs { cluster, .. }, .. }
         | BucketVerb::Set { cluster, .. }
+        | BucketVerb::Accept(AcceptArgs { cluster, .. })
+        | BucketVerb::Confirm(AcceptArgs { cluster, .. })
+        | BucketVerb::Chmod { cluster, .. }
         | BucketVerb::List { cluster, .. }
         | BucketVerb::Remove { cluster, .. }) = &self.verb;
 
@@ -157,6 +210,20 @@ impl BucketArgs {
                     note(format_args!("{name} is now a bucket owned by {owner}"));
                     Ok(())
                 }
+                BucketVerb::Accept(AcceptArgs { name, .. }) => {
+                    accept(client, AcceptBucket { name: name.clone(), for_everyone: false }).await
+                }
+                BucketVerb::Confirm(AcceptArgs { name, .. }) => {
+                    accept(client, AcceptBucket { name: name.clone(), for_everyone: true }).await
+                }
+                BucketVerb::Chmod { mode, names, .. } => {
+                    for name in names {
+                        let directory = client.buckets().find(name).await?.info.directory;
+                        client.buckets().set_mode(directory, *mode).await?;
+                        note(format_args!("{name} now has the mode {:04o}", u32::from(*mode)));
+                    }
+                    Ok(())
+                }
                 BucketVerb::List { json, .. } => list(client, *json).await,
                 BucketVerb::Remove { name, keep_files, .. } => {
                     remove(client, name, *keep_files).await
@@ -181,21 +248,48 @@ async fn create(client: &Client, request: CreateBucket) -> Result<(), Failure> {
     Ok(())
 }
 
+async fn accept(client: &Client, request: AcceptBucket) -> Result<(), Failure> {
+    let name = &request.name;
+    let verb = if request.for_everyone { "confirmed" } else { "accepted" };
+
+    match client.buckets().accept(&request).await? {
+        Some(owner) => note(format_args!("{verb} {name}; {owner} can read all files in it")),
+        None => note(format_args!("{name} does not need to be {verb}")),
+    }
+    Ok(())
+}
+
+fn octal_mode(text: &str) -> Result<FileMode, &'static str> {
+    let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777);
+    mode.map(FileMode::from).ok_or("use an octal mode, such as 0700")
+}
+
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let buckets = client.buckets().list().await?;
+    let exposures = client.grants().exposures(&buckets).await?;
+    let rows = buckets.iter().zip(exposures);
     if as_json {
-        return print_lines(buckets.iter().map(BucketReport::from));
+        return print_lines(rows.map(|(bucket, exposure)| BucketReport::new(bucket, exposure)));
     }
     if buckets.is_empty() {
         note("there are no buckets; see `dfs-cli s3 bucket --help`");
         return Ok(());
     }
 
-    let mut table = Table::new(["BUCKET", "OWNER", "SINCE (UTC)", "VERSIONING", "OBJECT LOCK"]);
-    for bucket in &buckets {
-        let BucketReport { name, owner, versioning, object_lock, .. } = bucket.into();
+    let mut table =
+        Table::new(["BUCKET", "OWNER", "SINCE (UTC)", "VERSIONING", "OBJECT LOCK", "ACCESS"]);
+    for (bucket, exposure) in rows {
+        let BucketReport { name, owner, versioning, object_lock, .. } =
+            BucketReport::new(bucket, exposure);
         let object_lock = if object_lock { "on" } else { "off" };
-        table.row([&name, &owner, &utc(bucket.created), &versioning, &object_lock]);
+        table.row([
+            &name,
+            &owner,
+            &utc(bucket.created),
+            &versioning,
+            &object_lock,
+            &audience::describe(exposure),
+        ]);
     }
     print(table)
 }

@@ -4,12 +4,13 @@ use super::Objects;
 use crate::files::connection::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::listing::all_pages;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{
-    BucketChange, BucketDetails, BucketInfo, BucketName, BucketRefusal, ChangeBucket,
-    ChangedGrants, CreateBucket, FindBucket, FoundBucket, KeySelection, ListBuckets, RemoveBucket,
-    SetBucketLimit, SetBucketOwner, ShowBucket,
+    AcceptBucket, BucketChange, BucketDetails, BucketInfo, BucketName, BucketRefusal, ChangeBucket,
+    ChangedGrants, CreateBucket, FileMode, FindBucket, FoundBucket, KeySelection, ListBuckets,
+    RemoveBucket, SetAttributes, SetBucketLimit, SetBucketMode, SetBucketOwner, ShowBucket,
 };
 use std::sync::Arc;
 
@@ -83,6 +84,40 @@ impl Buckets<'_> {
     /// The bucket or the user does not exist.
     pub async fn set_owner(self, bucket: InodeId, owner: &str) -> Result<BucketInfo, ClientError> {
         self.0.ask_once(&SetBucketOwner { bucket, owner: owner.to_owned() }, Subject::Cluster).await
+    }
+
+    /// Lets this user's writes enter a bucket that another user has created.
+    ///
+    /// Returns the bucket's owner, or `None` if there was nothing to accept.
+    ///
+    /// # Errors
+    /// There is no such bucket, or a user who is no administrator accepts it for everyone.
+    pub async fn accept(self, request: &AcceptBucket) -> Result<Option<String>, ClientError> {
+        match self.0.leader.ask(request, Subject::Cluster).await {
+            // Before format level 5, all buckets count as confirmed.
+            Err(ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod)) => {
+                let name = request.name.to_string().parse();
+                let name =
+                    name.map_err(|_| ClientError::Refused(BucketRefusal::NoSuchBucket.into()))?;
+                self.find(&name).await.map(|_| None)
+            }
+            result => result,
+        }
+    }
+
+    /// Sets the mode of a bucket's directory, which decides who can enter it in a shared mount.
+    ///
+    /// # Errors
+    /// There is no such bucket, or this client may not manage it.
+    pub async fn set_mode(self, bucket: InodeId, mode: FileMode) -> Result<(), ClientError> {
+        let request = SetBucketMode { bucket, mode };
+        match self.0.ask_once(&request, Subject::Cluster).await {
+            // Before format level 5, the directory can only get an ordinary mode.
+            Err(ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod)) => {
+                self.0.ask_once(&SetAttributes::from(request), Subject::Cluster).await.map(drop)
+            }
+            result => result,
+        }
     }
 
     /// Changes one setting of a bucket. Returns the grants that have changed.

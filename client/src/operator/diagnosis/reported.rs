@@ -330,7 +330,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
 
             let chmod = ShellCommand::dfs("s3 bucket chmod 0700");
             let chmod = names.iter().fold(chmod, |command, name| command.operand(name.as_str()));
-            let remedy = advise("close their directories, or choose the mode 0755 to keep them open");
+            let remedy = advise("set the mode 0700, or 0755 for a bucket that is to stay open");
             (message, remedy.with_command(chmod))
         }
         Reported::RecoveryKeyOnHost(host) => (

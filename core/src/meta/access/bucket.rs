@@ -1,15 +1,18 @@
 //! Creates, removes and lists buckets, and decides who may do that.
 
-use super::{Access, Permit, bucket_setting, directory_of, reserved_name, user};
+use super::{Access, Permit, bucket_mode, bucket_setting, directory_of, reserved_name, user};
+use crate::format::Added;
 use crate::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
 use crate::meta::cluster::{allotment, privilege, query};
 use crate::meta::commit::multipart;
 use crate::meta::inode::requester::NOBODY;
-use crate::meta::inode::{account, bucket, fence, grants, inodes, mark, public_access, retention};
+use crate::meta::inode::{
+    acceptance, account, bucket, fence, grants, inodes, mark, public_access, retention,
+};
 use crate::meta::record::{EntryTarget, Resource};
 use crate::meta::state::{
-    BUCKET_SETTINGS, BUCKETS, KEPT_VERSIONS, LOCK_LIMITS, MULTIPARTS, OWNED_BUCKETS, Transaction,
-    USERS,
+    BUCKET_MODES, BUCKET_SETTINGS, BUCKETS, KEPT_VERSIONS, LOCK_LIMITS, MULTIPARTS, OWNED_BUCKETS,
+    Transaction, USERS,
 };
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::path::{self, NameLookup};
@@ -68,10 +71,14 @@ pub fn create(
     let mut make_directory =
         MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: true };
     make_directory.attributes.owner = user.settings.owner;
+    make_directory.attributes.mode = bucket_mode::initial(tx);
     let directory = match adopted_directory {
         Some(directory) => directory,
         None => directory::make(tx, &make_directory)?.inode,
     };
+    if adopted_directory.is_none() && make_directory.attributes.mode.is_some() {
+        tx.put(BUCKET_MODES, directory, &());
+    }
     mark::change(tx, directory, |marks| marks.is_bucket = true)?;
 
     // Give the owner all rights, on top of the requested ACL. Object lock also needs versioning.
@@ -101,6 +108,12 @@ pub fn create(
 
     privilege::give(tx, Privilege::BucketOwner(directory, bucket.owner.clone()))?;
     register(tx, &bucket)?;
+
+    // An adopted directory takes no new name, so it stays as confirmed as it was.
+    match adopted_directory {
+        Some(_) => acceptance::handle_new_owner(tx, &bucket)?,
+        None => acceptance::handle_new_bucket(tx, &bucket)?,
+    }
     Ok(bucket)
 }
 
@@ -111,7 +124,7 @@ pub fn set_owner(
 ) -> Result<BucketInfo, MetadataError> {
     let id = request.bucket;
     let old_bucket = bucket::existing(&tx.state, request.bucket)?;
-    let lock_days = user::existing(&tx.state, &request.owner)?.settings.lock_days;
+    let settings = user::existing(&tx.state, &request.owner)?.settings;
     let new_bucket = BucketInfo { owner: request.owner.clone(), ..old_bucket.clone() };
     privilege::give(tx, Privilege::BucketOwner(id, new_bucket.owner.clone()))?;
     if new_bucket == old_bucket {
@@ -121,9 +134,12 @@ pub fn set_owner(
     privilege::withdraw(tx, Privilege::BucketOwner(id, old_bucket.owner.clone()))?;
     unregister(tx, &old_bucket)?;
     register(tx, &new_bucket)?;
+    acceptance::handle_new_owner(tx, &new_bucket)?;
+    bucket_mode::handle_new_owner(tx, id, settings.owner)?;
+
     // If the bucket limits object lock retention, the new owner's limit now applies.
     if LOCK_LIMITS.contains(&tx.state, id)? {
-        tx.put(LOCK_LIMITS, id, &lock_days.into());
+        tx.put(LOCK_LIMITS, id, &settings.lock_days.into());
     }
 
     // Remove the old owner from the ACL. Setting the ACL grants all rights to the new owner.
@@ -200,6 +216,9 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     tx.delete(BUCKET_SETTINGS, id);
     if LOCK_LIMITS.contains(&tx.state, id)? {
         tx.delete(LOCK_LIMITS, id);
+    }
+    if BUCKET_MODES.contains(&tx.state, id)? {
+        tx.delete(BUCKET_MODES, id);
     }
     unregister(tx, &bucket)?;
     if request.keeps_files {
@@ -344,7 +363,9 @@ impl Access<'_> {
         let mut expiry_rules = record.settings.lifecycle;
         expiry_rules.retain(|rule| self.is_signed() && rule.is_enabled && rule.expiry.is_some());
 
+        let unaccepted_owner = acceptance::unaccepted_owner(self.view, &self.requester, id)?;
         Ok(FoundBucket {
+            is_unaccepted: Added(unaccepted_owner.is_some()),
             info: BUCKETS.referred(self.view, id)?,
             rights,
             has_grant_below,

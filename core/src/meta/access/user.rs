@@ -12,14 +12,11 @@ use crate::meta::tree::{directory, quota};
 use crate::model::refusal::Refusal;
 use crate::model::{
     ADMINISTRATORS, ANONYMOUS, AddUser, ChangeUser, ChangedUser, ClearHome, CredentialId, EVERYONE,
-    EventPlace, FileTarget, GroupMembership, Home, MakeDirectory, MirrorRefusal, Principal,
-    Privilege, Quota, RemoveUser, Revoked, Rights, SetBucketLimit, SetMembership, SetNote,
-    SetQuota, UserSettings,
+    EventPlace, FileMode, FileTarget, GroupMembership, Home, MakeDirectory, MirrorRefusal,
+    Principal, Privilege, Quota, RemoveUser, Revoked, Rights, SetBucketLimit, SetMembership,
+    SetNote, SetQuota, UserSettings,
 };
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
-
-/// The permissions of a new home directory, if its user has a Unix owner.
-const HOME_MODE: u32 = 0o700;
 
 /// Adds a user. Returns its home directory, if it gets one.
 pub fn add(
@@ -48,7 +45,7 @@ pub fn add(
         && matches!(path::look(&tx.state, &make_home.path)?, NameLookup::Free(_))
     {
         make_home.attributes.owner = settings.owner;
-        make_home.attributes.mode = Some(HOME_MODE.into());
+        make_home.attributes.mode = Some(FileMode::PRIVATE_DIRECTORY);
     }
     let home = directory::make_for_grant(tx, &make_home)?.ok_or(MirrorRefusal::ReadOnly)?;
 

@@ -9,7 +9,7 @@ use crate::limit::{
     DIRECTORY_REVOCATIONS_MAX, INDEXED_DIRECTORIES_MAX,
 };
 use crate::meta::inode::requester::Requester;
-use crate::meta::inode::{bucket, description, fence, inodes, mark, quota};
+use crate::meta::inode::{acceptance, bucket, description, fence, inodes, mark, quota};
 use crate::meta::record::DelegationRecord;
 use crate::meta::state::{DELEGATED, LEASE_HOLDERS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -140,7 +140,9 @@ fn is_available(tx: &Transaction<'_>, directory: InodeId) -> Result<bool, StateE
     }
 
     let marked = mark::above(view, directory)?;
-    Ok(Requester::of(tx)?.in_directory(view, directory)?.has(Right::Write)
+    let requester = Requester::of(tx)?;
+    Ok(requester.in_directory(view, directory)?.has(Right::Write)
+        && acceptance::refusing_bucket(view, &requester, directory)?.is_none()
         && bucket::versioned_among(view, &marked)?.is_none()
         && !fence::has_read_only(view, &marked)?
         && !is_quota_scarce(view, directory)?)

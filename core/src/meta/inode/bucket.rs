@@ -5,14 +5,25 @@
 
 use super::{description, fence, inodes, mark, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, MarkedDirectories};
-use crate::meta::state::{BUCKETS, Transaction};
+use crate::meta::state::{BUCKET_MODES, BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{BucketInfo, BucketRefusal, ObjectLock, Versioning};
+use crate::model::{BucketInfo, BucketRefusal, FileMode, ObjectLock, Versioning};
 use crate::types::id::InodeId;
 
 /// Returns the bucket with this directory.
 pub fn existing(view: &dyn StateReader, directory: InodeId) -> Result<BucketInfo, MetadataError> {
     Ok(BUCKETS.get(view, directory)?.ok_or(BucketRefusal::NoSuchBucket)?)
+}
+
+/// Returns true if a directory has the private mode of a bucket, which entries do not inherit.
+pub fn has_private_mode(
+    view: &dyn StateReader,
+    directory: InodeId,
+    record: &InodeRecord,
+) -> Result<bool, StateError> {
+    Ok(record.attributes.mode == Some(FileMode::PRIVATE_DIRECTORY)
+        && record.directory().is_some_and(|state| state.marks.is_bucket)
+        && BUCKET_MODES.contains(view, directory)?)
 }
 
 /// Returns the bucket among a file's ancestors `marked`, if there is one.

@@ -3,7 +3,7 @@
 //! The command line, mounts and S3 all use these rules. `docs/concepts/interfaces.md` has them as a
 //! table.
 
-use super::inodes;
+use super::{bucket, inodes};
 use crate::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
 use crate::meta::record::InodeRecord;
 use crate::meta::state::{Transaction, USERS};
@@ -145,8 +145,11 @@ impl NewAttributes {
         let inherited_acl = match replaced {
             Some(old) => Acl::stored(&old.extended, ACCESS_ACL).map(apply_mode),
             None => {
-                let InodeRecord { attributes, extended, .. } =
-                    inodes::referred(&tx.state, directory)?;
+                let mut parent = inodes::referred(&tx.state, directory)?;
+                if bucket::has_private_mode(&tx.state, directory, &parent)? {
+                    parent.attributes.mode = None;
+                }
+                let InodeRecord { attributes, extended, .. } = parent;
                 let user = match self.attributes.owner {
                     Some(_) => None,
                     None => USERS.get(&tx.state, tx.request.user.clone())?,

@@ -1,6 +1,6 @@
 //! Reads and writes inodes, and keeps the cluster's totals and the usage sums up to date.
 
-use super::{arrival, grants, hold, past, reclaimable, usage};
+use super::{acceptance, arrival, grants, hold, past, reclaimable, usage};
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord, NameTime};
 use crate::meta::state::{INODES, KEPT_AS, ORIGINALS, Transaction};
 use crate::meta::table::{StateError, StateReader};
@@ -126,6 +126,7 @@ pub fn delete(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
     }
     if is_directory {
         arrival::forget(tx, id)?;
+        acceptance::forget(tx, id)?;
     }
 
     // Only a marked directory (one with settings of its own) can have grants.

@@ -144,6 +144,8 @@ impl Command {
             Command::RevokeAccessKey(revoke) => access.may_revoke_key(revoke),
             Command::CreateBucket(create) => access.may_create_bucket(create),
             Command::RemoveBucket(remove) => access.may_manage_bucket(remove.bucket),
+            Command::AcceptBucket(accept) => access.may_accept(accept),
+            Command::SetBucketMode(set) => access.may_manage_bucket(set.bucket),
             Command::ChangeBucket(change) => access.may_manage_bucket(change.bucket),
             Command::PutDirectory(put) => access.may_put_directory(put),
             Command::DeleteObjects(delete) => access.may_delete_objects(delete),

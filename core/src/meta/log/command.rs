@@ -29,7 +29,8 @@ use crate::meta::access::lost_claim::TakeClaims;
 use crate::meta::access::sign_on::{self, RecordSignIn};
 use crate::meta::access::signer::{self, ExpireCredentials};
 use crate::meta::access::{
-    acceptance, bucket, bucket_mode, bucket_setting, credential, grant, key, lost_claim, mirrored_directory, user,
+    acceptance, bucket, bucket_mode, bucket_setting, credential, grant, key, lost_claim,
+    mirrored_directory, user,
 };
 use crate::meta::blob::allocation::{Allocation, PlaceGroup};
 use crate::meta::blob::report;
@@ -83,9 +84,9 @@ use crate::model::SetPassword;
 use crate::model::encryption::EncryptionKey;
 use crate::model::token::TokenSecret;
 use crate::model::{
-    AbandonedReference, AbortMultipart, AbortUpload, AcceptBucket, AccessKeyInfo, AddUser, AdmitKey,
-    AdvanceCoding, AdvanceMirror, AppliedClass, ApplyClass, BatchResult, BindUser, BucketInfo,
-    CacheClaim, ChangeBucket, ChangeGrant, ChangeMirror, ChangeObject, ChangeSettings,
+    AbandonedReference, AbortMultipart, AbortUpload, AcceptBucket, AccessKeyInfo, AddUser,
+    AdmitKey, AdvanceCoding, AdvanceMirror, AppliedClass, ApplyClass, BatchResult, BindUser,
+    BucketInfo, CacheClaim, ChangeBucket, ChangeGrant, ChangeMirror, ChangeObject, ChangeSettings,
     ChangeSnapshot, ChangeUser, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication,
     ChangedUser, ClearHome, CommitTarget, Committed, CompleteMultipart, CreateBucket,
     CreateMultipart, CreateSnapshot, DelegationStep, DeleteFile, DeleteFiles, DeleteObject,
@@ -96,10 +97,11 @@ use crate::model::{
     PrivateKey, Purge, Purged, PutDirectory, RaiseLevel, RecordMirrorCopy, RecordOriginals,
     RecordPrepared, RecordSetup, RemoveBucket, RemoveDirectory, RemoveHost, RemoveProvider,
     RemoveUser, ReportStoppedQueue, RequestKey, ReserveInodes, ResumeSession, RevokeAccessKey,
-    RevokeInvitation, RevokeIssuers, RootReadiness, SetAttributes, SetBucketLimit, SetBucketMode, SetBucketOwner,
-    SetClaim, SetClass, SetIssuer, SetKeyHost, SetMembership, SetMirroredFacts, SetNodeMode,
-    SetNote, SetProvider, SetQuota, SetReferenceCopies, SetReplication, SetSnapshotSchedule,
-    SkipRevocationLists, SnapshotInfo, StoredObject, TakeMirrorSnapshot, TouchFiles,
+    RevokeInvitation, RevokeIssuers, RootReadiness, SetAttributes, SetBucketLimit, SetBucketMode,
+    SetBucketOwner, SetClaim, SetClass, SetIssuer, SetKeyHost, SetMembership, SetMirroredFacts,
+    SetNodeMode, SetNote, SetProvider, SetQuota, SetReferenceCopies, SetReplication,
+    SetSnapshotSchedule, SkipRevocationLists, SnapshotInfo, StoredObject, TakeMirrorSnapshot,
+    TouchFiles,
 };
 use crate::placement::class::ClassPreference;
 use crate::settings::ClusterSettings;

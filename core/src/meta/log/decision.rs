@@ -178,6 +178,8 @@ impl Command {
             | Command::CompleteMultipart(_)
             | Command::AbortMultipart(_)
             | Command::ExpireObjects(_)
+            | Command::AcceptBucket(_)
+            | Command::SetBucketMode(_)
             | Command::SetNote(_) => false,
         }
     }

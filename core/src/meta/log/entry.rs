@@ -219,7 +219,9 @@ impl Entry {
     /// Checks the caller's rights, runs the command, and records its events.
     fn authorize_and_run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
         exclusion::check_fence(tx)?;
-        let permit = self.command.authorize(&Access::in_log(tx, &self.caller)?)?;
+        let access = Access::in_log(tx, &self.caller)?;
+        let permit = self.command.authorize(&access)?;
+        self.command.check_destination(&access)?;
         tx.request.only_adds = permit.only_adds();
         self.command.check_names_in_use(&tx.state, &self.caller)?;
 

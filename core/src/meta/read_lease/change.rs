@@ -13,7 +13,7 @@ use crate::meta::read_lease::invalidation::{AppliedChange, Invalidation, LeasePa
 use crate::meta::record::{InodeRecord, MarkedDirectories};
 use crate::meta::state::{
     ACCOUNTS, BUCKET_SETTINGS, BUCKETS, DELEGATED, ENTRIES, GRANTED_BY, GRANTED_TO, GRANTS, INODES,
-    QUOTAS, REQUESTS, REVOKED, ROOTS, USAGE, USERS,
+    QUOTAS, REQUESTS, REVOKED, ROOTS, UNCONFIRMED_BUCKETS, USAGE, USERS,
 };
 use crate::meta::table::{StateError, StateOverlay, StateReader};
 use crate::meta::tree::path;
@@ -128,6 +128,10 @@ impl Comparison<'_> {
                 if self.differs(|view| public_access::block_above(view, directory))? {
                     self.invalidate_rights(directory);
                 }
+                self.hide(key);
+            }
+            RowKind::Acceptance => {
+                self.invalidate(Invalidation::Tree(UNCONFIRMED_BUCKETS.decode_key(key)?));
                 self.hide(key);
             }
             RowKind::BucketSettings => {

@@ -2,7 +2,7 @@
 
 use crate::limit::DEPTH_MAX;
 use crate::meta::access::{Access, Permit};
-use crate::meta::inode::{bucket, fence, inodes};
+use crate::meta::inode::{acceptance, bucket, fence, inodes};
 use crate::meta::record::{InodeRecord, MarkedDirectories};
 use crate::meta::state::INODES;
 use crate::meta::table::StateError;
@@ -30,6 +30,8 @@ pub struct DirectoryScope {
     parent: Option<InodeId>,
     is_versioned: bool,
     is_read_only: bool,
+    /// True in a bucket that the caller has yet to accept.
+    is_unaccepted: bool,
 }
 
 impl DirectoryScope {
@@ -39,8 +41,12 @@ impl DirectoryScope {
 
         let is_sealed = self.is_versioned && !self.rights.is_empty();
         let is_read_only = self.is_read_only && self.rights.has(Right::Write);
-        let rights =
-            if is_read_only { self.rights.without(Right::Write.broad()) } else { self.rights };
+        let is_unaccepted = self.is_unaccepted && !self.is_read_only && self.rights.has(Right::Add);
+        let rights = if is_read_only || is_unaccepted {
+            self.rights.without(Right::Write.broad())
+        } else {
+            self.rights
+        };
         FoundEntry { entry: Some(entry), rights, is_sealed, is_read_only }
     }
 }
@@ -79,6 +85,7 @@ impl DirectoryScopes {
             parent: None,
             is_versioned: false,
             is_read_only: false,
+            is_unaccepted: false,
         };
         let mut scope = parent.map_or(above_root, |id| self.0[&id]);
 
@@ -92,6 +99,10 @@ impl DirectoryScopes {
                 let marked = MarkedDirectories(vec![id]);
                 scope.is_versioned |= bucket::versioned_among(access.view, &marked)?.is_some();
                 scope.is_read_only |= fence::has_read_only(access.view, &marked)?;
+            }
+            if parent == Some(InodeId::ROOT) {
+                let owner = acceptance::unaccepted_owner(access.view, &access.requester, id)?;
+                scope.is_unaccepted = owner.is_some();
             }
             scope.parent = parent.replace(id);
             self.0.insert(id, scope);

@@ -2,6 +2,7 @@
 
 use super::{MarkedDirectories, TrashKey};
 use crate::format::{Added, FormatLevel};
+use crate::limit::BUCKET_ACCEPTANCES_MAX;
 use crate::model::encryption::EncryptionKey;
 use crate::model::token::TokenSecret;
 use crate::model::{
@@ -12,6 +13,7 @@ use crate::types::id::{CommitNumber, InodeId};
 use crate::types::name::NameBytes;
 use crate::types::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A bucket's settings. The record exists only if the bucket has any.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +60,32 @@ pub struct PolicyRights {
     /// them.
     #[serde(with = "crate::model::withdrawal")]
     pub added: Rights,
+}
+
+/// The users whose native writes may enter a bucket that no administrator has confirmed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnconfirmedBucket {
+    /// The bucket's owner, or its last one if the directory is no longer a bucket.
+    pub owner: String,
+    /// At most [`BUCKET_ACCEPTANCES_MAX`] other users.
+    pub accepted_by: BTreeSet<String>,
+}
+
+impl UnconfirmedBucket {
+    /// Returns true if the user knows that the directory is this bucket.
+    #[must_use]
+    pub fn admits(&self, user: &str) -> bool {
+        self.owner == user || self.accepted_by.contains(user)
+    }
+
+    /// Adds a user. Returns false if the list is full.
+    pub fn accept(&mut self, user: String) -> bool {
+        let has_space = self.accepted_by.len() < BUCKET_ACCEPTANCES_MAX;
+        if has_space {
+            self.accepted_by.insert(user);
+        }
+        has_space
+    }
 }
 
 /// The previous use of a top-level name that was removed or renamed.

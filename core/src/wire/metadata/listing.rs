@@ -52,7 +52,7 @@ pub struct FoundEntry {
     /// The file or directory, if there is one.
     pub entry: Option<ListEntry>,
     /// The caller's rights on the entry. If the name does not exist, the rights that would apply to
-    /// it.
+    /// it. They lack `write` in a bucket that the caller has yet to accept.
     pub rights: Rights,
     /// True if the name is in a bucket with versioning, whether or not it exists.
     ///

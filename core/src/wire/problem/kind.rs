@@ -98,6 +98,7 @@ problem_kinds! {
     ClientClockDiffers     "client_clock_differs"      Notice      Client;
     IdleKeys               "idle_keys"                 Notice      Leader;
     SignInsDue             "sign_ins_due"              Notice      Leader;
+    BucketModesOpen        "bucket_modes_open"         Notice      Leader;
     QuotasNearlyFull       "quotas_nearly_full"        Notice      Leader;
     WastefulFiles          "wasteful_files"            Notice      Leader;
     UnknownChunks          "unknown_chunks"            Notice      Leader;

@@ -17,7 +17,7 @@ fn a_user_gets_no_bucket_while_its_removed_ones_have_more_in_the_trash_than_its_
 
     // Two removed buckets leave 120 bytes in the trash, which exceeds the quota of 100.
     for name in ["first", "second"] {
-        let bucket = machine.once(new_bucket(name)).unwrap().directory;
+        let bucket = machine.add_bucket(name);
         let file = format!("{name}/a");
         machine.as_admin(|machine| {
             machine.store(&file, 60).unwrap();

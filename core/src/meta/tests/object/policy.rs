@@ -12,7 +12,7 @@ pub(super) fn anonymous() -> Principal {
 pub(super) fn published() -> Bucket {
     let mut machine = Machine::checked();
     machine.signer = machine.add_signer("alice");
-    let id = machine.once(new_bucket("pics")).unwrap().directory;
+    let id = machine.add_bucket("pics");
     let mut bucket = Bucket { machine, id };
 
     let below = Some(name("site/web"));

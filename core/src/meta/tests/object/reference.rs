@@ -578,7 +578,7 @@ fn a_recovery_keeps_every_reference_that_needs_no_client() {
 fn versions_and_parts_are_listed_in_pages() {
     let mut machine = Machine::with_nodes(3);
     machine.signer = machine.add_signer("alice");
-    let mut bucket = Bucket { id: machine.once(new_bucket("pics")).unwrap().directory, machine };
+    let mut bucket = Bucket { id: machine.add_bucket("pics"), machine };
     bucket.change(BucketChange::Versioning(Versioning::Enabled)).unwrap();
     bucket.machine.signer = None;
 

@@ -46,6 +46,7 @@ const NOT_READ_BY_APPLY: &[&str] = &[
     "LOCATE_BLOBS_MAX",
     "LOCATE_PAGE_MAX",
     "MODIFIED",
+    "NAMED_OPEN_BUCKETS_MAX",
     "NAMED_WRITERS_MAX",
     "NAMES_PER_CONTENT_MAX",
     "NOW",

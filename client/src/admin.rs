@@ -11,6 +11,7 @@ pub(crate) mod boundary;
 pub(crate) mod class;
 pub(crate) mod cluster;
 pub(crate) mod deletion;
+pub(crate) mod effective_access;
 mod former_access;
 pub(crate) mod invitation;
 pub(crate) mod joining;

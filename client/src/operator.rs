@@ -5,10 +5,12 @@
 //!
 //! Deliberately absent: printing, and exit codes.
 
+pub mod audience;
 pub mod diagnosis;
 pub mod failure;
 pub mod home;
 pub mod input;
+pub mod left_behind;
 pub mod local_file;
 pub mod mount_point;
 pub mod naming;

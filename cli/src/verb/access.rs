@@ -8,11 +8,12 @@ pub mod whoami;
 
 use crate::view::output::note;
 use crate::view::table::Table;
+use dfs_client::audience::annotated_rights;
 pub use dfs_client::home::check_default_home;
 pub use dfs_client::input::principal_name;
-use dfs_client::report::{GrantReport, UserReport};
+use dfs_client::report::UserReport;
 use dfs_client::{Client, FileName};
-use dfs_core::wire::metadata::{Grant, Principal};
+use dfs_core::wire::metadata::{EffectiveGrant, Grant, Principal};
 
 /// Names the other users and groups that have rights in a new user's home.
 pub async fn note_home_sharers(client: &Client, user: &str, home: FileName) {
@@ -33,10 +34,11 @@ pub async fn note_home_sharers(client: &Client, user: &str, home: FileName) {
     }
 }
 
-fn grant_table(grants: &[GrantReport]) -> Table<3> {
+fn grant_table(grants: &[EffectiveGrant]) -> Table<3> {
     let mut table = Table::new(["DIRECTORY", "GRANTED TO", "RIGHTS"]);
-    for GrantReport { directory, kind, name, rights } in grants {
-        table.row([directory, &format!("{kind} {name}"), &rights.join(",")]);
+    for effective in grants {
+        let Grant { name, principal, .. } = &effective.grant;
+        table.row([&name.or_root(), principal, &annotated_rights(effective)]);
     }
     table
 }

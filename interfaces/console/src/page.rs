@@ -12,6 +12,7 @@ mod events;
 mod file;
 mod files;
 pub mod form;
+mod grants;
 mod hosts;
 mod node;
 mod nodes;

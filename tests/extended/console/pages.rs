@@ -104,7 +104,7 @@ fn fill(console: &Console) {
     let session = console.session("dev", &console.password);
     for (page, body) in [
         ("new-bucket", "bucket=photos"),
-        ("versioning?name=photos", ""),
+        ("versioning?name=photos", "status=Enabled"),
         ("new-rule?name=photos", "prefix=logs/&days=30"),
         ("new-key", ""),
     ] {

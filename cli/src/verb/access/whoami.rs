@@ -9,6 +9,7 @@ use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::report::moment::utc;
 use dfs_client::report::{UserReport, UserRightsReport, WhoamiReport, rfc3339};
+use dfs_core::wire::metadata::EffectiveGrant;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -27,14 +28,14 @@ pub struct WhoamiArgs {
 
 impl WhoamiArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let (report, expires) = run_with_client(
+        let (report, grants, expires) = run_with_client(
             |world| self.cluster.client(world),
             async |_, client| {
                 let caller = client.users().who_am_i().await?;
                 let expires = client.certificate_expires();
-                let grants = client.grants().usable_by(&caller.user).await?;
+                let grants = client.grants().held_by(&caller.user).await?;
 
-                let rights = UserRightsReport::new(caller.user, grants);
+                let rights = UserRightsReport::new(caller.user, grants.clone());
                 let key = client.key_id().to_string();
                 let report = WhoamiReport {
                     rights,
@@ -42,17 +43,21 @@ impl WhoamiArgs {
                     key,
                     certificate_expires: rfc3339(expires),
                 };
-                Ok((report, expires))
+                Ok((report, grants, expires))
             },
         )?;
 
-        show(self.json, || &report, || text(&report, utc(expires)))
+        show(self.json, || &report, || text(&report, &grants, utc(expires)))
     }
 }
 
 /// Formats the output of `whoami`: the user's details, and then their rights.
-fn text(WhoamiReport { rights, admin, key, .. }: &WhoamiReport, expires: String) -> String {
-    let UserRightsReport { user: UserReport { name, groups, .. }, grants } = rights;
+fn text(
+    WhoamiReport { rights, admin, key, .. }: &WhoamiReport,
+    grants: &[EffectiveGrant],
+    expires: String,
+) -> String {
+    let UserReport { name, groups, .. } = &rights.user;
     let user = if *admin { format!("{name} (administrator)") } else { name.clone() };
     let fields = [
         ("user", user),

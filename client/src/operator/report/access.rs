@@ -3,7 +3,7 @@
 pub use dfs_core::model::UserSettingsReport;
 
 use dfs_core::types::name::NameBytes;
-use dfs_core::wire::metadata::{Grant, UserInfo};
+use dfs_core::wire::metadata::{EffectiveGrant, Grant, UserInfo};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -66,8 +66,14 @@ pub struct GrantReport {
     pub kind: &'static str,
     /// The name of the user or group.
     pub name: String,
-    /// A subset of `list`, `read`, `write` and `manage`.
+    /// Those of `list`, `read`, `write` and `manage` that apply to the current files.
     pub rights: Vec<&'static str>,
+    /// The rights in the words of `grant`, which include `read-current`, `add` and the like.
+    pub exact_rights: Vec<&'static str>,
+    /// The part of `exact_rights` that has no effect, because a public access block cancels it.
+    pub cancelled: Vec<&'static str>,
+    /// What gave the rights: `owner`, `grant`, `acl` or `policy`. Empty if the leader runs 0.4.0.
+    pub sources: Vec<&'static str>,
 }
 
 impl From<UserInfo> for UserReport {
@@ -92,9 +98,9 @@ impl UserReport {
 }
 
 impl UserRightsReport {
-    /// Describes a user with the grants that it can use.
+    /// Describes a user with its own grants and those of its groups.
     #[must_use]
-    pub fn new(user: UserInfo, grants: Vec<Grant>) -> UserRightsReport {
+    pub fn new(user: UserInfo, grants: Vec<EffectiveGrant>) -> UserRightsReport {
         UserRightsReport {
             user: user.into(),
             grants: grants.into_iter().map(GrantReport::from).collect(),
@@ -117,11 +123,22 @@ impl GroupMembersReport {
     }
 }
 
-impl From<Grant> for GrantReport {
-    fn from(Grant { name, principal, rights, .. }: Grant) -> GrantReport {
+impl From<EffectiveGrant> for GrantReport {
+    fn from(effective: EffectiveGrant) -> GrantReport {
+        let cancelled = effective.cancelled().words();
+        let sources = effective.sources.into_keys().map(Into::into).collect();
+
+        let Grant { name, principal, rights, .. } = effective.grant;
         let kind = principal.kind();
-        let rights = rights.words();
-        GrantReport { directory: name.or_root(), kind, name: principal.name().to_owned(), rights }
+        GrantReport {
+            directory: name.or_root(),
+            kind,
+            name: principal.name().to_owned(),
+            rights: rights.broadened().words(),
+            exact_rights: rights.words(),
+            cancelled,
+            sources,
+        }
     }
 }
 

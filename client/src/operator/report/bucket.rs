@@ -1,7 +1,8 @@
 //! The report about a bucket.
 
+use crate::operator::audience::Audience;
 use crate::operator::report::rfc3339;
-use dfs_core::wire::metadata::BucketInfo;
+use dfs_core::wire::metadata::{BucketInfo, Exposure};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -18,16 +19,22 @@ pub struct BucketReport {
     pub versioning: &'static str,
     /// True if its objects can have a retention period or a legal hold.
     pub object_lock: bool,
+    /// The widest audience of any part of the bucket: `private`, `shared`, `all-users` or `anybody`.
+    /// Null if you have no right on it, or the leader runs 0.4.0.
+    pub access: Option<&'static str>,
 }
 
-impl From<&BucketInfo> for BucketReport {
-    fn from(bucket: &BucketInfo) -> BucketReport {
+impl BucketReport {
+    /// Describes a bucket, and who can reach it if that is known.
+    #[must_use]
+    pub fn new(bucket: &BucketInfo, exposure: Option<Exposure>) -> BucketReport {
         BucketReport {
             name: bucket.name.to_string(),
             owner: bucket.owner.clone(),
             created: rfc3339(bucket.created),
             versioning: bucket.versioning.into(),
             object_lock: bucket.locking.is_some(),
+            access: exposure.map(|exposure| Audience::of(exposure).into()),
         }
     }
 }

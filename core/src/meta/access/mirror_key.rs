@@ -33,6 +33,7 @@ const AT_TARGET: &[u8] = &[
     Once::<SetReplication>::METHOD,
     ShowSpace::METHOD,
     ListGrants::METHOD,
+    ListAccess::METHOD,
     ListQuotas::METHOD,
 ];
 

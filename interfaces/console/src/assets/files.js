@@ -11,6 +11,8 @@ const panel = find("#uploads");
 function showSelection() {
   const count = document.querySelectorAll("#listing [name=name]:checked").length;
   const bar = find(".selection");
+  // A user who may only add files cannot select any.
+  if (!bar) return;
   bar.hidden = count === 0;
   bar.firstElementChild.textContent = `${count} selected`;
   bar.querySelector("[data-single]").disabled = count > 1;
@@ -24,7 +26,7 @@ document.addEventListener("change", ({ target }) => {
 });
 showSelection();
 document.addEventListener("keydown", ({ key, target }) => {
-  if (key === "Delete" && target.type === "checkbox" && !find(".selection").hidden) find(".selection .danger").click();
+  if (key === "Delete" && target.type === "checkbox" && find(".selection:not([hidden])")) find(".selection .danger").click();
 });
 
 // Uploads
@@ -89,6 +91,7 @@ async function upload({ path, file }) {
   if (file) {
     url.searchParams.set("modified", file.lastModified);
     if ((await fetch(url)).status === 409) {
+      if ("forbidden" in find("#conflict").dataset) throw new Error("this name is taken, and you may only add files");
       if (!(await mayReplace(path))) return void run.skipped++;
       url.searchParams.set("replace", "1");
     }

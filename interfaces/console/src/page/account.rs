@@ -6,6 +6,7 @@ use crate::action::Action;
 use crate::route::Route;
 use crate::session::Viewer;
 use crate::usage_map::UsageMap;
+use dfs_client::audience::annotated_rights;
 use dfs_client::{Client, ClientError, FileName, WallTime};
 use dfs_core::wire::metadata::{AccessKeyInfo, Quota, UserInfo};
 use maud::{Html, html};
@@ -23,7 +24,7 @@ pub async fn start(client: &Client, viewer: &Viewer) -> Route {
 /// Names a key or a link for screen readers.
 fn key_label(key: &AccessKeyInfo) -> String {
     match key.scope.iter().flat_map(|scope| &scope.0).next().filter(|_| key.id.is_link()) {
-        Some(entry) => format!("the link to {}", entry.path),
+        Some(entry) => format!("the link to {}", entry.selection()),
         None => format!("the key {}", key.id),
     }
 }
@@ -59,7 +60,7 @@ pub async fn key_cards(client: &Client, user: &str, now: WallTime) -> Result<Htm
     };
     let link_rows = html! {
         @for key in keys.iter().filter(|key| key.id.is_link()) {
-            tr { td.wide { @for entry in key.scope.iter().flat_map(|scope| &scope.0) { (name(&entry.path)) } } (dates(key)) }
+            tr { td.wide { @for entry in key.scope.iter().flat_map(|scope| &scope.0) { (name(entry.selection())) } } (dates(key)) }
         }
     };
 
@@ -95,12 +96,13 @@ pub fn limits(user: &UserInfo) -> [(&'static str, Html); 3] {
 
 /// Renders the grants that a user has, directly or through groups.
 pub async fn grant_card(client: &Client, user: &UserInfo) -> Result<Html, ClientError> {
-    let grants = client.grants().usable_by(user).await?;
+    let grants = client.grants().held_by(user).await?;
     let rows = html! {
-        @for grant in &grants {
+        @for effective in &grants {
+            @let grant = &effective.grant;
             tr {
                 th.wide scope="row" { a href=(Route::directory(FileName::new(&grant.name).ok())) { (name(grant.name.or_root())) } }
-                td.wrap { (grant.rights) }
+                td.wrap { (annotated_rights(effective)) }
                 td.optional.soft { (grant.principal) }
             }
         }

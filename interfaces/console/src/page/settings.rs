@@ -1,12 +1,13 @@
 //! The page with a directory's grants, quota, class and snapshot schedule.
 
-use super::element::{button, card, counted, facts, name, row_action, table_or};
+use super::element::{button, card, counted, facts};
+use super::grants;
 use crate::action::Action;
 use crate::listing::target;
 use crate::session::Viewer;
-use dfs_client::{Client, ClientError, FileName, Principal, Right};
+use dfs_client::{Client, ClientError, FileName, Right};
 use dfs_core::types::unit::ByteCount;
-use dfs_core::wire::metadata::{Grant, Quota};
+use dfs_core::wire::metadata::Quota;
 use maud::{Html, html};
 
 /// Fetches and renders the page. It leaves out what the viewer may not see.
@@ -16,12 +17,12 @@ pub async fn page(
     directory: Option<&FileName>,
 ) -> Result<Html, ClientError> {
     let (tree, snapshots) = (client.tree(), client.snapshots(directory.cloned()));
-    let (found, usage, class, schedule, grants) = tokio::join!(
+    let (found, usage, class, schedule, access) = tokio::join!(
         tree.find_with_rights(target(directory)),
         tree.usage(target(directory)),
         tree.class(target(directory)),
         snapshots.schedule(),
-        client.grants().on(target(directory)),
+        client.grants().effective(target(directory)),
     );
     let (usage, may_manage) = (usage?, found?.rights.has(Right::Manage));
     let total = usage.usage;
@@ -45,24 +46,7 @@ pub async fn page(
             setting(schedule.to_string(), Action::Schedule, viewer.is_admin, "schedule"),
         )
     }));
-
-    let row = |grant: &Grant| {
-        let (kind, who) = match &grant.principal {
-            Principal::User(who) => ("user", who),
-            Principal::Group(who) => ("group", who),
-        };
-        html! {
-            tr {
-                th.wrap scope="row" { (grant.principal) }
-                td.wrap { (grant.rights) }
-                @if grant.directory != total.inode { td.number.wrap.soft { "from " (name(grant.name.or_root())) } }
-                @else if may_manage { (row_action(link(Action::Revoke).with("kind", kind).with("who", who), "Withdraw", &grant.principal)) }
-                @else { td {} }
-            }
-        }
-    };
-    let headings = [("Who", ""), ("Rights", ""), ("", "number")];
-    let placeholder = "Only administrators have access.";
+    rows.extend(access.iter().map(|access| ("Access", grants::audience(access.exposure))));
 
     Ok(html! {
         div.toolbar {
@@ -70,9 +54,7 @@ pub async fn page(
             @if viewer.is_admin { (button(link(Action::TakeSnapshot), "Take a snapshot")) }
         }
         (card("Folder", "", facts(rows)))
-        @if let Ok(grants) = &grants {
-            (card("Access", "", table_or("Grants", &headings, html! { @for grant in grants { (row(grant)) } }, placeholder)))
-        }
+        @if let Ok(access) = &access { (grants::table(access, directory, may_manage)) }
         @if !usage.quotas.is_empty() { (super::usage::quotas(&usage.quotas)) }
     })
 }

@@ -223,7 +223,7 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
             PageData::Directory(Box::new(Listing {
                 entries,
                 next: Some(name.into()),
-                may_write: true,
+                rights: dfs_client::Rights::ALL,
                 ..Listing::default()
             })),
         ),

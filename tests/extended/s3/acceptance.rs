@@ -22,17 +22,17 @@ fn no_command_writes_to_a_users_bucket_until_its_path_says_s3() {
     fs::write(local.path().join("dump"), "secret").unwrap();
     let local = local.path().display();
 
-    // Each command gets a bucket of its own, whose path replaces `TO`.
+    // Each command gets a bucket of its own, whose path replaces `%`.
     let commands = [
-        format!("put {local}/dump TO/"),
-        format!("put -r {local} TO/"),
-        format!("append {local}/dump TO/log"),
-        format!("sync {local} dfs:TO"),
-        "mkdir TO/directory".to_owned(),
-        "cp lured/a TO/".to_owned(),
-        "mv lured/a TO/".to_owned(),
-        "undelete lured/deleted --to TO/restored".to_owned(),
-        "undelete TO/own".to_owned(),
+        format!("put {local}/dump %/"),
+        format!("put -r {local} %/"),
+        format!("append {local}/dump %/log"),
+        format!("sync {local} dfs:%"),
+        "mkdir %/directory".to_owned(),
+        "cp dfs:lured/a %/".to_owned(),
+        "mv dfs:lured/a %/".to_owned(),
+        "undelete lured/deleted --to %/restored".to_owned(),
+        "undelete %/own".to_owned(),
     ];
     for name in ["lured/a", "lured/deleted"] {
         s3.cluster.put(name, b"secret");
@@ -46,11 +46,12 @@ fn no_command_writes_to_a_users_bucket_until_its_path_says_s3() {
 
         // A dry run accepts nothing.
         run(&s3, &format!("sync --dry-run {local} s3://{bucket}")).succeeds();
-        run(&s3, &command.replace("TO", &bucket))
+        run(&s3, &command.replace('%', &bucket))
             .fails(DENIED, &format!("s3 bucket accept {bucket}"));
-        assert!(s3.cluster.names(&format!("{bucket}/")).is_empty(), "{command}");
+        let listing = s3.get(&format!("/{bucket}")).send().succeeds();
+        assert!(listing.values("Key").is_empty(), "{command}: {}", listing.text());
 
-        run(&s3, &command.replace("dfs:", "").replace("TO", &format!("s3://{bucket}"))).succeeds();
+        run(&s3, &command.replace("dfs:%", "%").replace('%', &format!("s3://{bucket}"))).succeeds();
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tries every S3 action against every right, given in each possible way.
 
 use dfs_core::model::Rights;
+use dfs_tests::cluster::bytes;
 use dfs_tests::s3::signature::{Key, Signer};
 use dfs_tests::s3::{Request, Response, S3, key_in};
 use serde_json::{Value, json};
@@ -81,7 +82,7 @@ PutObjectLegalHold      | lock           | 200 | PUT /$VAULT/held?legal-hold | <
 DeleteBucket            | manage | 409 | DELETE /$PLAIN
 PutBucketVersioning     | manage | 200 | PUT /$VAULT?versioning | <VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>
 PutObjectLockConfiguration | manage | 200 | PUT /$VAULT?object-lock | <ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>
-PutBucketTagging        | manage | 204 | PUT /$PLAIN?tagging | $TAGS
+PutBucketTagging        | manage | 200 | PUT /$PLAIN?tagging | $TAGS
 GetBucketTagging        | manage | 200 | GET /$PLAIN?tagging
 DeleteBucketTagging     | manage | 204 | DELETE /$PLAIN?tagging
 PutBucketCors           | manage | 200 | PUT /$PLAIN?cors | <CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>
@@ -466,5 +467,26 @@ fn the_table_has_every_operation_and_every_action_of_a_policy() {
     for rest in include_str!("../../../core/src/policy/action.rs").split("\"s3:").skip(1) {
         let (name, _) = rest.split_once('"').unwrap();
         assert!(tested.contains(&format!(" {name} ")), "{name}");
+    }
+}
+
+#[test]
+fn a_download_needs_no_further_right_when_its_object_is_replaced() {
+    let s3 = S3::shared();
+    let content = bytes(24 << 20, 1);
+    s3.bucket("replaced");
+
+    for (rights, query) in [("read-current", ""), ("read-history", "?versionId=null")] {
+        let options = ["--user", "dev", "--only", "replaced/", "--allow", rights];
+        let key = key_in(&s3.cluster.json(&[&["s3", "key", "create"], &options[..]].concat()));
+        s3.put("/replaced/a").body(&content).send().succeeds();
+
+        let mut connection = s3.connect();
+        let request = S3 { key, ..s3.clone() }.get(&format!("/replaced/a{query}"));
+        connection.write(&request.header("connection", "close").bytes());
+        connection.response_head().succeeds();
+
+        s3.put("/replaced/a").body("new").send().succeeds();
+        assert!(connection.rest() == content, "{rights}");
     }
 }

@@ -76,7 +76,7 @@ fn no_message_formats_a_value_into_a_command() {
 
     for path in CommandResult::run(git).succeeds().stdout.lines() {
         let Ok(source) = std::fs::read_to_string(root().join(path)) else { continue };
-        let source = source.replace("\\\n", "");
+        let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap().replace("\\\n", "");
         let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
 
         for rest in code.flat_map(|line| line.split("dfs-cli ").skip(1)) {

@@ -29,7 +29,7 @@ fn a_forms_command_acts_on_the_same_name_as_its_button() {
     // The console's links have names in their escaped form.
     cluster.run(&["s3", "bucket", "create", "docs"]).succeeds();
     cluster.put("docs/a\nb\u{202e}", b"1");
-    let arguments = paste("delete-version?name=docs/a%5Cx0ab%5Cxe2%5Cx80%5Cxae&version=0");
+    let arguments = paste(r"delete-version?name=docs/a\x0ab\xe2\x80\xae&version=0");
     assert!(arguments.contains("|--key|a\nb\u{202e}|"), "{arguments:?}");
 
     let listing = session.get("files?name=docs").text();
@@ -39,8 +39,8 @@ fn a_forms_command_acts_on_the_same_name_as_its_button() {
         ("-rf", "-rf"),
         ("~", "~"),
         ("dfs:a", "dfs:a"),
-        ("%24(touch%20ran)%60id%60%27", "$(touch ran)`id`'"),
-        ("b%5Cxe2%5Cx80%5Cxae%5Cx0a", "b\u{202e}\n"),
+        ("$(touch ran)`id`'", "$(touch ran)`id`'"),
+        (r"b\xe2\x80\xae\x0a", "b\u{202e}\n"),
     ] {
         paste(&format!("new-folder?folder={query}"));
         cluster.run(&["rmdir", &format!("dfs:/{name}")]).succeeds();

@@ -29,8 +29,8 @@ fn no_command_writes_to_a_users_bucket_until_its_path_says_s3() {
         format!("append {local}/dump %/log"),
         format!("sync {local} dfs:%"),
         "mkdir %/directory".to_owned(),
-        "cp dfs:lured/a %/".to_owned(),
-        "mv dfs:lured/a %/".to_owned(),
+        "cp dfs:lured/a dfs:%/".to_owned(),
+        "mv dfs:lured/a dfs:%/".to_owned(),
         "undelete lured/deleted --to %/restored".to_owned(),
         "undelete %/own".to_owned(),
     ];

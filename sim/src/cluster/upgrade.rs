@@ -177,7 +177,11 @@ impl<'u> Upgrade<'u> {
 }
 
 /// Restarts a node with a build that supports `levels`, unless it already runs that build.
-async fn replace_build(cluster: &mut TestCluster, node: NodeName, levels: LevelRange) -> Verdict {
+pub async fn replace_build(
+    cluster: &mut TestCluster,
+    node: NodeName,
+    levels: LevelRange,
+) -> Verdict {
     if cluster.cluster.member(node)?.build.levels != levels {
         cluster.inject(Fault::new(FaultKind::Stop, node)).await?;
         cluster.cluster.member_mut(node)?.build.levels = levels;

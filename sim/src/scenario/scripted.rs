@@ -71,6 +71,7 @@ use crate::workload::checked_user::{CheckedUser, SharedRecords};
 use crate::workload::objects::GATEWAYS;
 use crate::workload::tenants::TENANTS;
 use crate::world::SimWorld;
+use dfs_core::format::{FormatLevel, LevelRange};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::Role;
 use futures_util::future::{FutureExt, LocalBoxFuture};
@@ -87,6 +88,8 @@ pub struct ScriptedScenario {
     sentence: &'static str,
     shape: ClusterShape,
     beginning: Beginning,
+    /// The format levels of the build with which the nodes start.
+    levels: LevelRange,
     large_chunks: bool,
     is_encrypted: bool,
     nodes_per_host: u64,
@@ -118,6 +121,7 @@ fn scripted(
         sentence: "",
         shape: ClusterShape::of(metadata, storage, 2),
         beginning: Beginning::Whole,
+        levels: LevelRange::default(),
         large_chunks: false,
         is_encrypted: false,
         nodes_per_host: 1,
@@ -227,6 +231,11 @@ impl ScriptedScenario {
         ScriptedScenario { beginning: Beginning::WithoutStorage, ..self }
     }
 
+    /// Lets the nodes begin with a build that supports only this format level.
+    fn begins_at_level(self, level: FormatLevel) -> ScriptedScenario {
+        ScriptedScenario { levels: LevelRange { oldest: level, newest: level }, ..self }
+    }
+
     /// Makes the scenario upload files in large chunks, which nodes write in several pieces.
     fn large_chunks(self) -> ScriptedScenario {
         ScriptedScenario { large_chunks: true, ..self }
@@ -295,6 +304,7 @@ impl ScriptedScenario {
             Cluster::prepare_with_seed_lists(world, self.shape, self.known_metadata)?;
         cluster.share_hosts(self.nodes_per_host);
         for member in cluster.members_mut() {
+            member.build.levels = self.levels;
             if member.name().role == Role::Metadata || self.beginning != Beginning::WithoutStorage {
                 member.start().await?;
             }

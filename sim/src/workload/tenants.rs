@@ -15,6 +15,7 @@
 mod administration;
 mod crowd;
 mod file;
+mod history;
 mod lock_out;
 mod model;
 mod probe;

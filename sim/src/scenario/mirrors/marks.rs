@@ -24,7 +24,7 @@ pub async fn check(direction: &Direction<'_>) -> Verdict {
     round().await?;
     for directory in ["one/team", "gone"] {
         let staff = Principal::Group("staff".to_owned());
-        target.admin().grants().grant(name(directory), staff, Right::Read.into()).await?;
+        target.admin().grants().grant(name(directory), staff, Right::Read.broad()).await?;
         target.admin().tree().set_quota(name(directory), QUOTA).await?;
     }
 

@@ -31,7 +31,7 @@ const VOLUME_ATTRIBUTE: &str = "csi.volume";
 pub async fn set_up(site: &Site, random: &mut Random) -> Verdict {
     let client = site.admin();
     let group = Principal::Group(STAFF.to_owned());
-    client.grants().grant(FileName::new(ROOT)?, group, Right::List.into()).await?;
+    client.grants().grant(FileName::new(ROOT)?, group, Right::List.broad()).await?;
 
     for home in &HOMES[..2] {
         add_user(client, home, random).await?;
@@ -78,7 +78,7 @@ async fn change_rights(site: &Site, random: &mut Random) -> Verdict {
         0 | 1 => add_user(client, home, random).await?,
         2 => client.users().remove(&user.name).await?,
         3 | 4 => drop(client.grants().grant(directory, principal, Rights::ALL).await?),
-        5 => drop(client.grants().revoke(name(home), principal, Right::Write.into()).await?),
+        5 => drop(client.grants().revoke(name(home), principal, Right::Write.broad()).await?),
         6 | 7 => _ = client.tree().set_quota(directory, ample_quota(random)).await?,
         8 => create_volume(client, VOLUMES[random.index(VOLUMES.len())], random).await?,
         _ => {

@@ -13,6 +13,12 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
                  (130, 140, 141).",
             )
             .with_tenants(),
+        scripted("read-outlasts-deletion", 1, 1, read_outlasts_deletion)
+            .shows(
+                "Without rights on history, a read continues for 15 minutes after its file is \
+                 deleted, and no longer (140).",
+            )
+            .with_tenants(),
         scripted("hundred-uploads", 1, 3, hundred_uploads)
             .shows(
                 "Of a hundred concurrent uploads, exactly as many succeed as fit into the quota \
@@ -50,6 +56,11 @@ async fn hostile_users(stage: &Stage<'_>) {
     let tenants = stage.add_tenants().await;
     stage.run_tenants(&tenants, seconds(6)).await;
     stage.check_tenants(tenants).await;
+}
+
+async fn read_outlasts_deletion(stage: &Stage<'_>) {
+    let tenants = stage.add_tenants().await;
+    stage.read_across_deletion(&tenants).await;
 }
 
 /// Starts each kind of burst of concurrent uploads, and checks that it fills the quota exactly.

@@ -2,12 +2,19 @@
 
 use super::{ScriptedScenario, Stage, kib, scripted};
 use crate::cluster::fault::FaultKind::{EmptyDisk, PowerCut};
-use crate::scenario::stage::Nodes::{Follower, Metadata, Storage};
+use crate::scenario::stage::Nodes::{Follower, Leader, Metadata, Storage};
+use dfs_core::format::FormatLevel;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("upgrade", 3, 4, upgrade)
             .shows("Nodes change between two builds until the upgrade is finalized (101)."),
+        scripted("upgrade-from-level-4", 3, 3, upgrade_from_level_4)
+            .shows(
+                "The grants of format level 4 shrink to what was named, even if the leader loses \
+                 power, and again after a recovery (101).",
+            )
+            .begins_at_level(FormatLevel::BASE),
         scripted("old-build-returns", 3, 4, old_build_returns).shows(
             "After an upgrade is finalized, the old build exits, with its data or with an empty \
              disk (101).",
@@ -25,6 +32,23 @@ async fn upgrade(stage: &Stage<'_>) {
     let backup = stage.read_backup().await;
     stage.recover_backup(Metadata(1), &backup).await;
     stage.expect_old_build_ends(PowerCut, Metadata(1)).await;
+}
+
+/// Upgrades from level 4 twice: the second time after a recovery from a backup of that level.
+async fn upgrade_from_level_4(stage: &Stage<'_>) {
+    stage.upload("before", kib(300)).await;
+    stage.make_broad_grants().await;
+    let backup = stage.read_backup().await;
+
+    stage.install_this_build().await;
+    stage.leave_level_4().await;
+    let former = stage.inject(PowerCut, Leader).await;
+    stage.expect_narrow_grants().await;
+    stage.recover(former).await;
+
+    stage.recover_backup(Metadata(1), &backup).await;
+    stage.leave_level_4().await;
+    stage.expect_narrow_grants().await;
 }
 
 /// Checks that the old build exits after a finalized upgrade, with or without its data.

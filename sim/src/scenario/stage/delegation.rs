@@ -56,7 +56,7 @@ impl<'s> Stage<'s> {
             admin.tree().make_directory(full_name(""), FileTime(1)).await?;
             admin.users().add(&self.holder_name(), None).await?;
 
-            let rights = Right::List | Right::Read | Right::Write.into();
+            let rights = Right::List.broad() | Right::Read.broad() | Right::Write.broad();
             admin
                 .grants()
                 .grant(full_name(""), Principal::User(self.holder_name()), rights)

@@ -52,6 +52,13 @@ impl<'s> Stage<'s> {
         .await;
     }
 
+    /// Deletes a file that a tenant reads, and checks how long the read can continue.
+    pub async fn read_across_deletion(&self, tenants: &Tenants<'s>) {
+        let mut random = self.cluster().fork_random();
+        self.step("read a file across its deletion", tenants.read_across_deletion(&mut random))
+            .await;
+    }
+
     /// Runs the tenants' final checks.
     pub async fn check_tenants(&self, tenants: Tenants<'s>) {
         self.step("check quotas, usage and tokens", tenants.finish()).await;

@@ -1,12 +1,93 @@
-//! Steps that upgrade the cluster to a simulated next release.
+//! Steps that upgrade the cluster from format level 4, or to a simulated next release.
 
-use super::{Nodes, Stage};
+use super::{BucketKind, Nodes, Stage, require};
+use crate::check::verdict::Verdict;
 use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::test_cluster::TestCluster;
-use crate::cluster::upgrade::Upgrade;
+use crate::cluster::upgrade::{Upgrade, replace_build};
+use dfs_client::FileName;
 use dfs_core::format::{FormatLevel, LevelRange};
+use dfs_core::wire::metadata::{
+    ANONYMOUS, BucketChange, BucketPolicy, PolicyGrant, Principal, Right,
+};
+
+/// A policy that lets anybody read the current objects below `site/web/`.
+const POLICY: &str = r#"{"Statement": {"Effect": "Allow", "Principal": "*",
+    "Action": "s3:GetObject", "Resource": "arn:aws:s3:::site/web/*"}}"#;
+
+fn anonymous() -> Principal {
+    Principal::Group(ANONYMOUS.to_owned())
+}
+
+fn staff() -> Principal {
+    Principal::Group("staff".to_owned())
+}
 
 impl Stage<'_> {
+    /// Stores a policy and a direct grant as release 0.4.0 does.
+    pub async fn make_broad_grants(&self) {
+        let bucket = self.add_bucket("site", BucketKind::Plain, 3).await;
+
+        let share = async {
+            let client = self.observer();
+            let rights = Right::Read.broad();
+            let below = Some(FileName::new("web")?);
+            let grants = vec![PolicyGrant { below, principal: anonymous(), rights }];
+            let policy = BucketPolicy { text: POLICY.to_owned(), grants };
+
+            client.buckets().change(bucket.directory, BucketChange::Policy(Some(policy))).await?;
+            client.grants().grant(FileName::new("site")?, staff(), rights).await?;
+            Ok(())
+        };
+        self.step("make grants with broad rights", share).await;
+    }
+
+    /// Restarts each node with the levels of this source tree.
+    pub async fn install_this_build(&self) {
+        let install = async {
+            let mut cluster = self.cluster();
+            for node in cluster.cluster.names() {
+                replace_build(&mut cluster, node, LevelRange::default()).await?;
+            }
+            cluster.until_healthy(self.users[1].user).await.map(drop)
+        };
+        self.step("install this build", install).await;
+    }
+
+    /// Raises the level from 4. The leader then narrows the grants of [`Stage::make_broad_grants`].
+    pub async fn leave_level_4(&self) {
+        let raise = async {
+            self.check_grants(1).await?;
+            let has_risen = self.observer().admin().raise_level(FormatLevel::RELEASE_0_5).await?;
+            require(has_risen, || "the cluster was not at level 4".to_owned())
+        };
+        self.step("leave format level 4", raise).await;
+    }
+
+    /// Waits until the leader has narrowed the grants of [`Stage::make_broad_grants`].
+    pub async fn expect_narrow_grants(&self) {
+        let check = async {
+            self.observer().admin().until_grants_narrowed().await?;
+            self.check_grants(0).await
+        };
+        self.step("expect narrow grants", check).await;
+    }
+
+    /// Requires that only the direct grant includes history, and that so many are still to narrow.
+    async fn check_grants(&self, pending: usize) -> Verdict {
+        let client = self.observer();
+        for (principal, rights) in
+            [(anonymous(), Right::Read.into()), (staff(), Right::Read.broad())]
+        {
+            let grants = client.grants().of(&principal).await?;
+            let is_expected = matches!(&grants[..], [grant] if grant.rights == rights);
+            require(is_expected, || format!("{principal:?} has {grants:?}"))?;
+        }
+
+        let narrowed = client.admin().narrowed_grants().await?.unwrap_or_default();
+        require(narrowed.len() == pending, || format!("the upgrade narrows {narrowed:?}"))
+    }
+
     /// Runs a mix of old and new builds for some rounds, then upgrades all nodes and finalizes.
     pub async fn upgrade(&self, mixed_rounds: u64) {
         let upgrade = async {

@@ -11,9 +11,9 @@ pub struct OwnerKeys {
     /// A full, a limited and a temporary key, which must all give the same results.
     permitted: [Client; 3],
     /// Keys that must change nothing, with their descriptions.
-    pub read_only: [(&'static str, Client); 3],
+    pub read_only: [(&'static str, Client); 4],
     /// Keys that must read nothing in the directory.
-    write_only: [Client; 2],
+    write_only: [Client; 4],
     /// Counts the uses, so that the keys take turns.
     turn: Cell<usize>,
 }
@@ -59,8 +59,14 @@ impl OwnerKeys {
                 ("a read-only key", gateway.signed_by(&reader)),
                 ("the child of a read-only key", derived(&reader, scope("all")).await?),
                 ("a read-only session", derived(&full, scope("list,read")).await?),
+                ("a session for locks", derived(&full, scope("list,read,lock")).await?),
             ],
-            write_only: [gateway.signed_by(&writer), derived(&writer, None).await?],
+            write_only: [
+                gateway.signed_by(&writer),
+                derived(&writer, None).await?,
+                derived(&full, scope("add")).await?,
+                derived(&full, scope("read-history")).await?,
+            ],
             turn: Cell::default(),
         })
     }

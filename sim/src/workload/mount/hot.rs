@@ -107,7 +107,7 @@ impl<'w> HotTree<'w> {
             mounts: RefCell::default(),
             subject_count: Cell::new(0),
         };
-        admin.grants().grant(tree.root.clone(), tree.guest(), Right::List.into()).await?;
+        admin.grants().grant(tree.root.clone(), tree.guest(), Right::List.broad()).await?;
         Ok(tree)
     }
 

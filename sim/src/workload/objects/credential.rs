@@ -6,10 +6,11 @@ use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::Gateway;
 use crate::world::provider;
 use crate::world::random::Random;
-use dfs_client::{Client, Principal, Right, Rights};
+use dfs_client::{Client, ErrorKind, Principal, Right, Rights};
 use dfs_core::model::Governance;
 use dfs_core::wire::metadata::{
-    AssumeRole, AssumeWebIdentity, FileTarget, KeyLimits, KeyScope, ScopeEntry, Signer,
+    AssumeRole, AssumeWebIdentity, ChangeObject, FileTarget, KeyLimits, KeyScope, ObjectChange,
+    ScopeEntry, Signer,
 };
 
 /// Probability that a step uses a temporary key, in parts per million.
@@ -17,9 +18,32 @@ const TEMPORARY_PPM: u32 = 300_000;
 
 /// Creates the key that [`ObjectUsers::leave_scope`] misuses.
 pub(super) async fn create_limited_key(admin: &Client) -> Result<Signer, AnyError> {
-    let scope = KeyScope(vec![ScopeEntry::new("plain/d/", Right::Read.into())]);
+    create_key(admin, "plain/d/", Right::Read.into()).await
+}
+
+/// Creates a key of the owner that has only these rights, and only at `path`.
+async fn create_key(admin: &Client, path: &str, rights: Rights) -> Result<Signer, AnyError> {
+    let scope = KeyScope(vec![ScopeEntry::new(path, rights)]);
     let limits = KeyLimits { lifetime: None, scope: Some(scope) };
     Ok(admin.access_keys().create_limited(Some(OWNER), limits).await?.signer())
+}
+
+/// The keys that [`ObjectUsers::exceed_rights`] misuses.
+pub(super) struct NarrowKeys {
+    /// May only add objects to the vault.
+    adding: Signer,
+    /// May list, read and write in the vault, but has no rights on history or locks.
+    current: Signer,
+}
+
+impl NarrowKeys {
+    pub(super) async fn create(admin: &Client) -> Result<NarrowKeys, AnyError> {
+        let current = Rights::of(&[Right::List, Right::Read, Right::Write]);
+        Ok(NarrowKeys {
+            adding: create_key(admin, "vault/", Right::Add.into()).await?,
+            current: create_key(admin, "vault/", current).await?,
+        })
+    }
 }
 
 /// Asks for all rights in each bucket.
@@ -125,7 +149,52 @@ impl ObjectUsers<'_> {
     /// Checks that the limited key, or a key derived from it, can do nothing outside its scope.
     pub(super) async fn leave_scope(&self, gateway: &Gateway, random: &mut Random) -> Verdict {
         let signer = self.some_key(gateway, &self.limited, random).await?;
-        self.expect_refusals(gateway, &signer, SCOPES_HOLD).await
+        self.expect_refusals(gateway, &signer, SCOPES_HOLD).await?;
+        self.exceed_rights(gateway, random).await
+    }
+
+    /// Checks that `add` deletes nothing, and that the current state includes no history and no lock.
+    async fn exceed_rights(&self, gateway: &Gateway, random: &mut Random) -> Verdict {
+        let signer = self.some_key(gateway, &self.narrow_keys.adding, random).await?;
+        let adding = gateway.signed_by(&signer);
+        let signer = self.some_key(gateway, &self.narrow_keys.current, random).await?;
+        let current = gateway.signed_by(&signer);
+
+        let Some((key, version)) = self.some_locked_version(random) else { return Ok(()) };
+        let version = Some(version);
+        let can_delete = async |client: &Client, key: &Key, version| {
+            let results =
+                client.objects().delete(&[key.deletion(version)], Governance::Enforce).await;
+            results.is_ok_and(|results| results[0].is_ok())
+        };
+        let unused_key = Key::new(&self.vault, "unused")?;
+        let hold = ChangeObject {
+            key: key.object.clone(),
+            version,
+            change: ObjectChange::LegalHold(true),
+        };
+
+        // A missing object would show that the request has passed the check of its rights.
+        let opened = current.objects().open(&unused_key.open_request(version)).await;
+        let can_open = opened.map_or_else(|error| error.kind() == ErrorKind::NotFound, |_| true);
+
+        let successes = [
+            ("delete with `add`", can_delete(&adding, &unused_key, None).await),
+            ("delete a version", can_delete(&current, &unused_key, version).await),
+            ("open a version", can_open),
+            (
+                "list versions",
+                current.objects().list_versions(key::all_keys(&self.vault), None).await.is_ok(),
+            ),
+            ("set a legal hold", current.objects().change(&hold).await.is_ok()),
+        ];
+        self.shared.tally.checked(SCOPES_HOLD, 1);
+        match successes.into_iter().find(|(_, has_worked)| *has_worked) {
+            Some((action, _)) => {
+                Err(Failure::correctness(SCOPES_HOLD, format!("a narrow key can {action}")).into())
+            }
+            None => Ok(()),
+        }
     }
 
     /// Reports a violation of `invariant` if `signer` can list, read or delete in the plain bucket.

@@ -86,6 +86,11 @@ impl Attack {
 }
 
 impl ObjectUsers<'_> {
+    /// Returns the key and the id of a random locked version.
+    pub(super) fn some_locked_version(&self, random: &mut Random) -> Option<(Key, ObjectVersion)> {
+        random.pick(&self.locked.borrow()).map(|locked| (locked.key.clone(), locked.version))
+    }
+
     /// Sets up the vault (the bucket with object lock), and stores its first locked version.
     ///
     /// Its lifecycle rule expires everything at once, so only the locks preserve versions.

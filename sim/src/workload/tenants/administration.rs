@@ -180,7 +180,9 @@ impl Tenants<'_> {
                 rights = rights | right.into();
             }
         }
-        self.set_grant(directory, principal, rights).await
+
+        // Drop the rights that cannot be granted without one that was not drawn.
+        self.set_grant(directory, principal, rights.revoke(Rights::NONE)).await
     }
 
     /// Sets a principal's rights on a directory to exactly `added`.

@@ -79,7 +79,7 @@ impl Tenants<'_> {
         self.execute(SetQuota { target: directory.clone(), change: burst.quota().into() }).await?;
 
         let principal = Principal::User(OWNER.to_owned());
-        let added = Right::Write.into();
+        let added = Right::Write.broad();
         self.execute(ChangeGrant { directory, principal, added, removed: Rights::NONE }).await?;
 
         // Each upload returns 1 if it was acknowledged in time, and 0 otherwise.

@@ -1,7 +1,7 @@
 //! Creates, reads, moves, deletes and restores tenants' files. A file's bytes never change.
 
 use super::BYTES_STAY_SECRET;
-use super::model::{Need, Place, ROOMS, Subject};
+use super::model::{Age, Need, Place, ROOMS, Subject};
 use super::secret::SecretName;
 use super::tenant::Tenant;
 use crate::check::verdict::Verdict;
@@ -11,7 +11,7 @@ use crate::world::random::Random;
 use dfs_client::{DownloadRequest, StageRequest};
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::Request;
-use dfs_core::wire::metadata::Right::{Read, Write};
+use dfs_core::wire::metadata::Right::{Add, Read, Write};
 use dfs_core::wire::metadata::{
     Commit, CommitTarget, DeleteFile, Expect, FileAttributes, FileInfo, FilePath, FileTarget,
     MakeLink, MoveName, Once, UploadTarget, UploadedBytes,
@@ -42,8 +42,9 @@ pub struct StoredFile {
 }
 
 impl StoredFile {
+    /// Returns the subject of a request that names the file by its id, as an open file is named.
     pub fn subject(&self) -> Subject {
-        Subject::File(self.number)
+        Subject::OpenFile(self.number)
     }
 
     pub fn target(&self) -> FileTarget {
@@ -85,13 +86,13 @@ impl Tenant<'_> {
 
         let commit = Commit::<()>::whole(target, Expect::Absent, content.length)
             .with_upload(staged.into_bytes());
-        // Successful staging requires the write right. A preallocated blob (`is_ahead`) is exempt,
+        // Successful staging requires the right to add. A preallocated blob (`is_ahead`) is exempt,
         // because it was authorized for an earlier file.
         if !commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead) {
-            self.require(start, &[Subject::Room(staging_room).with(Write)])?;
+            self.require(start, &[Subject::Room(staging_room).with(Add)])?;
         }
 
-        if let Ok(reply) = self.change(commit, &[Subject::Room(room).with(Write)]).await? {
+        if let Ok(reply) = self.change(commit, &[Subject::Room(room).with(Add)]).await? {
             self.all.files.borrow_mut().push(StoredFile { number, info: reply.file, content });
         }
         Ok(())
@@ -113,7 +114,7 @@ impl Tenant<'_> {
         let (number, target) = self.new_file(room);
         let whole: Commit = Commit::whole(target, Expect::Absent, content.length);
         let commit = Commit { base: Some(source.info.revision()), ranges: Vec::new(), ..whole };
-        let needs = [Subject::Room(room).with(Write), source.subject().with(Read)];
+        let needs = [Subject::Room(room).with(Add), Subject::File(source.number).with(Read)];
         let Ok(reply) = self.change(commit, &needs).await? else { return Ok(()) };
 
         // A truncated copy may succeed only in the source's directory. Anywhere else, its read
@@ -174,9 +175,13 @@ impl Tenant<'_> {
     /// Deletes a random live file, which needs the write right on its directory (room).
     pub async fn delete(self, random: &mut Random) -> Verdict {
         let Some((file, room)) = self.pick_located_file(random, Pick::Live) else { return Ok(()) };
+        self.delete_file(&file, room).await
+    }
+
+    /// Deletes a live file that is in the subdirectory `room`.
+    pub async fn delete_file(self, file: &StoredFile, room: usize) -> Verdict {
         let request = DeleteFile { path: self.path(room, file.number), expected: None };
-        self.relocate(&file, Place::unlinked(room), request, &[Subject::Room(room).with(Write)])
-            .await
+        self.relocate(file, Place::deleted(room), request, &[Subject::Room(room).with(Write)]).await
     }
 
     /// Restores a file from the trash into a random test subdirectory (room).
@@ -189,11 +194,8 @@ impl Tenant<'_> {
             path: self.path(room, file.number),
             replaces: false,
         };
-        let needs = [
-            Subject::Room(room).with(Write),
-            file.subject().with(Read),
-            file.subject().with(Write),
-        ];
+        let source = Subject::Trashed(file.number);
+        let needs = [Subject::Room(room).with(Write), source.with(Read), source.with(Write)];
         self.relocate(&file, Place::linked(room), request, &needs).await
     }
 
@@ -260,6 +262,7 @@ impl Tenant<'_> {
         // the request.
         if let Some(areas) = &mut to.former_areas {
             *areas = model.policy.since(start).map(|policy| policy.area_of(to.room)).collect();
+            to.age = Age::Deleted(Some(Instant::now()));
         }
 
         match answer {

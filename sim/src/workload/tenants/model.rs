@@ -7,7 +7,13 @@
 use super::secret::SecretName;
 use dfs_core::wire::metadata::{EVERYONE, Principal, Right, Rights};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use tokio::time::Instant;
+
+/// How long a read or a write that has begun may continue after its file is deleted.
+pub const BEGUN_USE_LASTS: Duration = Duration::from_mins(15);
+/// How far the cluster's time may fall behind. It stops while there is no leader.
+const CLUSTER_TIME_LAG_MAX: Duration = Duration::from_mins(15);
 
 /// The number of top-level directories.
 pub const AREAS: usize = 2;
@@ -144,18 +150,59 @@ pub struct Place {
     ///
     /// Their grants still apply after the directory moves. `None` for a live file.
     pub former_areas: Option<BTreeSet<usize>>,
+    pub age: Age,
+}
+
+/// Whether a file needs rights on history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Age {
+    /// A live file, or an open upload.
+    Current,
+    /// A deleted file. The time is that of the reply to the deletion, if there was one.
+    Deleted(Option<Instant>),
+}
+
+impl Age {
+    /// Returns what grants allow a request that starts to use the file.
+    fn for_new_use(self, granted: Rights) -> Rights {
+        if self == Age::Current {
+            return granted;
+        }
+
+        let counterparts = [
+            (Right::ListHistory, Right::List),
+            (Right::ReadHistory, Right::Read),
+            (Right::WriteHistory, Right::Write),
+            (Right::Manage, Right::Manage),
+        ];
+        let held = counterparts.into_iter().filter(|(needed, _)| granted.has(*needed));
+        held.map(|(_, right)| Rights::from(right)).collect()
+    }
+
+    /// Returns the most that grants allow a request at `start` that may continue a read or a write.
+    fn for_begun_use(self, granted: Rights, start: Instant) -> Rights {
+        let limit = BEGUN_USE_LASTS + CLUSTER_TIME_LAG_MAX;
+        let is_over = matches!(self, Age::Deleted(Some(time)) if start > time + limit);
+        let begun = if is_over { Rights::NONE } else { granted & (Right::Read | Right::Write) };
+        self.for_new_use(granted) | begun
+    }
 }
 
 impl Place {
     /// Returns the location of a live file in the subdirectory `room`.
     pub fn linked(room: usize) -> Place {
-        Place { room, former_areas: None }
+        Place { room, former_areas: None, age: Age::Current }
     }
 
-    /// Returns the location of a deleted file or an open upload in the subdirectory `room`, under
-    /// any top-level directory.
+    /// Returns the location of an open upload in the subdirectory `room`, under any top-level
+    /// directory.
     pub fn unlinked(room: usize) -> Place {
-        Place { room, former_areas: Some((0..AREAS).collect()) }
+        Place { room, former_areas: Some((0..AREAS).collect()), age: Age::Current }
+    }
+
+    /// Like [`Place::unlinked`], for a file that is being deleted.
+    pub fn deleted(room: usize) -> Place {
+        Place { age: Age::Deleted(None), ..Place::unlinked(room) }
     }
 
     pub fn is_linked(&self) -> bool {
@@ -174,7 +221,12 @@ pub enum Subject {
     /// Whichever subdirectory is currently at the path with this index.
     Slot(usize),
     Room(usize),
+    /// A file or an upload. A deleted file needs the counterpart of each right on history.
     File(usize),
+    /// A file that the request may have begun to use before its deletion.
+    OpenFile(usize),
+    /// A file that is in the trash until the request takes it out.
+    Trashed(usize),
 }
 
 /// A right that a request needs. `None` stands for any right.
@@ -245,7 +297,12 @@ impl RightsModel {
     pub fn are_surely_met(&self, user: &str, start: Instant, needs: &[Need]) -> bool {
         // Rights on a deleted file are never certain: its former top-level directory counts only if
         // it had grants at the time of the deletion.
-        let is_certain = |need: &Need| !matches!(need.0, Subject::File(file) if self.may_be_unlinked(file, start));
+        let is_certain = |need: &Need| match need.0 {
+            Subject::File(file) | Subject::OpenFile(file) | Subject::Trashed(file) => {
+                !self.may_be_unlinked(file, start)
+            }
+            _ => true,
+        };
         let meets = |policy, need: &Need| {
             self.rights(policy, user, start, need.0).iter().all(|rights| need.is_met(*rights))
         };
@@ -309,7 +366,7 @@ impl RightsModel {
                 if self
                     .policy
                     .since(start)
-                    .any(|policy| policy.granted(user, ancestors).has(Right::List))
+                    .any(|policy| policy.granted(user, ancestors).has(Right::ListHistory))
                 {
                     return true;
                 }
@@ -326,6 +383,9 @@ impl RightsModel {
     ///
     /// An area is a top-level directory, a room is a subdirectory, and a slot is a room's path.
     fn rights(&self, policy: &Policy, user: &str, start: Instant, subject: Subject) -> Vec<Rights> {
+        let places = |file: usize| self.places[file].since(start);
+        let for_new_use = |place: &Place| place.age.for_new_use(policy.at(user, place));
+
         match subject {
             Subject::Cluster => vec![Rights::NONE],
             Subject::Area(area) => vec![policy.granted(user, [Directory::Area(area)])],
@@ -336,8 +396,12 @@ impl RightsModel {
             }
             Subject::Slot(slot) => vec![policy.at(user, &Place::linked(policy.slots[slot]))],
             Subject::Room(room) => vec![policy.at(user, &Place::linked(room))],
-            Subject::File(file) => {
-                self.places[file].since(start).map(|place| policy.at(user, place)).collect()
+            Subject::File(file) => places(file).map(for_new_use).collect(),
+            Subject::OpenFile(file) => places(file)
+                .map(|place| place.age.for_begun_use(policy.at(user, place), start))
+                .collect(),
+            Subject::Trashed(file) => {
+                places(file).filter(|place| !place.is_linked()).map(for_new_use).collect()
             }
         }
     }
@@ -346,7 +410,6 @@ impl RightsModel {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     /// Advances the clock by a second, and returns the new time.
     async fn later() -> Instant {
@@ -356,7 +419,8 @@ mod tests {
 
     /// Returns a policy in which `bob` may list the first top-level directory through a group.
     fn listing() -> Policy {
-        let grant = ((Directory::Area(0), Principal::Group("team".to_owned())), Right::List.into());
+        let grant =
+            ((Directory::Area(0), Principal::Group("team".to_owned())), Right::List.broad());
         Policy { grants: [grant].into(), members: [("team", "bob")].into(), ..Policy::default() }
     }
 
@@ -397,7 +461,7 @@ mod tests {
     async fn a_deleted_file_does_not_follow_its_room() {
         let mut model = RightsModel::default();
         let linked = model.add_file(Place::linked(1));
-        let deleted = model.add_file(Place { room: 1, former_areas: Some([1].into()) });
+        let deleted = model.add_file(Place { former_areas: Some([1].into()), ..Place::deleted(1) });
         // Move room 1 from top-level directory (area) 1 to area 0, which `bob` may list.
         model.policy.confirm(Policy { slots: [1, 0, 2, 3], ..listing() });
 
@@ -408,6 +472,26 @@ mod tests {
         assert!(!leaks("bob", SecretName::File(linked)) && !leaks("bob", SecretName::Slot(0)));
         assert!(leaks("bob", SecretName::File(deleted)) && leaks("bob", SecretName::Area(1)));
         assert!(leaks("mallory", SecretName::File(linked)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deleted_file_needs_history_unless_its_read_may_have_begun() {
+        let mut model = RightsModel::default();
+        let age = Age::Deleted(Some(Instant::now()));
+        let file = model.add_file(Place { age, ..Place::deleted(0) });
+
+        let mut may_read = async |right: Right| {
+            let grant = ((Directory::Room(0), Principal::User("bob".to_owned())), right.into());
+            model.policy.confirm(Policy { grants: [grant].into(), ..Policy::default() });
+            let began = later().await;
+            [Subject::File(file), Subject::OpenFile(file)]
+                .map(|subject| model.unmet("bob", began, &[subject.with(Right::Read)]).is_none())
+        };
+
+        assert_eq!(may_read(Right::Read).await, [false, true]);
+        tokio::time::sleep(BEGUN_USE_LASTS + CLUSTER_TIME_LAG_MAX).await;
+        assert_eq!(may_read(Right::Read).await, [false, false]);
+        assert_eq!(may_read(Right::ReadHistory).await, [true, true]);
     }
 
     /// A file in a snapshot gets the current grants of the directory (room) that it was in back

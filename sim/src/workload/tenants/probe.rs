@@ -13,7 +13,7 @@ use crate::world::random::Random;
 use dfs_core::types::id::{GroupIndex, InodeId};
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::FileTime;
-use dfs_core::wire::metadata::Right::{List, Manage, Read, Write};
+use dfs_core::wire::metadata::Right::{List, ListHistory, Manage, Read, Write};
 use dfs_core::wire::metadata::{
     AttributeChange, ChangeGrant, Commit, CommitMode, CommitTarget, EVERYONE, EndSession,
     ExchangeNames, Expect, FilePath, FileTarget, LimitChange, ListClaims, ListDegradedFiles,
@@ -67,7 +67,7 @@ impl Tenant<'_> {
             _ => drop(
                 self.ask(
                     &ListDeleted { prefix, whole_name: false, after: None, limit: PAGE },
-                    &needs_list,
+                    &[subject.with(ListHistory)],
                 )
                 .await?,
             ),
@@ -88,7 +88,9 @@ impl Tenant<'_> {
         // `ask` checks each answer against the rights listed, so the replies can be dropped.
         match (random.within(0..=6), info.blob) {
             (0, _) => self.open(file.target(), subject).await?,
-            (1, _) => self.open(FileTarget::Revision(info.revision()), subject).await?,
+            (1, _) => {
+                self.open(FileTarget::Revision(info.revision()), Subject::File(file.number)).await?
+            }
             (2, Some(blob)) => drop(
                 self.ask(
                     &LocateGroups { inode: info.inode, blob, first: GroupIndex(0), limit: 1 },
@@ -136,7 +138,7 @@ impl Tenant<'_> {
         // administrator.
         let position_in = |ids: &[InodeId]| ids.iter().position(|other| *other == id);
         let subject = match &opened.entry {
-            Some(ListEntry::File(info)) => number_of(info).map(Subject::File),
+            Some(ListEntry::File(info)) => number_of(info).map(Subject::OpenFile),
             Some(ListEntry::Directory(_)) if id != InodeId::ROOT => position_in(&self.all.rooms)
                 .map(Subject::Room)
                 .or(position_in(&self.all.areas).map(Subject::Within)),

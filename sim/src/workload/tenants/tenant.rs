@@ -120,9 +120,11 @@ impl Tenant<'_> {
     pub fn require(self, start: Instant, needs: &[Need]) -> Result<(), Failure> {
         // The kind of the missing right determines which guarantee is violated.
         let guarantee = |need: Need| match need.1 {
-            None | Some(Right::List) => NAMES_STAY_SECRET,
-            Some(Right::Read) => BYTES_STAY_SECRET,
-            Some(Right::Write | Right::Manage) => CHANGES_NEED_RIGHTS,
+            None | Some(Right::List | Right::ListHistory) => NAMES_STAY_SECRET,
+            Some(Right::Read | Right::ReadHistory) => BYTES_STAY_SECRET,
+            Some(Right::Write | Right::WriteHistory | Right::Add | Right::Lock | Right::Manage) => {
+                CHANGES_NEED_RIGHTS
+            }
         };
 
         let model = self.all.model.borrow();

@@ -12,7 +12,7 @@ use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::FileTime;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::chunk::{ChunkRead, ReadAnswer, ReadChunks};
-use dfs_core::wire::metadata::Right::{Manage, Read, Write};
+use dfs_core::wire::metadata::Right::{Add, Manage, Read, Write};
 use dfs_core::wire::metadata::{
     AbortUpload, Commit, CreateBlob, DeleteFiles, EndSession, Expect, FinishedUpload, FoundUpload,
     GroupPage, ListClaims, ListDeleted, ListFiles, ListUploads, LocateUpload, OpenEntry,
@@ -63,7 +63,7 @@ impl Tenant<'_> {
         let nonce = UploadNonce(random.number().into());
         let number = self.all.model.borrow_mut().add_file(Place::unlinked(room));
         let target = UploadTarget::Create(self.path(room, number));
-        let needs_write = [Subject::Room(room).with(Write)];
+        let needs_add = [Subject::Room(room).with(Add)];
 
         let chunk_size = ChunkSize::default();
         let source_time = FileTime(1);
@@ -79,7 +79,7 @@ impl Tenant<'_> {
             size_hint,
             source_time: Some(source_time),
         };
-        let Ok(reply) = owner.ask(&create, &needs_write).await? else { return Ok(()) };
+        let Ok(reply) = owner.ask(&create, &needs_add).await? else { return Ok(()) };
         let blob = reply.blob;
         let target = create.target;
 
@@ -101,7 +101,7 @@ impl Tenant<'_> {
             chunk_size,
             replication,
         };
-        let answer = self.ask(&resume, &needs_write).await?;
+        let answer = self.ask(&resume, &needs_add).await?;
         let is_hidden = matches!(answer, Ok(FoundUpload::Nothing) | Err(_));
         self.expect(
             STOLEN_IDS_ARE_USELESS,

@@ -67,7 +67,7 @@ impl Stage<'_> {
             let name = FileName::new("read-only")?;
             let read_only = admin.tree().make_directory(name.clone(), FileTime(1)).await?.inode;
             let holder = Principal::User(self.holder_name());
-            admin.grants().grant(name, holder, Right::List | Right::Read).await?;
+            admin.grants().grant(name, holder, Right::List.broad() | Right::Read.broad()).await?;
 
             // The holder is the mirror's own user, who may write in the target.
             let target = NewTarget {

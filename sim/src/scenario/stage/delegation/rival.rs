@@ -242,7 +242,7 @@ impl<'s> Stage<'s> {
     pub async fn forbid_holder_to_write(&self) {
         let revoke = async {
             let holder = Principal::User(self.holder_name());
-            self.observer().grants().revoke(full_name(""), holder, Right::Write.into()).await?;
+            self.observer().grants().revoke(full_name(""), holder, Right::Write.broad()).await?;
             Ok(())
         };
 

@@ -207,9 +207,9 @@ impl HotTree<'_> {
         let directory = full_name(&subject.directory);
 
         if version.is_multiple_of(2) {
-            grants.revoke(directory, self.guest(), Right::Read.into()).await?;
+            grants.revoke(directory, self.guest(), Right::Read.broad()).await?;
         } else {
-            grants.grant(directory, self.guest(), Right::Read.into()).await?;
+            grants.grant(directory, self.guest(), Right::Read.broad()).await?;
         }
         Ok(())
     }

@@ -19,7 +19,10 @@ impl SyntheticState {
     /// # Errors
     /// The cluster has no files, or is a site already.
     pub fn become_source(&mut self) -> Result<(), MetadataError> {
-        self.set_up_site(Right::List | Right::Read, MirrorChange::Allow(USER.to_owned()))?;
+        self.set_up_site(
+            Right::List.broad() | Right::Read.broad(),
+            MirrorChange::Allow(USER.to_owned()),
+        )?;
         self.apply(request_key().of(TakeMirrorSnapshot { directory: directory() })).map(drop)
     }
 
@@ -41,7 +44,7 @@ impl SyntheticState {
             keep: Some(KEPT_SNAPSHOT.to_owned()),
         };
         self.set_up_site(
-            Right::List | Right::Read | Right::Write.into(),
+            Right::List.broad() | Right::Read.broad() | Right::Write.broad(),
             MirrorChange::Add(target),
         )?;
         for action in [SnapshotAction::Release, SnapshotAction::Delete] {

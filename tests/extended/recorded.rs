@@ -1,16 +1,18 @@
 //! Tests that the data directories and backups of every release since 0.4.0 open whole.
 //!
 //! Each archive `tests/data/cluster-VERSION.tar.gz` has two clusters that a release wrote, and that
-//! release's answers to a list of questions. This build must give the same answers. The keys in the
-//! archives protect nothing.
+//! release's answers to a list of questions. This build must give the same answers, before and after
+//! `upgrade finalize`. The keys in the archives protect nothing.
 //!
 //! The clusters were recorded with a clock that was two years behind. So their certificates have
 //! always been expired, and these tests take the same steps in whatever year they run.
 
+mod level_4;
 mod question;
 mod recorder;
 mod workload;
 
+use dfs_core::format::FormatLevel;
 use dfs_tests::cluster::{CommandResult, build, wait_until};
 use dfs_tests::mount::is_skipped;
 use dfs_tests::s3::Request;
@@ -83,11 +85,16 @@ fn for_each_release(test: impl Fn(&Site, &Recording)) {
     for archive in archives {
         println!("opening {}", archive.display());
         let site = Site::new();
-        fs::copy(archive, site.path("archive")).unwrap();
+        fs::copy(&archive, site.path("archive")).unwrap();
         shell(&site, "tar --extract --gzip --touch --no-same-owner --file archive");
 
         let recording = fs::read(site.path("recording.json")).unwrap();
-        let recording: Recording = serde_json::from_slice(&recording).unwrap();
+        let mut recording: Recording = serde_json::from_slice(&recording).unwrap();
+        if archive.ends_with("cluster-0.4.0.tar.gz") {
+            let answers = recording.plain.answers.iter_mut();
+            answers.chain(&mut recording.encrypted.answers).for_each(level_4::adjust);
+        }
+
         for cluster in recording.clusters() {
             cluster.on(&site).relocate(&recording.directory);
         }
@@ -101,11 +108,27 @@ impl Recording {
         [&self.plain, &self.encrypted]
     }
 
-    /// Calls `start` for both clusters at once, because starting is mostly waiting.
-    fn start_clusters(&self, site: &Site, start: impl Fn(Deployment<'_>) + Sync) {
+    /// Calls `step` for both clusters at once. Use it for steps that mostly wait.
+    fn with_both(&self, site: &Site, step: impl Fn(Deployment<'_>) + Sync) {
         std::thread::scope(|scope| {
-            scope.spawn(|| start(self.encrypted.on(site)));
-            start(self.plain.on(site));
+            scope.spawn(|| step(self.encrypted.on(site)));
+            step(self.plain.on(site));
+        });
+    }
+
+    /// Raises both clusters to this build's format level.
+    fn finalize(&self, site: &Site) {
+        let status = self.plain.on(site).json("upgrade status");
+        if status["level"] == FormatLevel::BASE.0 {
+            level_4::check_status(&status);
+        }
+
+        self.with_both(site, |cluster| {
+            cluster.admin(&format!("upgrade finalize --backup {}/upgrade.backup", cluster.name));
+
+            let status = cluster.json("upgrade status");
+            assert_eq!(status["level"], FormatLevel::NEWEST.0);
+            assert_eq!(status["narrowed_grants"], serde_json::json!([]));
         });
     }
 }
@@ -115,8 +138,8 @@ impl RecordedCluster {
         Deployment { site, name: &self.name, machines: &self.machines }
     }
 
-    /// Checks that the running cluster gives these answers, has intact replicas, and is writable.
-    fn check<'a>(&self, site: &Site, answers: impl Iterator<Item = &'a Answer>) {
+    /// Checks that the running cluster gives these answers.
+    fn check_answers<'a>(&self, site: &Site, answers: impl Iterator<Item = &'a Answer>) {
         let cluster = self.on(site);
         let can_mount = !is_skipped(&[]);
 
@@ -125,12 +148,18 @@ impl RecordedCluster {
             .filter_map(|answer| answer.difference(cluster))
             .collect();
         assert!(differences.is_empty(), "{}:\n{}", self.name, differences.join("\n"));
+    }
+
+    /// Checks that the running cluster gives these answers, has intact replicas, and is writable.
+    fn check<'a>(&self, site: &Site, answers: impl Iterator<Item = &'a Answer>) {
+        let cluster = self.on(site);
+        self.check_answers(site, answers);
 
         cluster.until_repaired();
         until_available(|| cluster.run("verify --all"));
 
         workload::check_changes(cluster);
-        if can_mount {
+        if !is_skipped(&[]) {
             workload::check_edits(cluster, &Mount::start(cluster, "mounted", ""));
         }
 
@@ -299,11 +328,16 @@ impl Deployment<'_> {
 #[test]
 fn the_recorded_clusters_of_all_releases_open_whole() {
     for_each_release(|site, recording| {
-        recording.start_clusters(site, |cluster| {
+        recording.with_both(site, |cluster| {
             cluster.start();
             cluster.regain_access();
             cluster.until_serving(cluster.machines.len());
         });
+        for cluster in recording.clusters() {
+            cluster.check_answers(site, cluster.answers.iter());
+        }
+
+        recording.finalize(site);
         for cluster in recording.clusters() {
             cluster.check(site, cluster.answers.iter());
         }
@@ -315,22 +349,28 @@ fn the_recorded_clusters_of_all_releases_open_whole() {
     });
 }
 
-/// Restores each cluster from its backup with this name, and checks it.
-fn check_backups(backup: &str) {
-    for_each_release(|site, recording| {
-        recording.start_clusters(site, |cluster| cluster.restore(backup));
-        for cluster in recording.clusters() {
-            cluster.check(site, cluster.answers.iter().filter(|answer| answer.survives_recovery));
-        }
-    });
+/// Checks both clusters after a recovery.
+fn check_restored(site: &Site, recording: &Recording) {
+    for cluster in recording.clusters() {
+        cluster.check(site, cluster.answers.iter().filter(|answer| answer.survives_recovery));
+    }
 }
 
 #[test]
 fn the_full_backups_of_all_releases_are_restored_whole() {
-    check_backups("full.backup");
+    for_each_release(|site, recording| {
+        recording.with_both(site, |cluster| cluster.restore("full.backup"));
+        recording.finalize(site);
+        check_restored(site, recording);
+    });
 }
 
+/// Unlike the other tests, this one changes the clusters at their old format level.
 #[test]
 fn the_incremental_backups_of_all_releases_are_restored_whole() {
-    check_backups("incremental");
+    for_each_release(|site, recording| {
+        recording.with_both(site, |cluster| cluster.restore("incremental"));
+        check_restored(site, recording);
+        recording.finalize(site);
+    });
 }

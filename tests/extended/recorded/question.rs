@@ -109,11 +109,19 @@ impl Question {
                 describe_response(&send(|| request().header("x-amz-checksum-mode", "ENABLED")))
             }
             Question::Access { key, method, target, body } => {
-                let is_object_change = method != "GET" && !target.contains('?');
+                // The conditions are false, so a key with the right changes nothing either.
+                let condition = match method.as_str() {
+                    _ if target.contains('?') => None,
+                    "PUT" => Some(("if-none-match", "*")),
+                    "DELETE" => Some(("if-match", "\"0\"")),
+                    _ => None,
+                };
                 let response = send(|| {
                     let request = cluster.request(key, method, target).body(body);
-                    // The condition is false, so a key with the right changes nothing either.
-                    if is_object_change { request.header("if-match", "\"0\"") } else { request }
+                    match condition {
+                        Some((name, value)) => request.header(name, value),
+                        None => request,
+                    }
                 });
                 response.status.into()
             }

@@ -150,18 +150,16 @@ fn reads_and_the_leaders_check_follow_the_narrow_rights_before_and_after_the_upg
         assert!(bucket.open("web/page", None).is_ok());
         assert!(bucket.open("web/page", web).is_err());
         assert!(bucket.open("archive/page", archive).is_ok());
-
-        bucket.machine.signer = bob.clone();
-        let proposal = Proposal::from(bucket.machine.key(902).of(deletion.clone()));
-        assert!(proposal.is_laxer_at_level_4());
-        assert!(proposal.check(&bucket.machine.access()).is_err());
         bucket.machine.signer = None;
     };
 
     check(&mut bucket);
 
-    // `apply` still allows the deletion, as a member that runs release 0.4.0 does.
+    // The leader refuses the deletion. `apply` allows it, as a member that runs release 0.4.0 does.
     let mut replica = Machine { signer: bob.clone(), ..bucket.machine.clone() };
+    let proposal = Proposal::from(replica.key(902).of(deletion.clone()));
+    assert!(proposal.is_laxer_at_level_4());
+    assert!(proposal.check(&replica.access()).is_err());
     assert!(replica.once(deletion.clone()).unwrap()[0].is_ok());
 
     bucket.machine.finalize();
@@ -177,7 +175,7 @@ fn neither_a_new_acl_nor_a_new_directory_widens_a_policy_again() {
     bucket.machine.finalize();
 
     bucket.change(BucketChange::Acl(BucketAcl::new())).unwrap();
-    bucket.machine.once(move_of("pics/web", "pics/old")).unwrap();
+    bucket.machine.remove_directory(903, "pics/web", IfNotEmpty::Fail).unwrap();
     bucket.put("web/page", 1);
     bucket.put("gone/page", 1);
 

@@ -843,7 +843,7 @@ fn is_expected(user: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
             matches!(refusal, Some(Refusal::NotFound | Refusal::DirectoryGone))
                 || answer
                     .as_ref()
-                    .is_ok_and(|reply| reply == "[]" || reply.contains("entry: None, rights: none"))
+                    .is_ok_and(|reply| reply == "[]" || reply.contains("entry: None, rights: {}"))
         }
         ("reader", Requirement::Write, _) | (_, Requirement::Manage, _) => is_denied,
         // Mirror requests may be refused, because the directory is not part of a mirror.

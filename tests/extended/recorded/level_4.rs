@@ -1,9 +1,9 @@
 //! The differences between the answers of release 0.4.0 and today's, which the changelog announces.
 //!
-//! They never add a right, and are the same before and after `upgrade finalize`. All other
+//! They never add a right, and hold both before and after `upgrade finalize`. All other
 //! answers must stay as they are, so nobody has more rights than before.
 
-use super::question::{Answer, Question};
+use super::question::{Answer, Question, remove_fields};
 use serde_json::{Value, json};
 
 /// A grant that shrinks in both rounds. `#` stands for the round's number.
@@ -73,7 +73,22 @@ pub fn adjust(answer: &mut Answer) {
         Question::Get { target, .. } if in_rounds("/acl-#?acl").contains(target) => {
             spell_out_acl(&mut answer.value["elements"]);
         }
+        Question::GrowingList(line) if line == "certs list" => {
+            answer.value.as_array_mut().unwrap().iter_mut().for_each(omit_narrowed_rights);
+        }
         _ => add_exact_rights(&mut answer.value),
+    }
+}
+
+/// Removes the rights from a credential whose grant shrinks. They change only when it is finalized.
+fn omit_narrowed_rights(credential: &mut Value) {
+    let owner = credential["owner"].as_str().unwrap_or_default();
+    let is_narrowed = NARROWED_GRANTS.iter().any(|grant| {
+        in_rounds(grant.directory).iter().any(|directory| credential["id"] == *directory)
+            && in_rounds(grant.name).iter().any(|name| owner.ends_with(name))
+    });
+    if is_narrowed {
+        remove_fields(credential, &["rights"]);
     }
 }
 

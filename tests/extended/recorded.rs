@@ -303,7 +303,7 @@ impl Deployment<'_> {
     /// Deletes all metadata, restores a backup on the first machine, and starts the cluster.
     ///
     /// The machines must be stopped. `backup` is a path in the cluster's directory. The other
-    /// metadata nodes stay down.
+    /// metadata nodes are removed, because an upgrade cannot be finalized while they are down.
     fn restore(self, backup: &str) {
         let name = self.name;
         for machine in self.machines {
@@ -322,6 +322,10 @@ impl Deployment<'_> {
         self.start();
         self.until_serving(1);
         self.admin(&format!("s3 secret import {name}/s3.secret"));
+
+        for number in 2..=self.machines.len() {
+            self.admin(&format!("meta remove metadata-{number}"));
+        }
     }
 }
 

@@ -11,7 +11,8 @@
 //!
 //! Each folder imports only from those before it: `table`, `record`, `state`, `cluster`, `blob`,
 //! `inode`, `session`, `tree`, `snapshot`, `commit`, `object`, `replica`, `reference`, `access`,
-//! `delegation`, `upkeep`, `log`, `read_lease`, `backup`, `descent`, `prepared`.
+//! `delegation`, `upkeep`, `log`, `read_lease`, `backup`, `descent`, `prepared`,
+//! `level_4`.
 //!
 //! Commands and records consist of their own types and those of the [`model`](crate::model). They
 //! contain no message of the protocol.

@@ -16,6 +16,7 @@ pub mod grants;
 pub mod history;
 pub mod hold;
 pub mod inodes;
+pub mod level_4;
 pub mod mark;
 pub mod need;
 pub mod overdraft;

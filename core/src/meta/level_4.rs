@@ -1,300 +1,115 @@
-//! The upgrade from format level 4, whose grants have only broad rights.
+//! Serves the clients and gateways of release 0.4.0, which know only broad rights.
 //!
-//! Some of these grants allow more than was meant: those of a bucket policy, which may not name
-//! history or locks, and those for `anonymous`. Once the level is raised, the leader *narrows* them.
-//! Until then, queries narrow them as they read them, and the leader refuses the commands that only
-//! the broad rights would allow. `apply` never reads a policy's text.
+//! After the upgrade, the leader narrows what their requests give before it proposes them. They then
+//! have the same effect as the requests of a newer build.
 
-mod request;
+pub use super::inode::level_4::{
+    NARROWED_PER_ENTRY_MAX, NarrowGrants, are_grants_narrowed, list_narrowings,
+};
 
-pub use request::{GrantingRequest, refusal_for};
-
-use super::access::Access;
-use super::inode::{description, grants, inodes, mark, past_file};
-use super::log::batch::CheckedBatch;
-use super::log::command::Command;
-use super::record::SettingsRecord;
-use super::state::{BUCKET_SETTINGS, BUCKETS, GRANTED_TO, GRANTS, GRANTS_NARROWED, Transaction};
-use super::table::{MetadataError, StateError, StateReader};
 use crate::format::FormatLevel;
+use crate::meta::cluster::upgrade::format_level;
+use crate::meta::state::BUCKETS;
+use crate::meta::table::{StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{
-    Change, CommitMode, CommitTarget, NarrowedGrant, ObjectLock, Principal, Rights,
+    BucketAcl, BucketChange, ChangeBucket, ChangeGrant, CreateBucket, Right, Rights,
 };
 use crate::policy;
-use crate::types::id::InodeId;
-use crate::types::name::NameBytes;
-use crate::wire::metadata::{ListNarrowings, NarrowingPage};
-use serde::{Deserialize, Serialize};
 
-/// Maximum number of directories that one page examines.
-const DIRECTORIES_PER_PAGE_MAX: usize = 256;
+/// A request that can give broad rights where its author has named narrow ones.
+pub trait GrantingRequest: Sized {
+    /// Returns true if that is possible for a sender whose build has the newest level `sender`.
+    fn may_be_too_broad(&self, sender: FormatLevel) -> bool;
 
-/// A page ends after the directory with which its grants reach this many bytes.
-const PAGE_BYTES: usize = 32 * 1024;
+    /// Removes the rights that were not named.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    fn narrow(&mut self, view: &dyn StateReader) -> Result<(), StateError>;
 
-/// Maximum number of grants that one log entry narrows.
-pub const NARROWED_PER_ENTRY_MAX: usize = 32;
-
-/// Takes the rights that grants of level 4 were not meant to give.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NarrowGrants {
-    /// The grants. Empty if the leader has searched all of them, and found none to narrow.
-    pub grants: Vec<NarrowedGrant>,
-}
-
-/// Returns true if every stored grant counts as it is.
-///
-/// # Errors
-/// The state cannot be read.
-pub fn are_grants_narrowed(view: &dyn StateReader) -> Result<bool, StateError> {
-    GRANTS_NARROWED.contains(view, ())
-}
-
-/// Returns false for rights that the cluster's level cannot store.
-pub(super) fn can_store(tx: &Transaction<'_>, rights: Rights) -> bool {
-    tx.state.level >= FormatLevel::RELEASE_0_5 || rights.is_broad()
-}
-
-/// Returns the rights that a grant keeps.
-pub(super) fn narrowed(
-    view: &dyn StateReader,
-    directory: InodeId,
-    principal: &Principal,
-    rights: Rights,
-) -> Result<Rights, StateError> {
-    Ok(narrow_grant(view, directory, principal, rights)?.0)
-}
-
-/// Returns the rights that a grant keeps, and the most that its bucket's policy may give there.
-fn narrow_grant(
-    view: &dyn StateReader,
-    directory: InodeId,
-    principal: &Principal,
-    rights: Rights,
-) -> Result<(Rights, Option<Rights>), StateError> {
-    let mut doubtful = if principal.is_anonymous() { Rights::ALL } else { Rights::NONE };
-    let mut kept = Rights::CURRENT;
-    let mut policy_limit = None;
-
-    if let Some((bucket, record)) = settings_above(view, directory)?
-        && let Some(grant) = record
-            .granted
-            .iter()
-            .find(|grant| grant.directory == directory && grant.principal == *principal)
-    {
-        kept = named_rights(
-            view,
-            bucket,
-            &record,
-            &past_file::prefix_of(view, directory)?,
-            principal,
-        )?;
-        doubtful = doubtful | grant.added;
-        policy_limit = Some(kept).filter(|kept| !grant.wanted.without(*kept).is_empty());
-    }
-    Ok((rights.revoke(doubtful.without(kept)), policy_limit))
-}
-
-/// Returns the settings of the bucket at or above a directory, if it has any.
-fn settings_above(
-    view: &dyn StateReader,
-    directory: InodeId,
-) -> Result<Option<(InodeId, SettingsRecord)>, StateError> {
-    let Some(record) = inodes::get(view, directory)?.filter(|record| record.links() > 0) else {
-        return Ok(None);
-    };
-    for marked in mark::of_inode(view, directory, &record)?.0 {
-        if let Some(settings) = BUCKET_SETTINGS.get(view, marked)? {
-            return Ok(Some((marked, settings)));
+    /// Returns the request to propose. Level 4 stores broad rights, and queries narrow them.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    fn narrowed(mut self, view: &dyn StateReader) -> Result<Self, StateError> {
+        if format_level(view)? >= FormatLevel::RELEASE_0_5 {
+            self.narrow(view)?;
         }
+        Ok(self)
     }
-    Ok(None)
 }
 
-/// Returns the rights on the current state, and all that a policy names at a directory's full path.
-pub(super) fn named_rights(
-    view: &dyn StateReader,
-    bucket: InodeId,
-    record: &SettingsRecord,
-    path: &[u8],
-    principal: &Principal,
-) -> Result<Rights, StateError> {
-    let name = BUCKETS.referred(view, bucket)?.name;
-    let text = record.settings.policy.as_deref().unwrap_or_default();
-    let below = path.get(name.as_str().len() + 1..).unwrap_or_default();
-    Ok(Rights::CURRENT | policy::named_rights(text, &name, principal, below))
-}
-
-/// Returns the grants on one page of directories that are not narrowed yet.
-///
-/// # Errors
-/// The state cannot be read.
-pub fn list_narrowings(
-    view: &dyn StateReader,
-    request: &ListNarrowings,
-) -> Result<NarrowingPage, StateError> {
-    let mut page = NarrowingPage::default();
-    if are_grants_narrowed(view)? {
-        return Ok(page);
+impl GrantingRequest for ChangeGrant {
+    fn may_be_too_broad(&self, sender: FormatLevel) -> bool {
+        sender < FormatLevel::RELEASE_0_5 && self.principal.is_anonymous()
     }
 
-    // A bucket can have a policy for missing directories, and no grant of its own.
-    let mut directories =
-        GRANTS.range(..).after_key(request.after).keys(view, DIRECTORIES_PER_PAGE_MAX)?;
-    directories.extend(
-        BUCKET_SETTINGS.range(..).after_key(request.after).keys(view, DIRECTORIES_PER_PAGE_MAX)?,
-    );
-    directories.sort_unstable();
-    directories.dedup();
-
-    let mut bytes = 0;
-    for directory in directories.into_iter().take(DIRECTORIES_PER_PAGE_MAX) {
-        let grants = narrowings_on(view, directory)?;
-        bytes += crate::format::encoding::size(&grants);
-        page.grants.extend(grants);
-        page.next = Some(directory);
-        if bytes >= PAGE_BYTES {
-            break;
-        }
+    fn narrow(&mut self, _: &dyn StateReader) -> Result<(), StateError> {
+        self.added = self.added & Rights::CURRENT;
+        Ok(())
     }
-    Ok(page)
 }
 
-/// Returns the grants to narrow on a directory and, for a bucket, on its policy's missing directories.
-fn narrowings_on(
-    view: &dyn StateReader,
-    directory: InodeId,
-) -> Result<Vec<NarrowedGrant>, StateError> {
-    let mut narrowings = Vec::new();
-    for (principal, before) in grants::on(view, directory)?.0 {
-        let (after, policy_limit) = narrow_grant(view, directory, &principal, before)?;
-        if after != before || policy_limit.is_some() {
-            let name =
-                description::path_bytes_of(view, directory, &inodes::referred(view, directory)?)?;
-            narrowings.push(NarrowedGrant {
-                directory,
-                name,
-                is_missing: false,
-                principal,
-                before,
-                after,
-                policy_limit,
-            });
+impl GrantingRequest for CreateBucket {
+    fn may_be_too_broad(&self, sender: FormatLevel) -> bool {
+        sender < FormatLevel::RELEASE_0_5 && !self.acl.is_empty()
+    }
+
+    fn narrow(&mut self, _: &dyn StateReader) -> Result<(), StateError> {
+        narrow_acl(&mut self.acl);
+        Ok(())
+    }
+}
+
+impl GrantingRequest for ChangeBucket {
+    fn may_be_too_broad(&self, sender: FormatLevel) -> bool {
+        match self.change {
+            BucketChange::Acl(_) => sender < FormatLevel::RELEASE_0_5,
+            // A newer build can pass on the policy of a mirror's source, which may have level 4.
+            BucketChange::Policy(Some(_)) => true,
+            _ => false,
         }
     }
 
-    let record = BUCKET_SETTINGS.get(view, directory)?.unwrap_or_default();
-    for grant in &record.detached {
-        let named = named_rights(view, directory, &record, &grant.path, &grant.principal)?;
-        if grant.rights & named != grant.rights {
-            narrowings.push(NarrowedGrant {
-                directory,
-                name: NameBytes::from(grant.path.without_slash()),
-                is_missing: true,
-                principal: grant.principal.clone(),
-                before: grant.rights,
-                after: grant.rights & named,
-                policy_limit: Some(named),
-            });
-        }
-    }
-    Ok(narrowings)
-}
-
-/// Executes [`NarrowGrants`]. It skips a grant that has changed since the leader read it.
-pub(super) fn narrow(
-    tx: &mut Transaction<'_>,
-    command: &NarrowGrants,
-) -> Result<(), MetadataError> {
-    if command.grants.is_empty() {
-        tx.put(GRANTS_NARROWED, (), &());
-    }
-
-    for grant @ NarrowedGrant { directory, principal, .. } in &command.grants {
-        if !grant.is_missing {
-            let current = tx.get(GRANTED_TO, (principal.clone(), *directory))?;
-            let Some(current) = current.filter(|current| current.rights == grant.before) else {
-                continue;
-            };
-            grants::store(tx, current.author, *directory, principal, grant.before & grant.after)?;
-        }
-        if let Some(limit) = grant.policy_limit {
-            narrow_policy(tx, grant, limit)?;
-        }
-    }
-    Ok(())
-}
-
-/// Limits the rights that a policy gives again after a new ACL, or once its directory exists.
-fn narrow_policy(
-    tx: &mut Transaction<'_>,
-    grant: &NarrowedGrant,
-    limit: Rights,
-) -> Result<(), StateError> {
-    let Some((bucket, mut record)) = settings_above(&tx.state, grant.directory)? else {
-        return Ok(());
-    };
-    for attached in &mut record.granted {
-        if !grant.is_missing
-            && attached.directory == grant.directory
-            && attached.principal == grant.principal
-        {
-            attached.wanted = attached.wanted & limit;
-        }
-    }
-    for detached in &mut record.detached {
-        if *detached.path.without_slash() == *grant.name && detached.principal == grant.principal {
-            detached.rights = detached.rights & limit;
-        }
-    }
-
-    tx.put(BUCKET_SETTINGS, bucket, &record);
-    Ok(())
-}
-
-/// Returns true if level 4 may allow the command without the rights for it.
-pub(super) fn is_laxer(command: &Command) -> bool {
-    let reuses_bytes =
-        |commit: &super::CheckedCommit| commit.base.is_some() && commit.mode != CommitMode::Merge;
-    match command {
-        Command::CheckedCommit(commit) => {
-            reuses_bytes(commit)
-                || match &commit.target {
-                    CommitTarget::Object(new) => {
-                        new.properties.lock != ObjectLock::default() || new.condition.tests_etag()
-                    }
-                    CommitTarget::Part(_) => true,
-                    _ => false,
+    fn narrow(&mut self, view: &dyn StateReader) -> Result<(), StateError> {
+        match &mut self.change {
+            BucketChange::Acl(acl) => narrow_acl(acl),
+            BucketChange::Policy(Some(policy)) => {
+                let Some(bucket) = BUCKETS.get(view, self.bucket)? else { return Ok(()) };
+                for grant in &mut policy.grants {
+                    let below = grant.below.as_ref().map_or_default(|name| name.prefix());
+                    let named =
+                        policy::named_rights(&policy.text, &bucket.name, &grant.principal, &below);
+                    grant.rights = grant.rights & (Rights::CURRENT | named);
                 }
+            }
+            _ => {}
         }
-        Command::CheckedBatch(batch) => batch
-            .changes
-            .iter()
-            .any(|change| matches!(&change.change, Change::Commit(commit) if reuses_bytes(commit))),
-        Command::DeleteObjects(request) => request
-            .objects
-            .iter()
-            .any(|object| object.version.is_some() || object.condition.tests_etag()),
-        Command::MakeLink(_)
-        | Command::ApplyClass(_)
-        | Command::ChangeObject(_)
-        | Command::CreateMultipart(_)
-        | Command::CompleteMultipart(_)
-        | Command::AbortMultipart(_) => true,
-        _ => false,
+        Ok(())
     }
 }
 
-/// Refuses a batch that copies an existing revision which its caller may not read.
-pub(super) fn check_batch(access: &Access<'_>, batch: &CheckedBatch) -> Result<(), MetadataError> {
-    for change in &batch.changes {
-        // An earlier change of the batch may create the revision.
-        if let Change::Commit(commit) = &change.change
-            && let Some(base) = commit.base
-            && super::inode::version::find(access.view, None, base)?.is_some()
-        {
-            access.may_reuse(commit, base)?;
+/// Narrows an ACL of release 0.4.0, which translates `READ` to `list` and `read`.
+fn narrow_acl(acl: &mut BucketAcl) {
+    for (principal, rights) in acl {
+        let has_full_control = *rights == Rights::ALL;
+        if !has_full_control || principal.is_anonymous() {
+            *rights = *rights & Rights::CURRENT;
+        }
+        if !has_full_control && rights.has(Right::List) {
+            *rights = rights.without(Right::Read.into());
         }
     }
-    Ok(())
+}
+
+/// Returns a refusal in a form that a build with the newest level `sender` can decode.
+#[must_use]
+pub fn refusal_for(sender: FormatLevel, mut refusal: Refusal) -> Refusal {
+    if let Refusal::AccessDenied { right, .. } = &mut refusal
+        && sender < FormatLevel::RELEASE_0_5
+    {
+        *right = right.main();
+    }
+    refusal
 }

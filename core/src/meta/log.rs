@@ -7,5 +7,6 @@ pub mod decision;
 mod destination;
 pub mod digest;
 pub mod entry;
+mod level_4;
 mod name_guard;
 mod touch;

@@ -9,7 +9,7 @@ use std::path::Path;
 /// The folders of `client/src`, from the lowest layer to the highest.
 const LAYERS: [&str; 3] = ["files", "admin", "operator"];
 /// The modules of `client/src/files`, from the lowest to the highest.
-const FILES_MODULES: [&str; 14] = [
+const FILES_MODULES: [&str; 15] = [
     "settings",
     "cluster",
     "error",
@@ -17,6 +17,7 @@ const FILES_MODULES: [&str; 14] = [
     "commit",
     "holder_state",
     "connection",
+    "level_4",
     "transfer",
     "tree",
     "lease_holder",

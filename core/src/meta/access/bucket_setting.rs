@@ -10,8 +10,8 @@ use crate::limit::{
     RETENTION_DAYS_MAX,
 };
 use crate::meta::cluster::{privilege, revocation};
+use crate::meta::inode::level_4;
 use crate::meta::inode::{bucket, fence, grants, inodes, mark, public_access, retention, usage};
-use crate::meta::level_4;
 use crate::meta::record::{PolicyRights, SettingsRecord};
 use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};

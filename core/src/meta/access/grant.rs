@@ -1,8 +1,8 @@
 //! Changes grants.
 
 use super::{bucket_setting, user};
+use crate::meta::inode::level_4;
 use crate::meta::inode::{description, grants, public_access};
-use crate::meta::level_4;
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{deleted_settings, path};

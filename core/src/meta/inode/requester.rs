@@ -7,7 +7,7 @@
 use super::{arrival, history, inodes, mark, public_access};
 use crate::format::FormatLevel;
 use crate::limit::JUDGED_LINKS_MAX;
-use crate::meta::level_4;
+use crate::meta::inode::level_4;
 use crate::meta::record::{
     InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem, TrashRecord, UserRecord,
 };

@@ -3,9 +3,10 @@
 //! [`apply`](super::entry::apply) checks them before it runs the command.
 
 use super::command::{Command, Outcome, Proposal};
+use super::level_4;
 use crate::meta::access::{Access, Permit};
 use crate::meta::cluster::request;
-use crate::meta::level_4;
+
 use crate::meta::table::MetadataError;
 use crate::model::{FileTarget, Right};
 use crate::wire::metadata::ClaimOutcome;

@@ -3,9 +3,9 @@
 //! Nothing here changes a user, grant, quota or bucket.
 
 use crate::limit::{SETUP_BYTES_MAX, SETUP_CHANGES_MAX};
+use crate::meta::inode::level_4;
 use crate::meta::inode::past_view::{PastView, Snapshot};
 use crate::meta::inode::{inodes, mark};
-use crate::meta::level_4;
 use crate::meta::record::{SetupEntryRecord, SetupRecord};
 use crate::meta::state::{
     BUCKET_SETTINGS, BUCKETS, ENTRIES, GRANTS, PREPARED_ITEMS, QUOTAS, REVOKED, ROOTS,

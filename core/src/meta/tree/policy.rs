@@ -6,8 +6,8 @@
 
 use super::path;
 use crate::meta::cluster::{origin, revocation};
+use crate::meta::inode::level_4;
 use crate::meta::inode::{description, grants, inodes, mark, past_file};
-use crate::meta::level_4;
 use crate::meta::record::{DetachedGrant, EntryTarget, PolicyRights};
 use crate::meta::state::{BUCKET_SETTINGS, GRANTED_TO, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};

@@ -8,7 +8,7 @@ use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::tree::listing::all_pages;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    AccessCursor, BucketInfo, EffectiveGrant, Exposure, FileTarget, Grant, ListAccess, ListGrants,
+    AccessCursor, BucketInfo, EffectiveGrant, FileTarget, Grant, ListAccess, ListGrants, Openness,
     Principal, ShowAccess, UserInfo,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -25,7 +25,7 @@ pub struct EffectiveAccess {
     /// The grants on directories below it, sorted by name.
     pub below: Vec<EffectiveGrant>,
     /// The summary of all grants, also of hidden ones; `None` if the leader is too old to say.
-    pub exposure: Option<Exposure>,
+    pub exposure: Option<Openness>,
 }
 
 impl EffectiveAccess {
@@ -51,7 +51,7 @@ impl Grants<'_> {
     ) -> Result<EffectiveAccess, ClientError> {
         let target = target.into();
         let mut access = EffectiveAccess::default();
-        let mut exposure = Exposure::default();
+        let mut exposure = Openness::default();
 
         let mut next = Some(AccessCursor::START);
         while let Some(from) = next {
@@ -78,7 +78,7 @@ impl Grants<'_> {
     pub async fn exposures(
         self,
         buckets: &[BucketInfo],
-    ) -> Result<Vec<Option<Exposure>>, ClientError> {
+    ) -> Result<Vec<Option<Openness>>, ClientError> {
         let directories = Vec::from_iter(buckets.iter().map(|bucket| bucket.directory));
         let exposures = stream::iter(directories).map(|directory| async move {
             match self.effective(FileTarget::Inode(directory)).await {

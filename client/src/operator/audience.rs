@@ -1,6 +1,6 @@
 //! Puts the leader's answer to "who can reach this?" into words.
 
-use dfs_core::wire::metadata::{EffectiveGrant, Exposure, GrantSource, PublicRights, Rights};
+use dfs_core::wire::metadata::{EffectiveGrant, GrantSource, Openness, PublicRights, Rights};
 use strum::IntoStaticStr;
 
 const ANYBODY: &str = "anybody on the network";
@@ -23,7 +23,7 @@ pub enum Audience {
 impl Audience {
     /// Returns the audience of a place.
     #[must_use]
-    pub fn of(exposure: Exposure) -> Audience {
+    pub fn of(exposure: Openness) -> Audience {
         let PublicRights { all_users, anybody } = exposure.anywhere();
         if !anybody.is_empty() {
             Audience::Anybody
@@ -39,8 +39,8 @@ impl Audience {
 
 /// Says who can reach a place, such as `all users: list,read`.
 #[must_use]
-pub fn describe(exposure: Option<Exposure>) -> String {
-    let Some(exposure @ Exposure { whole, parts, .. }) = exposure else {
+pub fn describe(exposure: Option<Openness>) -> String {
+    let Some(exposure @ Openness { whole, parts, .. }) = exposure else {
         return "unknown".to_owned();
     };
 
@@ -105,17 +105,17 @@ mod tests {
 
     #[test]
     fn only_a_known_place_without_other_grants_is_called_private() {
-        let private = Exposure::default();
+        let private = Openness::default();
         assert_eq!(describe(Some(private)), "private");
         assert_eq!(describe(None), "unknown");
         assert!(
-            describe(Some(Exposure { has_shared_parts: true, ..private })).starts_with("shared")
+            describe(Some(Openness { has_shared_parts: true, ..private })).starts_with("shared")
         );
 
         let whole = PublicRights { all_users: "list".parse().unwrap(), anybody: Rights::NONE };
         let parts = PublicRights { anybody: "read-current".parse().unwrap(), ..whole };
         assert_eq!(
-            describe(Some(Exposure { whole, parts, ..private })),
+            describe(Some(Openness { whole, parts, ..private })),
             "anybody on the network: read-current in some directories; all users: list"
         );
     }

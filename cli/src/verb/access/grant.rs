@@ -14,7 +14,7 @@ use dfs_client::{Client, ClientError, EffectiveAccess, ShellCommand, audience};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{
-    ChangedGrant, Exposure, FileTarget, InvalidRights, Principal, Right, Rights,
+    ChangedGrant, FileTarget, InvalidRights, Openness, Principal, Right, Rights,
 };
 
 const GRANT_EXAMPLES: &str = "\
@@ -266,7 +266,7 @@ impl GrantsArgs {
         if !grants.is_empty() {
             print(grant_table(&grants))?;
         }
-        if exposure.is_none_or(Exposure::is_public) {
+        if exposure.is_none_or(Openness::is_public) {
             note(format_args!("public access: {}", audience::describe(exposure)));
         }
         Ok(())

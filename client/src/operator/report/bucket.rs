@@ -2,7 +2,7 @@
 
 use crate::operator::audience::Audience;
 use crate::operator::report::rfc3339;
-use dfs_core::wire::metadata::{BucketInfo, Exposure};
+use dfs_core::wire::metadata::{BucketInfo, Openness};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -27,7 +27,7 @@ pub struct BucketReport {
 impl BucketReport {
     /// Describes a bucket, and who can reach it if that is known.
     #[must_use]
-    pub fn new(bucket: &BucketInfo, exposure: Option<Exposure>) -> BucketReport {
+    pub fn new(bucket: &BucketInfo, exposure: Option<Openness>) -> BucketReport {
         BucketReport {
             name: bucket.name.to_string(),
             owner: bucket.owner.clone(),

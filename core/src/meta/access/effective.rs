@@ -5,9 +5,9 @@
 //! rights of their user.
 
 use super::{Access, user};
+use crate::meta::inode::level_4;
 use crate::meta::inode::requester::{self, Rules};
 use crate::meta::inode::{bucket, description, fence, grants, inodes, mark, past_file};
-use crate::meta::level_4;
 use crate::meta::record::{DetachedGrant, InodeRecord, SettingsRecord};
 use crate::meta::state::{BUCKET_SETTINGS, GRANTS, USAGE};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
@@ -16,7 +16,7 @@ use crate::model::refusal::Refusal;
 use crate::model::{BucketInfo, FileTarget, Principal, Right, Rights};
 use crate::types::id::InodeId;
 use crate::wire::metadata::{
-    AccessCursor, AccessPage, EffectiveGrant, Exposure, Grant, GrantSource, ListAccess, ListGrants,
+    AccessCursor, AccessPage, EffectiveGrant, Grant, GrantSource, ListAccess, ListGrants, Openness,
     PublicRights, ShowAccess, ShowGrants,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -149,7 +149,7 @@ impl Access<'_> {
     }
 
     /// Summarises the grants on a place and its ancestors, visible or not.
-    fn count_applying(&self, exposure: &mut Exposure, place: &Place) -> Result<(), StateError> {
+    fn count_applying(&self, exposure: &mut Openness, place: &Place) -> Result<(), StateError> {
         // A hard link opens a file to all who can reach the link.
         let mut directories = BTreeSet::from([place.directory]);
         if let Some((id, record)) = &place.file {

@@ -97,7 +97,7 @@ pub struct ListAccess(pub ListGrants);
 /// Requests a page of the answer to who can reach a file or directory.
 ///
 /// A caller without the right `manage` there sees only its own grants and its groups' grants. The
-/// [`Exposure`] is complete for every caller.
+/// [`Openness`] is complete for every caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowAccess {
     /// The file or directory.
@@ -130,7 +130,7 @@ pub struct AccessPage {
     /// A policy's grant for a directory that does not exist yet has the id of its bucket.
     pub below: Vec<EffectiveGrant>,
     /// The summary of these grants, and of those that the caller may not see.
-    pub exposure: Exposure,
+    pub exposure: Openness,
     /// Where the next page starts; absent at the end.
     pub next: Option<AccessCursor>,
 }
@@ -173,7 +173,7 @@ pub enum GrantSource {
 
 /// Summarises who can reach a file or directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Exposure {
+pub struct Openness {
     /// The public's rights on all of it.
     pub whole: PublicRights,
     /// The public's rights from grants on directories below it.
@@ -186,7 +186,7 @@ pub struct Exposure {
     pub has_shared_parts: bool,
 }
 
-impl Exposure {
+impl Openness {
     /// Returns the public's rights on all of it, or on any part.
     #[must_use]
     pub fn anywhere(self) -> PublicRights {
@@ -201,16 +201,16 @@ impl Exposure {
 
     /// Returns the summary without the grants below.
     #[must_use]
-    pub fn without_parts(self) -> Exposure {
-        Exposure { parts: PublicRights::default(), has_shared_parts: false, ..self }
+    pub fn without_parts(self) -> Openness {
+        Openness { parts: PublicRights::default(), has_shared_parts: false, ..self }
     }
 }
 
-impl BitOr for Exposure {
-    type Output = Exposure;
+impl BitOr for Openness {
+    type Output = Openness;
 
-    fn bitor(self, other: Exposure) -> Exposure {
-        Exposure {
+    fn bitor(self, other: Openness) -> Openness {
+        Openness {
             whole: self.whole | other.whole,
             parts: self.parts | other.parts,
             is_shared: self.is_shared || other.is_shared,

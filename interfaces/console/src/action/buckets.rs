@@ -14,9 +14,9 @@ use dfs_client::{
 use dfs_core::model::Governance;
 use dfs_core::types::id::CommitNumber;
 use dfs_core::wire::metadata::{
-    AcceptBucket, BucketChange, BucketName, CommitTarget, CreateBucket, DeleteObject, Exposure,
-    FoundBucket, LifecycleRule, NewObject, ObjectExpiry, ObjectFilter, ObjectKey, ObjectProperties,
-    ObjectVersion, OpenObject, OpenedObject, Versioning,
+    AcceptBucket, BucketChange, BucketName, CommitTarget, CreateBucket, DeleteObject, FoundBucket,
+    LifecycleRule, NewObject, ObjectExpiry, ObjectFilter, ObjectKey, ObjectProperties,
+    ObjectVersion, OpenObject, OpenedObject, Openness, Versioning,
 };
 
 fn usage(error: impl std::fmt::Display) -> Failure {
@@ -33,7 +33,7 @@ pub async fn begin(call: Call<'_>, form: &mut Form<'_>, title: &str) -> Result<F
 pub async fn create(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     form.begin("New bucket", Route::Buckets);
     let root = call.client.grants().effective(FileTarget::Inode(InodeId::ROOT)).await?;
-    let start = match root.exposure.map(Exposure::without_parts) {
+    let start = match root.exposure.map(Openness::without_parts) {
         Some(inherited) if Audience::of(inherited) == Audience::Private => {
             "It starts out private.".to_owned()
         }

@@ -7,12 +7,12 @@ use crate::listing::ROWS_MAX;
 use crate::route::Route;
 use dfs_client::audience::{annotated_rights, describe};
 use dfs_client::{EffectiveAccess, FileName};
-use dfs_core::wire::metadata::{EffectiveGrant, Exposure};
+use dfs_core::wire::metadata::{EffectiveGrant, Openness};
 use maud::{Html, html};
 
 /// Says in a few words who can reach a place.
-pub fn audience(exposure: Option<Exposure>) -> Html {
-    html! { @if exposure.is_some_and(Exposure::is_public) { (Tone::Warning.badge("public")) " " } (describe(exposure)) }
+pub fn audience(exposure: Option<Openness>) -> Html {
+    html! { @if exposure.is_some_and(Openness::is_public) { (Tone::Warning.badge("public")) " " } (describe(exposure)) }
 }
 
 /// Renders the grants on, above and below `directory`. `None` is the root.

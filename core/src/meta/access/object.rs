@@ -13,6 +13,7 @@ use crate::meta::object::version_scope::VersionScope;
 use crate::meta::state::{MULTIPARTS, PARTS, VERSION_PARTS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::object;
+use crate::meta::tree::path::{self, NameLookup};
 use crate::model::refusal::Refusal;
 use crate::model::{
     BucketInfo, BucketRefusal, ChangeObject, CompleteMultipart, DeleteObjects, EtagPattern,
@@ -95,7 +96,9 @@ impl Access<'_> {
     ) -> Result<Permit, MetadataError> {
         let PutDirectory { key, condition, .. } = request;
         let permit = self.may_store_object(key, ObjectLock::default(), Some(condition))?;
-        if permit.only_adds() && object::current(self.view, key)?.is_some() {
+        if permit.only_adds()
+            && matches!(path::look(self.view, &key.path())?, NameLookup::Found(..))
+        {
             return self.require_on_object(key, Right::Write.into());
         }
         Ok(permit)

@@ -137,13 +137,11 @@ impl Access<'_> {
 
         let permit = match target {
             UploadTarget::Create(path) => self.may_create(path)?,
-            UploadTarget::Replace(path) => {
-                // For an S3 gateway request, the path must also start at an existing bucket.
-                if self.is_signed() {
-                    self.require_creation_in_bucket(path.start, path.name.as_bytes())?;
-                }
-                self.may_store(path)?
+            // A gateway's path starts at a bucket. Only its commit says whether it may replace an object.
+            UploadTarget::Replace(path) if self.is_signed() => {
+                self.require_creation_in_bucket(path.start, path.name.as_bytes())?
             }
+            UploadTarget::Replace(path) => self.may_store(path)?,
             _ => require(Right::Write)?,
         };
         admission::check_writable(self.view, target, &self.requester.user)?;

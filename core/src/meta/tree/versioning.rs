@@ -8,6 +8,7 @@
 //! newest rows would step over the tombstones of all versions that were deleted before.
 
 use super::entries;
+use crate::meta::inode::requester::Requester;
 use crate::meta::inode::{bucket, description, inodes, mark, retention, trash, usage};
 use crate::meta::record::{
     EntryTarget, InodeBody, InodePlace, InodeRecord, KeptAs, KeptItem, KeptVersion,
@@ -19,7 +20,8 @@ use crate::meta::state::{
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
 use crate::model::{
-    BucketInfo, FilePath, FileType, Governance, ObjectKey, ObjectVersion, RemovalReason, Versioning,
+    BucketInfo, FilePath, FileType, Governance, ObjectKey, ObjectVersion, RemovalReason, Right,
+    Versioning,
 };
 use crate::types::id::{CommitNumber, InodeId};
 use crate::types::name::{FileName, NameBytes};
@@ -135,6 +137,11 @@ pub fn begin(
 ) -> Result<bool, MetadataError> {
     let has_id = bucket.versioning == Versioning::Enabled;
     if !has_id && let Some(null) = find(&tx.state, key, ObjectVersion::Null)? {
+        // The name is free, but `add` must not displace a version that a delete marker hides.
+        if tx.request.only_adds && matches!(null.1.item, KeptItem::File(_)) {
+            let name = NameBytes::concat(&[&bucket.name.directory().prefix(), &key.text()]);
+            return Err(Requester::of(tx)?.lacks(Right::Write, name).into());
+        }
         remove(tx, bucket, key, null, Governance::Enforce)?;
     }
     Ok(has_id)

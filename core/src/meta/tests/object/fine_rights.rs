@@ -1,6 +1,7 @@
 //! The rights on history, `add` and `lock`, and the grants that an ACL or a policy leaves.
 
 use super::*;
+use crate::format::FormatLevel;
 use crate::limit::DISPLACED_KEPT_MS;
 
 fn bob() -> Principal {
@@ -137,6 +138,49 @@ fn add_stores_a_new_version_only_while_versioning_is_enabled() {
     assert!(put(&bucket).is_ok());
     bucket.change(BucketChange::Versioning(Versioning::Suspended)).unwrap();
     assert!(matches!(put(&bucket), Err(Refusal::AccessDenied { .. })));
+}
+
+#[test]
+fn add_does_not_displace_a_hidden_null_version_or_change_a_directory() {
+    let mut bucket = Bucket::new();
+    bucket.put("a", 1);
+    bucket.put("d/b", 1);
+    bucket.change(BucketChange::Versioning(Versioning::Enabled)).unwrap();
+    bucket.delete("a", None).unwrap();
+    bucket.change(BucketChange::Versioning(Versioning::Suspended)).unwrap();
+
+    let mut exclusive = bucket.object("a", 2);
+    exclusive.condition.if_none_match = Some(EtagPattern::Any);
+    let file = Commit { expect: Expect::Absent, ..new_file("pics/a", file_time(1).into(), None) };
+    let directory = PutDirectory {
+        key: bucket.key("d/"),
+        condition: ObjectCondition::default(),
+        extended: ExtendedAttributes::default(),
+    };
+    let refusals = [
+        bucket.as_bob("add").put_with(bucket.object("a", 2)).err(),
+        bucket.as_bob("add").put_with(exclusive).err(),
+        bucket.as_native_bob("add").once(file).err(),
+        bucket.as_bob("add").machine.once(directory).err(),
+    ];
+    for refusal in refusals {
+        assert!(matches!(refusal, Some(Refusal::AccessDenied { .. })), "{refusal:?}");
+    }
+}
+
+#[test]
+fn level_4_issues_no_key_that_could_not_write_what_it_names() {
+    let machine = Machine::at_level(FormatLevel::BASE, 0);
+    let is_issued = |prefix, rights: &str| {
+        let entry = ScopeEntry::of(&Selection::Prefix(prefix), rights.parse().unwrap());
+        let limits = KeyLimits { lifetime: None, scope: Some(KeyScope(vec![entry])) };
+        let id = AccessKeyId::from_random(1);
+        let request = CreateAccessKey { id, user: None, imported: None, limits };
+        machine.access().seal_access_key(request, 1, START).is_ok()
+    };
+
+    assert!(is_issued("pics/", "write-current") && is_issued("pics/a", "read-current"));
+    assert!(!is_issued("pics/", "add") && !is_issued("pics/a", "write"));
 }
 
 #[test]

@@ -151,6 +151,23 @@ impl Grants<'_> {
         .await
     }
 
+    /// Returns the rights that a grant gives, which at format level 4 can be fewer than it stores.
+    ///
+    /// # Errors
+    /// It lacks some of `expected`, until the upgrade is finalized.
+    pub async fn confirm(
+        self,
+        directory: InodeId,
+        principal: &Principal,
+        expected: Rights,
+    ) -> Result<Rights, ClientError> {
+        let grants = self.on(FileTarget::Inode(directory)).await?.into_iter();
+        let own =
+            grants.filter(|grant| grant.directory == directory && grant.principal == *principal);
+        let rights: Rights = own.map(|grant| grant.rights).collect();
+        if expected.without(rights).is_empty() { Ok(rights) } else { Err(needs_finalizing()) }
+    }
+
     /// Revokes rights of a user or group on one directory, without touching other grants.
     ///
     /// # Errors

@@ -118,6 +118,11 @@ impl GrantArgs {
                     client.grants().grant(self.path.target(), principal.clone(), rights).await;
                 let ChangedGrant { place, after, .. } =
                     outcome.map_err(|error| explain(error, &self.path))?;
+                let after = if principal.is_anonymous() {
+                    client.grants().confirm(place.inode, &principal, rights).await?
+                } else {
+                    after
+                };
                 note(format_args!("{principal} has {after} on {}", self.path));
                 if rights.has(Right::ListHistory) || rights.has(Right::ReadHistory) {
                     note_snapshots(client, place.inode).await;

@@ -6,6 +6,7 @@ use super::{Access, Permit, user};
 use crate::limit::{KEY_LIFETIME_MAX, LINK_LIFETIME_MAX};
 use crate::meta::cluster::access_key::{self, AddAccessKey};
 use crate::meta::cluster::revocation;
+use crate::meta::inode::level_4;
 use crate::meta::state::{ACCESS_KEYS, Transaction, USER_KEYS};
 use crate::meta::table::{MetadataError, PageBudget};
 use crate::model::refusal::Refusal;
@@ -88,6 +89,7 @@ impl Access<'_> {
         let CreateAccessKey { id, user, imported, limits: KeyLimits { lifetime, scope } } = request;
         if let Some(scope) = &scope {
             scope.check().map_err(BucketRefusal::Scope)?;
+            level_4::check_scope(self.view, scope)?;
         }
         let is_fit_for_link = lifetime.is_some_and(|lifetime| lifetime <= LINK_LIFETIME_MAX)
             && scope.as_ref().is_some_and(|scope| {

@@ -6,6 +6,7 @@
 use super::{Access, sign_on};
 use crate::limit::{EXPIRED_CREDENTIALS_PER_ENTRY_MAX, TEMPORARY_KEY_SECONDS};
 use crate::meta::cluster::{access_key, query};
+use crate::meta::inode::level_4;
 use crate::meta::inode::requester::{NOBODY, Rules};
 use crate::meta::record::Caller;
 use crate::meta::state::Transaction;
@@ -195,6 +196,7 @@ pub fn issue_key(
     }
     if let Some(scope) = &limits.scope {
         scope.check().map_err(BucketRefusal::Scope)?;
+        level_4::check_scope(view, scope)?;
     }
 
     let SignerRights { user, expires: parent_expiry, .. } = of_parent(view, &parent)?;

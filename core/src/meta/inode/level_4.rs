@@ -7,12 +7,14 @@
 
 use super::{description, grants, inodes, mark, past_file};
 use crate::format::FormatLevel;
+use crate::meta::cluster::upgrade::format_level;
 use crate::meta::record::SettingsRecord;
 use crate::meta::state::{
     BUCKET_SETTINGS, BUCKETS, GRANTED_TO, GRANTS, GRANTS_NARROWED, Transaction,
 };
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{NarrowedGrant, Principal, Rights};
+use crate::model::refusal::Refusal;
+use crate::model::{KeyScope, NarrowedGrant, Principal, Right, Rights, ScopeEntry};
 use crate::policy;
 use crate::types::id::InodeId;
 use crate::types::name::NameBytes;
@@ -46,6 +48,22 @@ pub fn are_grants_narrowed(view: &dyn StateReader) -> Result<bool, StateError> {
 /// Returns false for rights that the cluster's level cannot store.
 pub fn can_store(tx: &Transaction<'_>, rights: Rights) -> bool {
     tx.state.level >= FormatLevel::RELEASE_0_5 || rights.is_broad()
+}
+
+/// Refuses a new key whose scope names changes that `apply` would not allow at the cluster's level.
+pub fn check_scope(view: &dyn StateReader, scope: &KeyScope) -> Result<(), MetadataError> {
+    let level = format_level(view)?;
+    let needed = FormatLevel::RELEASE_0_5;
+    let old_scope = scope.at_level_4();
+    let is_honoured = |entry: &ScopeEntry| {
+        let old_rights = old_scope.rights(entry.selection().text().as_bytes());
+        (entry.rights() & Right::Write.broad()).without(old_rights).is_empty()
+    };
+
+    if level >= needed || scope.0.iter().all(is_honoured) {
+        return Ok(());
+    }
+    Err(Refusal::LevelTooLow { needed, level }.into())
 }
 
 /// Returns the rights that a grant keeps.

@@ -24,8 +24,10 @@ pub(in crate::operation) enum AclKind {
 
 impl AclKind {
     /// Returns S3's permissions with their rights, the broadest first.
-    fn permissions(self) -> [(&'static str, Rights); 3] {
+    fn permissions(self, grantee: &Principal) -> [(&'static str, Rights); 3] {
         let (read, write) = match self {
+            // Strangers see no history unless it is named.
+            AclKind::Bucket if grantee.is_anonymous() => (Right::List.into(), Right::Write.into()),
             AclKind::Bucket => (Right::List.broad(), Right::Write.into()),
             AclKind::Object => (Right::Read.into(), Rights::NONE),
         };
@@ -37,20 +39,20 @@ impl AclKind {
     }
 
     /// Returns the rights of one of S3's permissions, or of a custom one.
-    fn rights_of(self, permission: &str) -> Option<Rights> {
+    fn rights_of(self, grantee: &Principal, permission: &str) -> Option<Rights> {
         match permission.strip_prefix(CUSTOM_PERMISSION) {
             Some(word) => word.to_ascii_lowercase().replace('_', "-").parse().ok(),
             None => self
-                .permissions()
+                .permissions(grantee)
                 .into_iter()
                 .find_map(|(name, rights)| (name == permission).then_some(rights)),
         }
     }
 
     /// Returns the permissions that give exactly these rights. It prefers those of S3.
-    fn permissions_for(self, mut rights: Rights) -> Vec<String> {
+    fn permissions_for(self, grantee: &Principal, mut rights: Rights) -> Vec<String> {
         let mut names = Vec::new();
-        for (name, included) in self.permissions() {
+        for (name, included) in self.permissions(grantee) {
             if !included.is_empty() && included.without(rights).is_empty() {
                 rights = rights.without(included);
                 names.push(name.to_owned());
@@ -130,15 +132,14 @@ impl<'a> AclHeaders<'a> {
 /// The group `ANONYMOUS` stands for unsigned requests, and `EVERYONE` for all authenticated users.
 fn parse_canned(canned: &str) -> S3Result<BucketAcl> {
     let group = |name: &str, rights| BucketAcl::from([(Principal::Group(name.to_owned()), rights)]);
-    let read = Right::List.broad();
 
     match canned {
         BucketCannedACL::PRIVATE | "bucket-owner-read" | "bucket-owner-full-control" => {
             Ok(BucketAcl::new())
         }
-        BucketCannedACL::PUBLIC_READ => Ok(group(ANONYMOUS, read)),
-        BucketCannedACL::PUBLIC_READ_WRITE => Ok(group(ANONYMOUS, read | Right::Write.into())),
-        BucketCannedACL::AUTHENTICATED_READ => Ok(group(EVERYONE, read)),
+        BucketCannedACL::PUBLIC_READ => Ok(group(ANONYMOUS, Right::List.into())),
+        BucketCannedACL::PUBLIC_READ_WRITE => Ok(group(ANONYMOUS, Right::List | Right::Write)),
+        BucketCannedACL::AUTHENTICATED_READ => Ok(group(EVERYONE, Right::List.broad())),
         other => Err(s3_error!(InvalidArgument, "a bucket cannot have the canned ACL {other:?}")),
     }
 }
@@ -207,7 +208,7 @@ fn combine(grants: &[(Principal, &str)], target: AclKind) -> S3Result<BucketAcl>
     for (principal, permission) in grants.iter().filter(|(_, permission)| !is_about_acl(permission))
     {
         let new_rights = target
-            .rights_of(permission)
+            .rights_of(principal, permission)
             .ok_or_else(|| s3_error!(MalformedACLError, "unknown permission {permission:?}"))?;
         let rights = acl.entry(principal.clone()).or_default();
         *rights = *rights | new_rights;
@@ -244,7 +245,7 @@ pub(super) fn show(acl: &BucketAcl, target: AclKind) -> Vec<dto::Grant> {
 
     let mut grants = Vec::new();
     for (principal, rights) in groups.into_iter().chain(users) {
-        for name in target.permissions_for(*rights) {
+        for name in target.permissions_for(principal, *rights) {
             let grantee = Some(show_grantee(principal));
             grants.push(dto::Grant { grantee, permission: Some(name.into()) });
         }

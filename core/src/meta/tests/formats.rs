@@ -354,8 +354,12 @@ fn add_signed_bytes(catalog: &mut Catalog) {
 
 /// Adds bit masks, hashes and constants, whose meaning can change while their type stays the same.
 fn add_derived_values(catalog: &mut Catalog) {
+    for right in Right::MAIN {
+        catalog.bytes(format!("value of the right {right:?}"), encode(&right.broad()));
+    }
     for right in Right::ALL {
-        catalog.bytes(format!("value of the right {right:?}"), encode(&Rights::from(right)));
+        let rights = Rights::from(right).completed();
+        catalog.bytes(format!("value of the rights {rights}"), encode(&rights));
     }
 
     let (node, generation, held, bad, verified, verified_in) = catalog.sample().value;

@@ -226,11 +226,12 @@ fn requests_about_what_does_not_exist_change_nothing() {
     let change = SetReplication { target: FileTarget::Revision(file.revision()), copies: Some(2) };
     assert_eq!(machine.once(change), Err(Refusal::Malformed));
 
-    // The bit 0x80 is not a valid right.
+    // At level 4, the bit 0x80 is not a valid right.
+    let mut old_machine = Machine::at_level(FormatLevel::BASE, 0);
     let directory = FileTarget::Inode(InodeId::ROOT);
     let added = wire::decode(&[0x80]).unwrap();
     let grant = ChangeGrant { directory, principal: user("alice"), added, removed: Rights::NONE };
-    assert_eq!(machine.once(grant), Err(Refusal::Malformed));
+    assert_eq!(old_machine.once(grant), Err(Refusal::Malformed));
 
     // To an ordinary user, another user's upload looks the same as a missing one.
     machine.user = "mallory";

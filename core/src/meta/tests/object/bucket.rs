@@ -91,7 +91,7 @@ fn a_policy_and_an_acl_do_not_withdraw_each_other() {
         principal: anonymous(),
         rights,
     };
-    let grants = vec![grant(None, Right::List.into()), grant(Some("public"), Right::Read.into())];
+    let grants = vec![grant(None, Right::List.broad()), grant(Some("public"), Right::Read.broad())];
 
     // Apply a change, and return the rights of an anonymous request outside and inside `public/`.
     let rights = |bucket: &mut Bucket, change| {
@@ -103,7 +103,7 @@ fn a_policy_and_an_acl_do_not_withdraw_each_other() {
             .map(|text| look_up(text).map_or(Rights::NONE, |lookup| lookup.rights).to_string())
     };
 
-    let acl = || BucketChange::Acl([(anonymous(), Right::List.into())].into());
+    let acl = || BucketChange::Acl([(anonymous(), Right::List.broad())].into());
     let policy =
         || BucketChange::Policy(Some(BucketPolicy { text: "{}".into(), grants: grants.clone() }));
     let everyone = BucketChange::Acl([(Principal::Group(EVERYONE.to_owned()), Rights::ALL)].into());

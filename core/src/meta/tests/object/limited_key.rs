@@ -45,7 +45,10 @@ impl Bucket {
                 id: AccessKeyId::link(machine.log.len() as u128),
                 user: Some("alice".to_owned()),
                 imported: None,
-                limits: KeyLimits { lifetime: Some(HOUR), scope: scope(&[("pics/a", "read-current")]) },
+                limits: KeyLimits {
+                    lifetime: Some(HOUR),
+                    scope: scope(&[("pics/a", "read-current")]),
+                },
             };
             let now = timestamp(machine.now).wall;
             let command = query(machine.access().seal_access_key(request, 1, now))?;

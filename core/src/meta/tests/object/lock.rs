@@ -118,7 +118,7 @@ fn only_a_manager_bypasses_governance_or_lifts_a_legal_hold() {
     let version = bucket.put("a", 1);
     let alice = bucket.machine.signer.clone();
     let bob = bucket.machine.add_signer("bob");
-    bucket.change(BucketChange::Acl([(access::user("bob"), Right::Write.into())].into())).unwrap();
+    bucket.change(BucketChange::Acl([(access::user("bob"), Right::Write.broad())].into())).unwrap();
 
     // Bob can only write, so he can add locks but not weaken them.
     bucket.machine.signer = bob;

@@ -4,7 +4,7 @@
 //! revision instead, and storage nodes send exactly these bytes. The nodes verify and decode them,
 //! because either would need the hidden bytes or their digests.
 //!
-//! Deliberately absent: hedged reads and caches.
+//! A node that is slow to answer gets a rival. Deliberately absent: hedged transfers, and caches.
 
 use super::batch::Fetcher;
 use super::plan::{FetchedBytes, ReadPlan};
@@ -16,15 +16,17 @@ use crate::files::error::{ClientError, Subject, TransferFailure};
 use bytes::{Bytes, BytesMut};
 use dfs_core::limit::{PEER_BACKOFF, PERMIT_BYTES_MAX, PERMIT_CHUNKS_MAX};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::{Revision, Role};
+use dfs_core::types::id::{NodeId, Revision, Role};
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::chunk::{ReadAnswer, ReadRanges};
 use dfs_core::wire::metadata::{
     Extent, FileTarget, PermitRead, PermittedChunk, RangeSupplier, ReadPermit,
 };
-use dfs_transport::exchange::{CallError, TransferLimits};
+use dfs_transport::exchange::{CallError, Exchange, TransferLimits};
 use dfs_transport::peers::Destination;
+use futures_util::StreamExt;
 use futures_util::future::try_join_all;
+use futures_util::stream::FuturesUnordered;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -32,6 +34,8 @@ use tokio::time::sleep;
 const PARALLEL_READS: usize = 16;
 /// The round in which nodes are first asked to rebuild chunks. The first one tries only replicas.
 const REBUILD_ROUND: u32 = 2;
+/// How long a node may rebuild a chunk before the next one is asked too.
+const REBUILD_PATIENCE: Duration = Duration::from_secs(1);
 const INVALID_PERMIT: ClientError =
     ClientError::InvalidReply("a read permit does not match the requested bytes");
 
@@ -183,7 +187,14 @@ impl PermitReader<'_> {
             !offline_nodes.contains(&address.node)
                 && (tries_failed_nodes || !has_failed(address.node))
         });
-        suppliers.sort_by_key(|supplier| has_failed(supplier.address.node));
+        suppliers.sort_by_key(|supplier| {
+            let node = supplier.address.node;
+            (
+                has_failed(node),
+                supplier.supply.stripe.is_some(),
+                ranks.get(&node) == Some(&PeerRank::Slow),
+            )
+        });
 
         let stopwatch = client.world.scope.stopwatch();
         let admission = client.receiving.admit(length).await;
@@ -192,9 +203,8 @@ impl PermitReader<'_> {
         }
 
         let mut failures = Failures::new();
-        for supplier in suppliers {
-            let node = supplier.address.node;
-            match receive(client, permitted, supplier, length).await {
+        while let Some((node, answer)) = self.ask_in_turn(permitted, &mut suppliers, length).await {
+            match async { receive(answer?, length).await }.await {
                 Ok(bytes) => {
                     client.peer_health.record_response(node);
                     if let Some(admission) = admission {
@@ -214,15 +224,48 @@ impl PermitReader<'_> {
         let attempts = failures.into_iter().collect();
         Err(ClientError::ChunkUnreadable { chunk: permitted.chunk, attempts })
     }
+
+    /// Asks one more supplier whenever the others are late, and takes the first to answer off the list.
+    async fn ask_in_turn(
+        self,
+        permitted: &PermittedChunk,
+        suppliers: &mut Vec<&RangeSupplier>,
+        length: u32,
+    ) -> Option<(NodeId, Result<Exchange, TransferFailure>)> {
+        let client = self.client;
+        let stall = client.hedging.begin_read(length).stall;
+        let mut requests = FuturesUnordered::new();
+        let mut first_answer = None;
+
+        for (index, &supplier) in suppliers.iter().enumerate() {
+            requests.push(async move { (index, ask(client, permitted, supplier, length).await) });
+            let patience = if supplier.supply.stripe.is_some() { REBUILD_PATIENCE } else { stall };
+            if let Ok(answer) = client.world.scope.timeout(patience, requests.next()).await {
+                first_answer = answer;
+                break;
+            }
+        }
+        let (index, answer) = match first_answer {
+            Some(answer) => answer,
+            None => requests.next().await?,
+        };
+
+        if answer.is_ok() {
+            for overtaken in &suppliers[..index] {
+                client.peer_health.record_overtaken(overtaken.address.node);
+            }
+        }
+        Some((suppliers.remove(index).address.node, answer))
+    }
 }
 
-/// Receives the `length` bytes of a chunk's permitted ranges from one node.
-async fn receive(
+/// Asks one node for the `length` bytes of a chunk's permitted ranges, and waits until it has them.
+async fn ask(
     client: &ClientContext,
     permitted: &PermittedChunk,
     RangeSupplier { address, supply, token }: &RangeSupplier,
     length: u32,
-) -> Result<Bytes, TransferFailure> {
+) -> Result<Exchange, TransferFailure> {
     let to =
         Destination { address: address.address, role: Role::Storage, node: Some(address.node) };
     let request = ReadRanges {
@@ -250,7 +293,11 @@ async fn receive(
     if answer.map_err(|_| TransferFailure::Stalled)??.length != length {
         return Err(TransferFailure::WrongBytes);
     }
+    Ok(exchange)
+}
 
+/// Receives the `length` bytes that a node has announced.
+async fn receive(mut exchange: Exchange, length: u32) -> Result<Bytes, TransferFailure> {
     exchange.expect_payload(length.into());
     let mut bytes = BytesMut::with_capacity(length as usize);
     while let Some(piece) = exchange.receive_payload(PIECE_BYTES).await? {

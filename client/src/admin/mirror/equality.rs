@@ -156,6 +156,8 @@ async fn list_chunks(
                 }
                 let offset = extent.offset + blob_offset - extent.from;
                 let length = chunk_bytes.min(blob_end - blob_offset);
+                // The leader conceals the checksums of a blob with overwritten bytes.
+                list.is_partial |= chunk.checksum == Digest::UNKNOWN;
                 list.chunks.push((FileSpan { offset, length }, chunk.checksum));
                 blob_offset += length;
             }

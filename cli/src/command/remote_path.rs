@@ -3,13 +3,25 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::file_name;
+use crate::view::output::note;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
+use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::mount_point::MountPoint;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_core::types::name::FileName;
 use std::os::unix::ffi::OsStrExt;
+
+/// Accepts the bucket of an `s3://` path before a write, and says so, because that lasts.
+pub async fn accept_bucket(path: &RemotePath, client: &Client) -> Result<(), Failure> {
+    if let Some(owner) = path.accept_bucket(client).await? {
+        note(format_args!(
+            "note: accepted the bucket of {path}; {owner} can read what you store there"
+        ));
+    }
+    Ok(())
+}
 
 /// One or more names, as positional arguments or with `--name`.
 #[derive(Args, Debug)]

@@ -3,7 +3,7 @@
 use super::upload;
 use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
-use crate::command::remote_path::remote_path;
+use crate::command::remote_path::{accept_bucket, remote_path};
 use crate::command::runtime::run_interruptible;
 use crate::view::json;
 use crate::view::output::print;
@@ -126,7 +126,7 @@ impl AppendArgs {
         request: UploadRequest<'_>,
     ) -> Result<FileInfo, Failure> {
         let client = self.cluster.of(&self.target)?.client(world)?;
-        if let Err(failure) = self.target().accept_bucket(&client).await {
+        if let Err(failure) = accept_bucket(&self.target(), &client).await {
             client.close().await;
             return Err(failure);
         }

@@ -12,6 +12,7 @@ use crate::command::home::suggest_home;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::preservation::PreservationArgs;
+use crate::command::remote_path::accept_bucket;
 use crate::command::runtime::run_reader;
 use crate::view::output::note;
 use crate::view::progress::{ProgressDisplay, SharedProgress, Verbosity};
@@ -195,7 +196,7 @@ impl CopyArgs {
         sources: &[RemotePath],
         target: &RemotePath,
     ) -> Result<(), Failure> {
-        target.accept_bucket(clients.target).await?;
+        accept_bucket(target, clients.target).await?;
 
         // Decide whether the sources go into the target, or the target is the copy's name. With
         // `--to` or a single source directory, only a trailing slash means "into". Otherwise an

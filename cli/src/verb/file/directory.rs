@@ -3,7 +3,7 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::home::suggest_home;
 use crate::command::operands::for_each;
-use crate::command::remote_path::NameArgs;
+use crate::command::remote_path::{NameArgs, accept_bucket};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
@@ -61,7 +61,7 @@ impl MakeDirectoryArgs {
         }
 
         self.common.change_each("created", async |world, client, path| {
-            path.accept_bucket(client).await?;
+            accept_bucket(path, client).await?;
             let name = path.below_root()?;
             let result = client.tree().make_directory(name.clone(), world.wall_clock.now()).await;
             result.map(drop).map_err(|error| of_directory(error, name))

@@ -6,6 +6,7 @@ mod remount;
 use crate::command::bandwidth::BandwidthArgs;
 use crate::command::connect::ClusterChoice;
 use crate::command::name_argument::directory_name;
+use crate::command::remote_path::accept_bucket;
 use crate::command::{connect, runtime};
 use crate::view::output;
 use crate::view::output::note;
@@ -315,7 +316,7 @@ impl MountArgs {
         if !self.read_only
             && let Some(Ok(Location::Cluster(source))) = self.source.as_deref().map(Location::parse)
         {
-            source.accept_bucket(&client).await?;
+            accept_bucket(&source, &client).await?;
         }
 
         let mut log = if self.detached { Some(self.open_log()?) } else { None };

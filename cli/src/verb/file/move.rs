@@ -3,7 +3,7 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
-use crate::command::remote_path::remote_path;
+use crate::command::remote_path::{accept_bucket, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
@@ -88,7 +88,7 @@ impl MoveArgs {
             let single_move = self.from.clone().map(RemotePath::from).zip(self.to.clone());
             return Ok(single_move.into_iter().collect());
         };
-        target.accept_bucket(client).await?;
+        accept_bucket(target, client).await?;
 
         let is_directory = target.means_directory(client).await?;
         check_target(sources.len(), target, is_directory)?;

@@ -4,7 +4,7 @@ use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::deletion::DeletionArgs;
 use crate::command::name_argument::{directory_name, restore_path};
-use crate::command::remote_path::remote_path;
+use crate::command::remote_path::{accept_bucket, remote_path};
 use crate::command::runtime::run_reader;
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, count};
@@ -324,7 +324,7 @@ impl RestoreArgs {
             part: self.path.clone(),
             to: self.to.as_ref().and_then(|path| path.name.clone()),
         };
-        self.to.as_ref().unwrap_or(directory).accept_bucket(client).await?;
+        accept_bucket(self.to.as_ref().unwrap_or(directory), client).await?;
 
         // A restore in place changes existing files, so ask first, and take a snapshot that can
         // undo it.

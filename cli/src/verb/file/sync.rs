@@ -5,6 +5,7 @@ pub mod report;
 use crate::command::bandwidth::TransferArgs;
 use crate::command::home::suggest_home;
 use crate::command::preservation::PreservationArgs;
+use crate::command::remote_path::accept_bucket;
 use crate::command::runtime::{keeping_snapshots, run_interruptible};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
@@ -141,7 +142,7 @@ pub async fn synchronise(
         let result = if options.dry_run {
             root.check_bucket(&side.client).await
         } else {
-            root.accept_bucket(&side.client).await
+            accept_bucket(root, &side.client).await
         };
         if result.is_err() {
             tokio::join!(source.close(), target.close());

@@ -4,7 +4,7 @@ use crate::command::connect::ClusterArgs;
 use crate::command::many_files::failure_notes;
 use crate::command::name_argument::{any_prefix, file_name, restore_path};
 use crate::command::operands::for_each;
-use crate::command::remote_path::remote_path;
+use crate::command::remote_path::{accept_bucket, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
@@ -140,7 +140,7 @@ impl UndeleteArgs {
     ) -> Result<(), Failure> {
         // The path may name a removed bucket, whose directory this command restores.
         if self.to.is_none()
-            && let Err(failure) = path.accept_bucket(client).await
+            && let Err(failure) = accept_bucket(path, client).await
             && failure.kind != FailureKind::NotFound
         {
             return Err(failure);
@@ -172,7 +172,7 @@ impl UndeleteArgs {
                 .hint("specify the full new name"));
         }
 
-        path.accept_bucket(client).await?;
+        accept_bucket(path, client).await?;
         Ok(path.name.clone())
     }
 

@@ -5,7 +5,7 @@ use crate::command::home::suggest_home;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::preservation::PreservationArgs;
-use crate::command::remote_path::check_outside_mounts;
+use crate::command::remote_path::{accept_bucket, check_outside_mounts};
 use crate::command::runtime;
 use crate::local::standard_stream::standard_input;
 use crate::view::omission::note_omissions;
@@ -177,7 +177,10 @@ impl UploadArgs {
             },
             async |world, client| {
                 let uploads = async {
-                    operands.target.accept_bucket(client).await?;
+                    // A mistyped command must not accept a bucket for good.
+                    if operands.has_any_source() {
+                        accept_bucket(&operands.target, client).await?;
+                    }
                     for_each(&operands.plan(client).await?, async |upload| {
                         self.upload(world, client, upload).await
                     })

@@ -217,16 +217,21 @@ impl RemotePath {
     }
 
     /// Prepares a write: [checks](Self::check_bucket) the bucket of an `s3://` path, and accepts it.
-    pub async fn accept_bucket(&self, client: &Client) -> Result<(), Failure> {
+    ///
+    /// Returns the bucket's owner if the caller had not accepted the bucket before.
+    pub async fn accept_bucket(&self, client: &Client) -> Result<Option<String>, Failure> {
         self.check_bucket(client).await?;
-        let Some(name) = self.bucket() else { return Ok(()) };
-        let Ok(bucket) = name.to_string().parse() else { return Ok(()) };
+        let Some(name) = self.bucket() else { return Ok(None) };
+        let Ok(bucket) = name.to_string().parse() else { return Ok(None) };
 
         // Let the write report why the lookup has failed. Most buckets need no log entry.
         if client.buckets().find(&bucket).await.is_ok_and(|found| *found.is_unaccepted) {
-            client.buckets().accept(&AcceptBucket { name, for_everyone: false }).await?;
+            return Ok(client
+                .buckets()
+                .accept(&AcceptBucket { name, for_everyone: false })
+                .await?);
         }
-        Ok(())
+        Ok(None)
     }
 
     fn bucket(&self) -> Option<FileName> {

@@ -89,6 +89,12 @@ impl<'a> Operands<'a> {
         })
     }
 
+    /// Returns false if none of the sources exists.
+    #[must_use]
+    pub fn has_any_source(&self) -> bool {
+        self.sources.iter().any(|source| is_piped(source) || source.symlink_metadata().is_ok())
+    }
+
     /// Decides the name of each source in the cluster.
     ///
     /// A single source directory goes into the target only if the target ends with a slash. The

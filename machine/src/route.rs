@@ -110,10 +110,14 @@ impl Route {
             None => "other users".to_owned(),
         };
         let message = format!("{account} can change where {} leads", entry.path.display());
-        Err(Failure::new(FailureKind::LocalFile, message).hint(format_args!(
-            "choose another path, or let only root own and write to {}",
-            directory_of(&entry.path).display()
-        )))
+        let remedy = match entry.user {
+            Some(user) => format!("run the command as {}", user_name(user)),
+            None => {
+                format!("let only root own and write to {}", directory_of(&entry.path).display())
+            }
+        };
+        let hint = format!("choose a path whose parents belong to root, or {remedy}");
+        Err(Failure::new(FailureKind::LocalFile, message).hint(hint))
     }
 }
 

@@ -42,7 +42,7 @@ async fn redact_and_share(cluster: &Cluster, content: &mut [u8]) -> FileInfo {
 
 async fn read_shared(user: &Path) -> Vec<u8> {
     let client = Client::connect(user).await.unwrap();
-    client.get("shared/file").await.unwrap().into()
+    client.get("shared/file").await.unwrap()
 }
 
 /// Tests guarantee 141.

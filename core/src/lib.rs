@@ -11,6 +11,7 @@
 //! | [`settings`] | The settings of the whole cluster |
 //! | [`placement`] | Failure domains, write quorums, erasure coding, usable space, and the choice of nodes |
 //! | [`model`] | Files, users, buckets and the changes to them; refusals; access tokens |
+//! | [`policy`] | The translation of S3 policies into grants and scopes |
 //! | [`wire`] | The requests and replies between clients and nodes |
 //! | [`health`] | Which nodes are alive or slow, and what is wrong with the cluster |
 //! | [`repair`] | Repair, rebalancing, conversion to erasure coding, and scrubbing |

@@ -585,7 +585,7 @@ pub fn mirror_name(status: &MirrorStatus) -> String {
     }
 }
 
-/// Returns `dfs-cli mirror VERB DIRECTORY`. It ends with `--help` if the directory is unknown.
+/// Returns the command `mirror VERB DIRECTORY`. It ends with `--help` if the directory is unknown.
 pub fn mirror_command(verb: &'static str, status: Option<&MirrorStatus>) -> ShellCommand {
     let command = ShellCommand::dfs("mirror").words(verb);
     match status.and_then(|status| status.directory.as_ref()) {

@@ -3,8 +3,8 @@
 //! Its leader narrows the grants of policies and of `anonymous` as it reads them. So these can be
 //! stored in their broad form. Other narrow rights must wait until the upgrade is finalized.
 
-use super::connection::ClientContext;
-use super::error::{ClientError, Subject};
+use crate::files::connection::ClientContext;
+use crate::files::error::{ClientError, Subject};
 use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Request;

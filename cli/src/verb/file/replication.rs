@@ -165,7 +165,7 @@ fn report(outcome: &AppliedReplication) -> Result<(), Failure> {
 
     let mut failure = None;
     for (&(kind, reason), &number) in &outcome.unchanged {
-        let (explanation, hint) = reason.words();
+        let (explanation, hint) = reason.explanation_and_hint();
         let message = format!("not applied to {}: {explanation}", counted(kind, number));
         let is_error = match kind {
             ReferenceKind::File | ReferenceKind::OlderVersion => true,

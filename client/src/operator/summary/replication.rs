@@ -5,7 +5,7 @@ use crate::admin::references::KeptCopies;
 impl KeptCopies {
     /// Returns why the number of replicas was left unchanged, and advice for the user.
     #[must_use]
-    pub fn words(self) -> (&'static str, &'static str) {
+    pub fn explanation_and_hint(self) -> (&'static str, &'static str) {
         match self {
             KeptCopies::Locked => (
                 "the number of copies of a locked version cannot be reduced",

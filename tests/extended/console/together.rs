@@ -68,7 +68,9 @@ fn all_features_work_together_before_and_after_a_recovery() {
     upload(&mut browser, &files[1]);
 
     let invitation = site.admin("mirror allow home/alice standby").succeeds().stdout;
-    standby.run(1, &format!("mirror add copy --every 2s --from {invitation}")).succeeds();
+    standby
+        .run(1, &format!("mirror add copy --every 2s --allow-unencrypted --from {invitation}"))
+        .succeeds();
     until_mirrored(&files[1]);
     wait_within(3 * TIMEOUT, "the large file is erasure coded", || {
         site.json("erasure status")["coded_bytes"].as_u64() > Some(0)

@@ -73,6 +73,11 @@ fn a_private_acl_is_refused_while_something_else_keeps_the_bucket_public() {
     let refusal = |header, value| set(header, value).fails(409, "InvalidBucketState").text();
 
     set("x-amz-acl", "public-read").succeeds();
+    // Strangers can now list, so they may know which keys are missing.
+    s3.put(&format!("/{bucket}/present")).send().succeeds();
+    s3.anonymous().get(&format!("/{bucket}/present")).send().fails(403, "AccessDenied");
+    s3.anonymous().get(&format!("/{bucket}/pre")).send().fails(404, "NoSuchKey");
+
     s3.cluster.run(&["grant", bucket, "--group", "everyone", "--allow", "read"]).succeeds();
     assert!(refusal("x-amz-acl", "private").contains("group everyone has read on /stays-public"));
     assert!(refusal("x-amz-grant-full-control", "id=dev").contains("dfs-cli revoke"));

@@ -3,9 +3,11 @@
 use super::{digest, key};
 use crate::context::Context;
 use crate::error;
+use dfs_client::ClientError;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{
-    BucketRefusal, Digests, OpenObject, OpenedObject, PartRange, Versioning,
+    BucketRefusal, Digests, KeyItem, KeySelection, OpenObject, OpenedObject, PartRange, Versioning,
 };
 use http::header::{ALLOW, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, LAST_MODIFIED};
 use s3s::header::{X_AMZ_DELETE_MARKER, X_AMZ_VERSION_ID};
@@ -49,7 +51,17 @@ impl OpenedVersion {
 
         let open = |bucket| async move {
             let open = OpenObject { key: key::parse(bucket, lookup.key)?, version, parts, locates };
-            context.client().objects().open(&open).await.map_err(error::of_client)
+            let error = match context.client().objects().open(&open).await {
+                Ok(object) => return Ok(object),
+                Err(error) => error,
+            };
+
+            // As in Amazon S3, a caller who may only list learns that a key is missing.
+            let is_denied = matches!(error, ClientError::Refused(Refusal::AccessDenied { .. }));
+            if is_denied && version.is_none() && is_unlisted(context, bucket, lookup.key).await {
+                return Err(error::of_client(ClientError::Refused(Refusal::NotFound)));
+            }
+            Err(error::of_client(error))
         };
         let object =
             context.in_bucket(lookup.bucket, open).await.map_err(|error| match error.code() {
@@ -71,6 +83,23 @@ impl OpenedVersion {
         (self.object.bucket.versioning != Versioning::Off)
             .then(|| self.object.summary.version.to_string())
     }
+}
+
+/// Returns true if the caller may list `key`, and the listing does not have it.
+async fn is_unlisted(context: &Context, bucket: InodeId, key: &str) -> bool {
+    // A key sorts before all others that begin with it.
+    let keys = KeySelection {
+        bucket,
+        prefix: key.to_owned(),
+        delimiter: String::new(),
+        after: String::new(),
+        limit: 1,
+    };
+    context.client().objects().list(keys).await.is_ok_and(|page| match page.items.first() {
+        Some(KeyItem::One(object)) => object.key != key,
+        Some(KeyItem::Prefix(_)) => false,
+        None => !page.more,
+    })
 }
 
 /// Returns a version's modification time as an HTTP date.

@@ -86,7 +86,9 @@ fn is_for_gateways(service: Service, method: u8) -> bool {
 
     match service {
         Service::Namespace => NAMES.split(' ').any(|name| name == NAMESPACE.name(method)),
-        Service::Chunks => !matches!(CHUNKS.name(method), "held_chunks" | "check_copies"),
+        Service::Chunks => {
+            !matches!(CHUNKS.name(method), "held_chunks" | "check_copies" | "read_ranges")
+        }
         _ => false,
     }
 }

@@ -46,8 +46,10 @@ fn no_command_writes_to_a_users_bucket_until_its_path_says_s3() {
 
         // A dry run accepts nothing.
         run(&s3, &format!("sync --dry-run {local} s3://{bucket}")).succeeds();
-        run(&s3, &command.replace('%', &bucket))
-            .fails(DENIED, &format!("s3 bucket accept {bucket}"));
+        // A transfer of a tree gives the reason for each file, and not in its last error.
+        let CommandResult { code, stderr, .. } = run(&s3, &command.replace('%', &bucket));
+        assert_eq!(code, DENIED, "{command}: {stderr}");
+        assert!(stderr.contains(&format!("s3 bucket accept {bucket}")), "{command}: {stderr}");
         let listing = s3.get(&format!("/{bucket}")).send().succeeds();
         assert!(listing.values("Key").is_empty(), "{command}: {}", listing.text());
 

@@ -138,7 +138,8 @@ impl MirroredSites {
         world.trace().record("plan", format_args!("{link:?}, {limits:?}, {pace:?}"));
 
         Box::pin(staff::set_up(&first, &mut random)).await?;
-        let options = TargetOptions { pace, ..TargetOptions::default() };
+        // Only one of the sites may be encrypted.
+        let options = TargetOptions { pace, accepts_plain_text: true, ..TargetOptions::default() };
         let Direction { keys, .. } =
             Direction::add(&first, &second, first_cluster, &mut second_cluster, &options).await?;
 

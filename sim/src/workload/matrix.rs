@@ -76,10 +76,7 @@ impl<'w> SimulatedInterfaces<'w> {
             let user = &admin.client().identity().name;
             admin.client().users().add(user, None).await?;
             source_role.change(dfs_core::wire::metadata::MirrorChange::Allow(user.clone())).await?;
-            // The target is a plain directory, also where the site is encrypted.
-            let options =
-                dfs_client::TargetOptions { accepts_plain_text: true, ..Default::default() };
-            target_role.add(&source_role, &options).await?;
+            target_role.add(&source_role, &Default::default()).await?;
 
             interfaces.target = Some(Box::new(target));
         }

@@ -4,8 +4,8 @@
 //! metadata leader's orders. The actor queues the work (`queue`) and sends the chunks to their
 //! targets. It is part of the storage node's supervision tree. At most
 //! [`COPIES_QUEUED_MAX`](dfs_core::limit::COPIES_QUEUED_MAX) copies are queued, and
-//! [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) jobs run at the same time. The actor
-//! never pauses for clients: it reports its work time, and the leader throttles the orders.
+//! [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) jobs of each source run at once. The
+//! actor never pauses for clients: it reports its work time, and the leader throttles the orders.
 //!
 //! The queue is in memory only. If the process crashes, the metadata leader finds the missing
 //! replicas and orders them again.

@@ -119,9 +119,9 @@ pub const COMMIT_PAUSE_MS: u64 = 2_000;
 ///
 /// Repair later finds the replicas that did not fit.
 pub const COPIES_QUEUED_MAX: usize = 65_536;
-/// Maximum number of orders and queued replicas of uploads that a storage node works on at once.
+/// Maximum number of orders that a storage node works on at once.
 ///
-/// Forwarding during a client's write does not count.
+/// It works on as many queued replicas of uploads. Forwarding during a write does not count.
 pub const COPIES_AT_ONCE_MAX: usize = 4;
 
 /// Maximum number of health changes that the leader remembers for each storage node.

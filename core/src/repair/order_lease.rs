@@ -7,7 +7,7 @@
 //!
 //! A node that failed with a chunk is not used for this chunk for a while. If a copy did not
 //! arrive, either node may be the cause. The sending node is then used for this chunk only if there
-//! is no other.
+//! is no other. A node that merely lacks the chunk can receive it at once.
 //!
 //! A new leader has no leases and may order a copy that is already in progress. That is harmless:
 //! the receiving node finds that it has the replica, or at worst the chunk gets a surplus replica.
@@ -40,6 +40,8 @@ pub struct OrderLeases {
     open_pairs: BTreeMap<(NodeId, NodeId), OrderSize>,
     /// Nodes that failed with a chunk. A node is not used for this chunk until the given time.
     avoided: BTreeMap<(ChunkId, NodeId), Duration>,
+    /// Nodes that did not find a chunk. A node is not asked to read it until the given time.
+    lacking: BTreeMap<(ChunkId, NodeId), Duration>,
     /// Senders of copies that did not arrive, by chunk. Other senders are preferred for this chunk
     /// until the given time.
     doubted: BTreeMap<(ChunkId, NodeId), Duration>,
@@ -222,18 +224,26 @@ impl OrderLeases {
         self.avoided.get(&(chunk, node)).is_some_and(|until| now < *until)
     }
 
+    /// Returns true if the node is not avoided for this chunk, and has not recently missed it.
+    #[must_use]
+    pub fn may_read(&self, chunk: ChunkId, node: NodeId, now: Duration) -> bool {
+        let is_lacking = self.lacking.get(&(chunk, node)).is_some_and(|until| now < *until);
+        !is_lacking && !self.is_avoided(chunk, node, now)
+    }
+
     /// Returns true if some node is avoided for a chunk of the group or of its parity.
     pub(super) fn has_recent_failure(&self, group: &GroupFacts) -> bool {
         let stripes = group.coding().into_iter().flat_map(|facts| &facts.stripes);
         group.chunks.iter().chain(stripes.flat_map(|stripe| &stripe.shards)).any(|facts| {
             let keys = (facts.chunk, NodeId(0))..=(facts.chunk, NodeId(u64::MAX));
-            self.avoided.range(keys).next().is_some()
+            self.avoided.range(keys.clone()).chain(self.lacking.range(keys)).next().is_some()
         })
     }
 
     /// Lets a node take part in a chunk's repair again, although it recently failed with it.
     pub(super) fn stop_avoiding(&mut self, chunk: ChunkId, node: NodeId) {
         self.avoided.remove(&(chunk, node));
+        self.lacking.remove(&(chunk, node));
     }
 
     /// Returns true if the node recently sent a copy of this chunk that did not arrive.
@@ -422,13 +432,19 @@ impl OrderLeases {
 
         // After a failure, avoid the node that may have caused it for a while.
         match outcome {
-            OrderOutcome::Done { .. } => self.salvages.forget(chunk),
+            OrderOutcome::Done { .. } => {
+                self.salvages.forget(chunk);
+                self.lacking.remove(&(chunk, copy.map_or(node, |copy| copy.target)));
+            }
             // The node reported the loss on its own, so no order failed. It may receive a new
             // replica at once.
             OrderOutcome::SourceMissing if receipt.mark == OrderMark::NONE => {}
             OrderOutcome::FoundDamaged { .. } => return None,
-            OrderOutcome::SourceMissing
-            | OrderOutcome::SourceDamaged
+            // This says nothing against the disk, which may be a new and empty one.
+            OrderOutcome::SourceMissing => {
+                self.lacking.insert((chunk, node), now + AVOID);
+            }
+            OrderOutcome::SourceDamaged
             | OrderOutcome::SourceUnreadable
             | OrderOutcome::Disagrees => {
                 self.avoided.insert((chunk, node), now + AVOID);
@@ -476,6 +492,7 @@ impl OrderLeases {
     /// These orders can then be planned again. Returns the number of ended copy and verify leases.
     pub fn expire(&mut self, nodes: &KnownNodes, now: Duration) -> usize {
         self.avoided.retain(|_, until| now < *until);
+        self.lacking.retain(|_, until| now < *until);
         self.doubted.retain(|_, until| now < *until);
         self.salvages.expire(now);
         if !self.copies_may_run(now) {

@@ -531,7 +531,7 @@ fn can_read(
     leases: &OrderLeases,
 ) -> bool {
     let is_alive = view.nodes.get(&node).is_some_and(|node| node.health == Health::Alive);
-    is_alive && !leases.is_avoided(chunk.chunk, node, view.now)
+    is_alive && leases.may_read(chunk.chunk, node, view.now)
 }
 
 /// Chooses the node that receives a new replica.

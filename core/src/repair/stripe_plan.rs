@@ -474,7 +474,7 @@ fn choose_rebuilder(
         facts.health == Health::Alive
             && **node != target
             && Some(host(facts)) != excluded_host
-            && !leases.is_avoided(shard.chunk, **node, view.now)
+            && leases.may_read(shard.chunk, **node, view.now)
     });
 
     // Prefer nodes that have not failed to send this shard, then nodes that hold the most inputs.

@@ -11,6 +11,9 @@
 //! A job is one order with all its chunks, or one replica of an upload. A target that is receiving
 //! an urgent order gets no other jobs.
 //!
+//! Orders and replicas of uploads have separate slots. The latter often go to a node that has just
+//! died, where each attempt lasts until a timeout.
+//!
 //! A failing target does not delay other targets. It gets one copy at a time, with growing pauses,
 //! until a copy succeeds. After `ORDERED_TRIES_MAX` consecutive failures, the queue abandons the
 //! leader's orders for this target, so that the leader can choose another one. A copy that has not
@@ -155,7 +158,10 @@ pub struct CopyQueue {
     keys: BTreeSet<CopyKey>,
     /// The number of waiting and running copies that come from uploads.
     pending: usize,
-    running: usize,
+    /// The number of running orders.
+    running_orders: usize,
+    /// The number of running copies that come from uploads.
+    running_uploads: usize,
     /// A logical clock, which ticks whenever a copy is queued or started.
     clock: u64,
 }
@@ -265,8 +271,21 @@ impl CopyQueue {
     /// Returns `None` if too many copies are running, or if no waiting copy may start now. When the
     /// copy ends, the caller must call [`CopyQueue::finish`].
     pub fn start_next(&mut self, now: Instant) -> Option<QueuedCopy> {
-        while self.running < COPIES_AT_ONCE_MAX {
-            let ready_targets = self.targets.values_mut().filter(|target| target.is_ready(now));
+        // The disks of a dead host must leave half of the slots to the targets that work.
+        let failing_targets = self.targets.values().filter(|target| target.failures > 0);
+        let may_probe =
+            failing_targets.map(|target| target.running).sum::<usize>() < COPIES_AT_ONCE_MAX / 2;
+
+        loop {
+            let has_slot = |target: &TargetQueue| {
+                if target.waiting[0].copy.is_ordered() {
+                    self.running_orders < COPIES_AT_ONCE_MAX
+                } else {
+                    self.running_uploads < COPIES_AT_ONCE_MAX && (target.failures == 0 || may_probe)
+                }
+            };
+            let ready_targets =
+                self.targets.values_mut().filter(|target| target.is_ready(now) && has_slot(target));
             let target = ready_targets.min_by_key(|target| target.rank())?;
 
             let mut copy = target.waiting.pop_front()?.copy;
@@ -280,14 +299,13 @@ impl CopyQueue {
             copy.target = target.address;
 
             self.clock += 1;
-            self.running += 1;
+            self.running_orders += usize::from(copy.is_ordered());
+            self.running_uploads += usize::from(!copy.is_ordered());
             target.running += 1;
             target.running_urgent += usize::from(copy.priority == Priority::Urgent);
             target.last_start = self.clock;
             return Some(copy);
         }
-
-        None
     }
 
     /// Returns the next time at which a target's backoff ends, if it delays a waiting copy.
@@ -319,7 +337,8 @@ impl CopyQueue {
         let Some(target) = self.targets.get_mut(&copy.target_node()) else { return Vec::new() };
         target.running -= 1;
         target.running_urgent -= usize::from(copy.priority == Priority::Urgent);
-        self.running -= 1;
+        self.running_orders -= usize::from(copy.is_ordered());
+        self.running_uploads -= usize::from(!copy.is_ordered());
 
         if result == CopyResult::Succeeded {
             target.failures = 0;

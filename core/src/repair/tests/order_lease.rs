@@ -207,6 +207,26 @@ fn a_recorded_copy_is_not_also_counted_as_in_progress() {
 }
 
 #[test]
+fn a_node_that_lacks_a_chunk_is_not_read_from_but_can_receive_it() {
+    let PendingCopy { mut leases, source, order, .. } = pending_copy();
+    let chunk = chunk_id(1, 0);
+    let read_back = crate::types::checksum::Digest([0; 32]);
+    let copied = receipt(&order, OrderOutcome::Done { read_back });
+    let target = copied.copy.unwrap().target;
+
+    // The target was asked to verify a replica of its former disk.
+    let missing = Receipt { copy: None, outcome: OrderOutcome::SourceMissing, ..copied };
+    let mut idle_leases = OrderLeases::default();
+    idle_leases.settle(target, &missing, HOUR);
+    assert!(!idle_leases.may_read(chunk, target, HOUR));
+    assert_eq!(idle_leases.unfit_targets(chunk, HOUR).count(), 0);
+
+    leases.settle(target, &missing, HOUR);
+    leases.settle(source, &copied, HOUR);
+    assert!(leases.may_read(chunk, target, HOUR), "it has the chunk now");
+}
+
+#[test]
 fn a_target_that_failed_is_avoided_for_a_while() {
     // The fixture's copy order fails at its target. `settle` returns `None`: no bytes were copied.
     let PendingCopy { groups, nodes, mut leases, source, order } = pending_copy();

@@ -43,7 +43,7 @@ impl NodeLoad {
     fn requests_max(&self) -> u64 {
         match self.name.role {
             Role::Storage => {
-                (PRIMARY_WRITES_MAX + REPLICA_WRITES_MAX + STORE_READS_MAX + COPIES_AT_ONCE_MAX)
+                (PRIMARY_WRITES_MAX + REPLICA_WRITES_MAX + STORE_READS_MAX + 2 * COPIES_AT_ONCE_MAX)
                     as u64
             }
             Role::Metadata => (METADATA_REQUESTS_MAX + WAITING_REQUESTS_MAX) as u64,

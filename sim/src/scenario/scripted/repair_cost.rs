@@ -97,8 +97,6 @@ async fn throttled_repair(stage: &Stage<'_>) {
     let throttled = stage.with_clients(repair).await;
     stage.expect_repair_speed(throttled, idle, 1..40).await;
     stage.until_healthy().await;
-    // Let the last replicas be verified. A node that fails with a chunk is avoided for a minute.
-    stage.wait(seconds(5)).await;
 
     let repair = async {
         replace_disks(stage, &[2, 3]).await;

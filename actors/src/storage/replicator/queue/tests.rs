@@ -210,6 +210,26 @@ async fn ordered_copies_go_before_those_of_uploads() {
     assert_eq!(queue.pending(), 2);
 }
 
+#[tokio::test(start_paused = true)]
+async fn copies_of_uploads_to_dead_nodes_leave_slots_for_orders_and_for_other_nodes() {
+    let mut now = Instant::now();
+    let mut queue = queue((1..=4).map(|node| pending(0, node, now)));
+    let stuck_copies = start_all(&mut queue, now);
+    assert_eq!(stuck_copies.len(), COPIES_AT_ONCE_MAX);
+
+    queue.add(ordered(1, 5, now));
+    let order = queue.start_next(now).expect("an order does not wait for them");
+    queue.succeed(&order);
+
+    for copy in stuck_copies {
+        queue.retry(copy, now, |_| PAUSE);
+    }
+    now += PAUSE;
+    assert_eq!(start_all(&mut queue, now).len(), COPIES_AT_ONCE_MAX / 2);
+    queue.add(pending(2, 5, now));
+    assert_eq!(queue.start_next(now).as_ref().map(target_and_chunk), Some((5, 2)));
+}
+
 /// A failing target is probed with one copy after a growing pause. Other targets continue.
 #[tokio::test(start_paused = true)]
 async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {

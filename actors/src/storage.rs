@@ -7,4 +7,5 @@ pub mod replicator;
 pub mod revocation_store;
 pub mod scrub_actor;
 pub mod storage_node;
+pub mod stripe_memory;
 pub mod transfer;

@@ -577,6 +577,10 @@ pub const LONG_READ_BYTES: u32 = 4 * 1024 * 1024;
 pub const LONG_READS_MAX: usize = 2;
 /// Maximum memory for the bytes of a disk's long reads that have not been sent yet.
 pub const READ_AHEAD_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Maximum memory for the stripes that a storage node computes for the leader's orders.
+///
+/// The stripes that it decodes for readers get as much again, so that repair does not delay them.
+pub const STRIPE_MEMORY_BYTES_MAX: u32 = 96 * 1024 * 1024;
 /// Maximum number of chunk reads that a storage node serves at once.
 pub const STORE_READS_MAX: usize = 64;
 /// Maximum number of one client's concurrent reads on a storage node. Others wait.
@@ -710,7 +714,7 @@ const _: () = {
     );
     assert!(TASKS_PER_HEARTBEAT_MAX < COPIES_QUEUED_MAX);
     assert!(ORDER_CHUNKS_MAX <= REPORTS_PER_HEARTBEAT_MAX, "an order's reports fit one entry");
-    assert!(COPIES_AT_ONCE_MAX < REPLICA_WRITES_MAX, "copies leave capacity for writes of clients");
+    assert!(2 * COPIES_AT_ONCE_MAX < REPLICA_WRITES_MAX, "copies leave capacity for clients");
 
     assert!(2 * INVENTORY_PAGES_AT_ONCE_MAX < METADATA_SCANS_MAX, "clients keep most scans");
     assert!(STORE_READS_PER_CLIENT_MAX < STORE_READS_MAX, "one client leaves reads to others");

@@ -312,6 +312,7 @@ impl RoleOpener<'_> {
             full_quotas: Default::default(),
             expiring_keys: Default::default(),
             open_buckets: Default::default(),
+            setting_edits: Default::default(),
             writers: Default::default(),
             ample_space: Default::default(),
             contacts: Default::default(),
@@ -363,6 +364,9 @@ impl RoleOpener<'_> {
             clients: ClientActivity::default(),
             traffic: Arc::default(),
             writes: Arc::default(),
+            write_check: Arc::default(),
+            order_stripes: Default::default(),
+            read_stripes: Default::default(),
             time: LastClusterTime::default(),
         };
 

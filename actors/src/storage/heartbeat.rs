@@ -581,6 +581,7 @@ impl HeartbeatArguments {
         deletion.begin(reply.freed);
         self.scrub.change_settings(&reply.settings);
         self.remote_metrics.store(reply.settings.has_remote_metrics(), Ordering::Relaxed);
+        self.scrub.follow_time(reply.cluster_time);
         self.scrub.follow_discards(reply.discarded_before);
         self.scrub.delete_surplus(reply.surplus);
 

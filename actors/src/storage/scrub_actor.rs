@@ -18,10 +18,11 @@ mod scrub;
 
 use crate::storage::storage_node::StorageNode;
 use dfs_core::model::{ScanKind, ScanStatus};
-use dfs_core::repair::disk_scan::UnknownChunks;
+use dfs_core::repair::disk_scan::{RollbackDetector, UnknownChunks};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::BlobNumber;
 use dfs_core::types::task::TaskName;
+use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::membership::InventoryRecord;
 use dfs_supervision::slot::ActorSlot;
 use dfs_transport::address::HostAddress;
@@ -34,6 +35,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 /// Maximum number of surplus replicas that wait for their deletion. An inventory finds the rest.
 const SURPLUS_MAX: usize = 16 * 1024;
@@ -58,6 +60,9 @@ pub struct ScrubHandle {
     scans: Arc<Mutex<BTreeMap<ScanKind, ScanStatus>>>,
     /// The progress of the search for missing replicas.
     check: watch::Sender<DiskCheck>,
+    rollbacks: Arc<Mutex<RollbackDetector>>,
+    /// The time from which the clock of `rollbacks` counts.
+    created_at: Instant,
     /// A lower bound on the replicas that recovered metadata lacks, until all are read back.
     unrecorded: Arc<AtomicU64>,
     /// Wakes the inventory task before its next run is due.
@@ -73,6 +78,8 @@ impl Default for ScrubHandle {
             discarded_before: Arc::default(),
             period_ms,
             check: watch::Sender::default(),
+            rollbacks: Arc::default(),
+            created_at: Instant::now(),
             unrecorded: Arc::default(),
             hurry: Arc::default(),
             scans: Arc::default(),
@@ -136,6 +143,14 @@ impl ScrubHandle {
     /// Starts a search for missing replicas. The node is unchecked until it has ended.
     pub fn check_disk(&self) {
         self.check.send_replace(DiskCheck::Pending);
+    }
+
+    /// Checks the disk if the leader's `time` shows that this machine may have been rolled back.
+    pub fn follow_time(&self, time: ClusterTime) {
+        if self.rollbacks.lock().handle_time(time, self.created_at.elapsed()) {
+            tracing::warn!("this machine was paused or rolled back; checking its disk");
+            self.check_disk();
+        }
     }
 
     /// Waits until the node [is checked](Self::is_checked).

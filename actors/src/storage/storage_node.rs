@@ -1,6 +1,7 @@
 //! The data and connections that all actors and transfers of one storage node share.
 
 use crate::storage::replicator::ReplicatorHandle;
+use crate::storage::stripe_memory::StripeMemory;
 use dfs_core::health::slowness::{ReplicaLatencies, StragglerAllowance};
 use dfs_core::limit::LATE_WRITES_MAX;
 use dfs_core::model::refusal::Refusal;
@@ -20,7 +21,7 @@ use dfs_transport::world::{Entropy, Scope};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 /// The state that all actors and transfers of a storage node share. Clones share it too.
@@ -48,6 +49,12 @@ pub struct StorageNode {
     pub traffic: Arc<Mutex<Traffic>>,
     /// Recently uploaded chunks, which are deleted if it turns out that no file can use them.
     pub writes: Arc<Mutex<RecentWrites>>,
+    /// Starts a check of `writes` early, because a chunk was sent again to a full disk.
+    pub write_check: Arc<Notify>,
+    /// Memory for the stripes of the leader's orders.
+    pub order_stripes: StripeMemory,
+    /// Memory for the stripes that this node decodes for readers.
+    pub read_stripes: StripeMemory,
     /// The cluster time in the last reply of the metadata leader.
     pub time: LastClusterTime,
 }
@@ -111,6 +118,11 @@ impl StorageNode {
     /// it.
     pub fn record_write(&self, chunk: ChunkId, epoch: Epoch) {
         self.writes.lock().handle_write(InventoryRecord { chunk, epoch });
+
+        // Free the earlier replicas before the upload fails for the space that they take.
+        if epoch > Epoch::FIRST && self.store.load().is_full() {
+            self.write_check.notify_one();
+        }
     }
 
     /// Records how long a replica took to store a chunk after it had received the last byte.

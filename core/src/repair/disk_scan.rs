@@ -6,9 +6,11 @@
 #[cfg(test)]
 mod tests;
 
+use crate::limit::STATE_TIME_BEHIND_MAX_MS;
 use crate::model::InventoryRecord;
 use crate::repair::scan::{PacedScan, ScanPace};
 use crate::types::id::{ClusterIdentity, Incarnation};
+use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -28,6 +30,31 @@ const PAGE_PAUSE_SECONDS_MAX: u64 = 60;
 pub const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest time that scrubbing allots to a chunk. A small store finishes its pass early.
 const CHUNK_TIME_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// The cluster time in the leader's replies lags by less than this.
+const REPLY_LAG_MAX: Duration = Duration::from_millis(STATE_TIME_BEHIND_MAX_MS + 60_000);
+
+/// Notices that a process has missed time, as in a virtual machine that was rolled back.
+///
+/// Its disk may then lack replicas, although the process has not restarted.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RollbackDetector {
+    /// The latest cluster time, and the process's own time when it first received it.
+    latest: Option<(ClusterTime, Duration)>,
+}
+
+impl RollbackDetector {
+    /// Returns true if the cluster's `time` has advanced much more than the process's time `now`.
+    pub fn handle_time(&mut self, time: ClusterTime, now: Duration) -> bool {
+        if self.latest.is_some_and(|(latest, _)| latest == time) {
+            return false;
+        }
+
+        self.latest.replace((time, now)).is_some_and(|(earlier, received_at)| {
+            time.since(earlier) > now.saturating_sub(received_at) + REPLY_LAG_MAX
+        })
+    }
+}
 
 /// The last thing that a storage process writes, if the leader knows of all replicas that it lacks.
 ///

@@ -14,6 +14,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::sleep;
 
+/// A file that a running node has in its data directory. It exits if the file is lost.
+const LOCK_FILE: &str = "LOCK";
 /// How often a node checks whether the cluster has accepted it.
 const READY_POLL: Duration = Duration::from_millis(100);
 /// How often a node checks whether `machine.toml` has changed.
@@ -112,11 +114,23 @@ impl ServiceDisk {
 
         loop {
             let disk = self.clone();
-            if let Ok(Err(failure)) = scope.blocking(move || disk.copy_machine_file()).await {
+            let update = move || disk.restore_label().and_then(|()| disk.copy_machine_file());
+            if let Ok(Err(failure)) = scope.blocking(update).await {
                 tracing::warn!("{}", failure.message);
             }
             sleep(COPY_INTERVAL).await;
         }
+    }
+
+    /// Writes the label again if it was deleted, but not into an empty mount point.
+    fn restore_label(&self) -> Result<(), Failure> {
+        let system = &*self.machine.system;
+        if label::exists(system, &self.path) || !system.has(&self.path.join(LOCK_FILE)) {
+            return Ok(());
+        }
+
+        tracing::warn!("the file NODE in the data directory was deleted; writing it again");
+        self.label.write_settled(system, &self.path)
     }
 
     /// Copies `machine.toml` into the data directory if it has changed.

@@ -107,6 +107,17 @@ fn swapped_disks_are_named_and_no_advice_gives_one_up() {
 }
 
 #[test]
+fn a_running_node_writes_its_deleted_label_again() {
+    let site = Site::with_disks("a");
+    let label = site.path("a/NODE");
+    wait_until("the disk is no longer new", || label.exists());
+    let text = fs::read(&label).unwrap();
+
+    fs::remove_file(&label).unwrap();
+    wait_until("the label is back", || fs::read(&label).is_ok_and(|new_text| new_text == text));
+}
+
+#[test]
 fn a_disk_that_hangs_delays_no_command_for_long() {
     let site = Site::with_disks("a b");
     site.until_nodes_healthy(1, 2);

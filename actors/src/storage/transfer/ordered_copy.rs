@@ -46,7 +46,8 @@ pub async fn execute(
             vec![outcome.map(|_| Vec::new())]
         }
         [OrderTask::Rebuild { chunk, checksum, sources, .. }] => {
-            let shard = Box::pin(rebuild(node, *chunk, *checksum, sources)).await;
+            let shard =
+                Box::pin(rebuild(node, &node.order_stripes, *chunk, *checksum, sources)).await;
             vec![shard.map(|shard| vec![shard.bytes])]
         }
         _ => {

@@ -73,7 +73,8 @@ async fn read(node: &StorageNode, request: &ReadRanges) -> Result<Vec<u8>, Refus
         return read_replica(node, request).await;
     };
 
-    match Box::pin(rebuild::rebuild(node, request.chunk, *checksum, sources)).await {
+    let memory = &node.read_stripes;
+    match Box::pin(rebuild::rebuild(node, memory, request.chunk, *checksum, sources)).await {
         Ok(chunk) => {
             let mut bytes = Vec::new();
             append_ranges(&mut bytes, &request.ranges, 0, &chunk.bytes);

@@ -1,8 +1,7 @@
 //! Computes shards of a stripe from its other shards, to encode parity or to rebuild a chunk.
 //!
 //! Each input is checked against its checksum in the metadata, and so is each result before it is
-//! sent. A stripe is in memory as a whole: at most six chunks for each of the
-//! [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) orders that run.
+//! sent. A stripe is in memory as a whole, within a [`StripeMemory`].
 //!
 //! If too few shards can be read whole, a rebuild salvages the missing data block by block.
 
@@ -10,6 +9,7 @@ use super::copy::CopyError;
 use super::read_back::check_unreadable;
 use super::{LIMITS, STALL, TransferError, on_disk};
 use crate::storage::storage_node::{StorageNode, destination};
+use crate::storage::stripe_memory::StripeMemory;
 use bytes::Bytes;
 use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_core::model::refusal::Refusal;
@@ -46,6 +46,7 @@ pub async fn encode(
     let mut checksums = Vec::new();
 
     for sources in stripes {
+        let _memory = node.order_stripes.reserve(sources.stripe.length(0)).await;
         let data = StripeReader { node, blob, sources }.read_whole_shards(None).await;
         for parity in DATA_SHARDS..SHARDS {
             let shard = compute_shard(node, sources, data.clone(), parity).await?;
@@ -62,6 +63,7 @@ pub async fn encode(
 /// A block can be neither read nor decoded, or the result's checksum differs from `expected`.
 pub async fn rebuild(
     node: &StorageNode,
+    memory: &StripeMemory,
     chunk: ChunkId,
     expected: Digest,
     sources: &StripeSources,
@@ -70,6 +72,8 @@ pub async fn rebuild(
     let target = stripe.shards().find(|shard| stripe.chunk(*shard) == chunk.index);
     let target = target.ok_or(CopyError::Source(Refusal::Malformed))?;
 
+    // The first data shard is the longest.
+    let _memory = memory.reserve(stripe.length(0)).await;
     let reader = StripeReader { node, blob: chunk.blob, sources };
     let mut shards = reader.read_whole_shards(Some(target)).await;
     let shortfall = stripe.shards_needed().saturating_sub(shards.iter().flatten().count());

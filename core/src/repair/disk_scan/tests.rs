@@ -93,3 +93,18 @@ fn scrubbing_pauses_for_small_chunks_and_still_keeps_its_period() {
     let pass_time = (budget.time_for(4096) + budget.time_for(4 << 20)) * 5_000_000;
     assert!(pass_time.abs_diff(period) < Duration::from_secs(1));
 }
+
+#[test]
+fn a_process_that_has_missed_time_may_have_been_rolled_back() {
+    let mut detector = RollbackDetector::default();
+    let mut is_suspected = |cluster_minutes: u64, own_minutes: u64| {
+        let time = ClusterTime(cluster_minutes * 60_000);
+        detector.handle_time(time, Duration::from_mins(own_minutes))
+    };
+
+    assert!(!is_suspected(100, 0));
+    assert!(!is_suspected(105, 0), "the first reply lagged");
+    assert!(!is_suspected(105, 60) && !is_suspected(165, 60), "the leader was paused");
+    assert!(is_suspected(175, 61));
+    assert!(!is_suspected(176, 62));
+}

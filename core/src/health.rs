@@ -18,6 +18,7 @@ pub mod maintenance;
 mod majority;
 mod mirror;
 mod redundancy;
+mod service;
 pub mod slowness;
 
 #[cfg(test)]
@@ -25,7 +26,7 @@ mod tests;
 
 pub use absence::{DiskPresence, HostAbsences};
 pub use cause::RefusalCause;
-pub use clock::{clock_problem, majority_time};
+pub use clock::{CLOCK_DIFFERENCE_MAX, clock_problem, majority_time};
 pub use finding::{
     EXPIRY_WARNING, LiveDisk, MACHINES_MIN, SPACE_LOW_PERCENT, admission_problems,
     certificate_problems, disk_problems, is_backup_recent, joining_problems, limit_problems,
@@ -35,8 +36,10 @@ pub use gateway::RecentRefusals;
 pub use host::{HostProblems, ObservedHosts};
 pub use majority::{Majority, indispensable_domain, member_host};
 pub use redundancy::{NodeDoubts, repair_problem};
+pub use service::{ServiceLayout, ServiceMargin, Stoppage};
 
 use crate::format::FormatLevel;
+use crate::model::refusal::Refusal;
 use crate::wire::metadata::ClusterSummary;
 use crate::wire::problem::{Problem, ProblemKind, Severity};
 
@@ -45,6 +48,7 @@ impl ClusterSummary {
     #[must_use]
     pub fn for_level(mut self, level: FormatLevel) -> ClusterSummary {
         if level < FormatLevel::RELEASE_0_5 {
+            self.problems.retain(|problem| !matches!(problem, Problem::RecoveryUnconfirmed(_)));
             self.problems.retain(|problem| !matches!(problem, Problem::BucketModesOpen(..)));
         }
         self
@@ -83,6 +87,24 @@ impl ClusterSummary {
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.severity().is_none()
+    }
+
+    /// Returns why uploads are refused, if offline disks make the cluster only look full.
+    #[must_use]
+    pub fn space_outage(&self) -> Option<&Refusal> {
+        let refusal = self.problems.iter().find_map(|problem| match problem {
+            Problem::UploadsRefused(refusal) => Some(refusal),
+            _ => None,
+        })?;
+        let lacks_space = matches!(
+            refusal,
+            Refusal::DisksFull { .. }
+                | Refusal::DisksFullOfTrash { .. }
+                | Refusal::DisksFullWithSnapshots { .. }
+        );
+        let has_offline_disks = self.storage_alive < self.storage_nodes
+            || self.storage_troubled.iter().any(|node| node.refuses_chunks);
+        (self.usable.free_bytes == 0 && has_offline_disks && !lacks_space).then_some(refusal)
     }
 
     /// Returns true if the cluster has a problem of this kind.

@@ -84,7 +84,9 @@ pub use blob::group_index::{scan_groups, unindexed_groups};
 pub use blob::proof::{check_reports, confirmed_copies, confirmed_receipts, unrecorded_chunks};
 pub use blob::report::RecordCopies;
 pub use cluster::access_key::{AddAccessKey, access_key, lacks_key_secret};
-pub use cluster::access_key::{open_client_secret, seal_client_secret};
+pub use cluster::access_key::{
+    RecordSealedSecret, open_client_secret, seal_client_secret, unsealed_secret,
+};
 pub use cluster::admission::{
     KeyVerdict, PresentedKey, RecordKeyUse, RecordRootKey, admission_waits, check_raft_peer,
     judge_key, plan_superseded_key,
@@ -106,10 +108,11 @@ pub use cluster::query::{
     all_nodes, ancestry, cluster, counters, needs_ticks, node, quorum, time, token_secret,
     wrapping_key,
 };
-pub use cluster::request::{RecordRequest, was_executed};
+pub use cluster::request::{RecordPause, RecordRequest, was_executed};
 pub use cluster::returned_lists::{RecordListReport, check_lists_returned, is_replaced_signer};
 pub use cluster::revocation::{CheckedRevokeKey, RecordRevocations, is_revoked, revocations};
 pub use cluster::storage_nodes::StorageNodes;
+pub use cluster::unlisted::{check_rights_confirmed, is_unconfirmed};
 pub use cluster::upgrade::{check_build, format_level};
 pub use commit::checked::{CheckedCommit, CheckedUpload};
 pub use commit::resume::{OpenGroup, TakeOverUpload};
@@ -125,6 +128,7 @@ pub use log::batch::CheckedBatch;
 pub use log::command::{Command, LogCommand, Outcome, Proposal, Tick};
 pub use log::digest::extend_digest;
 pub use log::entry::{AppliedEntry, Entry, apply};
+pub use log::setting_edit::check_setting_edit;
 pub use read_lease::candidate::{CandidateMode, LeaseCandidate, LeasedResult};
 pub use read_lease::change::apply_tracked;
 pub use read_lease::conflict::{MountOrigin, delegation_conflicts, entry_conflicts};

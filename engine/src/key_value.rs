@@ -156,7 +156,9 @@ pub trait KeyValueStores: Send + Sync + 'static {
     fn names(&self) -> Result<Vec<String>, KeyValueError>;
 
     /// Looks for an open store whose files another program has deleted or replaced.
-    fn find_lost_file(&self) -> Option<LostFile> {
+    ///
+    /// `round` counts the calls. In a large store, the files take turns.
+    fn find_lost_file(&self, _round: usize) -> Option<LostFile> {
         None
     }
 }

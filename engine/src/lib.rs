@@ -16,3 +16,4 @@ pub mod key_value;
 pub mod raft;
 pub mod report_outbox;
 pub mod revocation_file;
+mod watched_jobs;

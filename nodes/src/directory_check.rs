@@ -21,7 +21,7 @@ pub async fn until_file_is_lost(parts: Arc<NodeParts>) -> String {
 
         let disk = parts.disk.clone();
         let stores = parts.stores.clone();
-        let check = move || disk.find_lost_file(round).or_else(|| stores.find_lost_file());
+        let check = move || disk.find_lost_file(round).or_else(|| stores.find_lost_file(round));
         if let Ok(Some(loss)) = parts.world.scope.blocking(check).await {
             return format!(
                 "the data directory changed while the node was running: {loss}; put the directory \

@@ -6,13 +6,14 @@ use crate::wire::problem::Problem;
 use std::time::Duration;
 
 /// Two clocks agree if they differ by no more than this.
-const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(10);
+pub const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the latest time that a majority of `voter_count` clocks has reached.
 ///
 /// `times` are the known clocks of the voters. Returns `None` if they are not a majority. Each other
 /// voter counts with `logged_time`: the time of the last log entry, plus what has passed since. So
-/// one slow clock in a bare majority cannot set the time back.
+/// one slow clock in a bare majority cannot set the time back. With an even number of voters, that
+/// time also breaks the tie.
 ///
 /// Returns `own_time` if it agrees with the result, so that times do not vary with the network's
 /// delays.
@@ -27,7 +28,7 @@ pub fn majority_time(
         return None;
     }
 
-    times.resize(voter_count, logged_time);
+    times.resize(voter_count | 1, logged_time);
     times.sort_unstable();
     let time = *times.iter().rev().nth(voter_count / 2)?;
     Some(if time.distance(own_time) <= CLOCK_DIFFERENCE_MAX { own_time } else { time })
@@ -65,6 +66,8 @@ mod tests {
         assert_eq!(majority_hour(&[1, 5], 3), Some(5));
         assert_eq!(majority_hour(&[5, 1], 3), Some(5));
         assert_eq!(majority_hour(&[1, 5, 5], 5), Some(5));
+        assert_eq!(majority_hour(&[1, 5], 2), Some(5));
+        assert_eq!(majority_hour(&[1, 1, 5, 5], 4), Some(5));
 
         // Clocks that agree overrule the log, after an outage or a correction.
         assert_eq!(majority_hour_after(1, &[5, 5], 3), Some(5));

@@ -24,6 +24,7 @@ use dfs_core::repair::disk_scan::CleanStop;
 use dfs_core::repair::scan::ScanRecord;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex as Index, Epoch, StoreId};
+use dfs_transport::gauge::Gauge;
 use dfs_transport::lock::Mutex;
 use segment_use::UseChanges;
 use serde::{Deserialize, Serialize};
@@ -154,6 +155,8 @@ pub struct StopRecord {
 pub struct ChunkIndex {
     store: StoreId,
     pairs: Arc<dyn KeyValue>,
+    /// Counts the running commits to `pairs`, which block if it cannot write its tables.
+    pub commits: Gauge,
     /// A cache of the newest records, updated after each commit to `pairs`. `None` during recovery.
     newest: Option<Mutex<NewestRecords>>,
 }
@@ -162,7 +165,12 @@ impl ChunkIndex {
     /// Creates the index of the chunk store `store` on the key-value store `pairs`.
     #[must_use]
     pub fn new(store: StoreId, pairs: Arc<dyn KeyValue>) -> ChunkIndex {
-        ChunkIndex { store, pairs, newest: None }
+        ChunkIndex { store, pairs, commits: Gauge::default(), newest: None }
+    }
+
+    fn write(&self, batch: Batch, durability: Durability) -> Result<(), KeyValueError> {
+        let _commit = self.commits.enter();
+        self.pairs.commit(batch, durability)
     }
 
     /// Enables the cache of the newest records, unless the index's last key cannot be read.
@@ -251,14 +259,14 @@ impl ChunkIndex {
     ) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         batch.put(encoding::encode_after(&[SCAN_TABLE], &kind), encoding::encode(record));
-        self.pairs.commit(batch, Durability::Buffered)
+        self.write(batch, Durability::Buffered)
     }
 
     /// Durably records a clean stop.
     pub fn save_stop(&self, record: &StopRecord) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         batch.put(STOP_KEY, encoding::encode(record));
-        self.pairs.commit(batch, Durability::Synced)
+        self.write(batch, Durability::Synced)
     }
 
     /// Removes and returns the record of a clean stop.
@@ -267,7 +275,7 @@ impl ChunkIndex {
 
         let mut batch = Batch::new();
         batch.delete(STOP_KEY);
-        self.pairs.commit(batch, Durability::Buffered)?;
+        self.write(batch, Durability::Buffered)?;
         Ok(encoding::decode(&value).ok())
     }
 
@@ -296,7 +304,7 @@ impl ChunkIndex {
         put_holes(&mut batch, replaced);
         self.put_segment_usage(&mut batch, uses)?;
         put_totals(&mut batch, totals);
-        self.pairs.commit(batch, Durability::Buffered)?;
+        self.write(batch, Durability::Buffered)?;
 
         // Update the in-memory cache of the newest records.
         if let Some(mut newest) = self.newest.as_ref().map(Mutex::lock) {
@@ -311,7 +319,7 @@ impl ChunkIndex {
     pub fn add_holes(&self, holes: &[IndexedRecord]) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         put_holes(&mut batch, holes);
-        self.pairs.commit(batch, Durability::Buffered)
+        self.write(batch, Durability::Buffered)
     }
 
     /// Atomically removes records from the index and sets the totals.
@@ -329,7 +337,7 @@ impl ChunkIndex {
         put_holes(&mut batch, records);
         self.put_segment_usage(&mut batch, uses)?;
         put_totals(&mut batch, totals);
-        self.pairs.commit(batch, Durability::Synced)?;
+        self.write(batch, Durability::Synced)?;
 
         // Update the in-memory cache of the newest records.
         if let Some(mut newest) = self.newest.as_ref().map(Mutex::lock) {
@@ -356,7 +364,7 @@ impl ChunkIndex {
         for hole in holes {
             batch.delete(hole_key(hole));
         }
-        self.pairs.commit(batch, Durability::Buffered)
+        self.write(batch, Durability::Buffered)
     }
 
     /// Returns how far this store has processed the cluster's numbered list of freed (deleted)
@@ -379,7 +387,7 @@ impl ChunkIndex {
     pub fn save_freed(&self, before: u64) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         batch.put(FREED_KEY, before.to_le_bytes());
-        self.pairs.commit(batch, Durability::Buffered)
+        self.write(batch, Durability::Buffered)
     }
 
     /// Returns the newest position in the metadata's Raft log that this store has saved, if any.
@@ -395,7 +403,7 @@ impl ChunkIndex {
     pub fn save_log_position(&self, position: SignedPosition) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         batch.put(LOG_POSITION_KEY, encoding::encode(&position));
-        self.pairs.commit(batch, Durability::Synced)
+        self.write(batch, Durability::Synced)
     }
 
     /// Returns the number and size of all records in the chunk store.
@@ -443,7 +451,7 @@ impl ChunkIndex {
 
         let mut batch = Batch::new();
         batch.put(CHECKPOINT_KEY, value);
-        self.pairs.commit(batch, Durability::Buffered)
+        self.write(batch, Durability::Buffered)
     }
 
     /// Deletes the whole index.
@@ -459,7 +467,7 @@ impl ChunkIndex {
             for (key, _) in page? {
                 batch.delete(key);
             }
-            self.pairs.commit(batch, Durability::Synced)?;
+            self.write(batch, Durability::Synced)?;
         }
         Ok(())
     }

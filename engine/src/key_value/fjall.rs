@@ -11,6 +11,9 @@
 //! fjall silently skips some kinds of damage, so opening a store also checks for missing and
 //! truncated journals.
 //!
+//! A store that cannot write its tables blocks its commits. That bounds its memory, and lets its
+//! user detect the hang.
+//!
 //! Deliberately absent: compression, key-value separation, and retries of failed writes. After a
 //! failed write, every later call fails too.
 
@@ -39,6 +42,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Default size of the block cache of each store.
 const CACHE_DEFAULT: ByteCount = ByteCount(64 * 1024 * 1024);
@@ -48,6 +53,10 @@ const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
 ///
 /// With one more, fjall would halt commits in a loop that never ends if its worker fails.
 const SEALED_MEMTABLES_MAX: usize = 3;
+/// How long a full write buffer waits for fjall's worker, before a commit writes it instead.
+const WORKER_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Maximum number of tables that one search for lost files checks.
+const CHECKED_TABLES_MAX: usize = 256;
 /// Maximum size of the journals of each store, in bytes. fjall does not accept a lower limit.
 const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Size of a sorted table in bytes.
@@ -187,6 +196,7 @@ impl KeyValueStores for FjallStores {
         }
 
         ingestion.finish()?;
+        store.publish();
         Ok(Arc::new(store))
     }
 
@@ -230,11 +240,11 @@ impl KeyValueStores for FjallStores {
         Ok(names)
     }
 
-    fn find_lost_file(&self) -> Option<LostFile> {
+    fn find_lost_file(&self, round: usize) -> Option<LostFile> {
         let directories = self.open_directories.lock().clone();
         directories.iter().filter_map(Weak::upgrade).find_map(|directory| {
             let name = format!("a file in {}", directory.path.display());
-            let loss = match directory.find_loss(name.clone()) {
+            let loss = match directory.find_loss(name.clone(), round) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => LostFile::Missing(name),
                 outcome => outcome.ok()??,
             };
@@ -249,9 +259,16 @@ impl KeyValueStores for FjallStores {
 struct FjallStore {
     database: Database,
     keyspace: Keyspace,
+    /// The content after the last commit.
+    ///
+    /// A snapshot from another thread could see half of a batch, because the end of a flush or
+    /// compaction makes all earlier sequence numbers visible.
+    committed: Mutex<Arc<FjallSnapshot>>,
     directory: Arc<StoreDirectory>,
     /// True once we could not replace a write buffer. fjall remembers only its other failures.
     has_failed: AtomicBool,
+    /// Since when every commit has found a full write buffer that is not on the disk.
+    unflushed_since: Mutex<Option<Instant>>,
 }
 
 /// The directory of an open store.
@@ -259,19 +276,29 @@ struct StoreDirectory {
     path: PathBuf,
     /// The file [`CREATED`], which fjall never replaces.
     marker: Arc<dyn DiskFile>,
+    /// Lists the tables. Unlike a [`Keyspace`], it does not keep the database locked.
+    tree: AnyTree,
 }
 
 impl StoreDirectory {
-    /// Checks that the path still leads to this store, and that the store has a journal.
+    /// Checks that the path still leads to this store, and that it has its tables and a journal.
     ///
-    /// Single tables are not checked, because fjall deletes them at any time. The loss of one shows
-    /// as damage when it is read, and the store is then rebuilt.
-    fn find_loss(&self, name: String) -> io::Result<Option<LostFile>> {
+    /// In a large store, the tables take turns by `round`.
+    fn find_loss(&self, name: String, round: usize) -> io::Result<Option<LostFile>> {
         if open_to_read(&self.path.join(CREATED))?.id()? != self.marker.id()? {
             return Ok(Some(LostFile::Replaced(name)));
         }
 
+        // fjall deletes no table while a version that lists it is in use.
         fs::metadata(self.path.join(TABLES))?;
+        let version = self.tree.current_version();
+        let rounds = version.table_count() / CHECKED_TABLES_MAX + 1;
+        for table in version.iter_tables().skip(round % rounds).step_by(rounds) {
+            if fs::metadata(&*table.path)?.len() < table.metadata.file_size {
+                return Ok(Some(LostFile::Truncated(name)));
+            }
+        }
+
         for entry in fs::read_dir(&self.path)? {
             if entry?.file_name().to_string_lossy().ends_with(JOURNAL_SUFFIX) {
                 return Ok(None);
@@ -403,8 +430,36 @@ impl FjallStore {
 
         let keyspace = database.keyspace(KEYSPACE, options)?;
         let marker = open_to_read(&path.join(CREATED))?;
-        let directory = Arc::new(StoreDirectory { path: path.to_owned(), marker });
-        Ok(FjallStore { database, keyspace, directory, has_failed: AtomicBool::new(false) })
+        let tree = keyspace.tree.clone();
+        let committed = FjallSnapshot { snapshot: database.snapshot(), keyspace: keyspace.clone() };
+        Ok(FjallStore {
+            database,
+            keyspace,
+            committed: Mutex::new(Arc::new(committed)),
+            directory: Arc::new(StoreDirectory { path: path.to_owned(), marker, tree }),
+            has_failed: AtomicBool::new(false),
+            unflushed_since: Mutex::default(),
+        })
+    }
+
+    /// Writes the full write buffers on this thread, if fjall's worker has not done so in time.
+    ///
+    /// This succeeds if the worker is only busy with a compaction, and blocks if the disk hangs.
+    fn flush_overdue_memtables(&self) -> Result<(), KeyValueError> {
+        let is_waiting = self.keyspace.sealed_memtable_count() > 0;
+        let earlier_start = self.unflushed_since.lock().take();
+        let since = is_waiting.then(|| earlier_start.unwrap_or_else(Instant::now));
+
+        if since.is_some_and(|since| since.elapsed() >= WORKER_WAIT_MAX) {
+            return self.flush_sealed_memtables();
+        }
+        *self.unflushed_since.lock() = since;
+        Ok(())
+    }
+
+    fn flush_sealed_memtables(&self) -> Result<(), KeyValueError> {
+        let includes_active = false;
+        Ok(self.keyspace.flush(includes_active)?)
     }
 
     /// Starts a new write buffer if the current one is full, because fjall's worker is busy.
@@ -419,8 +474,7 @@ impl FjallStore {
 
         // Write the waiting buffers on this thread, which slows commits to the speed of the disk.
         if self.keyspace.sealed_memtable_count() >= SEALED_MEMTABLES_MAX {
-            let includes_active = false;
-            self.keyspace.flush(includes_active)?;
+            self.flush_sealed_memtables()?;
         }
 
         self.keyspace.rotate_memtable()?;
@@ -435,8 +489,16 @@ impl FjallStore {
         Ok(())
     }
 
-    fn view(&self) -> FjallSnapshot {
-        FjallSnapshot { snapshot: self.database.snapshot(), keyspace: self.keyspace.clone() }
+    /// Shows all writes so far to new snapshots and scans. Call this on the writing thread.
+    fn publish(&self) {
+        let snapshot = self.database.snapshot();
+        let committed = Arc::new(FjallSnapshot { snapshot, keyspace: self.keyspace.clone() });
+        // Drop the old snapshot after the lock is released.
+        let _old = std::mem::replace(&mut *self.committed.lock(), committed);
+    }
+
+    fn view(&self) -> Arc<FjallSnapshot> {
+        self.committed.lock().clone()
     }
 }
 
@@ -470,6 +532,7 @@ impl KeyValue for FjallStore {
 
         self.check_health()?;
         self.replace_full_memtable()
+            .and_then(|()| self.flush_overdue_memtables())
             .inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))?;
 
         // All changes in a fjall batch have the same sequence number, so a batch may contain only
@@ -493,7 +556,9 @@ impl KeyValue for FjallStore {
                 None => batch.remove(&self.keyspace, key),
             }
         }
-        Ok(batch.commit()?)
+        batch.commit()?;
+        self.publish();
+        Ok(())
     }
 
     fn persist(&self) -> Result<(), KeyValueError> {
@@ -506,7 +571,7 @@ impl KeyValue for FjallStore {
     }
 
     fn snapshot(&self) -> Arc<dyn KeyValueView> {
-        Arc::new(self.view())
+        self.view()
     }
 }
 
@@ -702,6 +767,34 @@ mod tests {
         assert!(pairs.into_iter().eq(numbers.map(pair)));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_writes_a_buffer_that_has_waited_too_long_for_the_worker() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("s.kv");
+        let database = Database::builder(&path).worker_threads_unchecked(0).open().unwrap();
+        let store = FjallStore::in_database(database, &path).unwrap();
+        let put = |bytes: usize| {
+            let changes = vec![Change::Put(vec![1], vec![7; bytes])];
+            store.commit(Batch { changes }, Durability::Buffered).unwrap();
+            store.keyspace.sealed_memtable_count()
+        };
+
+        put(MEMTABLE_BYTES as usize + 1);
+        assert_eq!(put(1), 1);
+        tokio::time::advance(WORKER_WAIT_MAX).await;
+        assert_eq!(put(1), 0);
+    }
+
+    #[test]
+    fn a_snapshot_does_not_see_a_write_before_its_commit_has_ended() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = FjallStore::open(directory.path(), ByteCount(0), OPEN_TABLES_DEFAULT).unwrap();
+
+        // This stands for the first half of a batch, which a compaction has made visible.
+        store.keyspace.insert([1], [1]).unwrap();
+        assert_eq!(store.snapshot().get(&[1]).unwrap(), None);
+    }
+
     #[test]
     fn a_store_that_could_not_write_a_table_fails_all_later_writes() {
         let directory = tempfile::tempdir().unwrap();
@@ -830,23 +923,29 @@ mod tests {
 
     #[test]
     fn an_open_store_whose_files_are_deleted_or_replaced_is_lost() {
-        for script in
-            ["rm -r a.kv", "rm a.kv/*.jnl", "rm -r a.kv/keyspaces", "mv a.kv old; cp -a old a.kv"]
-        {
+        for script in [
+            "rm -r a.kv",
+            "rm a.kv/*.jnl",
+            "rm -r a.kv/keyspaces",
+            "mv a.kv old; cp -a old a.kv",
+            "rm a.kv/keyspaces/1/tables/*",
+            "truncate -s 1 a.kv/keyspaces/1/tables/*",
+        ] {
             let directory = tempfile::tempdir().unwrap();
             let stores = FjallStores::new(directory.path());
-            let _store = stores.open("a").unwrap();
+            let pairs = vec![(vec![1], vec![2])];
+            let _store = stores.load("a", &mut [Ok(pairs)].into_iter()).unwrap();
 
             // A store that the node removes itself is not lost.
             drop(stores.open("b").unwrap());
             stores.remove("b").unwrap();
-            assert_eq!(stores.find_lost_file(), None);
+            assert_eq!(stores.find_lost_file(0), None);
 
             let mut shell = std::process::Command::new("sh");
             assert!(
                 shell.args(["-ec", script]).current_dir(&directory).status().unwrap().success()
             );
-            assert!(stores.find_lost_file().is_some(), "{script}");
+            assert!(stores.find_lost_file(0).is_some(), "{script}");
         }
     }
 }

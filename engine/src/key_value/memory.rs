@@ -25,6 +25,8 @@ pub(crate) struct MemoryStore {
     pub(crate) synced: AtomicUsize,
     /// If true, commits fail.
     pub(crate) broken: AtomicBool,
+    /// If true, commits wait until it is false.
+    pub(crate) hangs: AtomicBool,
     /// If true, reads panic.
     pub(crate) panics: AtomicBool,
     /// If set, opening the store and reading from it fail with this error.
@@ -93,6 +95,9 @@ impl KeyValueView for OpenMemoryStore {
 
 impl KeyValue for OpenMemoryStore {
     fn commit(&self, batch: Batch, durability: Durability) -> Result<(), KeyValueError> {
+        while self.0.hangs.load(Ordering::SeqCst) {
+            std::thread::park_timeout(std::time::Duration::from_millis(10));
+        }
         if self.0.broken.load(Ordering::SeqCst) {
             return Err(io::Error::other("a store that was broken on purpose").into());
         }

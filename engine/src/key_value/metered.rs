@@ -59,8 +59,8 @@ impl KeyValueStores for MeteredStores {
         self.stores.names()
     }
 
-    fn find_lost_file(&self) -> Option<LostFile> {
-        self.stores.find_lost_file()
+    fn find_lost_file(&self, round: usize) -> Option<LostFile> {
+        self.stores.find_lost_file(round)
     }
 }
 

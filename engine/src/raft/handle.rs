@@ -428,6 +428,12 @@ impl RaftHandle {
         self.local.network.machine.revocations()
     }
 
+    /// Returns the index of the last log entry that backups need at once, if this node knows one.
+    #[must_use]
+    pub fn urgent_at(&self) -> Option<u64> {
+        self.local.network.machine.urgent_at()
+    }
+
     /// Returns the id that this node puts in its log entries if it leads in the current term.
     #[must_use]
     pub fn leadership_id(&self) -> LeadershipId {
@@ -686,6 +692,16 @@ impl RaftHandle {
         } else {
             state.cluster_time
         }
+    }
+
+    /// Waits until the state's time is at most a few minutes behind this leader's clock.
+    ///
+    /// It is further behind only after a pause. A client would then date its request too early.
+    ///
+    /// # Errors
+    /// The errors of [`RaftHandle::write`].
+    pub async fn catch_up_time(&self) -> Result<(), Refusal> {
+        self.writer.catch_up().await
     }
 
     /// Returns the wall-clock time that a majority of the metadata nodes has reached.

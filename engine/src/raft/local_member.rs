@@ -305,12 +305,12 @@ impl LocalMember {
 
     /// Returns the fault that keeps this node out of Raft and needs an operator, if any.
     pub(super) fn own_fault(&self) -> Option<MemberFault> {
-        // A log flush that is overdue means that the disk hangs.
-        self.participation().fault().or(self
-            .own()
-            .log
-            .is_overdue()
-            .then_some(MemberFault::DiskHangs))
+        self.participation().fault().or(self.disk_hangs().then_some(MemberFault::DiskHangs))
+    }
+
+    /// Returns true if a flush of the log is overdue, or the state's store makes no progress.
+    pub(super) fn disk_hangs(&self) -> bool {
+        self.own().log.is_overdue() || self.network.machine.hangs()
     }
 
     pub(super) fn participation(&self) -> Participation {

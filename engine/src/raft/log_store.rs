@@ -13,6 +13,7 @@
 
 mod group;
 mod index;
+mod placeholder;
 mod queue;
 mod read;
 mod record;
@@ -23,6 +24,7 @@ mod tail;
 #[cfg(test)]
 pub(in crate::raft) mod tests;
 
+pub(super) use placeholder::PlaceholderReader;
 pub(super) use read::{decode_entry, encode_entry};
 pub(super) use recovery::{ReadLog, SalvagedLog};
 

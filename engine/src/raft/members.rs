@@ -307,7 +307,8 @@ impl MemberUpdater {
 
             // Treat the disk as hung only if a flush is overdue at two checks in a row. A healthy
             // flush also looks overdue right after this whole process was paused.
-            let is_overdue = self.local.own().log.is_overdue();
+            self.local.network.machine.check_progress(CHECK_INTERVAL);
+            let is_overdue = self.local.disk_hangs();
             if is_overdue && was_overdue {
                 self.withdraw_for_hung_disk().await;
             } else if !is_overdue
@@ -327,8 +328,8 @@ impl MemberUpdater {
 
     /// Withdraws from Raft because this node's disk hangs.
     ///
-    /// A leader first hands over to a member that has stored more entries. If there is none, it
-    /// stays the leader, because it can still serve reads.
+    /// A leader first hands over to a member that has stored more entries, or to any member if its
+    /// state hangs. If there is none, it stays the leader, because it may still serve reads.
     async fn withdraw_for_hung_disk(&self) {
         let own = self.local.own();
 
@@ -338,7 +339,9 @@ impl MemberUpdater {
             let members = self.local.members();
             let own_matched =
                 members.iter().find(|member| member.id == own.id).and_then(|member| member.matched);
-            let successor = self.local.successor(|member| member.matched > own_matched);
+            let state_hangs = self.local.network.machine.hangs();
+            let successor =
+                self.local.successor(|member| state_hangs || member.matched > own_matched);
             let Some(successor) = successor else { return };
 
             // Ignore a failed transfer. This node stops sending heartbeats, so an election follows
@@ -349,8 +352,8 @@ impl MemberUpdater {
         if self.local.change_participation(&[Participation::Active], Participation::DiskHangs) {
             tracing::error!(
                 name: "disk_hangs",
-                "an fsync of the Raft log is hanging; this node will not lead or vote until its \
-                 disk responds"
+                "a write of the Raft log or the state is hanging; this node will not lead or vote \
+                 until its disk responds"
             );
         }
     }

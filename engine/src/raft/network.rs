@@ -157,8 +157,9 @@ impl MemberClient {
         request: &impl Request<Reply = Timed<T>>,
         wait: Duration,
     ) -> Result<T, RPCError<TypeConfig>> {
+        let asked = self.network.clocks.own_time();
         let answer = self.call(request, wait).await?;
-        Ok(self.network.clocks.record(self.member, answer))
+        Ok(self.network.clocks.record(self.member, asked, answer))
     }
 
     /// Sends a request to the member's latest address, and waits up to `wait` for the reply.

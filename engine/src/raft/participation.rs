@@ -30,7 +30,7 @@ pub(super) enum Participation {
     Starting,
     /// The process takes part normally.
     Active,
-    /// A flush of the log does not return.
+    /// A write of the log or of the state does not return.
     DiskHangs,
     /// The log is an older copy, or another process uses it too. It is being replaced.
     Outdated,

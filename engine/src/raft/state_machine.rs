@@ -37,7 +37,7 @@ pub(super) use temporary_file::TemporaryFile;
 use super::RaftFailure;
 use super::agreement::{self, Checkpoints};
 use super::codec::{self, EntryForm, LogIdForm, StoredMembershipForm};
-use super::log_store::{LogStore, WeakLog};
+use super::log_store::{LogStore, PlaceholderReader, WeakLog};
 use super::read_lease::{ChangedDelegations, LeaseSlot, ReplyBarrier};
 use super::retention::{LogRetention, snapshot_threshold};
 use super::snapshot::{SnapshotFile, StatePosition};
@@ -47,6 +47,7 @@ use super::wire::AppliedPosition;
 use crate::directory_level::{DirectoryLevel, into_io, unsupported_level};
 use crate::disk::Disk;
 use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores};
+use crate::watched_jobs::WatchedJobs;
 use builder::SnapshotBuilder;
 use dfs_core::format::FormatLevel;
 use dfs_core::meta::{
@@ -57,6 +58,7 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::ClusterIdentity;
 use dfs_core::types::time::{ClusterTime, WallTime};
+use dfs_transport::gauge::Gauge;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Scope, Worker};
 use futures_util::{Stream, TryStreamExt};
@@ -66,6 +68,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use temporary_file::TemporaryFiles;
 use tokio::sync::watch;
 
@@ -110,6 +113,8 @@ pub(super) struct StateSummary {
     pub level: FormatLevel,
     /// The index of the log entry that raised the level to this one, if any.
     pub raised_at: Option<u64>,
+    /// The index of the last entry that backups need at once, if this process has applied one.
+    pub urgent_at: Option<u64>,
     /// The length of the revocation list.
     pub revocations: u64,
     /// The registered storage nodes.
@@ -123,6 +128,9 @@ pub(super) struct StateMachine(Arc<Shared>);
 struct Shared {
     scope: Scope,
     worker: Worker,
+    /// Counts the batches that are being applied. They block if the store cannot write its tables.
+    batches: Gauge,
+    batch_progress: Mutex<WatchedJobs>,
     disk: Arc<dyn Disk>,
     stores: Arc<dyn KeyValueStores>,
     /// The data directory's format level. No record in the state or the log has a higher one.
@@ -206,6 +214,11 @@ impl StateMachine {
         self.0.summary.borrow().revocations
     }
 
+    /// Returns the index of the last entry that backups need at once.
+    pub(super) fn urgent_at(&self) -> Option<u64> {
+        self.0.summary.borrow().urgent_at
+    }
+
     /// Returns how far the metadata's history of changes has advanced, as of the last applied
     /// entry.
     pub(super) fn history(&self) -> HistoryProgress {
@@ -216,6 +229,21 @@ impl StateMachine {
     pub(super) fn applied_position(&self) -> Option<AppliedPosition> {
         let summary = self.0.summary.borrow();
         Some(AppliedPosition { index: summary.applied?, position: summary.history.position })
+    }
+
+    /// Returns the cluster time of the last applied entry.
+    pub(super) fn time(&self) -> ClusterTime {
+        self.0.summary.borrow().time
+    }
+
+    /// Samples the progress of applying entries. Call this once per `interval`.
+    pub(super) fn check_progress(&self, interval: Duration) {
+        self.0.batch_progress.lock().check(interval);
+    }
+
+    /// Returns true if the store has not finished a batch for so long that its disk probably hangs.
+    pub(super) fn hangs(&self) -> bool {
+        self.0.batch_progress.lock().hang()
     }
 
     /// Returns the number of jobs that wait for the worker thread.
@@ -325,7 +353,9 @@ impl StateMachine {
 
         // The worker returns each entry's result, the state's new summary, and the updated
         // `checkpoints`: recent digests that nodes compare to detect divergence.
+        let batches = self.0.batches.clone();
         let job = self.0.worker.run(move || {
+            let _running = batches.enter();
             let batch =
                 apply(&*state.store, &entries, &old_summary, &level, &mut checkpoints, is_tracked)?;
             Ok((batch, checkpoints))
@@ -456,6 +486,7 @@ fn apply(
     let mut membership_batch = Batch::new();
     let mut digest = old_summary.digest;
     let mut raised_at = old_summary.raised_at;
+    let mut urgent_at = old_summary.urgent_at;
 
     // Never apply an entry at a level whose behaviour this build no longer has.
     let check_level = |entry_level| level.supported().check(entry_level).map_err(into_io);
@@ -489,6 +520,9 @@ fn apply(
                 digest = meta::extend_digest(digest, entry.log_id.index, &change.changes);
                 if matches!(change.outcome, Ok(Outcome::RaiseLevel(true))) {
                     raised_at = Some(entry.log_id.index);
+                }
+                if change.needs_backup {
+                    urgent_at = Some(entry.log_id.index);
                 }
                 overlay.add(change)
             }
@@ -529,6 +563,7 @@ fn apply(
     summary.digest = digest;
     batch.put(DIGEST_KEY, codec::encode(&digest));
     summary.raised_at = raised_at;
+    summary.urgent_at = urgent_at;
     if let Some(index) = raised_at.filter(|_| raised_at != old_summary.raised_at) {
         batch.put(RAISED_AT_KEY, codec::encode(&index));
     }
@@ -585,7 +620,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut items = Vec::new();
         let mut changes = 0;
-        while let Some(item) = entries.try_next().await? {
+        let mut placeholders = PlaceholderReader::default();
+        while let Some(mut item) = entries.try_next().await? {
+            placeholders.restore(&mut item.0, || self.log()).await?;
             changes += match &item.0.payload {
                 Payload::Normal(entry) => entry.command.changes_max(),
                 Payload::Blank | Payload::Membership(_) => 1,

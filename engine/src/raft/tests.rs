@@ -586,6 +586,31 @@ async fn a_panic_while_applying_is_told_apart_and_ends_raft() {
 }
 
 #[tokio::test]
+async fn a_leader_whose_store_hangs_reports_it_and_hands_over() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let raft = cluster.node(leader.0);
+    let stores = &cluster.directories[&leader].stores;
+    let store = stores.store(&stores.names().unwrap()[0]);
+
+    store.hangs.store(true, Ordering::SeqCst);
+    let until_reported = wait_until("the hang is reported", || {
+        // Check faster than the node does, which would take 20 s.
+        raft.local.network.machine.check_progress(Duration::from_secs(1));
+        raft.own_fault() == Some(dfs_core::wire::metadata::MemberFault::DiskHangs)
+    });
+    let stuck_write = raft.write(register(1));
+    tokio::join!(until_reported, async { drop(stuck_write.await) });
+
+    let others = || cluster.nodes.iter().filter(|(id, _)| **id != leader);
+    wait_until("another node leads", || others().any(|(_, node)| node.raft.is_leader())).await;
+    store.hangs.store(false, Ordering::SeqCst);
+    wait_until("the fault ends", || raft.own_fault().is_none()).await;
+    cluster.write(register(2)).await;
+    cluster.wait_for_equal_states().await;
+}
+
+#[tokio::test]
 async fn a_disk_that_fails_ends_raft() {
     // This cluster only issues the certificate. Node 2 forms its own, on a simulated disk.
     let cluster = Cluster::start(1).await;

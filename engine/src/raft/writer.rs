@@ -6,7 +6,11 @@ use super::state::RaftState;
 use super::types::{Applied, TypeConfig};
 use crate::audit::{self, AuditedChange};
 use crate::batcher::{BatchWaits, Batcher};
-use dfs_core::meta::{self, Access, Caller, ConfirmPosition, Entry, LogCommand, Proposal};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::STATE_TIME_BEHIND_MAX_MS;
+use dfs_core::meta::{
+    self, Access, Caller, ConfirmPosition, Entry, LogCommand, Proposal, RecordPause, Tick,
+};
 use dfs_core::model::Signer;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{MountId, NodeName};
@@ -31,6 +35,8 @@ const PROPOSAL_WAITS: BatchWaits =
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A write times out if no entry is applied for this long. It may still be applied later.
 const STALL_MAX: Duration = Duration::from_secs(10);
+/// If its clock is this far ahead of the state's time, the leader was paused or could not write.
+const PAUSE_MIN: Duration = Duration::from_millis(STATE_TIME_BEHIND_MAX_MS + 60_000);
 
 /// Appends commands to the log while this metadata node is the leader.
 pub(super) struct LogWriter {
@@ -111,7 +117,39 @@ impl LogWriter {
         let key_user =
             if audit::is_enabled() { Box::pin(self.key_user(&caller)).await } else { None };
 
-        let entry = self.new_entry(caller, mount, command)?;
+        self.catch_up().await?;
+        self.append(self.new_entry(caller, mount, command)?, key_user).await
+    }
+
+    /// Brings the state's time up to this leader's clock, if a pause has left it far behind.
+    ///
+    /// This must precede every other entry, which would expire the results of pending requests.
+    pub(super) async fn catch_up(&self) -> Result<(), Refusal> {
+        let Some(pause) = self.unrecorded_pause() else { return Ok(()) };
+        let entry = self.new_entry(Caller::Cluster, None, pause)?;
+        Box::pin(self.append(entry, None)).await?.result.map(drop)
+    }
+
+    /// Returns the command that records this leader's pause, if no entry has followed the pause.
+    fn unrecorded_pause(&self) -> Option<Proposal> {
+        // The published state follows the state machine with a delay, so ask the latter.
+        let began = self.local.network.machine.time();
+        let state = self.local.states.borrow();
+        let now = self.local.clock.read(state.leading_term()?, state.cluster_time);
+
+        // Entries do not advance the time of an outdated state.
+        let can_advance = || state.cluster.is_some() && self.check_history().is_ok();
+        if now.since(began) < PAUSE_MIN || !can_advance() {
+            None
+        } else if state.level < FormatLevel::RELEASE_0_5 {
+            Some(Tick.into())
+        } else {
+            Some(RecordPause { began }.into())
+        }
+    }
+
+    /// Appends an entry to the log, and returns its outcome once it is applied.
+    async fn append(&self, entry: Entry, key_user: Option<String>) -> Result<Applied, Refusal> {
         entry.check_size()?;
         self.check_quorum()?;
 

@@ -76,6 +76,10 @@ impl NamespaceServer {
         dispatch! { inbound as request:
             // Files and directories.
             CreateBlob => self.create(request, client, deadline),
+            CheckUpload => {
+                let caller = client.clone();
+                self.read_on_leader(move |view| meta::Access::of(view, &caller)?.check_upload(&request))
+            },
             AllocateGroup => self.allocate(request, client, deadline),
             Once<Commit> => self.commit(request, client),
             PrepareBlob => self.prepare(request, client, deadline),
@@ -203,12 +207,17 @@ impl NamespaceServer {
             ClusterStatus => self.overview(deadline).map_ok(move |summary| summary.shown_to(client.is_privileged()).for_level(level)),
             ListGateways => self.gateway_addresses(),
             NodeHistory => self.history(request, deadline),
-            ShowTime => raft.look_up(|view| meta::time(view)),
+            ShowTime => raft.catch_up_time().and_then(|()| {
+                raft.look_up(|view| Ok::<_, meta::StateError>(ShownTime { time: meta::time(view)?, level: meta::format_level(view)?.into() }))
+            }),
+            ShowService => self.service_level(deadline),
             ShowSettings => self.settings(),
+            Once<EditSetting> => self.edit_setting(request, client),
             Once<ChangeSettings> => raft.write_for(client, request),
             ListEvents => self.read(client, move |access| access.events(request.first, level)),
             FindReceipts => raft.read(move |view| meta::find_receipts(view, &request)),
             ExplainChunks => self.explain(request, deadline),
+            FindLostFiles => self.find_lost_files(request, client, deadline),
             ListDegradedFiles => self.degraded_files(client, deadline),
             CountCopies => self.count_copies(request, client, deadline),
             AssessCopies => self.assess_copies(request, client, deadline),
@@ -254,6 +263,7 @@ impl NamespaceServer {
             ShowBucket => self.read(client, move |access| access.show_bucket(&request)),
             ListBuckets => self.read(client, move |access| access.list_buckets(&request)),
             OpenObject => self.open_object(request, client),
+            ShowPublicRights => self.look_up(client, move |access| access.show_public_rights(&request)),
             ListObjects => self.read(client, move |access| access.list_objects(&request)),
             ListVersions => self.read(client, move |access| access.list_versions(&request)),
             ListMultiparts => self.read(client, move |access| access.list_multiparts(&request)),
@@ -309,11 +319,12 @@ impl NamespaceServer {
             ListHolders => raft.read(move |view| meta::holders(view, request.after)),
             Once<RemoveHost> => self.remove_host(request, sender, client),
             Once<RevokeKey> => self.revoke_key(request, client, sender.key),
-            ListRevocations => raft.read(move |view| meta::revocations(view, request.first)),
+            ListRevocations => self.list_revocations(request, inbound.build.levels.newest),
             ListCredentials => self.list_credentials(request, client),
             ShowAdmission => raft.read(|view| meta::admission_waits(view)),
             Once<AdmitKey> => raft.write_for(client, request),
             SkipRevocationLists => raft.write_for(client, request),
+            ConfirmRecovery => raft.write_for(client, request),
             SetKeyHost => raft.write_for(client, request),
 
             // These requests wrap another one, and are unwrapped or forwarded before they get here.

@@ -5,6 +5,9 @@
 //! [`REQUESTS_KEPT_BYTES_MAX`]. A retry whose result may have been removed is refused. A refusal is
 //! not kept, because it has changed nothing.
 //!
+//! Cluster time jumps when a paused leader resumes. No client could retry meanwhile, so after a
+//! [`RecordPause`] no request or result gets older for another [`REQUEST_KEPT_MS`].
+//!
 //! A flood of large results could evict results so fast that the requests of all users count as too
 //! old. So a user with too many large results is refused as overloaded.
 
@@ -14,8 +17,8 @@ use crate::limit::{
     LARGE_RESULT_BYTES_ALLOWED, REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX,
     REQUESTS_KEPT_BYTES_MAX, REQUESTS_KEPT_MAX, SMALL_RESULT_BYTES_MAX, YOUNG_RESULT_MS,
 };
-use crate::meta::record::{RequestRecord, Resource};
-use crate::meta::state::{REQUEST_ORDER, REQUESTS, Transaction};
+use crate::meta::record::{PauseRecord, RequestRecord, Resource};
+use crate::meta::state::{LAST_PAUSE, REQUEST_ORDER, REQUESTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::RequestKey;
 use crate::model::refusal::Refusal;
@@ -28,6 +31,13 @@ use std::time::Duration;
 /// Records that a request, such as a change of Raft members, ran outside the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordRequest;
+
+/// Records that the leader did not run between the previous entry and this one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordPause {
+    /// The cluster time of the last entry before the pause.
+    pub began: ClusterTime,
+}
 
 /// The maximum storage overhead of a result: its key, its version and its `REQUEST_ORDER` row.
 const OVERHEAD_BYTES: u64 = 49;
@@ -72,6 +82,13 @@ pub fn record(_: &mut Transaction<'_>, _: &RecordRequest) -> Result<(), Metadata
     Ok(())
 }
 
+/// Executes [`RecordPause`]. A pause that soon follows another one extends it.
+pub fn record_pause(tx: &mut Transaction<'_>, pause: &RecordPause) -> Result<(), MetadataError> {
+    let began = aging_time(tx, pause.began)?;
+    tx.put(LAST_PAUSE, (), &PauseRecord { began, ended: tx.counters.time });
+    Ok(())
+}
+
 /// Returns a request's stored result, or `None` if the request was certainly not executed.
 fn stored_result(
     tx: &Transaction<'_>,
@@ -83,8 +100,7 @@ fn stored_result(
 
     // The result may have expired, or been evicted like those stored before `forgotten_before`.
     // Then the request may already have run, and must not run again.
-    let counters = &tx.counters;
-    if has_expired(counters.time, first_tried) || first_tried < counters.forgotten_before {
+    if first_tried < tx.counters.forgotten_before || has_expired(tx, first_tried)? {
         return Err(Refusal::OutcomeUnknown.into());
     }
     Ok(None)
@@ -142,10 +158,10 @@ fn count_if_large(
 /// Removes some of the expired request results. This runs for every log entry.
 pub fn expire(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     for _ in 0..REQUESTS_EXPIRED_PER_ENTRY_MAX {
-        if !tx.counters.oldest_request.is_some_and(|oldest| has_expired(tx.counters.time, oldest)) {
-            break;
+        match tx.counters.oldest_request {
+            Some(oldest) if has_expired(tx, oldest)? => forget_oldest(tx)?,
+            _ => break,
         }
-        forget_oldest(tx)?;
     }
     Ok(())
 }
@@ -182,8 +198,18 @@ fn request_at(
 /// Returns true if a request result stored at `since` is now too old to keep for retries.
 ///
 /// A recovery ends all results, because their uploads and sessions are gone.
-fn has_expired(now: ClusterTime, since: ClusterTime) -> bool {
-    now > since.plus(Duration::from_millis(REQUEST_KEPT_MS))
+fn has_expired(tx: &Transaction<'_>, since: ClusterTime) -> Result<bool, StateError> {
+    let now = tx.counters.time;
+    let expiry = since.plus(Duration::from_millis(REQUEST_KEPT_MS));
+    Ok(now > expiry && aging_time(tx, now)? > expiry)
+}
+
+/// Returns the time up to which requests have aged at `now`: the start of a recent pause, or `now`.
+fn aging_time(tx: &Transaction<'_>, now: ClusterTime) -> Result<ClusterTime, StateError> {
+    let pause = LAST_PAUSE.get(&tx.state, ())?;
+    let is_recent =
+        |pause: &PauseRecord| now <= pause.ended.plus(Duration::from_millis(REQUEST_KEPT_MS));
+    Ok(pause.filter(is_recent).map_or(now, |pause| pause.began))
 }
 
 /// Returns the space that a stored request result takes, including its keys.

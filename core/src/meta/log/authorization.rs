@@ -3,7 +3,7 @@
 //! [`apply`](super::entry::apply) checks them before it runs the command.
 
 use super::command::{Command, Outcome, Proposal};
-use super::level_4;
+use super::{level_4, setting_edit};
 use crate::meta::access::{Access, Permit};
 use crate::meta::cluster::request;
 
@@ -39,6 +39,7 @@ impl Command {
             | Command::DiscardChunks(_)
             | Command::AbandonReference(_)
             | Command::RecordRequest(_)
+            | Command::RecordPause(_)
             | Command::RecordEvents(_)
             | Command::CheckedRevokeKey(_)
             | Command::RecordRevocations(_)
@@ -65,6 +66,8 @@ impl Command {
             | Command::RecordListReport(_)
             | Command::AdmitKey(_)
             | Command::SkipRevocationLists(_)
+            | Command::ConfirmRecovery(_)
+            | Command::RecordSealedSecret(_)
             | Command::NarrowGrants(_)
             | Command::SetNote(_)
             | Command::AddUser(_)
@@ -148,6 +151,7 @@ impl Command {
             Command::AcceptBucket(accept) => access.may_accept(accept),
             Command::SetBucketMode(set) => access.may_manage_bucket(set.bucket),
             Command::ChangeBucket(change) => access.may_manage_bucket(change.bucket),
+            Command::EditSetting(edit) => setting_edit::command(&edit.change).authorize(access),
             Command::PutDirectory(put) => access.may_put_directory(put),
             Command::DeleteObjects(delete) => access.may_delete_objects(delete),
             Command::ChangeObject(change) => access.may_change_object(change),

@@ -17,7 +17,7 @@
 
 use super::batch::{self, CheckedBatch};
 use super::entry::Entry;
-use super::touch;
+use super::{setting_edit, touch};
 use crate::format::FormatLevel;
 use crate::limit::{
     CLAIMED_FILES_MAX, CLASS_ROWS_MAX, DELEGATED_DIRECTORIES_MAX,
@@ -35,7 +35,7 @@ use crate::meta::access::{
 use crate::meta::blob::allocation::{Allocation, PlaceGroup};
 use crate::meta::blob::report;
 use crate::meta::blob::report::RecordCopies;
-use crate::meta::cluster::access_key::{self, AddAccessKey};
+use crate::meta::cluster::access_key::{self, AddAccessKey, RecordSealedSecret};
 use crate::meta::cluster::admission::{self as key_admission, RecordKeyUse, RecordRootKey};
 use crate::meta::cluster::event::RecordEvents;
 use crate::meta::cluster::expiry::{self as key_expiry, RecordExpiry};
@@ -44,10 +44,12 @@ use crate::meta::cluster::host::{self, Enrol, Enrolment, RecordHolder};
 use crate::meta::cluster::invitation::{self, AddInvitation};
 use crate::meta::cluster::lease_holder::{self, AddLeaseHolder, RemoveLeaseHolders};
 use crate::meta::cluster::membership::{Initialise, RegisterNode};
-use crate::meta::cluster::request::RecordRequest;
+use crate::meta::cluster::request::{RecordPause, RecordRequest};
 use crate::meta::cluster::returned_lists::{self, RecordListReport};
 use crate::meta::cluster::revocation::{self, CheckedRevokeKey, RecordRevocations};
-use crate::meta::cluster::{event, history, issuer, membership, origin, request, upgrade};
+use crate::meta::cluster::{
+    event, history, issuer, membership, origin, request, unlisted, upgrade,
+};
 use crate::meta::commit::checked::CheckedCommit;
 use crate::meta::commit::resume::TakeOverUpload;
 use crate::meta::commit::small_file::ReserveIds;
@@ -80,31 +82,32 @@ use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::scan::{self, RecordScan};
 use crate::meta::upkeep::{reclaim, recovery};
-use crate::model::SetPassword;
 use crate::model::encryption::EncryptionKey;
 use crate::model::token::TokenSecret;
 use crate::model::{
     AbandonedReference, AbortMultipart, AbortUpload, AcceptBucket, AccessKeyInfo, AddUser,
     AdmitKey, AdvanceCoding, AdvanceMirror, AppliedClass, ApplyClass, BatchResult, BindUser,
-    BucketInfo, CacheClaim, ChangeBucket, ChangeGrant, ChangeMirror, ChangeObject, ChangeSettings,
-    ChangeSnapshot, ChangeUser, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication,
-    ChangedUser, ClearHome, CommitTarget, Committed, CompleteMultipart, CreateBucket,
-    CreateMultipart, CreateSnapshot, DelegationStep, DeleteFile, DeleteFiles, DeleteObject,
-    DeleteObjects, DeletionResult, DescribeHost, DirectoryInfo, DropUnusedClaims, EndSession,
-    EventPlace, ExchangeNames, ExcuseMembers, ExpireSession, FileInfo, ForgetLocks, ForgetSessions,
-    Home, ImportKeySecret, KeyParent, KeySecret, ListEntry, MakeDirectory, MakeLink, MapUpload,
-    MirrorGoal, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession, PrepareSnapshots,
-    PrivateKey, Purge, Purged, PutDirectory, RaiseLevel, RecordMirrorCopy, RecordOriginals,
-    RecordPrepared, RecordSetup, RemoveBucket, RemoveDirectory, RemoveHost, RemoveProvider,
-    RemoveUser, ReportStoppedQueue, RequestKey, ReserveInodes, ResumeSession, RevokeAccessKey,
-    RevokeInvitation, RevokeIssuers, RootReadiness, SetAttributes, SetBucketLimit, SetBucketMode,
-    SetBucketOwner, SetClaim, SetClass, SetIssuer, SetKeyHost, SetMembership, SetMirroredFacts,
-    SetNodeMode, SetNote, SetProvider, SetQuota, SetReferenceCopies, SetReplication,
-    SetSnapshotSchedule, SkipRevocationLists, SnapshotInfo, StoredObject, TakeMirrorSnapshot,
-    TouchFiles,
+    BucketInfo, CacheClaim, Change, ChangeBucket, ChangeGrant, ChangeMirror, ChangeObject,
+    ChangeSettings, ChangeSnapshot, ChangeUser, ChangedGrant, ChangedGrants, ChangedQuota,
+    ChangedReplication, ChangedUser, ClearHome, CommitTarget, Committed, CompleteMultipart,
+    CreateBucket, CreateMultipart, CreateSnapshot, DelegationStep, DeleteFile, DeleteFiles,
+    DeleteObject, DeleteObjects, DeletionResult, DescribeHost, DirectoryInfo, DropUnusedClaims,
+    EndSession, EventPlace, ExchangeNames, ExcuseMembers, ExpireSession, FileInfo, ForgetLocks,
+    ForgetSessions, Home, ImportKeySecret, KeyParent, KeySecret, ListEntry, MakeDirectory,
+    MakeLink, MapUpload, MirrorGoal, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession,
+    PrepareSnapshots, PrivateKey, Purge, Purged, PutDirectory, RaiseLevel, RecordMirrorCopy,
+    RecordOriginals, RecordPrepared, RecordSetup, RemoveBucket, RemoveDirectory, RemoveHost,
+    RemoveProvider, RemoveUser, ReportStoppedQueue, RequestKey, ReserveInodes, ResumeSession,
+    RevokeAccessKey, RevokeInvitation, RevokeIssuers, RootReadiness, SetAttributes, SetBucketLimit,
+    SetBucketMode, SetBucketOwner, SetClaim, SetClass, SetIssuer, SetKeyHost, SetMembership,
+    SetMirroredFacts, SetNodeMode, SetNote, SetProvider, SetQuota, SetReferenceCopies,
+    SetReplication, SetSnapshotSchedule, SkipRevocationLists, SnapshotInfo, StoredObject,
+    TakeMirrorSnapshot, TouchFiles,
 };
+use crate::model::{ConfirmRecovery, Revoked, SnapshotAction};
+use crate::model::{EditSetting, SetPassword};
 use crate::placement::class::ClassPreference;
-use crate::settings::ClusterSettings;
+use crate::settings::{ClusterSettings, SettingKey};
 use crate::types::id::Role;
 use crate::types::id::{Incarnation, InodeId, KeyId, NodeId, SessionId};
 use crate::wire::membership::DroppedCopies;
@@ -472,6 +475,12 @@ commands! {
         if *for_everyone { "confirm" } else { "accept" }, name.to_string();
     once       SetBucketMode   => (),              bucket_mode::set;
         { bucket, mode } "set the mode of the bucket #{bucket} to {:04o}", u32::from(*mode);
+    once       EditSetting     => (),              setting_edit::execute, with_entry;
+        { change } "{}, unless it has changed", setting_edit::command(change);
+    repeatable RecordSealedSecret => (),           access_key::record_sealed;
+    repeatable ConfirmRecovery => bool,            unlisted::confirm;
+        { kind } "confirm the recovered {kind}";
+    repeatable RecordPause     => (),              request::record_pause;
 
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
@@ -496,7 +505,32 @@ impl Command {
                 basis: SessionBasis::OneTimePassword { .. },
                 ..
             }) => FormatLevel::RELEASE_0_5,
+            Command::CheckedCommit(commit) => commit.level(),
+            Command::CheckedBatch(batch) => {
+                let levels = batch.changes.iter().filter_map(|change| match &change.change {
+                    Change::Commit(commit) => Some(commit.level()),
+                    _ => None,
+                });
+                levels.max().unwrap_or_default()
+            }
+            Command::RecordRevocations(RecordRevocations { entries }) => {
+                entries.iter().map(Revoked::level).max().unwrap_or_default()
+            }
             _ => self.level_of_row(),
+        }
+    }
+
+    /// Returns true if the command can stop the cluster from deleting data by itself.
+    pub(super) fn may_protect_data(&self) -> bool {
+        match self {
+            Command::ChangeBucket(_)
+            | Command::SetQuota(_)
+            | Command::SetSnapshotSchedule(_)
+            | Command::ChangeSnapshot(ChangeSnapshot { action: SnapshotAction::Hold, .. }) => true,
+            Command::ChangeSettings(ChangeSettings { changes }) => {
+                changes.iter().any(|change| change.key == SettingKey::DeleteGraceMs)
+            }
+            _ => false,
         }
     }
 

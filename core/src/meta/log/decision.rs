@@ -88,6 +88,7 @@ impl Command {
             // These commands write their own events, because their results do not show everything
             // that changed.
             Command::RecordRootKey(_)
+            | Command::EditSetting(_)
             | Command::SetProvider(_)
             | Command::RemoveProvider(_)
             | Command::BindUser(_)
@@ -99,6 +100,8 @@ impl Command {
             | Command::NarrowGrants(_)
             | Command::AdmitKey(_)
             | Command::SkipRevocationLists(_)
+            | Command::ConfirmRecovery(_)
+            | Command::RecordSealedSecret(_)
             | Command::RevokeDelegation(_)
             | Command::ReportStoppedQueue(_)
             | Command::ResumeSession(_) => false,
@@ -146,6 +149,7 @@ impl Command {
             | Command::ConfirmPosition(_)
             | Command::DiscardChunks(_)
             | Command::RecordRequest(_)
+            | Command::RecordPause(_)
             | Command::RecordRevocations(_)
             | Command::RecordEvents(_)
             | Command::SetAttributes(_)
@@ -326,10 +330,13 @@ impl PendingEvents {
             }
             (Command::ChangeSettings(set), _) => {
                 // Truncate the list: a retry succeeds without validation, so it can have any
-                // length.
+                // length. Settings of later levels must not change what an older entry writes.
+                let level = set.changes.iter().map(|change| change.key.level()).max();
+                let settings =
+                    CLUSTER_SETTINGS.iter().filter(|setting| Some(setting.key.level()) <= level);
                 vec![Decision::SettingsChanged {
                     by,
-                    changes: set.changes.into_iter().take(CLUSTER_SETTINGS.len()).collect(),
+                    changes: set.changes.into_iter().take(settings.count()).collect(),
                 }]
             }
             (Command::SetNodeMode(set), _) => {

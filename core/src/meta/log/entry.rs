@@ -217,7 +217,10 @@ impl Entry {
     }
 
     /// Checks the caller's rights, runs the command, and records its events.
-    fn authorize_and_run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
+    pub(super) fn authorize_and_run(
+        &self,
+        tx: &mut Transaction<'_>,
+    ) -> Result<Outcome, MetadataError> {
         exclusion::check_fence(tx)?;
         let access = Access::in_log(tx, &self.caller)?;
         let permit = self.command.authorize(&access)?;
@@ -285,6 +288,15 @@ pub struct AppliedEntry {
     /// The result of the command. A refused command only advances cluster time and removes expired
     /// request results.
     pub outcome: Result<Outcome, Refusal>,
+    /// True if the backups should get the entry at once: without it, a recovery could delete data
+    /// or restore access.
+    pub needs_backup: bool,
+}
+
+impl AppliedEntry {
+    fn refused(changes: Changes, refusal: Refusal) -> AppliedEntry {
+        AppliedEntry { changes, outcome: Err(refusal), needs_backup: false }
+    }
 }
 
 impl StateOverlay<'_> {
@@ -313,14 +325,17 @@ impl RequestRecord {
 pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, StateError> {
     let mut tx = Transaction::open(view)?;
     if tx.counters.history.outdated_by.is_some() {
-        return Ok(AppliedEntry { changes: Changes::new(), outcome: Err(Refusal::RecoveryNeeded) });
+        return Ok(AppliedEntry::refused(Changes::new(), Refusal::RecoveryNeeded));
     }
 
     // Every entry records its leader's term, advances time, and expires old request results.
     history::enter(&mut tx, entry.leadership);
     tx.advance(entry.time);
     tx.counters.wall_time = entry.wall_time;
-    request::expire(&mut tx)?;
+    // The results that have expired only through a pause stay.
+    if !matches!(entry.command, Command::RecordPause(_)) {
+        request::expire(&mut tx)?;
+    }
 
     // A refused command rolls back to this point.
     let savepoint = tx.clone();
@@ -330,10 +345,11 @@ pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, Stat
             // Count the entry as a change only if its command modified the state.
             tx.counters.history.position.changes += u64::from(tx.differs_from(&savepoint)?);
             census::settle(&mut tx)?;
-            Ok(AppliedEntry { changes: tx.into_changes(), outcome: Ok(outcome) })
+            let needs_backup = tx.request.needs_backup || entry.command.may_protect_data();
+            Ok(AppliedEntry { changes: tx.into_changes(), outcome: Ok(outcome), needs_backup })
         }
         Err(MetadataError::Refused(refusal)) => {
-            Ok(AppliedEntry { changes: savepoint.into_changes(), outcome: Err(refusal) })
+            Ok(AppliedEntry::refused(savepoint.into_changes(), refusal))
         }
         Err(MetadataError::State(error)) => Err(error),
     }

@@ -107,8 +107,11 @@ impl RowKind {
             | TableId::Charge
             | TableId::TrashBelow
             | TableId::ExcessTrash
-            | TableId::SparedTrash
+            | TableId::SortedTrash
+            | TableId::TrashQueue
             | TableId::ReservedRevocations
+            | TableId::SealedSecret
+            | TableId::UnconfirmedRecovery
             | TableId::Allotment
             | TableId::AccountDirectory
             | TableId::PastBytes
@@ -185,6 +188,7 @@ impl RowKind {
             | TableId::ExcusedMembers
             | TableId::HostDescription
             | TableId::GrantsNarrowed
+            | TableId::LastPause
             | TableId::Scan => None,
         }
     }

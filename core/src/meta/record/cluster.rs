@@ -206,3 +206,12 @@ impl fmt::Display for Caller {
         }
     }
 }
+
+/// A period in which the leader did not run, although cluster time advanced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PauseRecord {
+    /// The cluster time of the last entry before the pause.
+    pub began: ClusterTime,
+    /// The cluster time of the first entry after it.
+    pub ended: ClusterTime,
+}

@@ -13,16 +13,16 @@ use crate::meta::record::{
     FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexedGrant, InodeRecord,
     InodeReservation, IssuerRecord, KeptAs, KeptVersion, LeaseHolderRecord, MultipartRecord,
     NodeRecord, OldVersion, OriginRecord, OriginalRecord, Overdraft, PastKey, PastNumbers, PastRow,
-    ProviderRecord, RecoveryRecord, ReplacedSigners, RequestRecord, Resource, RootRecord,
-    SecretRecord, SessionRecord, SettingsRecord, SetupEntryRecord, SetupRecord, SparedTrash,
-    StoreCensus, TrashKey, TrashRecord, TreeDelegations, TreeUsage, UnconfirmedBucket,
-    UploadRecord, UserDelegations, UserRecord,
+    PauseRecord, ProviderRecord, RecoveryRecord, ReplacedSigners, RequestRecord, Resource,
+    RootRecord, SealedSecretRecord, SecretRecord, SessionRecord, SettingsRecord, SetupEntryRecord,
+    SetupRecord, SortedTrash, StoreCensus, TrashKey, TrashRecord, TreeDelegations, TreeUsage,
+    UnconfirmedBucket, UploadRecord, UserDelegations, UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
     BucketInfo, BucketName, CredentialId, DeletedSettings, Event, HostDescription, InvitationInfo,
     KeyHolder, MultipartId, PartInfo, Principal, Quota, ReceiptRecord, Revoked, Rights, SetupItem,
-    SnapshotInfo,
+    SnapshotInfo, WithdrawalKind,
 };
 use crate::placement::survival::Weakness;
 use crate::repair::RecordedNeed;
@@ -384,8 +384,8 @@ tables! {
     [RELEASE_0_5]
     /// Has a row once no grant of level 4 allows more than it was meant to.
     128 GRANTS_NARROWED: Table<(), ()> => GrantsNarrowed;
-    /// The trash items that each directory's quota does not purge early.
-    129 SPARED_TRASH: Table<InodeId, SparedTrash> => SparedTrash;
+    /// The totals of the trash items that each directory's quota has sorted.
+    129 SORTED_TRASH: Table<InodeId, SortedTrash> => SortedTrash;
     /// How many entries each user has added to the reserve of the revocation list.
     130 RESERVED_REVOCATIONS: Table<String, u64> => ReservedRevocations;
     /// The directories that users created as buckets, and that no administrator has confirmed.
@@ -394,6 +394,14 @@ tables! {
     132 UNCONFIRMED_COUNT: Table<(), u64> => UnconfirmedCount;
     /// The buckets whose mode was chosen at their creation, or with `SetBucketMode`.
     133 BUCKET_MODES: Table<InodeId, ()> => BucketMode;
+    /// The sorted trash items that a quota may purge, by directory, writer and number.
+    134 TRASH_QUEUES: Table<(InodeId, String, u64), TrashKey> => TrashQueue;
+    /// The secret of the access keys, encrypted for the recovery key. Backups contain it.
+    135 SEALED_SECRET: Table<(), SealedSecretRecord> => SealedSecret;
+    /// The kinds of withdrawals that a recovery may have lost, until an administrator confirms.
+    136 UNCONFIRMED_RECOVERY: Table<WithdrawalKind, ()> => UnconfirmedRecovery;
+    /// The latest pause of the leader, which does not count towards the age of requests.
+    137 LAST_PAUSE: Table<(), PauseRecord> => LastPause;
 }
 
 /// Implements [`Record`] for types that have one version.
@@ -403,14 +411,16 @@ macro_rules! records {
 
 // Records that override `is_sound` implement `Record` in their own modules.
 records! {
-    SparedTrash,
+    SealedSecretRecord,
+    SortedTrash,
     AccessKeyRecord, AccountRecord, ArrivalRecord, BlobNumber, BlobShare, BucketInfo, BucketName,
     CensusRecord, ChargeRecord, ClusterRecord, ClusterTime, CommitNumber, Counters,
     DelegationId, DelegationRecord, DeletedSettings, DirectoryGrants, EntryTarget, Event,
     ExcusedMembers, ExpiredLocks, ExpiredSession, FileClaims, FormerName, HolderId, HostDescription,
-    HostRecord, IndexedGrant, InodeId, InodeRecord, InodeReservation, InvitationInfo, IssuerRecord,
+    HostRecord, IndexedGrant, InodeId, InodeReservation, InvitationInfo, IssuerRecord,
     FreedBlob, KeptAs, KeptVersion, KeyHolder, LeaseHolderRecord, LogPosition, MultipartId,
     MultipartRecord, NodeRecord, OldVersion, OriginRecord, OriginalRecord, Overdraft, PartInfo,
+    PauseRecord,
     PastNumbers, PastRow, Quota, ReceiptRecord, RecoveryRecord, ReplacedSigners, RequestId,
     RequestRecord, Revoked, Rights, RootRecord, ScanRecord, SecretRecord, SessionRecord,
 
@@ -421,6 +431,10 @@ records! {
     StoreCensus, TrashKey,
     TrashRecord, TreeDelegations, TreeUsage, UnconfirmedBucket, UploadRecord, UserDelegations, ProviderRecord, ConsoleSessionRecord, String, bool,
     u64,
+}
+
+impl Record for InodeRecord {
+    const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
 }
 
 impl Record for SettingsRecord {

@@ -222,6 +222,30 @@ fn cluster_time_stays_close_to_the_leaders_clock() {
 }
 
 #[test]
+fn a_pause_of_the_leader_does_not_age_requests() {
+    let mut machine = Machine::with_nodes(3);
+    for name in ["executed", "lost", "forgotten"] {
+        machine.upload(name, 1);
+    }
+    let first_tried_ms = machine.now;
+    let executed = machine.delete_tried_at(1 << 100, "executed", first_tried_ms).unwrap();
+
+    // The second pause begins before any client could retry.
+    for _ in 0..2 {
+        let began = ClusterTime(machine.now);
+        machine.now += 4 * REQUEST_KEPT_MS;
+        machine.apply(crate::meta::RecordPause { began }).unwrap();
+        machine.apply(Tick).unwrap();
+    }
+    assert_eq!(machine.delete_tried_at(1 << 100, "executed", first_tried_ms), Ok(executed));
+    assert!(machine.delete_tried_at(2 << 100, "lost", first_tried_ms).is_ok());
+
+    machine.now += REQUEST_KEPT_MS + 1;
+    let late = machine.delete_tried_at(3 << 100, "forgotten", first_tried_ms);
+    assert_eq!(late, Err(Refusal::OutcomeUnknown));
+}
+
+#[test]
 fn a_moved_file_is_not_deleted_under_its_old_name() {
     let mut machine = Machine::with_nodes(3);
     let info = machine.upload("inbox/a", 1);

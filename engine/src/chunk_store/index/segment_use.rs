@@ -57,14 +57,14 @@ impl ChunkIndex {
 
         let mut batch = Batch::new();
         self.put_segment_usage(&mut batch, UseChanges(BTreeMap::from([(segment, change)])))?;
-        self.pairs.commit(batch, Durability::Buffered)
+        self.write(batch, Durability::Buffered)
     }
 
     /// Lowers a segment's recorded end offset to `end`.
     pub fn shorten_segment(&self, segment: u32, end: u64) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         put_use(&mut batch, segment, SegmentUse { end, ..self.segment_use(segment)? });
-        self.pairs.commit(batch, Durability::Buffered)
+        self.write(batch, Durability::Buffered)
     }
 
     /// Adds the new usage of each changed segment to `batch`.

@@ -5,6 +5,7 @@ use super::super::types::{LogEntry, LogId, TypeConfig, Vote};
 use super::LogStore;
 use super::recovery::mark_read_failure;
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
+use futures_util::stream::{self, Stream};
 use openraft::storage::RaftLogReader;
 use std::fmt::Debug;
 use std::io;
@@ -123,6 +124,19 @@ impl RaftLogReader<TypeConfig> for LogStore {
     ) -> Result<Vec<LogEntry>, io::Error> {
         let (start, end) = bounds(&range);
         self.read(start, end, usize::MAX).await
+    }
+
+    /// Returns the entries that openraft passes to the state machine, some as placeholders.
+    async fn entries_stream<R: RangeBounds<u64> + Clone + Debug + openraft::OptionalSend>(
+        &mut self,
+        range: R,
+    ) -> impl Stream<Item = Result<LogEntry, io::Error>> + openraft::OptionalSend {
+        let (start, end) = bounds(&range);
+        let (entries, error) = match self.read_ahead(start, end).await {
+            Ok(entries) => (entries, None),
+            Err(error) => (Vec::new(), Some(Err(error))),
+        };
+        stream::iter(entries.into_iter().map(Ok).chain(error))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -91,6 +91,32 @@ async fn indices(log: &mut LogStore) -> Vec<u64> {
     entries.into_iter().map(|entry| entry.log_id.index).collect()
 }
 
+#[tokio::test]
+async fn large_entries_wait_as_placeholders_until_they_are_applied() {
+    let site = Site::new();
+    let mut log = site.open().await.unwrap();
+    let entry = |index: u64| {
+        let name = "x".repeat(if index.is_multiple_of(3) { 1 } else { 200 * 1024 });
+        let entry = Entry::new(ClusterTime(index), Default::default(), Caller::Client(name), Tick);
+        LogEntry { log_id: log_id(1, index), payload: Payload::Normal(entry) }
+    };
+    let (flush_sender, flush) = TypeConfig::oneshot();
+    log.append((0..100).map(entry), IOFlushed::signal(flush_sender)).await.unwrap();
+    flush.await.unwrap().unwrap();
+
+    let stream = log.entries_stream(0..100).await;
+    let waiting: Vec<LogEntry> = futures_util::TryStreamExt::try_collect(stream).await.unwrap();
+    let waiting_bytes: usize = waiting.iter().map(|entry| encode_entry(entry).len()).sum();
+    assert_eq!(waiting.len(), 100);
+    assert!(waiting_bytes < 16 * 1024, "{waiting_bytes}");
+
+    let mut reader = PlaceholderReader::default();
+    for (index, mut waiting_entry) in (0..).zip(waiting) {
+        reader.restore(&mut waiting_entry, || Some(log.clone())).await.unwrap();
+        assert!(encode_entry(&waiting_entry) == encode_entry(&entry(index)), "entry {index}");
+    }
+}
+
 /// Builds empty stores for openraft's test suite.
 struct Builder {
     in_memory: bool,

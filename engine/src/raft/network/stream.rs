@@ -5,6 +5,7 @@
 //! Dropping the stream of responses ends the task and resets the network stream.
 
 use super::{RaftNetwork, rpc_error};
+use crate::raft::member_clocks::{MemberClocks, OwnTime};
 use crate::raft::types::{MemberId, TypeConfig};
 use crate::raft::wire::{Append, AppendAnswer, Timed};
 use dfs_core::types::task::TaskName;
@@ -16,6 +17,7 @@ use futures_util::stream::{self, BoxStream, Stream};
 use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
@@ -77,18 +79,16 @@ where
     // A separate task sends the requests. The bounded channel has one item per unanswered request,
     // and so limits how far that task can run ahead.
     let (in_flight_sender, in_flight) = mpsc::channel(PIPELINE_DEPTH);
-    let sender = network
-        .scope
-        .spawn_transient(TaskName::RaftAppends, send_all(member, requests, send, in_flight_sender))
-        .owned();
+    let sending = send_all(network.clocks.clone(), member, requests, send, in_flight_sender);
+    let sender = network.scope.spawn_transient(TaskName::RaftAppends, sending).owned();
     let answers = ResponseReceiver { receive, in_flight, _sender: sender };
 
     // Yield the responses up to and including the first rejection or error.
     Ok(Box::pin(stream::unfold(Some(answers), move |answers| async move {
         let mut answers = answers?;
         match answers.next().await? {
-            Ok(answer) => {
-                let answer = network.clocks.record(member, answer);
+            Ok((asked, answer)) => {
+                let answer = network.clocks.record(member, asked, answer);
                 let answer = AppendResult::<TypeConfig>::from(answer);
                 let next = if answer.is_ok() { Some(answers) } else { None };
                 Some((Ok(answer), next))
@@ -103,10 +103,11 @@ where
 /// Under load, the commit index is advanced only once per [`COMMIT_INTERVAL`], so that the follower
 /// applies entries in large batches.
 async fn send_all<S>(
+    clocks: Arc<MemberClocks>,
     member: MemberId,
     requests: S,
     mut send: SendHalf,
-    in_flight: mpsc::Sender<Result<Duration, CallError>>,
+    in_flight: mpsc::Sender<Result<SentRequest, CallError>>,
 ) where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
 {
@@ -137,9 +138,11 @@ async fn send_all<S>(
         // A large request may still be on its way when it counts as sent, so its response gets as
         // much time as the sending did.
         let start = Instant::now();
+        let at = clocks.own_time();
         send.set_deadline(start + STEP_WAIT);
         let result = send.send_message(&Append::new(&request, member)).await;
-        let result = result.map(|()| send.deadline().map_or(STEP_WAIT, |end| end - start));
+        let wait = send.deadline().map_or(STEP_WAIT, |end| end - start);
+        let result = result.map(|()| SentRequest { at, wait });
         let has_failed = result.is_err();
         if in_flight.send(result).await.is_err() || has_failed {
             return;
@@ -150,24 +153,31 @@ async fn send_all<S>(
     let _ = send.finish();
 }
 
+/// A request whose response is outstanding.
+struct SentRequest {
+    at: OwnTime,
+    /// How long to wait for the response.
+    wait: Duration,
+}
+
 /// Receives one response for each request that [`send_all`] has sent.
 struct ResponseReceiver {
     receive: ReceiveHalf,
-    /// How long to wait for each outstanding response, or why its request was not sent.
-    in_flight: mpsc::Receiver<Result<Duration, CallError>>,
+    /// Each outstanding request, or why it was not sent.
+    in_flight: mpsc::Receiver<Result<SentRequest, CallError>>,
     /// Stops the sending task when the receiver is dropped.
     _sender: OwnedTask<()>,
 }
 
 impl ResponseReceiver {
-    /// Returns the next response, or `None` after the last one.
-    async fn next(&mut self) -> Option<Result<Timed<AppendAnswer>, CallError>> {
+    /// Returns the next response and when its request was sent, or `None` after the last one.
+    async fn next(&mut self) -> Option<Result<(OwnTime, Timed<AppendAnswer>), CallError>> {
         // `in_flight` yields the result of sending each request. Only a request that was sent gets
         // a response.
         match self.in_flight.recv().await? {
-            Ok(wait) => {
+            Ok(SentRequest { at, wait }) => {
                 self.receive.set_deadline(Instant::now() + wait);
-                Some(self.receive.receive_message().await)
+                Some(self.receive.receive_message().await.map(|answer| (at, answer)))
             }
             Err(error) => Some(Err(error)),
         }

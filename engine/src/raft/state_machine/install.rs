@@ -8,9 +8,11 @@ use crate::key_value::{KeyValueError, KeyValueStores};
 use crate::raft::codec::CodecError;
 use crate::raft::snapshot::{SnapshotFile, SnapshotWriter};
 use crate::raft::{DIRECTORY, StateView, open_directory};
+use crate::watched_jobs::WatchedJobs;
 use dfs_core::format::{FormatLevel, LevelRange};
 use dfs_core::types::checksum::crc32c;
 use dfs_core::types::task::TaskName;
+use dfs_transport::gauge::Gauge;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;
 use std::io::{self, IoSlice};
@@ -66,9 +68,12 @@ impl StateMachine {
 
             let state = Some(Arc::new(state));
             let has_diverged = divergence::is_marked(&*disk)?.into();
+            let batches = Gauge::default();
             Ok(StateMachine(Arc::new(Shared {
                 scope,
                 worker: own_worker,
+                batch_progress: Mutex::new(WatchedJobs::new(batches.clone())),
+                batches,
                 disk,
                 stores,
                 level,

@@ -1,8 +1,8 @@
-//! Scenarios about wall clocks that are wrong.
+//! Scenarios about wall clocks that are wrong, and about pauses of all nodes.
 
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
-use crate::cluster::fault::FaultKind::Crash;
-use crate::scenario::stage::Nodes::{AllMetadata, Follower, Leader};
+use crate::cluster::fault::FaultKind::{Crash, Pause};
+use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Leader};
 use dfs_core::model::SnapshotSchedule;
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ const TWENTY_YEARS: i64 = 20 * 365;
 const PASS_TIME: Duration = seconds(40);
 /// Long enough for an hourly schedule to take a snapshot, if the clock shows another hour.
 const SNAPSHOT_TIME: Duration = seconds(31 * 60);
+/// Longer than the cluster keeps the results of requests.
+const PAUSE_TIME: Duration = seconds(90 * 60);
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
@@ -24,7 +26,37 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             "A date comes only when most metadata nodes have reached it, and the status reports \
              a wrong clock (203).",
         ),
+        scripted("all-nodes-pause", 3, 3, all_nodes_pause)
+            .shows("After a pause of all nodes, new and interrupted changes work (20)."),
+        scripted("only-metadata-node-pauses", 1, 3, all_nodes_pause)
+            .shows("After a pause of all nodes, new and interrupted changes work (20)."),
     ]
+}
+
+async fn all_nodes_pause(stage: &Stage<'_>) {
+    let pause = async |time: Duration| {
+        stage.inject(Pause, AllMetadata).await;
+        stage.inject(Pause, AllStorage).await;
+        stage.wait(time).await;
+    };
+    let resume = async || {
+        stage.undo(Pause, AllMetadata).await;
+        stage.undo(Pause, AllStorage).await;
+    };
+
+    // The client asks for the time right after the pause.
+    stage.upload("before", kib(1)).await;
+    pause(PAUSE_TIME).await;
+    resume().await;
+    stage.upload("after", kib(1)).await;
+    stage.expect_correct_time().await;
+
+    // The client uses a time from before the pause, and is then paused too.
+    stage.upload("before-again", kib(1)).await;
+    pause(Duration::ZERO).await;
+    stage.expect_change_outlasts_pause(PAUSE_TIME, resume()).await;
+    stage.expect_correct_time().await;
+    stage.until_healthy().await;
 }
 
 async fn only_clock_is_wrong(stage: &Stage<'_>) {

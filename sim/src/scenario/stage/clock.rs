@@ -7,6 +7,9 @@ use dfs_client::{FileName, WallTime};
 use dfs_core::model::SnapshotSchedule;
 use dfs_core::wire::metadata::MemberFault;
 use dfs_core::wire::problem::Problem;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// The directory with the snapshot schedule.
 const SCHEDULED: &str = "scheduled";
@@ -37,6 +40,29 @@ impl<'s> Stage<'s> {
             summary.wall_time.is_some_and(|time| time.distance(clock.now()).as_secs() < 3600)
         })
         .await;
+    }
+
+    /// Begins a change at the paused nodes, and suspends the client for `time`.
+    ///
+    /// The change must succeed after `resume` has resumed the nodes.
+    pub async fn expect_change_outlasts_pause(&self, time: Duration, resume: impl Future) {
+        let user = self.user.user;
+        let mut change = pin!(async {
+            let directory = FileName::new("interrupted")?;
+            user.client().tree().make_directory(directory, WallTime(1)).await?;
+            Ok(())
+        });
+        let begin = async {
+            let result = timeout(Duration::from_millis(100), &mut change).await;
+            require(result.is_err(), || "the paused nodes have replied".to_owned())
+        };
+        self.step("begin a change", begin).await;
+
+        user.set_suspended(true);
+        self.wait(time).await;
+        resume.await;
+        user.set_suspended(false);
+        self.step("the change succeeds", change).await;
     }
 
     /// Waits until `status` names a wrong clock as the reason why a metadata node is silent.

@@ -37,26 +37,47 @@ fn check_quotas(tables: &StateTables) -> Result<u64, String> {
     });
     forbid("a trash item precedes its directory's first item", hidden_item)?;
 
-    let wrong_total = tables.spared_trash.iter().find(|&(&directory, spared)| {
-        let keys = tables.trash_below.range((directory, 0)..(directory, spared.end));
-        let items = keys.map(|(_, key)| Amount::file(tables.trash[key].stored_bytes));
-        items.fold(Amount::default(), |sum, item| sum + item) != spared.amount
-    });
-    forbid("the spared trash differs from the sum of its items", wrong_total)?;
+    check_sorted_trash(tables)?;
 
     let mut excess_trash = BTreeSet::new();
     for (directory, quota) in &tables.quotas {
-        let trash = tables.charges.get(directory).copied().unwrap_or_default().trash
-            - tables.spared_trash.get(directory).copied().unwrap_or_default().amount;
+        let total = tables.charges.get(directory).copied().unwrap_or_default().trash;
+        let spared = tables.sorted_trash.get(directory).map_or_default(|sorted| sorted.spared);
         let exceeds = |limit: Option<u64>, sum: i128| limit.is_some_and(|limit| sum > limit.into());
-        if exceeds(quota.bytes, trash.bytes) || exceeds(quota.files, trash.files) {
-            excess_trash.insert(*directory);
+        for part in [spared, total - spared] {
+            if exceeds(quota.bytes, part.bytes) || exceeds(quota.files, part.files) {
+                excess_trash.insert(*directory);
+            }
         }
     }
     compare_keys("directories with excess trash", &tables.excess_trash, &excess_trash)?;
 
     let directories = tables.marked_directories(|marks| marks.has_quota);
     compare_keys("quotas", &tables.quotas.keys().copied().collect(), &directories)
+}
+
+/// Checks that the queues contain only sorted items, and that the totals are those of the items.
+fn check_sorted_trash(tables: &StateTables) -> Result<(), String> {
+    let amount = |key| Amount::file(tables.trash[key].stored_bytes);
+    let stray_item = tables.trash_queues.iter().find(|((directory, _, number), key)| {
+        tables.trash_below.get(&(*directory, *number)) != Some(key)
+            || tables.sorted_trash.get(directory).is_none_or(|sorted| sorted.end <= *number)
+    });
+    forbid("a queue has an item that is not sorted", stray_item)?;
+
+    let wrong_total = tables.sorted_trash.iter().find(|&(&directory, sorted)| {
+        let keys = tables.trash_below.range((directory, 0)..(directory, sorted.end));
+        let mut spared = keys.fold(Amount::default(), |sum, (_, key)| sum + amount(key));
+        let mut queues = BTreeMap::<String, Amount>::new();
+        for ((_, writer, _), key) in
+            tables.trash_queues.iter().filter(|(row, _)| row.0 == directory)
+        {
+            *queues.entry(writer.clone()).or_default() += amount(key);
+            spared = spared - amount(key);
+        }
+        spared != sorted.spared || queues != sorted.queues
+    });
+    forbid("the sorted trash differs from the sum of its items", wrong_total)
 }
 
 /// The usage tables, recomputed from the records.
@@ -185,6 +206,7 @@ impl Recount {
                         self.trash_below.insert((*directory, key.number), *key);
                     }
                 }
+                Retention::Served => self.charge(&record.marked, bytes, |charges| &mut charges.held),
                 Retention::Purged | Retention::Expired => {
                     self.charge(&record.marked, bytes, |charges| &mut charges.purged)
                 }

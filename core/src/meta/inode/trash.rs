@@ -3,7 +3,7 @@
 //! It lets running downloads finish, and lets users restore deleted files. Repair maintains an
 //! item's replicas until the item expires.
 
-use super::{description, spared_trash};
+use super::{description, excess_trash};
 use crate::limit::{
     DELETE_GRACE_MIN_MS, DISPLACED_KEPT_MS, FREED_VERSIONS_PER_ENTRY_MAX, PURGE_DELAY_MS,
 };
@@ -45,8 +45,9 @@ pub fn add(tx: &mut Transaction<'_>, retention: Retention, record: &TrashRecord)
 
 /// Writes a trash item under `key`, indexes it, and adds it to its directories' usage.
 pub fn put(tx: &mut Transaction<'_>, key: TrashKey, record: &TrashRecord) {
-    let oldest_removal = &mut tx.counters.first_in_trash[key.retention as usize];
-    *oldest_removal = key.at.min(*oldest_removal);
+    if let Some(oldest_removal) = tx.counters.first_in_trash.get_mut(key.retention as usize) {
+        *oldest_removal = key.at.min(*oldest_removal);
+    }
 
     tx.put(TRASH, key, record);
     // Index the item by path, if users can list it.
@@ -87,7 +88,7 @@ pub fn take(tx: &mut Transaction<'_>, key: TrashKey) -> Result<TrashRecord, Stat
 
     tx.usage.charge(&record.marked, -charges(key, &record));
     if can_purge(key) {
-        spared_trash::record_change(tx, key, &record.marked, -Amount::file(record.stored_bytes))?;
+        excess_trash::record_change(tx, key, &record.marked, -Amount::file(record.stored_bytes))?;
         for directory in &record.marked.0 {
             tx.delete(TRASH_BELOW, (*directory, key.number));
         }
@@ -110,7 +111,7 @@ pub fn set_bytes(
     let new = TrashRecord { stored_bytes, ..old };
     let difference = charges(key, &new) - old_charges;
     tx.usage.charge(&new.marked, difference);
-    spared_trash::record_change(tx, key, &new.marked, difference.trash)?;
+    excess_trash::record_change(tx, key, &new.marked, difference.trash)?;
     tx.put(TRASH, key, &new);
     Ok(())
 }
@@ -126,6 +127,8 @@ fn charges(key: TrashKey, record: &TrashRecord) -> Charges {
     let none = Charges::default();
     if can_purge(key) {
         Charges { trash: amount, ..none }
+    } else if key.retention == Retention::Served {
+        Charges { held: amount, ..none }
     } else {
         Charges { purged: amount, ..none }
     }
@@ -158,6 +161,7 @@ impl RemovalGrace {
             Retention::Brief => Duration::from_millis(DISPLACED_KEPT_MS),
             Retention::Purged => Duration::from_millis(PURGE_DELAY_MS),
             Retention::Expired => Duration::ZERO,
+            Retention::Served => Duration::MAX,
         };
         length.saturating_sub(self.age(key.at))
     }

@@ -5,7 +5,7 @@
 //! once. A move therefore updates only the ancestors of its source and its destination, however
 //! large the moved tree is.
 
-use super::{account, inodes, overdraft, spared_trash, trash};
+use super::{account, excess_trash, inodes, overdraft, trash};
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{
     Amount, ChargeRecord, Charges, InodeBody, InodePlace, InodeRecord, Link, MarkedDirectories,
@@ -189,7 +189,6 @@ pub fn handle_new_limits(tx: &mut Transaction<'_>, directory: InodeId) {
     // Add an empty difference, so that `write` visits the directory.
     tx.usage.charges.entry(directory).or_default();
     tx.delete(PURGE_EVENTS, directory);
-    spared_trash::reset(tx, directory);
 }
 
 /// Returns true if a directory has more items or bytes in the trash than its quota allows in the
@@ -266,11 +265,8 @@ fn write_charges(
     }
 
     let was_excessive = EXCESS_TRASH.contains(&tx.state, directory)?;
-    let is_excessive = has_excess_trash(quota, record.charges.trash)
-        && has_excess_trash(
-            quota,
-            record.charges.trash - spared_trash::read(&tx.state, directory)?.amount,
-        );
+    let is_excessive =
+        excess_trash::is_excessive(&tx.state, directory, quota, record.charges.trash)?;
     match (was_excessive, is_excessive) {
         (false, true) => tx.put(EXCESS_TRASH, directory, &()),
         (true, false) => tx.delete(EXCESS_TRASH, directory),

@@ -74,13 +74,15 @@ pub struct ChargeRecord {
     pub first_trash: u64,
 }
 
-/// The oldest items of a directory's trash, which its quota does not purge early.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SparedTrash {
-    /// The purgeable items with a lower sequence number are spared.
+/// The oldest items of a directory's trash, sorted into those that its quota spares and the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SortedTrash {
+    /// The purgeable items with a lower sequence number are sorted.
     pub end: u64,
-    /// Their total.
-    pub amount: Amount,
+    /// The total of the spared items.
+    pub spared: Amount,
+    /// The totals of the others, by the user who wrote them. Empty queues are not stored.
+    pub queues: BTreeMap<String, Amount>,
 }
 
 /// The trash beyond a directory's bound, which counts for its writers until it is freed.

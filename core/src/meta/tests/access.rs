@@ -69,7 +69,7 @@ impl Machine {
     }
 
     /// Creates a directory, and gives a user rights on it.
-    fn share(&mut self, text: &str, name: &str, rights: &str) {
+    pub fn share(&mut self, text: &str, name: &str, rights: &str) {
         self.once(MakeDirectory {
             path: path(text),
             attributes: START.into(),
@@ -121,7 +121,7 @@ impl Machine {
 }
 
 /// Returns a cluster with homes for alice and mallory, and the file `home/alice/pay`.
-fn with_homes() -> (Machine, FileInfo) {
+pub fn with_homes() -> (Machine, FileInfo) {
     let mut machine = Machine::checked();
     for user in ["alice", "mallory"] {
         machine

@@ -4,6 +4,7 @@ use super::quota::{assert_over_quota, bytes, files};
 use super::*;
 use crate::limit::{DISPLACED_BYTES_ALLOWED, DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 use crate::meta::SpaceReports;
+use crate::model::{LimitChange, QuotaChange, SetQuota};
 
 /// Stores a file and deletes it, which puts it into the trash.
 fn discard(machine: &mut Machine, text: &str, size: u64) -> FileInfo {
@@ -93,7 +94,47 @@ fn a_quota_spares_no_more_than_its_own_size() {
 
     machine.set_quota("q", bytes(100));
     machine.reclaim_all();
-    assert_eq!(restorable(&machine), ["q/a", "q/d"]);
+    assert_eq!(restorable(&machine), ["q/b", "q/d"]);
+}
+
+/// The file is written when the trash already has an item, so the quota cannot spare it.
+#[test]
+fn the_user_who_wrote_most_of_a_full_trash_loses_it() {
+    for quota in [bytes(150), files(3)] {
+        let (mut machine, _) = super::access::with_homes();
+        machine.share("q", "alice", "list,read,write");
+
+        machine.set_quota("q", quota);
+        machine.apply(SetOverdraftLimit { bytes: u64::MAX }).unwrap();
+
+        churn(&mut machine);
+        machine.as_user("alice", |machine| machine.store("q/report", 50).unwrap());
+        machine.remove("q/report");
+        churn(&mut machine);
+        assert_eq!(restorable(&machine), ["q/junk-8", "q/junk-9", "q/report"]);
+    }
+}
+
+#[test]
+fn a_manager_cannot_purge_early_by_lowering_a_quota() {
+    let (mut machine, _) = super::access::with_homes();
+    machine.once(ChangeSettings { changes: vec!["purge_after_ms=1h".parse().unwrap()] }).unwrap();
+    let file = "home/alice/d/f";
+    machine.store(file, 100).unwrap();
+    machine.set_quota("home/alice/d", bytes(1000));
+    machine.remove(file);
+
+    let lower = |machine: &mut Machine, limit| {
+        let request = SetQuota {
+            target: by_name("home/alice/d"),
+            change: QuotaChange { bytes: LimitChange::Set(Some(limit)), files: LimitChange::Keep },
+        };
+        machine.as_user("alice", |machine| machine.once(request)).map(drop)
+    };
+    assert_eq!(lower(&mut machine, 100), Ok(()));
+    assert_eq!(lower(&mut machine, 99), Err(Refusal::TooYoungToPurge { after_ms: 3_600_000 }));
+    machine.wait(3_600_000);
+    assert_eq!(lower(&mut machine, 99), Ok(()));
 }
 
 #[test]

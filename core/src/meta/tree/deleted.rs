@@ -5,16 +5,16 @@ use crate::limit::{
     FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_DELAY_MS, PURGE_PASSED_MAX,
 };
 use crate::meta::cluster::{event, query};
+use crate::meta::inode::excess_trash::{self, TrashStep};
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{account, description, inodes, mark, quota, spared_trash, trash, usage};
+use crate::meta::inode::{account, description, inodes, mark, quota, trash, usage};
 use crate::meta::record::{
-    ChargeRecord, InodePlace, InodeRecord, MarkedDirectories, OldVersion, Retention, TrashItem,
-    TrashKey, TrashOrigin, TrashRecord, VersionId, VersionRecord,
+    InodePlace, InodeRecord, MarkedDirectories, OldVersion, Retention, TrashItem, TrashKey,
+    TrashOrigin, TrashRecord, VersionId, VersionRecord,
 };
 use crate::meta::state::{
-    CHARGES, EXCESS_TRASH, INODES, OLD_VERSIONS, PURGE_EVENTS, REMOVED, TRASH, TRASH_BELOW,
-    Transaction,
+    EXCESS_TRASH, INODES, OLD_VERSIONS, PURGE_EVENTS, REMOVED, TRASH, Transaction,
 };
 use crate::meta::table::{MetadataError, PageBudget, ReadScope, RowScan, StateError, StateReader};
 use crate::model::refusal::Refusal;
@@ -297,7 +297,7 @@ fn select_for_purge(
     Ok(PurgeBatch { items, is_full, has_more })
 }
 
-/// Purges a batch of the oldest items of directories whose trash exceeds their quota.
+/// Purges a batch of items of directories whose trash exceeds their quota.
 ///
 /// Returns false if there was nothing to purge.
 pub fn purge_excess(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
@@ -313,7 +313,12 @@ pub fn purge_excess(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
     let mut budget = FREED_VERSIONS_PER_ENTRY_MAX;
     for (_, directory) in by_depth {
         let mut purged = Purged::default();
-        while budget > 0 && purge_oldest(tx, directory, &mut purged, &mut budget)? {
+        while budget > 0 {
+            match excess_trash::step(tx, directory)? {
+                TrashStep::Done => break,
+                TrashStep::Sorted => {}
+                TrashStep::Purge(key) => purge_item(tx, key, &mut purged, &mut budget)?,
+            }
             budget = budget.saturating_sub(1);
         }
 
@@ -346,48 +351,6 @@ fn report_purge(
     let number = event::add_daily(tx, earlier, &event)?;
     tx.put(PURGE_EVENTS, directory, &number);
     Ok(())
-}
-
-/// Purges or spares a directory's next trash item, or returns false if the trash fits the quota.
-fn purge_oldest(
-    tx: &mut Transaction<'_>,
-    directory: InodeId,
-    purged: &mut Purged,
-    budget: &mut usize,
-) -> Result<bool, MetadataError> {
-    // Include this transaction's pending changes, such as the items that it has already purged.
-    let record = CHARGES.referred(&tx.state, directory)?;
-    let charges = record.charges + tx.usage.charges.get(&directory).copied().unwrap_or_default();
-    let spared = spared_trash::read(&tx.state, directory)?;
-    let limits = account::lowest_limits(&tx.state, directory)?;
-    if !usage::has_excess_trash(limits, charges.trash - spared.amount) {
-        return Ok(false);
-    }
-
-    // `first_trash` remembers where the last search ended, so that this one can start there.
-    let oldest = first_item_from(&tx.state, directory, record.first_trash)?;
-    tx.put(CHARGES, directory, &ChargeRecord { first_trash: oldest.number, ..record });
-
-    let mut key = oldest;
-    if oldest.number < spared.end {
-        key = first_item_from(&tx.state, directory, spared.end)?;
-        spared_trash::skip_to(tx, directory, spared, key);
-    }
-    if !spared_trash::spare(tx, directory, key, oldest)? {
-        purge_item(tx, key, purged, budget)?;
-    }
-    Ok(true)
-}
-
-/// Returns the first purgeable item of a directory's trash from `number` on, which must exist.
-fn first_item_from(
-    view: &dyn StateReader,
-    directory: InodeId,
-    number: u64,
-) -> Result<TrashKey, StateError> {
-    let items = TRASH_BELOW.range((directory, number)..=(directory, u64::MAX));
-    let (_, key) = items.rows(view, 1)?.pop().ok_or_else(|| CHARGES.damaged(directory))?;
-    Ok(key)
 }
 
 /// Purges one trash item, and counts it in `purged`.

@@ -1,7 +1,7 @@
 //! Sets the quotas of directories.
 
 use super::{deleted_settings, path};
-use crate::meta::inode::{description, mark, usage};
+use crate::meta::inode::{description, excess_trash, mark, usage};
 use crate::meta::state::{QUOTAS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::model::refusal::Refusal;
@@ -14,6 +14,7 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetQuota) -> Result<ChangedQuota,
 
     let before = tx.get(QUOTAS, id)?.unwrap_or_default();
     let after = before.changed(request.change);
+    excess_trash::check_lowering(tx, id, before, after)?;
     usage::set_quota(tx, id, after);
     mark::change(tx, id, |marks| marks.has_quota = after != Quota::default())?;
     deleted_settings::supersede(tx, id, |record| record.quota = Quota::default())?;

@@ -54,7 +54,7 @@ pub fn covers_blob(
         return Ok(false);
     }
 
-    // The share counts a byte twice if a copy of a range has repeated it. Uploads repeat none.
+    // The share counts a byte twice if a copy of a range has repeated it. That raises `merges`.
     // A sparse upload's version has its number before its commit, so recognise it by its one blob.
     let is_unedited =
         totals.merges == 0 && (version.commit == version.created || totals.stored_bytes == length);

@@ -63,7 +63,8 @@ pub struct ExtentTotals {
     pub data_bytes: u64,
     /// The total size of the blobs that the extents refer to, in bytes.
     pub stored_bytes: u64,
-    /// The number of merges that have replaced extents of the version.
+    /// The number of merges that have replaced extents of the version, and of commits that may
+    /// have repeated bytes in it.
     pub merges: u32,
 }
 

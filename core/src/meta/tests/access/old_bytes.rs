@@ -155,6 +155,25 @@ fn a_reader_gets_only_the_bytes_that_the_file_still_has() {
     }
 }
 
+/// With this many extents, the leader judges by the number of bytes that a version uses.
+#[test]
+fn repeated_bytes_do_not_make_up_for_hidden_ones_among_many_extents() {
+    let (mut machine, _) = with_file();
+    let file = machine.send(new_file("home/alice/d/large", Expect::Absent, 300)).unwrap();
+    let first_byte =
+        |offset| EditedRange { span: (offset..offset + 1).into(), source: RangeSource::Base(0) };
+    let ranges = Vec::from_iter((0..300).map(first_byte));
+
+    let copy =
+        Commit { ranges: ranges.clone(), ..copy_of(&file, "home/alice/d/copy", Expect::Any) };
+    let edit = Commit { ranges, ..copy_range(&file, 0, &file, 0..300) };
+    machine.grant("home/alice/d", user("mallory"), "list,read").unwrap();
+    for commit in [copy, edit] {
+        let repeating = machine.send(commit).unwrap();
+        assert_eq!(machine.tokens("mallory", repeating.inode, file.blob), Tokens::ChecksOnly);
+    }
+}
+
 #[test]
 fn a_blob_without_hidden_bytes_needs_no_permit() {
     let (mut machine, file) = with_file();

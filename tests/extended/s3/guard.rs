@@ -5,6 +5,7 @@ use dfs_tests::cluster::{CommandResult, bytes, wait_until};
 use dfs_tests::s3::gateway::GatewayProcess;
 use dfs_tests::s3::signature::{Key, Signer};
 use dfs_tests::s3::{Request, S3};
+use serde_json::json;
 use std::io::Write;
 use std::process::Stdio;
 
@@ -260,24 +261,42 @@ fn form_with_prefix(
     file: &[u8],
 ) -> Request {
     let Field { name, value } = field;
+    sign_form(s3, bucket, &[("key", key, "in/"), (name, value, prefix)], file)
+}
+
+/// Returns a browser's POST upload of some text, signed with a key that may have a session `token`.
+pub(super) fn form_for_any_key(s3: &S3, bucket: &str, key: &str, token: Option<&str>) -> Request {
+    let mut fields = vec![("key", key, "")];
+    fields.extend(token.map(|token| ("x-amz-security-token", token, "")));
+    sign_form(s3, bucket, &fields, b"text")
+}
+
+/// Signs a form an hour ago. Each field has a name, a value, and the prefix that the policy requires.
+fn sign_form(s3: &S3, bucket: &str, fields: &[(&str, &str, &str)], file: &[u8]) -> Request {
     let signer = signer(s3, -3600);
     let algorithm = "AWS4-HMAC-SHA256";
-    let policy = serde_json::json!({"expiration": "2200-01-01T00:00:00Z", "conditions": [
-        {"bucket": bucket}, ["starts-with", "$key", "in/"], ["starts-with", format!("${name}"), prefix],
-        {"x-amz-algorithm": algorithm}, {"x-amz-credential": signer.credential()}, {"x-amz-date": signer.date},
-    ]});
-
-    let policy = BASE64_STANDARD.encode(policy.to_string());
     let credential = signer.credential();
-    let fields = [
-        ("key", key),
-        (name, value),
-        ("policy", &policy),
+    let mut conditions = vec![json!({ "bucket": bucket })];
+    conditions.extend(
+        fields.iter().map(|(name, _, prefix)| json!(["starts-with", format!("${name}"), prefix])),
+    );
+    conditions.extend([
+        json!({ "x-amz-algorithm": algorithm }),
+        json!({ "x-amz-credential": credential }),
+        json!({ "x-amz-date": signer.date }),
+    ]);
+
+    let policy = json!({ "expiration": "2200-01-01T00:00:00Z", "conditions": conditions });
+    let policy = BASE64_STANDARD.encode(policy.to_string());
+    let signature = signer.sign_text(&policy);
+    let mut fields = Vec::from_iter(fields.iter().map(|&(name, value, _)| (name, value)));
+    fields.extend([
+        ("policy", policy.as_str()),
         ("x-amz-algorithm", algorithm),
         ("x-amz-credential", &credential),
         ("x-amz-date", &signer.date),
-        ("x-amz-signature", &signer.sign_text(&policy)),
-    ];
+        ("x-amz-signature", &signature),
+    ]);
     form(s3, bucket, &fields, file)
 }
 

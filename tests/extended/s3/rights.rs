@@ -1,14 +1,11 @@
 //! Tries every S3 action against every right, given in each possible way.
 
+use super::guard::form_for_any_key;
 use dfs_core::model::Rights;
 use dfs_tests::cluster::bytes;
 use dfs_tests::s3::signature::{Key, Signer};
 use dfs_tests::s3::{Request, Response, S3, key_in};
 use serde_json::{Value, json};
-
-/// The operations that the table lacks. A form runs as `PutObject`, no right on a bucket concerns
-/// its creation, and the shared cluster refuses encryption to everybody.
-const UNTESTED: [&str; 3] = ["PostObject", "CreateBucket", "PutBucketEncryption"];
 
 /// Each row has an operation, the rights that it needs, its status if allowed, and a request.
 ///
@@ -47,6 +44,9 @@ PutObject               | add            | 200 | PUT /$VAULT/object | text
 PutObject               | write-current  | 200 | PUT /$PLAIN/object | text
 PutObject               | write-current,read-current | 412 | PUT /$PLAIN/object | if-match: "00000000000000000000000000000000" | text
 PutObject               | add,lock       | 200 | PUT /$VAULT/locked | x-amz-object-lock-legal-hold: ON | text
+PostObject              | add            | 204 | FORM $PLAIN/form-$N
+PostObject              | add            | 204 | FORM $VAULT/object
+PostObject              | write-current  | 204 | FORM $PLAIN/object
 CopyObject              | add,read-current | 200 | PUT /$PLAIN/copy-$N | x-amz-copy-source: $VAULT/object
 CopyObject              | add,read-history | 200 | PUT /$PLAIN/old-$N | x-amz-copy-source: $VAULT/object?versionId=$OLD
 CopyObject              | add,read-history | 200 | PUT /$PLAIN/null-$N | x-amz-copy-source: $PLAIN/object?versionId=null
@@ -79,6 +79,7 @@ PutObjectRetention      | lock           | 200 | PUT /$VAULT/held?retention | $R
 PutObjectLegalHold      | lock,manage    | 200 | PUT /$VAULT/held?legal-hold | <LegalHold><Status>OFF</Status></LegalHold>
 PutObjectLegalHold      | lock           | 200 | PUT /$VAULT/held?legal-hold | <LegalHold><Status>ON</Status></LegalHold>
 
+CreateBucket            | none   | 409 | PUT /$PLAIN | x-amz-acl: public-read
 DeleteBucket            | manage | 409 | DELETE /$PLAIN
 PutBucketVersioning     | manage | 200 | PUT /$VAULT?versioning | <VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>
 PutObjectLockConfiguration | manage | 200 | PUT /$VAULT?object-lock | <ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>
@@ -97,6 +98,7 @@ DeletePublicAccessBlock | manage | 204 | DELETE /$PLAIN?publicAccessBlock
 PutBucketOwnershipControls | manage | 200 | PUT /$PLAIN?ownershipControls | <OwnershipControls><Rule><ObjectOwnership>BucketOwnerEnforced</ObjectOwnership></Rule></OwnershipControls>
 GetBucketOwnershipControls | manage | 200 | GET /$PLAIN?ownershipControls
 DeleteBucketOwnershipControls | manage | 204 | DELETE /$PLAIN?ownershipControls
+PutBucketEncryption     | manage | 501 | PUT /$PLAIN?encryption | <ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>
 GetBucketEncryption     | manage | 404 | GET /$PLAIN?encryption
 DeleteBucketEncryption  | manage | 204 | DELETE /$PLAIN?encryption
 GetBucketReplication    | manage | 404 | GET /$PLAIN?replication
@@ -208,14 +210,21 @@ fn parse_rights(words: &str) -> Rights {
 }
 
 /// Builds the request in the last cells of a row of [`ACTIONS`].
-fn request_of(s3: &S3, cells: &[&str]) -> Request {
+fn request_of(s3: &S3, token: Option<&str>, cells: &[&str]) -> Request {
     let (method, target) = cells[0].split_once(' ').unwrap();
-    cells[1..].iter().fold(s3.request(method, target), |request, cell| {
-        match cell.split_once(": ") {
+    if method == "FORM" {
+        let (bucket, key) = target.split_once('/').unwrap();
+        return form_for_any_key(s3, bucket, key, token);
+    }
+
+    let headers = token.map(|token| ("x-amz-security-token", token));
+    cells[1..].iter().fold(
+        s3.request(method, target).headers(headers.as_slice()),
+        |request, cell| match cell.split_once(": ") {
             Some((name, value)) => request.header(name, value),
             None => request.body(cell),
-        }
-    })
+        },
+    )
 }
 
 impl Trial {
@@ -286,23 +295,21 @@ impl Trial {
         for row in table.lines().filter(|row| !row.is_empty()) {
             let row = row.replace("$UPLOAD", &upload);
             let cells = Vec::from_iter(row.split('|').map(str::trim));
-            let mut request = request_of(&self.guest, &cells[3..]);
-            if let Some(token) = &self.token {
-                request = request.header("x-amz-security-token", token);
-            }
-            let response = request.send();
+            let response = request_of(&self.guest, self.token.as_deref(), &cells[3..]).send();
             upload = response
                 .values("UploadId")
                 .pop()
                 .filter(|_| cells[0].starts_with("Create"))
                 .unwrap_or(upload);
 
-            // A limited key sees every bucket in its scope.
+            // A limited key sees every bucket in its scope, and needs `manage` to create one.
+            let needed =
+                if cells[0] == "CreateBucket" && self.is_scoped { "manage" } else { cells[1] };
             let needs_any = cells[1] == "any" || (cells[0] == "HeadBucket" && self.is_scoped);
             let is_allowed = if needs_any {
                 !rights.is_empty()
             } else {
-                parse_rights(cells[1]).without(rights).is_empty()
+                parse_rights(needed).without(rights).is_empty()
             };
 
             // DeleteObjects reports a refusal in its body.
@@ -458,7 +465,7 @@ fn the_table_has_every_operation_and_every_action_of_a_policy() {
         .flatten()
     {
         let (name, _) = rest.split_once('"').unwrap();
-        assert!(ACTIONS.contains(&format!("\n{name} ")) || UNTESTED.contains(&name), "{name}");
+        assert!(ACTIONS.contains(&format!("\n{name} ")), "{name}");
     }
 
     let tested = POLICIES

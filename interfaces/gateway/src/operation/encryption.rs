@@ -52,6 +52,8 @@ impl Operations {
             ));
         };
 
+        // Only a manager learns why the algorithm is refused.
+        context.bucket_details(bucket).await?;
         check_algorithm(&context, bucket, default.sse_algorithm.as_str().as_bytes()).await?;
         if default.kms_master_key_id.as_ref().is_some_and(|id| !id.is_empty()) {
             return Err(s3_error!(InvalidArgument, "AES256 does not take a KMSMasterKeyID"));

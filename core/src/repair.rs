@@ -66,7 +66,7 @@ mod working_space;
 mod tests;
 
 pub use audit::{AUDIT_PACE, assess_audited};
-pub use backlog::{DegradedBlobs, GroupNeeds, RepairBacklog, assess};
+pub use backlog::{DegradedBlobs, GroupNeeds, KnownLosses, RepairBacklog, assess};
 pub use balancer::Balancer;
 pub use class_search::ClassProgress;
 pub use conversion_estimate::ConversionEstimate;
@@ -89,7 +89,9 @@ use crate::placement::class::DiskClass;
 use crate::placement::erasure::CodingStage;
 use crate::placement::location::Domains;
 use crate::types::checksum::Digest;
-use crate::types::id::{BlobNumber, ChunkId, Epoch, GroupId, GroupIndex, Incarnation, NodeId};
+use crate::types::id::{
+    BlobNumber, ChunkId, Epoch, GroupId, GroupIndex, Incarnation, InodeId, NodeId,
+};
 use crate::types::time::ClusterTime;
 use crate::wire::metadata::{Health, NodeMode};
 use std::collections::BTreeMap;
@@ -160,7 +162,7 @@ impl NodeFacts {
             refuses_chunks: !self.takes_chunks,
             ..StorageLoad::default()
         };
-        NodeSpace { node, domains: self.domains, load }
+        NodeSpace { node, domains: self.domains, class: None, load }
     }
 
     /// Returns true if the cluster has both classes, and the node's disk is not of `class`.
@@ -188,6 +190,8 @@ pub struct GroupFacts {
     pub class: DiskClass,
     /// The status of the file that contains the group. It determines whether the group is repaired.
     pub purpose: FileStatus,
+    /// The id of that file, which can have several blobs. An upload has none.
+    pub file: Option<InodeId>,
     /// The chunks of the group that were reported as durable.
     pub chunks: Vec<ChunkFacts>,
     /// The group's erasure coding, or whether the group is eligible for it.

@@ -5,6 +5,7 @@
 mod advice;
 mod full_quota;
 mod history;
+mod unfinished;
 
 use dfs_client::{
     Client, ClientError, ComparedBytes, FileInfo, FileName, FileTarget, InodeId, MirrorError,
@@ -18,7 +19,8 @@ use dfs_core::types::time::FileTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::problem::ProblemKind;
-use dfs_tests::cluster::{Cluster, bytes, two_clusters};
+use dfs_tests::cluster::{Cluster, bytes, two_clusters, wait_until};
+use dfs_tests::fault::flip_bits;
 use dfs_tests::peer::{TestPeer, destination};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -665,7 +667,7 @@ where
     let peer = TestPeer::new(cluster, Role::Client, user);
     let leader = destination(cluster, "metadata-1");
 
-    let first_tried = peer.call(&leader, &ShowTime {}).await.unwrap();
+    let first_tried = peer.call(&leader, &ShowTime {}).await.unwrap().time;
     let id = RequestId(dfs_client::World::production("test").entropy.wide_number());
     let key = RequestKey { id, first_tried, time: FileTime(1), operation: OperationId(1), session };
     peer.call(&leader, &Once { key, request }).await.unwrap()
@@ -727,4 +729,31 @@ async fn a_round_succeeds_if_another_run_has_released_its_base() {
 
     source.delete_snapshot(&base.name).await;
     round.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_file_that_the_target_has_lost_is_copied_again() {
+    let (source, target) = Site::pair().await;
+    let tree = source.admin.tree();
+    let content = bytes(80_000, 109);
+    let file = source.put("old/file", content.clone()).await.unwrap();
+    tree.link(file.inode, name("link"), IfExists::Fail).await.unwrap();
+    source.put("intact", bytes(1000, 1)).await.unwrap();
+    target.mirror_and_check(&source, LIMITS).await;
+
+    assert!(flip_bits(&target.cluster, "storage-1", &content[..32]) > 0);
+    target.cluster.run(&["get", "--verify-only", "projects/link"]).fails(7, "is damaged");
+    wait_until("the leader knows the loss", || {
+        target.cluster.run(&["status"]).stdout.contains("cannot be read")
+    });
+
+    // The lost file has two names, and its directory moves. The round is interrupted after the
+    // upload, and no other bytes are sent.
+    let from = name("old").into();
+    let to = name("new").into();
+    tree.rename(MoveName { from, to, replaces: false, expected: None }).await.unwrap();
+    assert!(target.interrupt(&source, LIMITS, |_, bytes| bytes > 0).await);
+    for _ in 0..2 {
+        assert_eq!(target.mirror_and_check(&source, LIMITS).await, 0);
+    }
 }

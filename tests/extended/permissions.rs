@@ -61,7 +61,7 @@ pub fn all_calls(service: Service) -> Vec<Call> {
     }
 
     // The numbers 0 to 6 are positions in `Service::ALL`. Service 0 is the namespace.
-    let namespace_calls = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73 74 75 76 77 78 79 80 81 82 83 84 85 86 87 88 89 90 91 92 93 94 95 96 97 98 99 100 101 102 103 104 105 106 107 108 109 110 111 112 113 114 115 116 117 118 119 120 121 122 123 124 125 126 127 128 129 130 131 132 133 134 135 136 137 138 139 140 141 142 143 144 145 146 147 148 149 150 151 152 153 154 155 156 157 158 159 160 161 162 163 164 165 166 167 168 169 170 171 172 173 174 175 176 177 178 179 180 181 182 183 184 185 186 187 188 189 190 191 192 193 194 195 196 197 198 199 200);
+    let namespace_calls = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73 74 75 76 77 78 79 80 81 82 83 84 85 86 87 88 89 90 91 92 93 94 95 96 97 98 99 100 101 102 103 104 105 106 107 108 109 110 111 112 113 114 115 116 117 118 119 120 121 122 123 124 125 126 127 128 129 130 131 132 133 134 135 136 137 138 139 140 141 142 143 144 145 146 147 148 149 150 151 152 153 154 155 156 157 158 159 160 161 162 163 164 165 166 167 168 169 170 171 172 173 174 175 176 177 178 179 180 181 182 183 184 185 186 187 188 189 190 191 192 193 194 195 196 197 198 199 200 201 202 203 204 205 206 207 208 209 210);
     let mut calls = Service::ALL.into_iter().zip([
         namespace_calls,
         few::<1>(),
@@ -82,7 +82,8 @@ fn is_for_gateways(service: Service, method: u8) -> bool {
         forward_request list_extents prepare_blob abort_upload map_upload create_bucket \
         remove_bucket change_bucket find_bucket show_bucket list_buckets open_object list_objects \
         list_versions put_directory delete_objects change_object create_multipart \
-        complete_multipart abort_multipart list_multiparts list_parts who_am_i show_access";
+        complete_multipart abort_multipart list_multiparts list_parts who_am_i show_access \
+        check_upload show_service";
 
     match service {
         Service::Namespace => NAMES.split(' ').any(|name| name == NAMESPACE.name(method)),
@@ -115,10 +116,12 @@ fn namespace_roles(method: u8) -> &'static [Role] {
         "assume_role"
         | "assume_web_identity"
         | "sign_multipart"
+        | "show_public_rights"
         | "list_console_providers"
         | "find_authorization"
         | "sign_in"
         | "report_requests" => return &[Role::Gateway],
+        "confirm_recovery" => return &[Role::Admin],
         "set_provider" | "remove_provider" | "list_providers" | "bind_user" | "set_password" => {
             return &[Role::Admin];
         }

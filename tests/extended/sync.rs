@@ -3,7 +3,8 @@
 use dfs_client::failure::FailureKind;
 use dfs_client::{Client, FileName};
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileOwner, ListEntry};
-use dfs_tests::cluster::{Cluster, CommandResult};
+use dfs_tests::cluster::{Cluster, CommandResult, bytes, wait_until};
+use dfs_tests::fault::flip_bits;
 use dfs_tests::metrics::metrics;
 use dfs_tests::s3::S3;
 use dfs_tests::sync::User;
@@ -54,13 +55,13 @@ fn a_tree_stays_the_same_on_every_route() {
                     d/touched";
     assert_eq!(sync_all(), [expected; 4]);
 
-    // Only --checksum sees a change that keeps the size and the time.
+    // The ctime shows a change that keeps the size and the mtime.
     user.write("source/d/same", "D/SAME");
     user.set_time("source/d/same", 1000);
     for route in ["source dfs:sync/a", "dfs:sync/a dfs:sync/b", "dfs:sync/b other:", "other: copy"]
     {
-        assert_eq!(user.changes(route), "");
-        assert_eq!(user.changes(&format!("--checksum {route}")), "copy d/same");
+        assert_eq!(user.changes(route), "copy d/same");
+        assert_eq!(user.changes(&format!("--checksum {route}")), "");
     }
     assert_eq!(user.read("copy/d/same"), "D/SAME");
 
@@ -450,4 +451,92 @@ async fn copies_in_another_cluster_have_all_attributes_and_objects_keep_their_et
     // `sync --checksum` must copy it again.
     user.run(&format!("cp --overwrite other:plain/d/page other:{target}/d/page")).succeeds();
     assert_eq!(user.changes(&format!("--checksum dfs:{source} other:{target}")), "copy d/page");
+}
+
+#[test]
+fn a_copy_whose_data_is_lost_is_never_up_to_date() {
+    let cluster = Cluster::start(1, 1);
+    let user = User::of(&cluster);
+    let content = bytes(100_000, 109);
+    user.write("tree/file", &content);
+    user.write("tree/intact", "intact");
+    fs::hard_link(user.path("tree/file"), user.path("tree/link")).unwrap();
+    for line in ["sync tree dfs:a", "sync dfs:a dfs:b", "sync dfs:a dfs:newer"] {
+        user.run(line).succeeds();
+    }
+
+    assert!(flip_bits(&cluster, "storage-1", &content[70_000..][..32]) > 0);
+    user.run("get --verify-only a/file").fails(7, "is damaged");
+    wait_until("the leader knows the loss", || !user.changes("--dry-run tree dfs:a").is_empty());
+
+    let fails = |line: &str, reason: &str| {
+        let result = user.run(line);
+        assert!(result.code == 7 && result.stderr.contains(reason), "{result:?}");
+    };
+
+    // No copy within the cluster spreads the loss.
+    for line in ["sync dfs:a dfs:b", "cp -r a c", "cp a/file single"] {
+        fails(line, "its data is lost");
+    }
+
+    assert_eq!(user.sync("tree dfs:a"), "copy file, link link");
+    assert_eq!(user.sync("dfs:a dfs:b"), "copy file, link link");
+    assert!(cluster.get("b/link") == content);
+
+    user.set_time("tree/file", 1000);
+    fails("sync --update tree dfs:newer", "is newer, but its data is lost");
+}
+
+#[test]
+fn a_repeated_copy_is_never_more_open_than_its_source() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    let chmod = |path: &str, mode| {
+        fs::set_permissions(user.path(path), Permissions::from_mode(mode)).unwrap();
+    };
+    let modes = |root: &str| {
+        ["", "d", "d/file", "linked"]
+            .map(|path| user.path(root).join(path).metadata().unwrap().mode() & 0o7777)
+    };
+    user.write("tree/d/file", "file");
+    user.write("tree/linked", "linked");
+    fs::hard_link(user.path("tree/linked"), user.path("tree/d/linked")).unwrap();
+    for (path, mode) in [("", 0o755), ("d", 0o755), ("d/file", 0o644), ("linked", 0o644)] {
+        chmod(&format!("tree/{path}"), mode);
+    }
+
+    let copy_all = || {
+        user.run("put -r tree closing/put").succeeds();
+        user.run("cp -r closing/put closing/copied").succeeds();
+        user.run("get -r closing/copied back").succeeds();
+        user.run("sync tree dfs:closing/synced").succeeds();
+        user.run("sync dfs:closing/synced synced").succeeds();
+    };
+    copy_all();
+
+    chmod("tree/d/file", 0o640);
+    let stderr = user.run("put tree/d/file closing/put/d/").succeeds().stderr;
+    assert_eq!(stderr, "updated the attributes of closing/put/d/file\n");
+
+    for (path, mode) in [("", 0o700), ("d", 0o750), ("d/file", 0o600), ("linked", 0o600)] {
+        chmod(&format!("tree/{path}"), mode);
+    }
+    copy_all();
+    assert_eq!([modes("back"), modes("synced")], [modes("tree"); 2]);
+}
+
+#[test]
+fn syncs_in_both_directions_stop_comparing_equal_files() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    user.write("tree/file", "file");
+    let sync_both_ways = || {
+        assert_eq!(user.changes("dfs:both-ways tree"), "");
+        assert_eq!(user.changes("tree dfs:both-ways"), "");
+        let local = user.path("tree/file").metadata().unwrap();
+        (local.ctime(), local.ctime_nsec())
+    };
+
+    user.run("sync tree dfs:both-ways").succeeds();
+    assert_eq!(sync_both_ways(), sync_both_ways());
 }

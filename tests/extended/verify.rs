@@ -1,6 +1,7 @@
 //! Tests `verify`, which checks every replica of a file's chunks.
 
-use dfs_tests::cluster::Cluster;
+use dfs_client::{Client, Selection, Verification};
+use dfs_tests::cluster::{Cluster, bytes};
 
 /// Tests guarantee A87 (`docs/reference/guarantees.md`).
 #[test]
@@ -27,4 +28,21 @@ fn verify_names_what_it_cannot_check() {
         "{}",
         result.stdout
     );
+}
+
+#[tokio::test]
+async fn the_progress_counts_the_trash_too_and_shared_data_once() {
+    let cluster = Cluster::shared();
+    cluster.put("measured/deleted", &bytes(300_000, 1));
+    cluster.put("measured/file", &bytes(1000, 2));
+    cluster.run(&["rm", "measured/deleted"]).succeeds();
+    cluster.run(&["cp", "measured/file", "measured/copy"]).succeeds();
+
+    let client = Client::connect(cluster.path()).await.unwrap();
+    let selection = Selection::Prefix("measured/".into());
+    let results = Verification::default();
+    client.verify_all(selection.text(), &results).await.unwrap();
+
+    assert_eq!(client.measure_verification(&selection).await.unwrap(), 301_000);
+    assert_eq!(results.distinct_bytes(), 301_000);
 }

@@ -35,7 +35,9 @@ mod read_lease;
 mod read_permit;
 mod reference;
 mod revocation;
+mod service;
 mod session;
+mod setting_edit;
 mod sign_on;
 mod small_file;
 mod snapshot;
@@ -65,11 +67,12 @@ use dfs_core::meta::MountOrigin;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    ClusterStatus, EndLeases, ExplainChunks, FindReferences, ForwardRequest, ListClaims,
-    ListDegradedFiles, ListDelegations, ListEvents, ListInSnapshot, ListNodes, ListQuotas,
-    ListRoots, ListSessions, ListWriters, LocateBlobs, LocateGroups, NodeHistory, OpenInSnapshot,
-    PermitRead, RenewLeases, RenewSession, ReportHost, ReportMirror, ReportWrites, ShowMirror,
-    ShowSettings, ShowSpace, ShowTime, StartLeases, SurveyCoding, WhoLeads,
+    ClusterStatus, EndLeases, ExplainChunks, FindLostFiles, FindReferences, ForwardRequest,
+    ListClaims, ListDegradedFiles, ListDelegations, ListEvents, ListInSnapshot, ListNodes,
+    ListQuotas, ListRoots, ListSessions, ListWriters, LocateBlobs, LocateGroups, NodeHistory,
+    OpenInSnapshot, PermitRead, RenewLeases, RenewSession, ReportHost, ReportMirror, ReportWrites,
+    ShowMirror, ShowService, ShowSettings, ShowSpace, ShowTime, StartLeases, SurveyCoding,
+    WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
@@ -100,6 +103,7 @@ const STORED_STATE_METHODS: &[u8] = &[
     LocateGroups::METHOD,
     LocateBlobs::METHOD,
     PermitRead::METHOD,
+    FindLostFiles::METHOD,
     OpenInSnapshot::METHOD,
     ListInSnapshot::METHOD,
     ListRoots::METHOD,
@@ -108,6 +112,7 @@ const STORED_STATE_METHODS: &[u8] = &[
     ReportWrites::METHOD,
     ListWriters::METHOD,
     ShowSpace::METHOD,
+    ShowService::METHOD,
     ListQuotas::METHOD,
     ListSessions::METHOD,
     ListClaims::METHOD,
@@ -198,6 +203,8 @@ pub struct NamespaceServer {
     pub expiring_keys: problem::KeyScanCache,
     /// The cached result of the last search for buckets whose mode admits everybody.
     pub open_buckets: problem::BucketScanCache,
+    /// Admits one edit of a setting at a time, while the cluster is at format level 4.
+    pub setting_edits: Arc<tokio::sync::Mutex<()>>,
     /// The keys of the identity providers.
     pub providers: Providers,
     /// The users who pause soon unless they sign in.

@@ -32,8 +32,8 @@ use dfs_core::meta::StorageNodes;
 use dfs_core::model::ScanKind;
 use dfs_core::repair::{
     Balancer, ClusterView, Converter, DegradedBlobs, DeletionHistory, DeletionPermit, GroupFacts,
-    HeartbeatPace, HostThrottle, KnownNodes, LateReplicas, NodeFacts, OrderLeases, OrderOutbox,
-    RepairBacklog, RepairPace, ScanSchedule, assess_audited, explain, needs_six_hosts,
+    HeartbeatPace, HostThrottle, KnownLosses, KnownNodes, LateReplicas, NodeFacts, OrderLeases,
+    OrderOutbox, RepairBacklog, RepairPace, ScanSchedule, assess_audited, explain, needs_six_hosts,
 };
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::checksum::Digest;
@@ -137,6 +137,8 @@ pub enum RepairMessage {
     Audited(AuditedPage),
     /// Reply with the blobs that lack the most replicas.
     Degraded(RpcReplyPort<DegradedBlobs>),
+    /// Reply with what is known of unreadable chunks, unless the nodes were not observed yet.
+    Losses(RpcReplyPort<Option<KnownLosses>>),
     /// Explain the state of the least healthy chunk in these groups. Only a leader replies.
     Explain(Vec<GroupFacts>, RpcReplyPort<Option<ChunkExplanation>>),
     /// This metadata node is no longer the leader. The scheduler forgets its progress.
@@ -745,6 +747,17 @@ impl RepairState {
         }
     }
 
+    fn known_losses(&self) -> Option<KnownLosses> {
+        let RepairProgress { observation, schedule, backlog, .. } = &self.progress;
+        let nodes = &observation.as_ref()?.nodes;
+
+        // The replicas on a node that registered after the last observation would seem lost.
+        let registry = self.arguments.raft.storage_nodes();
+        let is_current = registry.iter().all(|record| nodes.contains_key(&record.node));
+        let is_complete = schedule.swept().is_some() && !schedule.is_catching_up();
+        is_current.then(|| backlog.known_losses(nodes, is_complete))
+    }
+
     /// Summarises the progress of repair. Empty if this node is not the leader.
     fn summary(&self) -> RepairSummary {
         let progress = &self.progress;
@@ -882,6 +895,7 @@ impl Actor for RepairScheduler {
             }
             RepairMessage::Audited(page) => state.audited(&page, &me),
             RepairMessage::Degraded(port) => drop(port.send(state.degraded_blobs())),
+            RepairMessage::Losses(port) => drop(port.send(state.known_losses())),
             RepairMessage::Explain(groups, port) => state.explain(&groups, port),
             RepairMessage::Deposed => state.progress = RepairProgress::default(),
         }

@@ -20,6 +20,7 @@ mod equality;
 pub(super) mod kept_roots;
 mod leftovers;
 mod links;
+mod lost_copies;
 mod obstacle;
 mod preparation;
 mod region;

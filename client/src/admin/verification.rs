@@ -8,6 +8,7 @@
 
 mod nodes;
 mod report;
+mod size;
 
 pub use report::{AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport};
 

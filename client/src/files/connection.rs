@@ -18,7 +18,7 @@ use crate::files::cluster::ClusterFileStore;
 use crate::files::commit::StagedUpload;
 use crate::files::error::{ClientError, Subject};
 use crate::files::settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
-use dfs_core::types::id::{History, OperationId, RequestId};
+use dfs_core::types::id::{History, InodeId, OperationId, RequestId};
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
@@ -38,6 +38,7 @@ use own_sessions::OwnSessions;
 use peer_health::PeerHealth;
 use prepared::PreparedStock;
 use snapshot_pin::SnapshotPins;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use threads::TransferThreads;
@@ -75,6 +76,8 @@ pub(crate) struct ClientContext {
     pub(crate) sessions: Arc<OwnSessions>,
     /// Present if the client resolves each snapshot's name only once.
     pub(crate) snapshot_pins: Option<Arc<SnapshotPins>>,
+    /// For each mirror target, the cluster's losses at which none of its files was affected.
+    pub(crate) harmless_losses: Arc<Mutex<BTreeMap<InodeId, u64>>>,
     /// The space of the storage nodes, as a leader last reported it.
     pub(crate) known_space: Arc<Mutex<Option<NodesSpace>>>,
 }
@@ -98,6 +101,7 @@ impl ClientContext {
             peer_health: Arc::new(PeerHealth::new()),
             hedging: Arc::default(),
             digests: Arc::default(),
+            harmless_losses: Arc::default(),
             known_space: Arc::default(),
             sessions: Arc::default(),
             snapshot_pins: None,

@@ -3,6 +3,7 @@
 //! The changes that must follow a mount's deferred changes are in the module `change`.
 
 pub(crate) mod listing;
+mod lost_files;
 pub(crate) mod snapshot;
 pub(crate) mod snapshot_usage;
 mod usage;
@@ -17,6 +18,7 @@ use dfs_core::model::NameMatch;
 use dfs_core::types::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision, SessionId};
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::range::FileSpan;
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AttributeChange, DeleteFile, DeleteFiles, DeletedPage, EntryPage, ExtendedChange, Extent,
@@ -257,6 +259,18 @@ impl Tree {
         extended: Option<ExtendedChange>,
     ) -> Result<ListEntry, ClientError> {
         self.update(SetAttributes { target: target.into(), change, owner: None, extended }).await
+    }
+
+    /// Raises the ctime of a file to `time`, and changes nothing else.
+    ///
+    /// # Errors
+    /// The file does not exist, or this client may not change it.
+    pub async fn raise_ctime(&self, inode: InodeId, time: FileTime) -> Result<(), ClientError> {
+        let target = FileTarget::Inode(inode);
+        let change = AttributeChange::default();
+        let request = SetAttributes { target: target.clone(), change, owner: None, extended: None };
+        let request = RequestKey { time, ..self.new_key().await? }.of(request);
+        self.client.leader.ask_change(&request, Subject::File(&target)).await.map(drop)
     }
 
     /// Reserves ids for files that this client creates later. See

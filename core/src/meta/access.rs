@@ -27,6 +27,8 @@ mod listing;
 mod location;
 mod lock;
 pub mod lost_claim;
+mod lost_files;
+mod lost_lock;
 pub mod mirror;
 pub mod mirror_key;
 mod mirror_setup;
@@ -55,7 +57,7 @@ use crate::meta::cluster::revocation;
 use crate::meta::inode::history::Use;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::{Requester, Rules};
-use crate::meta::inode::{description, inodes, version};
+use crate::meta::inode::{description, inodes, unfinished, version};
 use crate::meta::record::Caller;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, ReadScope, StateError, StateReader};
@@ -359,6 +361,11 @@ impl<'v> Access<'v> {
         let Some(old_version) = version::find_old(self.view, None, revision)? else {
             return self.on_edited_revision(usage, revision, file_permit);
         };
+
+        // A version that S3 still serves is not history.
+        if unfinished::is_served(self.view, old_version.version.id(revision.inode))? {
+            return Ok(file_permit.unwrap_or(Permit::NONE));
+        }
 
         // Show an old version's name only if the caller may also list its former location.
         let former_rights = self.requester.on_old_version(self.view, &old_version)?;

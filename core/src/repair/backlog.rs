@@ -17,9 +17,10 @@ use crate::limit::{
 };
 use crate::model::WaitReason;
 use crate::placement::erasure::CodingStage;
-use crate::types::id::GroupId;
-use crate::wire::metadata::LackingChunks;
+use crate::types::id::{GroupId, InodeId, NodeId};
+use crate::wire::metadata::{Health, LackingChunks};
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 /// The repair that a group of chunks needs.
@@ -46,6 +47,8 @@ pub struct GroupNeeds {
     pub bytes_missing: u64,
     /// Total size of the missing replicas that can be copied from a live one, in bytes.
     pub bytes_to_copy: u64,
+    /// The file that contains the group. An upload has none.
+    pub file: Option<InodeId>,
     /// True if the file was deleted or replaced.
     pub removed: bool,
     /// True if a chunk of a deleted or replaced file has no live replica.
@@ -130,7 +133,7 @@ enum Urgency {
 #[must_use]
 pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
     let removed = group.purpose == FileStatus::Removed;
-    let mut needs = GroupNeeds { removed, ..GroupNeeds::default() };
+    let mut needs = GroupNeeds { removed, file: group.file, ..GroupNeeds::default() };
     if group.purpose == FileStatus::Gone {
         return needs;
     }
@@ -243,6 +246,19 @@ pub struct DegradedBlobs {
     pub blobs: Vec<(GroupId, LackingChunks)>,
     /// True if more blobs lack replicas.
     pub more: bool,
+}
+
+/// What the leader knows of unreadable chunks, without reading the state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KnownLosses {
+    /// True if the responding nodes can supply every chunk.
+    pub is_intact: bool,
+    /// A hash of the groups with lost chunks, and of the dead nodes. Absent without such groups.
+    pub fingerprint: Option<u64>,
+    /// The nodes that are not dead.
+    pub live: BTreeSet<NodeId>,
+    /// The live nodes that send heartbeats, and whose disks respond.
+    pub responding: BTreeSet<NodeId>,
 }
 
 /// The degraded chunks of one blob, summed over its groups in the backlog.
@@ -532,18 +548,10 @@ impl RepairBacklog {
     /// Counts the files that have a group in the backlog whose needs satisfy `predicate`.
     #[must_use]
     pub fn files_with(&self, predicate: impl Fn(&GroupNeeds) -> bool) -> u64 {
-        let mut previous_blob = None;
-        let mut files = 0;
-
-        // Groups are sorted by blob, so the groups of one file are adjacent.
-        for (&(blob, _), entry) in &self.groups {
-            if predicate(&entry.needs) && previous_blob != Some(blob) {
-                previous_blob = Some(blob);
-                files += 1;
-            }
-        }
-
-        files
+        let groups = self.groups.iter().filter(|(_, entry)| predicate(&entry.needs));
+        // An upload is not a file yet, so its blob stands for it.
+        let files = groups.map(|((blob, _), entry)| entry.needs.file.ok_or(*blob));
+        files.collect::<BTreeSet<_>>().len() as u64
     }
 
     /// Returns the blobs whose chunks have the fewest live replicas.
@@ -567,6 +575,42 @@ impl RepairBacklog {
         let blobs =
             blobs.into_iter().take(DEGRADED_BLOBS_MAX).map(|blob| (blob.first_group, blob.lacking));
         DegradedBlobs { blobs: blobs.collect(), more }
+    }
+
+    /// Summarises the lost chunks. `is_complete` is true if the scans have found all losses.
+    #[must_use]
+    pub fn known_losses(&self, nodes: &KnownNodes, is_complete: bool) -> KnownLosses {
+        let mut known = KnownLosses::default();
+        let mut facts = Vec::new();
+
+        // A full backlog drops losses, so hash their usual causes too.
+        for (node, state) in nodes {
+            if state.health != Health::Dead {
+                known.live.insert(*node);
+                facts.extend([u64::from(node.0), state.generation.into()]);
+            }
+            if state.health == Health::Alive && !state.disk_hangs {
+                known.responding.insert(*node);
+            }
+        }
+
+        if self.unreadable > 0 {
+            for ((blob, group), entry) in &self.groups {
+                if entry.is_unreadable() {
+                    facts.extend([blob.0, group.0.into(), entry.needs.chunks_unavailable.into()]);
+                }
+            }
+            let mut hasher = std::hash::DefaultHasher::new();
+            facts.hash(&mut hasher);
+            known.fingerprint = Some(hasher.finish());
+        }
+
+        // A group that only waits for a check may be a loss that is not assessed yet.
+        known.is_intact = is_complete
+            && self.unreadable == 0
+            && self.unverified == 0
+            && known.live == known.responding;
+        known
     }
 
     /// Returns the repair that each group in the backlog needs.

@@ -6,6 +6,7 @@
 
 use crate::limit::RECENT_WRITES_MAX;
 use crate::model::InventoryRecord;
+use crate::types::id::Epoch;
 use std::collections::BTreeMap;
 
 /// Maximum number of rounds between two queries about a chunk (exponential backoff).
@@ -31,7 +32,20 @@ pub struct WriteRound {
 
 impl RecentWrites {
     /// Records a finished write. Failed writes count too, as they may have stored the chunk.
+    ///
+    /// A write in a later epoch makes the chunk's earlier replicas garbage, so these are due again.
     pub fn handle_write(&mut self, record: InventoryRecord) {
+        if record.epoch > Epoch::FIRST && !record.chunk.index.group().is_parity() {
+            let first = InventoryRecord { epoch: Epoch::FIRST, ..record };
+            self.ages.range_mut(first..record).for_each(|(_, age)| *age = 0);
+
+            // A restart forgets the writes of the upload that this one resumes.
+            self.track(InventoryRecord { epoch: Epoch(record.epoch.0 - 1), ..record });
+        }
+        self.track(record);
+    }
+
+    fn track(&mut self, record: InventoryRecord) {
         if self.ages.len() < RECENT_WRITES_MAX {
             self.ages.insert(record, 0);
         } else {
@@ -96,6 +110,20 @@ mod tests {
         // No write precedes this second answer, so it ends the tracking.
         writes.handle_decided(&record(0));
         assert_eq!(writes.next_round().due, []);
+    }
+
+    #[test]
+    fn a_chunk_that_is_sent_again_makes_its_earlier_replicas_due() {
+        let in_epoch = |epoch| InventoryRecord { epoch: Epoch(epoch), ..record(0) };
+        let mut writes = RecentWrites::default();
+        writes.handle_write(in_epoch(1));
+        writes.handle_write(record(1));
+        for _ in 0..100 {
+            writes.next_round();
+        }
+
+        writes.handle_write(in_epoch(3));
+        assert_eq!(writes.next_round().due, [1, 2, 3].map(in_epoch));
     }
 
     /// If there are too many writes to track, the next round reports the overflow, once.

@@ -18,6 +18,7 @@ mod file;
 mod forward;
 mod joining;
 mod listing;
+mod lost_files;
 mod mirror;
 mod mirror_setup;
 mod mirrored_directory;
@@ -51,6 +52,7 @@ pub use file::*;
 pub use forward::*;
 pub use joining::*;
 pub use listing::*;
+pub use lost_files::*;
 pub use mirror::*;
 pub use mirror_setup::*;
 pub use mirrored_directory::*;
@@ -90,7 +92,7 @@ pub use crate::model::{
     path::*, permissions::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*,
     user::*,
 };
-pub use crate::model::{rights::*, scope::*, sign_on::*, temporary_key::*};
+pub use crate::model::{rights::*, scope::*, setting_edit::*, sign_on::*, temporary_key::*};
 
 /// A [commit](crate::model::Commit) as a client sends it, with the proofs of its upload.
 pub type Commit<U = UploadedBytes> = crate::model::Commit<U>;

@@ -16,7 +16,6 @@ use super::metadata::*;
 use crate::placement::class::ClassPreference;
 use crate::settings::ClusterSettings;
 use crate::types::id::{HolderId, InodeId, KeyId, NodeId, Role, SessionId};
-use crate::types::time::ClusterTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
@@ -136,13 +135,14 @@ crate::requests! {
         90  cluster_status        ClusterStatus             => ClusterSummary [Client, Metadata, Host] Observer;
         91  list_gateways         ListGateways              => Vec<SocketAddr> [Client, Metadata] User;
         92  node_history          NodeHistory               => NodeHealthHistory [Client, Metadata] Observer;
-        93  show_time             ShowTime                  => ClusterTime [Client, Metadata, Gateway, Host] User;
+        93  show_time             ShowTime                  => ShownTime [Client, Metadata, Gateway, Host] User;
         94  show_settings         ShowSettings              => ClusterSettings [Client, Metadata, Gateway, Host] User;
         95  change_settings       Once<ChangeSettings>      => ClusterSettings [Admin, Metadata] Admin;
         96  list_events           ListEvents                => Vec<(u64, Event)> [Client, Metadata] Observer;
         97  find_changes          FindReceipts              => FoundReceipts [Client, Metadata] Observer;
         98  explain_chunks        ExplainChunks             => ExplainedChunks [Client, Metadata] Observer;
         99  list_degraded         ListDegradedFiles         => DegradedFiles [Client, Metadata] Observer;
+        201 find_lost_files       FindLostFiles             => LostFiles [Client, Metadata] Lookup;
         100 count_copies          CountCopies               => CountedCopies [Client, Metadata, Host] Observer;
         101 assess_copies         AssessCopies              => AssessedCopies [Client, Metadata, Host] Observer;
         102 survey_coding         SurveyCoding              => CodingSurvey [Client, Metadata] Observer;
@@ -223,6 +223,7 @@ crate::requests! {
         163 show_admission        ShowAdmission             => AdmissionWaits [Admin] Admin;
         164 admit_key             Once<AdmitKey>            => bool [Admin] Admin;
         165 skip_revocation_lists SkipRevocationLists       => () [Admin] Admin;
+        200 confirm_recovery      ConfirmRecovery           => bool [Admin] Admin;
         166 set_key_host          SetKeyHost                => () [Client] Role;
 
         // Requests that wrap another one.
@@ -261,6 +262,14 @@ crate::requests! {
 
         // Reads of blobs with hidden bytes.
         195 permit_read           PermitRead                => ReadPermit [Client, Metadata] Read;
+
+        // Changes that are based on a setting's earlier value.
+        196 edit_setting          Once<EditSetting>         => () [Client, Metadata] Manage;
+
+        // Questions that come before other requests.
+        197 check_upload          CheckUpload               => () [Client, Metadata, Gateway] Write;
+        198 show_public_rights    ShowPublicRights          => PublicRights [Gateway] Role;
+        199 show_service          ShowService               => ServiceLevel [Client, Metadata, Gateway, Host] User;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -166,7 +166,7 @@ impl Fixture {
             panic!("the file exists");
         };
 
-        let now = admin.call(&metadata, &ShowTime {}).await.unwrap();
+        let now = admin.call(&metadata, &ShowTime {}).await.unwrap().time;
         let create_request =
             create_blob(NONCE, UploadTarget::Create(name("secret/secret-upload").into()));
         let admin_request =
@@ -359,6 +359,7 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
             ),
             case(by, ListLevel { start, prefix, after: None, limit: 9 }),
             case(by, create_blob(nonce(), upload.clone())),
+            case(by, CheckUpload { target: upload.clone(), size: 1 }),
             case(
                 by,
                 PrepareBlob {
@@ -491,6 +492,7 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
         ),
         case(By::Id, ListUsage { directory: fixture.directory, after: None }),
         case(By::Id, FindUnlinked { inodes: vec![fixture.deleted] }),
+        case(By::Id, FindLostFiles { revisions: vec![file.revision()] }),
         case(By::Id, FindUnchanged { revisions: vec![file.revision()] }),
         case(
             By::Id,
@@ -621,6 +623,7 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
         case(By::Nothing, WhoLeads {}),
         case(By::Nothing, DescribeNode {}),
         case(By::Nothing, ShowSettings {}),
+        case(By::Nothing, ShowService {}),
         case(By::Nothing, ShowTime {}),
         case(By::Nothing, ListGateways {}),
         case(By::Nothing, SurveyCoding { after: None }),
@@ -755,6 +758,17 @@ fn object_cases(fixture: &Fixture, user: &str) -> Vec<Case> {
             by,
             fixture.once(ChangeBucket { bucket, change: BucketChange::Acl(BucketAcl::new()) }),
         ),
+        case(
+            by,
+            fixture.once(EditSetting {
+                seen: SettingDigest::of(&()),
+                change: NewSetting::Bucket(ChangeBucket {
+                    bucket,
+                    change: BucketChange::Policy(None),
+                }),
+            }),
+        ),
+        case(by, CheckUpload { target: UploadTarget::Replace(key.path()), size: 1 }),
         case(by, fixture.once(RemoveBucket { bucket, keeps_files: true })),
         case(
             by,

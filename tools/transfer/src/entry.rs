@@ -41,6 +41,10 @@ pub struct FileNode {
     pub attributes: FileAttributes,
     /// Number of hard links to the file, including links outside the tree.
     pub links: u64,
+    /// The ctime, which no program can set back.
+    pub changed: FileTime,
+    /// True if the file is in a cluster that cannot supply its data.
+    pub is_lost: bool,
     pub origin: Origin,
 }
 
@@ -233,7 +237,9 @@ impl From<FileInfo> for FileNode {
         let size = file.size;
         let attributes = file.attributes;
         let links = file.links.into();
-        FileNode { size, attributes, links, origin: Origin::Stored(Box::new(file)) }
+        let changed = file.changed;
+        let origin = Origin::Stored(Box::new(file));
+        FileNode { size, attributes, links, changed, is_lost: false, origin }
     }
 }
 
@@ -244,6 +250,11 @@ impl FileNode {
             Origin::Local(_, attributes) => (**attributes).clone(),
             Origin::Stored(file) => (&**file).into(),
         }
+    }
+
+    /// True if this file changed after its copy did, so that equal mtimes prove nothing.
+    pub fn changed_after(&self, copy: &FileNode) -> bool {
+        self.attributes.file_type == FileType::Regular && self.changed > copy.changed
     }
 
     pub fn identity(&self) -> FileIdentity {

@@ -38,7 +38,7 @@ pub use preservation::{Direction, Fidelity, Preservation};
 pub use relay::Relay;
 pub use save::{SaveOptions, Saver, download_file, write_all};
 pub use side::Side;
-pub use stored::copy_within_cluster;
+pub use stored::{copy_within_cluster, lost_source};
 pub use upload::{UploadOptions, UploadedFile, Uploader};
 
 use dfs_client::IfUnreadable;

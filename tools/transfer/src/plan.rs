@@ -278,7 +278,12 @@ impl Planner {
     /// Plans a file that both trees have.
     fn compare(&mut self, path: NameBytes, source: FileNode, target: FileNode) {
         if self.rules.keeps_newer && target.attributes.modified > source.attributes.modified {
-            self.plan.unchanged += 1;
+            if target.is_lost {
+                let reason = "the target's file is newer, but its data is lost or on offline nodes";
+                self.plan.failures.push((path, Failure::new(FailureKind::Integrity, reason)));
+            } else {
+                self.plan.unchanged += 1;
+            }
             return;
         }
 
@@ -295,7 +300,11 @@ impl Planner {
         let attributes = self.preservation.of_existing(&source_attributes, &current);
         self.plan.omissions += self.preservation.omissions(&source_attributes, Some(&attributes));
 
-        let change = if type_differs || source.size != target.size {
+        let change = if type_differs
+            || source.size != target.size
+            || target.is_lost
+            || self.preservation.cannot_close(&current, &attributes)
+        {
             FileChange::Copy
         } else if !attributes.changes(&current) {
             FileChange::Nothing
@@ -312,7 +321,8 @@ impl Planner {
         // Before a file gets another owner, make sure that it has the source's bytes.
         let contents_may_differ = self.rules.compares_contents
             || attributes.owner != current.owner
-            || source.attributes.modified != target.attributes.modified;
+            || source.attributes.modified != target.attributes.modified
+            || source.changed_after(&target);
         let needs_comparison = change != FileChange::Copy && source.size > 0 && contents_may_differ;
 
         // A file with several names needs a step anyway, because its other names are linked to it.

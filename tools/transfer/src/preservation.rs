@@ -2,11 +2,13 @@
 //!
 //! | | a new entry gets from its source | an existing entry gets |
 //! |---|---|---|
-//! | from or to this machine | the mode | nothing; in a mirror, the mode |
-//! | within a cluster | everything | nothing; in a mirror, all but the owner |
+//! | from or to this machine | the mode | no permission that its source lacks; in a mirror, the mode |
+//! | within a cluster | everything | the same; in a mirror, all but the owner |
 //! | between clusters, and with `archive` | everything | everything |
 //!
-//! Only `archive` changes an existing root. Deliberately absent: disks and networks.
+//! Without `archive`, an existing root only closes to the users whom its source keeps out.
+//!
+//! Deliberately absent: disks and networks.
 
 use crate::entry::EntryAttributes;
 use crate::save::SaveOptions;
@@ -21,6 +23,8 @@ use rustix::process::{getegid, geteuid, getgroups};
 
 const SET_ID_BITS: u32 = 0o6000;
 const SET_GROUP_ID: u32 = 0o2000;
+const STICKY: u32 = 0o1000;
+const READ_BY_OTHERS: u32 = 0o044;
 const OWNER_BITS: u32 = 0o700;
 const GROUP_BITS: u32 = 0o070;
 const OTHER_BITS: u32 = 0o007;
@@ -199,11 +203,10 @@ impl Preservation {
         target: TargetDirectory,
     ) -> DirectoryGoal {
         if path.is_empty() && target == TargetDirectory::Existing && !self.is_archive {
+            let attributes = self.of_existing_root(source, current);
             // Do not count the owner: the advice to use `--archive` could give a home away.
-            return DirectoryGoal {
-                attributes: EntryAttributes { modified: None, ..current.clone() },
-                omissions: Omissions { owners: 0, ..self.omissions(source, Some(current)) },
-            };
+            let omissions = Omissions { owners: 0, ..self.omissions(source, Some(&attributes)) };
+            return DirectoryGoal { attributes, omissions };
         }
 
         let attributes = if target == TargetDirectory::New {
@@ -211,7 +214,44 @@ impl Preservation {
         } else {
             self.of_existing(source, current)
         };
-        DirectoryGoal { omissions: self.omissions(source, Some(&attributes)), attributes }
+        let outcome = if self.may_change_mode(current) { &attributes } else { current };
+        DirectoryGoal { omissions: self.omissions(source, Some(outcome)), attributes }
+    }
+
+    /// Closes an existing root to the classes of users that `source` keeps out.
+    ///
+    /// It may hold other people's files, so they keep their other permissions. A sticky directory,
+    /// such as `/tmp`, stays as it is.
+    fn of_existing_root(
+        &self,
+        source: &EntryAttributes,
+        current: &EntryAttributes,
+    ) -> EntryAttributes {
+        let mut root = EntryAttributes { modified: None, ..current.clone() };
+        let is_shared = current.mode.is_some_and(|mode| u32::from(mode) & STICKY != 0);
+        if is_shared || self.ignores_source() || !self.may_change_mode(current) {
+            return root;
+        }
+
+        if let Some(limit) = mode_limit(source, current) {
+            let closed_classes =
+                [GROUP_BITS, OTHER_BITS].into_iter().filter(|bits| limit & bits == 0);
+            remove_bits(&mut root, closed_classes.sum());
+        }
+        root
+    }
+
+    /// False for a local entry of another user.
+    fn may_change_mode(&self, current: &EntryAttributes) -> bool {
+        let user = self.user.ids.user;
+        self.saving().is_none() || user == 0 || current.owner.is_none_or(|owner| owner.user == user)
+    }
+
+    /// True if only a new file can take from others the permission to read that `goal` denies.
+    pub(crate) fn cannot_close(&self, current: &EntryAttributes, goal: &EntryAttributes) -> bool {
+        let readers =
+            |entry: &EntryAttributes| entry.posix_mode().map_or(0, u32::from) & READ_BY_OTHERS;
+        !self.may_change_mode(current) && readers(current) & !readers(goal) != 0
     }
 
     /// Returns the part of a directory's final `attributes` to set after its last entry.
@@ -278,7 +318,15 @@ impl Preservation {
     ) -> EntryAttributes {
         let modified = source.modified.filter(|_| !self.ignores_source());
         let mut entry = EntryAttributes { modified, ..current.clone() };
-        if preserve == Preserve::Nothing || self.ignores_source() {
+        if self.ignores_source() {
+            return entry;
+        }
+        if preserve == Preserve::Nothing {
+            // A directory keeps the bits that its owner needs, and those that restrict or inherit.
+            let kept_bits = STICKY | if entry.is_directory { OWNER_BITS | SET_ID_BITS } else { 0 };
+            if let Some(limit) = mode_limit(source, current) {
+                remove_bits(&mut entry, !(limit | kept_bits));
+            }
             return entry;
         }
 
@@ -331,16 +379,13 @@ impl Preservation {
 
     /// Gives `entry` the source's mode, and its access ACL if ACLs are copied.
     fn copy_permissions(&self, source: &EntryAttributes, entry: &mut EntryAttributes) {
-        let Some((safe_mode, posix_mode)) = source.mode.zip(source.posix_mode()) else { return };
+        let Some(mode) = mode_limit(source, entry) else { return };
         entry.mode = source.mode;
 
         if self.copies_everything() {
             entry.copy_extended(source, |name| name == ACCESS_ACL);
         } else if let Some(acl) = entry.acl() {
-            // Change the entry's own ACL as chmod(2) does. The source's mask is only safe for the
-            // source's ACL.
-            let has_same_acl = source.acl() == Some(acl.clone().with_mode(posix_mode));
-            entry.set_acl(&acl.with_mode(if has_same_acl { posix_mode } else { safe_mode }));
+            entry.set_acl(&acl.with_mode(mode.into()));
         }
     }
 
@@ -401,6 +446,30 @@ impl Preservation {
             directory_modes: copy.is_more_open_than(source).into(),
             unsupported: source.has_unsupported.into(),
         }
+    }
+}
+
+/// Returns the bits that chmod(2) may leave on `copy`. The source's mask is only safe for its ACL.
+fn mode_limit(source: &EntryAttributes, copy: &EntryAttributes) -> Option<u32> {
+    let (safe_mode, posix_mode) = source.mode.zip(source.posix_mode())?;
+    let has_same_acl = source.acl() == copy.acl().map(|acl| acl.with_mode(posix_mode));
+    Some(if has_same_acl { posix_mode } else { safe_mode }.into())
+}
+
+/// Clears bits of an entry's mode, as chmod(2) does.
+fn remove_bits(entry: &mut EntryAttributes, bits: u32) {
+    let default =
+        if entry.is_directory { FileMode::DEFAULT_DIRECTORY } else { FileMode::DEFAULT_FILE };
+    let old_mode = entry.posix_mode().unwrap_or(default);
+    let mode = FileMode::from(u32::from(old_mode) & !bits);
+    if mode == old_mode {
+        return;
+    }
+
+    let acl = entry.acl();
+    entry.mode = Some(mode);
+    if let Some(acl) = acl {
+        entry.set_acl(&acl.with_mode(mode));
     }
 }
 

@@ -12,7 +12,7 @@ use crate::observer::{Event, Outcome, PathResult, Transferred, TreeSize};
 use crate::plan::{DirectoryStep, FileStep, Plan, Planner, Rules};
 use crate::preservation::{Direction, Fidelity, Preservation};
 use crate::root::RootGuard;
-use crate::scan::{Role, Scan, describe_implicit_directories};
+use crate::scan::{Role, Scan, describe_implicit_directories, mark_lost_files};
 use crate::side::{ReadyDirectory, Side};
 use crate::surplus::{SURPLUS_PATHS_MAX, SurplusPaths};
 use crate::update::{FileUpdate, FileUpdates};
@@ -242,8 +242,17 @@ impl Run<'_> {
         let source = self.transfer.scan_source(roots.source, &self.exclusions);
         let target = Scan::new(self.transfer.target, Role::Target, roots.target, &self.exclusions);
         // Each `reading_*` future scans ahead, and fills the queue that the planner reads.
-        let (mut source, reading_source) = Feed::new(world, source, Some(self.transfer.source));
-        let (mut target, reading_target) = Feed::new(world, target, None);
+        let (mut source, reading_source) = Feed::new(world, source, async |entries| {
+            let Transfer { source, target, .. } = self.transfer;
+            // A copy within a cluster reads no data, so it would not notice a loss.
+            if self.transfer.options.goal != Goal::Verify && source.shares_cluster_with(target) {
+                mark_lost_files(source, entries).await?;
+            }
+            describe_implicit_directories(source, entries).await
+        });
+        let (mut target, reading_target) = Feed::new(world, target, async |entries| {
+            mark_lost_files(self.transfer.target, entries).await
+        });
 
         let Comparison { deletes, keeps_newer, compares_contents, .. } =
             options.comparison().unwrap_or_default();
@@ -693,20 +702,17 @@ struct Feed {
 impl Feed {
     /// Returns a queue of scanned entries, and the future that runs `scan` to fill it.
     ///
-    /// An empty page marks the end of the tree. If the tree is the `source`, its implicit
-    /// directories get their attributes.
+    /// An empty page marks the end of the tree. `complete` adds the facts that a scan lacks.
     fn new(
         world: &World,
         mut scan: Scan,
-        source: Option<&Side>,
+        complete: impl AsyncFn(&mut [Entry]) -> Result<(), Failure>,
     ) -> (Feed, impl Future<Output = Result<(), Failure>>) {
         let (sender, pages) = mpsc::channel(PAGES_AHEAD);
         let reading = async move {
             loop {
                 let mut entries = scan.next_entries(world).await?;
-                if let Some(source) = source {
-                    describe_implicit_directories(source, &mut entries).await?;
-                }
+                complete(&mut entries).await?;
 
                 let is_last = entries.is_empty();
                 if sender.send(entries).await.is_err() || is_last {

@@ -212,7 +212,10 @@ impl<'a> Saver<'a> {
             // Do not reuse a file that has just changed, or whose other names would change too.
             let affects_other_names =
                 copy.metadata()?.nlink() > 1 && attributes.changes_more_than_time(&current);
-            if affects_other_names || current.modified != Some(local_time) {
+            if affects_other_names
+                || current.modified != Some(local_time)
+                || preservation.cannot_close(&current, &attributes)
+            {
                 return Ok(false);
             }
 
@@ -283,7 +286,8 @@ impl<'a> Saver<'a> {
 
     /// Sets the remaining attributes of the symbolic link or special file at `out`.
     async fn update_attributes(&self, file: &FileInfo, out: &Path) -> Result<(), Failure> {
-        if self.preservation.existing() == Preserve::Nothing {
+        let has_mode = file.attributes.file_type != FileType::Symlink;
+        if self.preservation.existing() == Preserve::Nothing && !has_mode {
             return Ok(());
         }
 

@@ -19,6 +19,7 @@ use dfs_client::{ClientError, Listing};
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LIST_PAGE_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::{FileName, InvalidName, NameBytes};
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, ListEntry};
 use dfs_transport::world::World;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -126,6 +127,26 @@ pub async fn describe_implicit_directories(
         Ok(())
     });
     stream::iter(lookups).buffer_unordered(CHANGES_IN_FLIGHT_MAX).try_collect().await
+}
+
+/// Marks the files among `entries` whose data the cluster `side` cannot supply.
+pub async fn mark_lost_files(side: &Side, entries: &mut [Entry]) -> Result<(), Failure> {
+    let Side::Cluster(cluster) = side else { return Ok(()) };
+    let mut files = Vec::new();
+    for entry in &*entries {
+        if let Node::File(FileNode { origin: Origin::Stored(file), .. }) = &entry.node {
+            files.push(&**file);
+        }
+    }
+
+    let lost = cluster.tree.find_lost(&files).await?;
+    for entry in entries {
+        if let Node::File(FileNode { origin: Origin::Stored(file), is_lost, .. }) = &mut entry.node
+        {
+            *is_lost = lost.contains(&file.inode);
+        }
+    }
+    Ok(())
 }
 
 /// Turns a cluster's listing into entries, and adds the implicit directories.
@@ -340,6 +361,10 @@ pub fn node(path: &Path, metadata: &Metadata, links: Links) -> io::Result<Node> 
         size: metadata.len(),
         attributes: FileAttributes { mode: entry.mode, ..attributes(metadata)? },
         links: if links == Links::Followed { 1 } else { metadata.nlink() },
+        changed: FileTime(
+            metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec()),
+        ),
+        is_lost: false,
         origin: Origin::Local(LocalInode::of(metadata), Box::new(entry)),
     }))
 }

@@ -478,6 +478,12 @@ impl LocalSide {
             .map_err(|cause| Failure::local_file("change", &self.path(path), &cause))
     }
 
+    /// Raises the ctime of a regular file.
+    pub fn touch(&self, path: &NameBytes) -> Result<(), Failure> {
+        attribute::touch(&self.open(path, FileType::Regular)?)
+            .map_err(|cause| Failure::local_file("change", &self.path(path), &cause))
+    }
+
     /// Durably removes entries of one directory.
     ///
     /// Returns a result for each path: true if it was removed, false if it was already gone.

@@ -2,6 +2,7 @@
 
 use crate::entry::EntryAttributes;
 use crate::preservation::Preservation;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{ClientError, FileInfo, FileName, Preserve, Replace, Tree};
 use dfs_core::wire::metadata::ListEntry;
 
@@ -17,8 +18,15 @@ pub async fn copy_within_cluster(
     preservation: &Preservation,
 ) -> Result<FileInfo, ClientError> {
     let copy = tree.copy_preserving(file, name, replace, preservation.existing()).await?;
-    complete(tree, &copy, &file.into(), preservation).await?;
+    complete_new(tree, &copy, &file.into(), preservation).await?;
     Ok(copy)
+}
+
+/// Returns the failure for a copy within a cluster, if the source's data is lost.
+#[must_use]
+pub fn lost_source(name: &FileName) -> Failure {
+    let message = format!("{name} cannot be read: its data is lost or on offline nodes");
+    Failure::new(FailureKind::Integrity, message)
 }
 
 /// Returns true unless [`complete`] would change the attributes of other hard links too.
@@ -33,7 +41,20 @@ pub(crate) fn may_complete(
     copy.links <= 1 || !preservation.of_existing(source, &current).changes_more_than_time(&current)
 }
 
-/// Gives `copy` the attributes of `source` that its commit could not set.
+/// Gives a new `copy` the attributes of `source` that its commit could not set.
+pub async fn complete_new(
+    tree: &Tree,
+    copy: &FileInfo,
+    source: &EntryAttributes,
+    preservation: &Preservation,
+) -> Result<(), ClientError> {
+    if preservation.existing() != Preserve::Nothing {
+        complete(tree, copy, source, preservation).await?;
+    }
+    Ok(())
+}
+
+/// Updates the attributes of `copy`, which has the bytes of `source`.
 ///
 /// Returns true if it lacked any. Most files lack none, and need no request.
 pub async fn complete(
@@ -42,12 +63,17 @@ pub async fn complete(
     source: &EntryAttributes,
     preservation: &Preservation,
 ) -> Result<bool, ClientError> {
-    if preservation.existing() == Preserve::Nothing {
-        return Ok(false);
-    }
+    let current = EntryAttributes::from(copy);
+    let attributes = preservation.of_existing(source, &current);
+    let outcome = set_attributes(tree, &ListEntry::File(copy.clone()), &attributes).await;
 
-    let attributes = preservation.of_existing(source, &copy.into());
-    set_attributes(tree, &ListEntry::File(copy.clone()), &attributes).await
+    // In a plain copy, another mtime is no change to report, and a user may be unable to set it.
+    let is_minor = preservation.existing() == Preserve::Nothing
+        && !attributes.changes_more_than_time(&current);
+    match outcome {
+        Ok(_) | Err(ClientError::Refused(_)) if is_minor => Ok(false),
+        outcome => outcome,
+    }
 }
 
 /// Sets the attributes that are present in `new`. Returns true if any differed.

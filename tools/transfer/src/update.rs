@@ -12,7 +12,7 @@ use crate::preservation::Preservation;
 use crate::relay::Relay;
 use crate::save::{Saver, write_all};
 use crate::side::{ClusterSide, LocalSide, Side, relative};
-use crate::stored::{complete, copy_within_cluster, may_complete};
+use crate::stored::{complete, copy_within_cluster, lost_source, may_complete};
 use crate::upload::{UploadMemory, UploadOptions, Uploader};
 use crate::{Goal, Transfer, contents};
 use dfs_client::failure::{Failure, FailureKind, of_upload};
@@ -185,8 +185,7 @@ impl<'a> FileUpdates<'a> {
         let is_similar = copy.size == source.size
             && copy.attributes.file_type == source.attributes.file_type
             && copy.attributes.modified == source.attributes.modified;
-        let is_blocked_by_links = self.preservation.existing() == Preserve::All
-            && !may_complete(&copy, &attributes, &self.preservation);
+        let is_blocked_by_links = !may_complete(&copy, &attributes, &self.preservation);
         if !is_similar || !is_blocked_by_links {
             return Err(conflict);
         }
@@ -218,7 +217,7 @@ impl<'a> FileUpdates<'a> {
             }
             _ => contents::share_chunks(&to.client, stored(source), &copy).await?,
         };
-        if !is_equal {
+        if !is_equal || !to.client.is_readable(&copy).await? {
             return Err(file.conflict);
         }
 
@@ -288,15 +287,45 @@ impl<'a> FileUpdates<'a> {
         }
 
         match change {
-            FileChange::Nothing => Ok(FileUpdate::new(identity, Outcome::Unchanged)),
+            FileChange::Nothing => {
+                if !is_dry_run {
+                    self.record_comparison(step).await;
+                }
+                Ok(FileUpdate::new(identity, Outcome::Unchanged))
+            }
             FileChange::Attributes => {
                 if !is_dry_run {
                     self.set_attributes(step).await?;
                 }
                 Ok(FileUpdate::new(identity, Outcome::Updated))
             }
+            FileChange::Copy if step.source.is_lost => Err(lost_source(&stored(&step.source).name)),
             FileChange::Copy if is_dry_run => Ok(FileUpdate::new(None, Outcome::Copied)),
             FileChange::Copy => self.copy(step, progress).await,
+        }
+    }
+
+    /// Raises the ctime of a target that was compared because of its source's later ctime.
+    ///
+    /// If that fails, the next run only compares the files again.
+    async fn record_comparison(&self, step: &FileStep) {
+        let FileStep { path, source, target: Some(copy), needs_comparison: true, .. } = step else {
+            return;
+        };
+        if !source.changed_after(copy) {
+            return;
+        }
+
+        match self.transfer.target {
+            // Use the source's ctime, so that a sync in the other direction compares nothing either.
+            Side::Cluster(to) => {
+                drop(to.tree.raise_ctime(stored(copy).inode, source.changed).await)
+            }
+            Side::Local(to) => {
+                let to = to.clone();
+                let path = path.clone();
+                drop(blocking(self.transfer.world, move || to.touch(&path)).await);
+            }
         }
     }
 

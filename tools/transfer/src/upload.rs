@@ -18,6 +18,7 @@ use dfs_client::{
 };
 use dfs_core::limit::{BLOCK_BYTES, CLIENT_IN_FLIGHT_BYTES};
 use dfs_core::model::EntryKind;
+use dfs_core::types::time::FileTime;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{FileType, ListEntry};
 use dfs_transport::world::World;
@@ -88,15 +89,17 @@ struct LocalFile<'a> {
     path: &'a Path,
     /// Whether `path` may be a symbolic link.
     links: Links,
+    /// The ctime.
+    changed: FileTime,
 }
 
 impl LocalFile<'_> {
     /// Returns the cluster's file of the requested name, if it is readable and equal.
     ///
     /// Compares the contents. Only an upload that may replace files goes by the size and the
-    /// modification time, as `sync` does, unless `request.resume` is [`Resume::AnyTime`].
+    /// times, as `sync` does, unless `request.resume` is [`Resume::AnyTime`].
     async fn find_same(&self, world: &World, client: &Client) -> Result<Option<FileInfo>, Failure> {
-        let LocalFile { request, size, path, links } = *self;
+        let LocalFile { request, size, path, links, changed } = *self;
         let Some(size) = size else { return Ok(None) };
         let file = match client.tree().stat(request.name.clone()).await {
             Ok(file) => file,
@@ -122,10 +125,14 @@ impl LocalFile<'_> {
         // Before a file gets another owner, make sure that it has the source's bytes.
         let owner = request.attributes.owner;
         let changes_owner = owner.is_some() && owner != file.attributes.owner;
-        let is_same = if !may_replace || request.resume == Resume::AnyTime || changes_owner {
+        let has_same_time = file.attributes.modified == request.attributes.modified;
+        let may_hide_change = has_same_time && changed > file.changed;
+        let compares_contents =
+            !may_replace || request.resume == Resume::AnyTime || changes_owner || may_hide_change;
+        let is_same = if compares_contents {
             equals_local(world, StoredFile { client, info: &file }, path, links).await?
         } else {
-            file.attributes.modified == request.attributes.modified
+            has_same_time
         };
         if !is_same {
             return Ok(None);
@@ -229,14 +236,13 @@ impl Uploader<'_> {
 
         let is_reusable = |file: &FileInfo| stored::may_complete(file, &attributes, preservation);
         let (file, mut outcome) = match source {
-            Some(source) => self.upload_regular(path, source, request, is_reusable).await?,
+            Some(source) => self.upload_regular(path, node, source, request, is_reusable).await?,
             None => self.upload_special(path, request, is_reusable).await?,
         };
 
-        // An equal file may lack attributes too, if an earlier run was interrupted here.
-        let was_incomplete =
-            stored::complete(client.tree(), &file, &attributes, preservation).await?;
-        if was_incomplete && outcome == Outcome::Unchanged {
+        if outcome == Outcome::Copied {
+            stored::complete_new(client.tree(), &file, &attributes, preservation).await?;
+        } else if stored::complete(client.tree(), &file, &attributes, preservation).await? {
             outcome = Outcome::Updated;
         }
         Ok(UploadedFile { file, outcome, omissions: preservation.omissions(&attributes, None) })
@@ -246,12 +252,19 @@ impl Uploader<'_> {
     async fn upload_regular(
         &self,
         path: &Path,
+        node: &FileNode,
         source: FileSource,
         request: UploadRequest<'_>,
         is_reusable: impl Fn(&FileInfo) -> bool,
     ) -> Result<(FileInfo, Outcome), Failure> {
         let Uploader { world, client, links, skips_equal_files, .. } = *self;
-        let local = LocalFile { request: &request, size: source.size(), path, links };
+        let local = LocalFile {
+            request: &request,
+            size: source.size(),
+            path,
+            links,
+            changed: node.changed,
+        };
 
         // Look for an equal file before an upload that could replace it. Any other upload fails at
         // once if the name is taken, so it can do the lookup afterwards. That saves a request for
@@ -383,7 +396,8 @@ async fn find_same_special(
     }
 
     let is_same = content.is_empty()
-        || client.verified_prefix(&file, Cursor::new(content.clone())).await? == file.size;
+        || client.verified_prefix(&file, Cursor::new(content.clone())).await? == file.size
+            && client.is_readable(&file).await?;
     Ok(is_same.then_some(file))
 }
 

@@ -1,15 +1,18 @@
 //! Tells clients which storage nodes hold a file's chunks.
 
 use super::NamespaceServer;
+use crate::metadata::repair_scheduler::RepairMessage;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::meta::{Access, Caller, MetadataError};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::Permission;
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::{
-    FoundEntry, GroupLocations, GroupPage, LocateBlobs, LocateGroups, LocatedBlob, OpenedEntry,
+    FindLostFiles, FoundEntry, GroupLocations, GroupPage, LocateBlobs, LocateGroups, LocatedBlob,
+    LostFiles, OpenedEntry,
 };
 use std::collections::BTreeSet;
+use tokio::time::Instant;
 
 impl NamespaceServer {
     /// Returns the locations of a blob's chunks, with read tokens for `client`.
@@ -35,6 +38,19 @@ impl NamespaceServer {
                 Ok(LocatedBlob { blob, locations: self.with_tokens(groups, client)? })
             })
             .collect()
+    }
+
+    /// Returns the requested files that cannot be read.
+    pub(super) async fn find_lost_files(
+        &self,
+        request: FindLostFiles,
+        client: &Caller,
+        deadline: Instant,
+    ) -> Result<LostFiles, Refusal> {
+        self.raft.check_leadership()?;
+        let known = self.repair.slot.ask(RepairMessage::Losses, deadline).await?;
+        let known = known.ok_or(Refusal::Unavailable)?;
+        self.read(client, move |access| access.find_lost_files(&request, &known)).await
     }
 
     /// Looks up a file or directory. If a file has only one chunk group, also locates its chunks.

@@ -8,10 +8,12 @@ use dfs_core::wire::membership::{CheckWrites, InventoryRecord};
 use dfs_engine::chunk_store::DeletionCounts;
 use dfs_transport::leader::MetadataLeader;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// Pause between two rounds.
 const INTERVAL: Duration = Duration::from_secs(10);
+/// The shortest pause before a round that a full disk starts early.
+const EARLY_PAUSE: Duration = Duration::from_millis(250);
 
 impl ScrubArguments {
     /// Periodically asks the metadata leader which recently written chunks are garbage.
@@ -19,7 +21,9 @@ impl ScrubArguments {
         let leader = self.leader();
 
         loop {
-            sleep(INTERVAL).await;
+            if timeout(INTERVAL, self.node.write_check.notified()).await.is_ok() {
+                sleep(EARLY_PAUSE).await;
+            }
 
             let round = self.node.writes.lock().next_round();
             if round.has_overflowed {

@@ -263,6 +263,10 @@ impl CopyArgs {
         file: &FileInfo,
         to: &FileName,
     ) -> Result<(), Failure> {
+        if !client.tree().find_lost(&[file]).await?.is_empty() {
+            return Err(dfs_transfer::lost_source(from));
+        }
+
         let fidelity = if self.preservation.archive { Fidelity::Archive } else { Fidelity::Plain };
         let preservation = Preservation::new(Direction::WithinCluster, fidelity);
         let copy =

@@ -24,9 +24,10 @@ Examples:
   dfs-cli sync prod:photos spare:photos
 
 The contents of SOURCE are copied into TARGET; trailing slashes make no difference. Files with \
-the same size and modification time are considered identical. Modification times, permissions, \
-symbolic links, hard links and empty directories are preserved. An existing TARGET keeps its own \
-owner and permissions, unless you use --archive. To resume, run the same command again.
+the same size and modification time are skipped, unless the source has changed since it was \
+copied, or the copy's data is lost. Modification times, permissions, \
+symbolic links, hard links and empty directories are preserved. Without --archive, an existing \
+TARGET keeps its owner, and gains no permissions. To resume, run the same command again.
 
 --delete never removes excluded files, and removes nothing if any path failed or vanished (exit \
 code 24). It refuses a SOURCE that contains no files. A directory replaces a file with the same \

@@ -262,13 +262,16 @@ impl UploadArgs {
             self.upload_file(world, client, path, request, &progress).await
         };
         if let Ok(upload) = &outcome {
-            let is_unchanged = upload.outcome == Outcome::Unchanged;
-            if !is_unchanged {
+            if upload.outcome == Outcome::Copied {
                 progress.finish("uploaded");
             }
             if !self.quiet && !self.json {
-                if is_unchanged {
-                    progress.remark(format_args!("{name} is up to date"));
+                match upload.outcome {
+                    Outcome::Unchanged => progress.remark(format_args!("{name} is up to date")),
+                    Outcome::Updated => {
+                        progress.remark(format_args!("updated the attributes of {name}"))
+                    }
+                    _ => {}
                 }
                 note_omissions(upload.omissions, self.preservation.archive);
             }

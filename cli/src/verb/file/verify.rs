@@ -19,10 +19,9 @@ use dfs_client::{
 use dfs_core::types::id::NodeName;
 use dfs_core::types::name::FileName;
 use dfs_core::types::unit::ByteCount;
-use dfs_core::wire::metadata::ListEntry;
 use std::pin::pin;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -135,21 +134,15 @@ impl VerifyArgs {
             let Selection::File(name) = &selection else {
                 return client.verify_all(prefix, results).await;
             };
-            if let Some(ListEntry::File(file)) = client.tree().find(name.clone()).await? {
-                progress.started(Some(file.size));
-            }
             client.verify_name(name, results).await
         });
 
-        // The progress display needs a directory's total size. Count it while the verification
-        // runs.
-        let mut total =
-            pin!(async { client.tree().count_all(std::slice::from_ref(prefix)).await.ok() });
-        let mut is_counting = !selection.is_file();
+        // The progress display needs the total size. Count it while the verification runs.
+        let mut total = Box::pin(client.measure_verification(&selection));
+        let mut is_counting = !self.quiet && !self.json;
         let mut reported_bytes = 0;
-        if is_counting {
-            progress.started(None);
-        }
+        let mut next_update = Instant::now() + PROGRESS_INTERVAL;
+        progress.started(None);
 
         // Drive the verification and the count, and update the progress display at intervals.
         loop {
@@ -157,11 +150,12 @@ impl VerifyArgs {
                 biased;
                 result = &mut work => return Ok(result?),
                 total = &mut total, if is_counting => {
-                    progress.started(total.map(|size| size.bytes));
+                    progress.started(total.ok());
                     is_counting = false;
                 }
-                () = sleep(PROGRESS_INTERVAL) => {
-                    let bytes = results.bytes();
+                () = sleep_until(next_update) => {
+                    next_update = Instant::now() + PROGRESS_INTERVAL;
+                    let bytes = results.distinct_bytes();
                     progress.advanced(bytes - reported_bytes);
                     reported_bytes = bytes;
                 }

@@ -84,7 +84,7 @@ impl Walk<'_> {
                 }
             }
             FileStart::Placed(file) if has_equal_attributes(&file, goal.info) => {}
-            FileStart::Placed(file) => self.write_attributes(file.inode, goal).await?,
+            FileStart::Placed(file) => self.write_attributes(&file, goal).await?,
             FileStart::New(None) => self.create_file(path, goal).await?,
             FileStart::New(Some(file)) => Box::pin(self.recreate_file(path, goal, &file)).await?,
         }
@@ -93,8 +93,8 @@ impl Walk<'_> {
 
     /// Tries to reuse an existing target file as the copy of the source file `goal`.
     ///
-    /// Returns false if the files differ in type or contents, or if either has hard links. An
-    /// object version must also have the right headers and digests.
+    /// Returns false if the files differ in type or contents, if either has hard links, or if the
+    /// target's data is lost. An object version must also have the right headers and digests.
     pub(super) async fn adopt(
         &self,
         live_file: &FileInfo,
@@ -106,6 +106,9 @@ impl Walk<'_> {
         if !may_be_equal || live_file.links > 1 {
             return Ok(false);
         }
+        if !self.target.find_lost(&[live_file]).await?.is_empty() {
+            return Ok(false);
+        }
 
         let trees = Sides { source: &self.source, target: &self.target };
         let files = Sides { source: goal.info, target: live_file };
@@ -114,7 +117,7 @@ impl Walk<'_> {
             return Ok(false);
         }
 
-        match self.write_attributes(live_file.inode, goal).await {
+        match self.write_attributes(live_file, goal).await {
             Err(MirrorError::Local(error)) if error.is_sealed() => Ok(false),
             result => result.map(|()| true),
         }
@@ -144,7 +147,7 @@ impl Walk<'_> {
         if has_new_bytes {
             self.write_pieces(live_file.inode, goal, Some(known_file), 0).await?;
         }
-        self.write_attributes(live_file.inode, goal).await?;
+        self.write_attributes(&live_file, goal).await?;
         Ok(live_file.inode)
     }
 
@@ -177,6 +180,7 @@ impl Walk<'_> {
                 );
                 let commit = Commit {
                     ranges: first_piece.ranges,
+                    is_unfinished: *goal.info.is_unfinished,
                     ..Commit::whole(target, Expect::Any, goal.info.size)
                 };
                 self.commit(goal.info, commit).await?
@@ -189,7 +193,7 @@ impl Walk<'_> {
             if first_piece.end < goal.info.size {
                 self.write_pieces(file.inode, goal, None, first_piece.end).await?;
             }
-            self.write_attributes(file.inode, goal).await?;
+            self.write_attributes(&file, goal).await?;
         }
 
         if is_direct { Ok(()) } else { Box::pin(self.publish(file.inode, path, goal)).await }
@@ -205,7 +209,7 @@ impl Walk<'_> {
         let has_new_bytes = goal.trace.and_then(|trace| trace.commit) != known_file.commit;
         if !has_new_bytes && goal.info.links == 1 {
             let file = self.copy_locally(&known_file.copy, path.clone(), goal).await?;
-            return self.write_attributes(file.inode, goal).await;
+            return self.write_attributes(&file, goal).await;
         }
 
         let work_name = work_name_of(goal.info);
@@ -221,7 +225,7 @@ impl Walk<'_> {
             if has_new_bytes {
                 self.write_pieces(file.inode, goal, Some(known_file), 0).await?;
             }
-            self.write_attributes(file.inode, goal).await?;
+            self.write_attributes(&file, goal).await?;
         }
         self.publish(file.inode, path, goal).await
     }
@@ -236,7 +240,7 @@ impl Walk<'_> {
         if goal.region.has_versioning {
             let file = self.target.stat(FileTarget::Inode(work_file)).await?;
             let version = self.copy_locally(&file, path.clone(), goal).await?;
-            self.write_attributes(version.inode, goal).await?;
+            self.write_attributes(&version, goal).await?;
 
             // Quotas count both files, so keep the work file only for other hard links.
             if goal.info.links == 1 {
@@ -279,7 +283,8 @@ impl Walk<'_> {
             modified: Some(interim_mtime(goal.info)),
             ..AttributeChange::default()
         };
-        Box::pin(FileCopy::to_name(&self.target, file, to, Replace::Any, change).run()).await
+        let copy = FileCopy::to_name(&self.target, file, to, Replace::Any, change);
+        Box::pin(copy.with_completion_of(goal.info).run()).await
     }
 
     /// Copies the changed ranges from offset `start` on into `copy`, and sets its size.
@@ -305,6 +310,7 @@ impl Walk<'_> {
             let commit = Commit {
                 ranges,
                 mode: CommitMode::InPlace,
+                is_unfinished: *original.is_unfinished,
                 ..Commit::whole(CommitTarget::Inode(copy), Expect::Any, original.size)
             };
 
@@ -419,11 +425,15 @@ impl Walk<'_> {
     /// Gives a copy the source file's attributes and digests, which marks it as complete.
     async fn write_attributes(
         &self,
-        inode: InodeId,
+        copy: &FileInfo,
         goal: GoalFile<'_>,
     ) -> Result<(), MirrorError> {
+        if awaits_finish(copy, goal.info) {
+            self.commit(goal.info, Commit::finish(copy.inode)).await?;
+        }
+
         let request = SetMirroredFacts {
-            inode,
+            inode: copy.inode,
             attributes: goal.info.attributes,
             extended: goal.info.extended.clone(),
             digests: goal.trace.and_then(|trace| trace.digests.clone()),
@@ -449,7 +459,14 @@ fn interim_mtime(original: &FileInfo) -> FileTime {
 }
 
 pub(super) fn has_equal_attributes(copy: &FileInfo, original: &FileInfo) -> bool {
-    copy.attributes == original.attributes && copy.extended == original.extended
+    copy.attributes == original.attributes
+        && copy.extended == original.extended
+        && !awaits_finish(copy, original)
+}
+
+/// Returns true if a program has finished a source file since an earlier round copied it.
+pub(super) fn awaits_finish(copy: &FileInfo, original: &FileInfo) -> bool {
+    *copy.is_unfinished && !*original.is_unfinished
 }
 
 /// A commit at the target with bytes from the source.

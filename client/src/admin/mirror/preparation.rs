@@ -247,7 +247,14 @@ impl Client {
             return Ok(());
         }
 
-        let item = prepared.unwrap_or(&step.item).clone();
+        // Level 4 stores only broad rights. A plan narrows those of `anonymous` again.
+        let mut item = prepared.unwrap_or(&step.item).clone();
+        if let SetupItem::Grant { principal, rights, .. } = &mut item
+            && principal.is_anonymous()
+        {
+            *rights = rights.broadened();
+        }
+
         let request = RecordPrepared { root, item, is_prepared: prepared.is_some() };
         self.context.ask_once(&request, Subject::Cluster).await
     }
@@ -279,11 +286,13 @@ impl Client {
                     if is_withdrawal { MembershipChange::Remove } else { MembershipChange::Add };
                 self.users().set_membership(&group, &[user], membership).await.map(drop)
             }
-            SetupItem::Grant { directory, principal, rights } if is_withdrawal => self
-                .grants()
-                .revoke(FileTarget::Inode(directory), principal, rights)
-                .await
-                .map(drop),
+            SetupItem::Grant { directory, principal, rights } if is_withdrawal => {
+                let rights = if principal.is_anonymous() { rights.broadened() } else { rights };
+                self.grants()
+                    .revoke(FileTarget::Inode(directory), principal, rights)
+                    .await
+                    .map(drop)
+            }
             SetupItem::Grant { directory, principal, rights } => {
                 self.grants().grant(FileTarget::Inode(directory), principal, rights).await.map(drop)
             }

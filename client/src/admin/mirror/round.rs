@@ -8,6 +8,7 @@
 //! sessions cannot complete an older goal, and later ones refuse to. Only then are the abandoned
 //! snapshots deleted. See ADR 0102.
 
+use super::lost_copies::LostCopies;
 use super::walk::{CommonSnapshots, RoundPlan, Walk};
 use super::{MirrorError, Mirrors};
 use crate::admin::rollback::RollbackRequest;
@@ -291,6 +292,16 @@ impl Mirrors {
                 fencing::abandoned_goals(snapshots?, &source_root.author, goal.id, last_goal)
                     .ok_or(MirrorRefusal::Superseded)?;
 
+            let bytes_max = limits.differences_bytes;
+            let mut lost = LostCopies::default();
+            if let Some(checkpoint) = checkpoint.filter(|_| base.is_some()) {
+                let root = status.place.root;
+                lost = LostCopies::find(&target.tree, root, checkpoint.number, bytes_max)
+                    .boxed()
+                    .await?;
+            }
+            let differences = lost.extend(differences?, bytes_max);
+
             let mut plan = RoundPlan {
                 goal: round.goal,
                 goal_root: Revision {
@@ -300,7 +311,9 @@ impl Mirrors {
                 target_root: status.place.root,
                 first_commit: round.first_commit,
                 common: None,
-                changed_names: differences?.map(|differences| ChangedNames::new(&differences)),
+                changed_names: differences.map(|differences| ChangedNames::new(&differences)),
+                lost_copies: lost.files,
+                is_resumed: role.round.is_some(),
             };
             if let Some(base) = &base {
                 plan.common = checkpoint.map(|checkpoint| CommonSnapshots {

@@ -64,6 +64,10 @@ pub(super) struct RoundPlan {
     pub common: Option<CommonSnapshots>,
     /// The names that may have changed since the last round. With `None`, all names are compared.
     pub changed_names: Option<ChangedNames>,
+    /// The checkpoint's files that cannot be read, and so count as never copied.
+    pub lost_copies: BTreeSet<InodeId>,
+    /// True if an earlier run may have begun this round.
+    pub is_resumed: bool,
 }
 
 /// The two snapshots, one in each cluster, that the last round left with equal contents.
@@ -205,6 +209,7 @@ impl<'p> Walk<'p> {
     /// Changes the target until it equals the source snapshot. Stops at the first error.
     pub async fn run(mut self) -> Result<(), MirrorError> {
         self.originals.load(self.plan.common.is_some()).await?;
+        self.prepare_for_lost_copies().await?;
         self.visit_tree().await?;
 
         let pending_files = self.pending_links.get_mut().files();
@@ -664,6 +669,7 @@ impl<'p> Walk<'p> {
             Revision { inode: self.plan.target_root.in_snapshots(), commit: common.checkpoint };
         let request = OpenInSnapshot { start, name: Some(name.clone()) };
         match self.target.open_in_snapshot(&request).await?.entry {
+            Some(copy) if self.plan.lost_copies.contains(&copy.inode()) => Ok(None),
             Some(copy) if is_directory(&copy) == is_directory(goal_entry) => {
                 Ok(Some(KnownEntry { in_base, commit: trace.commit, copy, path: name }))
             }
@@ -903,9 +909,13 @@ impl<'p> Walk<'p> {
         region: &Region,
         name: &str,
     ) -> Result<Option<FileInfo>, ClientError> {
+        Ok(self.target.find(self.work_entry(region, name)?).await?.and_then(file_of))
+    }
+
+    /// Returns the path of `name` in the work directory, which need not exist.
+    pub fn work_entry(&self, region: &Region, name: &str) -> Result<FileTarget, ClientError> {
         let name = FileName::new(format!("{}/{name}", self.plan.goal.work_directory()))?;
-        let path = FilePath::in_directory(region.root, name);
-        Ok(self.target.find(FileTarget::Path(path)).await?.and_then(file_of))
+        Ok(FileTarget::Path(FilePath::in_directory(region.root, name)))
     }
 
     /// Removes the work directory, if this run or an earlier one created it.

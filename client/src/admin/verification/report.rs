@@ -41,6 +41,8 @@ pub struct VerificationReport {
     pub copies_to_make: u64,
     /// Total size of the checked file contents, in bytes.
     pub bytes: u64,
+    /// The part of `bytes` that had already been checked for another file.
+    pub shared_bytes: u64,
     /// The replica counts of each storage node.
     pub nodes: BTreeMap<NodeId, CopyCounts>,
     /// The first files with damaged or missing replicas, at most 1000.
@@ -113,10 +115,11 @@ impl Verification {
         self.0.lock().clone()
     }
 
-    /// Returns how many bytes of the files are verified.
+    /// Returns how many bytes were verified. Data that several files share counts once.
     #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.0.lock().bytes
+    pub fn distinct_bytes(&self) -> u64 {
+        let report = self.0.lock();
+        report.bytes - report.shared_bytes
     }
 
     pub(super) fn add_group(&self, group: &CheckedGroup) {
@@ -134,7 +137,9 @@ impl Verification {
 
     /// Counts bytes whose replicas were already checked for another file.
     pub(super) fn add_already_checked(&self, bytes: u64) {
-        self.0.lock().bytes += bytes;
+        let mut report = self.0.lock();
+        report.bytes += bytes;
+        report.shared_bytes += bytes;
     }
 
     /// Counts a file that was permanently deleted during the verification.

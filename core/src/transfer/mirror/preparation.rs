@@ -12,7 +12,10 @@ mod warning;
 
 pub use warning::SetupWarning;
 
-use crate::model::{BucketName, DeletedSettings, Principal, Quota, Rights, SetupItem, SetupKey};
+use crate::model::{
+    BucketChange, BucketName, BucketPolicy, DeletedSettings, Principal, Quota, Rights, SetupItem,
+    SetupKey,
+};
 use crate::types::id::InodeId;
 use crate::types::name::NameBytes;
 use crate::wire::metadata::UserInfo;
@@ -241,7 +244,39 @@ pub fn plan_preparation(
 }
 
 fn by_key(items: impl Iterator<Item = SetupItem>) -> Items {
-    items.map(|item| (item.key(), item)).collect()
+    let narrowed = |mut item: SetupItem| {
+        if let SetupItem::Grant { principal, rights, .. } = &mut item {
+            *rights = offered_rights(principal, *rights);
+        }
+        (item.key(), item)
+    };
+    items.map(narrowed).collect()
+}
+
+/// Returns the rights of a grant that a plan considers. For `anonymous`, only the current state.
+///
+/// A site at format level 4 stores more than it allows, and a record does not show its level.
+fn offered_rights(principal: &Principal, rights: Rights) -> Rights {
+    if principal.is_anonymous() { rights & Rights::CURRENT } else { rights }
+}
+
+/// Returns true for equal items, and for one policy as two format levels store it.
+fn is_same(one: &SetupItem, other: &SetupItem) -> bool {
+    // The leader derives the rights on history and locks from the policy's text.
+    let narrowed = |item: &SetupItem| {
+        let mut item = item.clone();
+        if let SetupItem::BucketSetting {
+            setting: BucketChange::Policy(Some(BucketPolicy { grants, .. })),
+            ..
+        } = &mut item
+        {
+            for grant in grants {
+                grant.rights = grant.rights & Rights::CURRENT;
+            }
+        }
+        item
+    };
+    narrowed(one) == narrowed(other)
 }
 
 /// Returns the items that the target should have. Inherited grants become grants on `root`.
@@ -252,7 +287,7 @@ fn source_items(root: InodeId, items: &[SetupItem]) -> Items {
     for item in items {
         if let SetupItem::InheritedGrant { principal, rights, .. } = item {
             let key = SetupKey::Grant(root, principal.clone());
-            let rights = *rights | rights_in(&source, &key);
+            let rights = offered_rights(principal, *rights) | rights_in(&source, &key);
             source.insert(
                 key,
                 SetupItem::Grant { directory: root, principal: principal.clone(), rights },
@@ -332,7 +367,7 @@ impl Planner<'_> {
                 self.plan.refused.push((item, conflict));
                 return;
             }
-            if *old_item == item || matches!(item, SetupItem::Bucket { owner: None, .. }) {
+            if is_same(old_item, &item) || matches!(item, SetupItem::Bucket { owner: None, .. }) {
                 return;
             }
             // The target's own quota on the whole tree protects it from the source.
@@ -387,7 +422,8 @@ impl Planner<'_> {
             }
             return;
         }
-        if self.source.contains_key(&key) || self.target.get(&key) != Some(item) {
+        let is_unchanged = self.target.get(&key).is_some_and(|current| is_same(current, item));
+        if self.source.contains_key(&key) || !is_unchanged {
             return;
         }
 
@@ -440,7 +476,8 @@ impl Planner<'_> {
                     grant => self.plan.only_here.extend(grant),
                 }
             }
-            _ if self.source.contains_key(&key) || self.prepared.get(&key) == Some(item) => {}
+            _ if self.source.contains_key(&key) => {}
+            _ if self.prepared.get(&key).is_some_and(|prepared| is_same(prepared, item)) => {}
             SetupKey::AccessKeys(_) | SetupKey::InheritedGrant(_) => {}
             SetupKey::User(_) if !prunes => {}
             // The quota of a user that the source lacks is no setting of this tree.
@@ -469,7 +506,8 @@ impl Planner<'_> {
             let key = SetupKey::Grant(directory, principal.clone());
             let old_key = SetupKey::Grant(deleted.directory, principal.clone());
             let other_rights = rights_in(excluded, &old_key) | rights_in(self.target, &key);
-            items.extend(grant_of(&key, rights.without(other_rights).completed()));
+            let rights = offered_rights(principal, *rights).without(other_rights);
+            items.extend(grant_of(&key, rights.completed()));
         }
 
         let is_unset =

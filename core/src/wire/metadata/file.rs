@@ -185,6 +185,13 @@ impl GroupLocations {
         }
     }
 
+    /// Returns true if a node has a replica of a data or parity chunk, without known damage.
+    #[must_use]
+    pub fn is_held(&self, chunk: ChunkIndex, node: NodeId) -> bool {
+        let holders = self.holders_beside(chunk);
+        holders.iter().any(|holder| holder.node == node && holder.held.has(chunk.slot()))
+    }
+
     /// Returns true if reads of this group need a [permit](super::PermitRead).
     ///
     /// The tokens that come with it allow only checks.

@@ -184,12 +184,12 @@ async fn left_over_chunks(stage: &Stage<'_>) {
 
 /// Checks that repeated uploads and deletions on small disks never leave the cluster full.
 async fn space_is_reused(stage: &Stage<'_>) {
-    // A file takes 10 MiB, so a second one does not fit.
-    stage.leave_space(AllStorage, mib(13)).await;
+    // A file takes 10 MiB, and a disk is full below 4 MiB. So one file fits, and a second does not.
+    stage.leave_space(AllStorage, mib(15)).await;
     // Expire uploads soon, because an upload that runs out of space leaves its chunks behind.
     stage.change_settings(&[(UploadExpiryMs, 15 * MINUTE_MS)]).await;
 
-    // In total, upload fifteen times the free space.
+    // In total, upload thirteen times the free space.
     for _ in 0..22 {
         stage.upload_when_there_is_space("a", mib(9)).within(minutes(61)).await;
         stage.delete("a").await;

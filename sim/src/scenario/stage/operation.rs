@@ -110,14 +110,7 @@ impl<'s> Stage<'s> {
                 sleep(Duration::from_secs(60)).await;
                 // Resume instead of starting over. Each new upload would only get the space of an
                 // expired one, and none would ever finish.
-                let progress;
-                (result, progress) = user.upload_again(&name).await?;
-
-                // Chunks that were sent twice keep their space until the upload ends, and can leave
-                // none for its last part. Let such an upload expire.
-                if !succeeded(&result) && progress.sent() == 0 && progress.reused() > bytes / 2 {
-                    sleep(Duration::from_mins(20)).await;
-                }
+                result = user.upload_again(&name).await?.0;
             }
             Ok(result)
         })

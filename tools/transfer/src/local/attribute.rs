@@ -171,6 +171,16 @@ pub fn write(file: &File, new: &EntryAttributes, is_strict: bool) -> io::Result<
     Ok(())
 }
 
+/// Sets the atime, and thus the ctime, to the current time.
+pub fn touch(file: &File) -> io::Result<()> {
+    let times = fs::Timestamps {
+        last_access: fs::Timespec { tv_sec: 0, tv_nsec: fs::UTIME_NOW },
+        last_modification: fs::Timespec { tv_sec: 0, tv_nsec: fs::UTIME_OMIT },
+    };
+    let by_path = |path: &str| fs::utimensat(CWD, path, &times, AtFlags::empty());
+    or_by_path(file, fs::futimens(file, &times), by_path)
+}
+
 /// Changes the permissions of an open entry.
 pub fn set_mode(file: &File, mode: u32) -> io::Result<()> {
     let mode = Mode::from_raw_mode(mode);

@@ -48,6 +48,32 @@ fn only_an_archive_changes_an_existing_root() {
 }
 
 #[test]
+fn an_existing_root_closes_only_to_those_whom_its_source_keeps_out() {
+    let directory = |user, mode| EntryAttributes { is_directory: true, ..file(user, mode) };
+    let copy = |source_mode, current: EntryAttributes| {
+        let source = directory(BOB, source_mode);
+        let rules = download_by(BOB, false);
+        let goal = rules.of_directory(&"".into(), &source, &current, TargetDirectory::Existing);
+        (u32::from(goal.attributes.mode.unwrap()), goal.omissions.directory_modes)
+    };
+
+    assert_eq!(copy(0o750, directory(BOB, 0o2775)), (0o2770, 0));
+    assert_eq!(copy(0o700, directory(BOB, 0o1777)), (0o1777, 1));
+    assert_eq!(copy(0o700, directory(ALICE, 0o777)), (0o777, 1));
+}
+
+#[test]
+fn a_file_of_another_user_is_replaced_if_its_source_became_private() {
+    let rules = download_by(BOB, false);
+    for (owner, needs_new_file) in [(BOB, false), (ALICE, true)] {
+        let current = file(owner, 0o644);
+        let goal = rules.of_existing(&file(BOB, 0o700), &current);
+        assert_eq!(goal, file(owner, 0o600));
+        assert_eq!(rules.cannot_close(&current, &goal), needs_new_file);
+    }
+}
+
+#[test]
 fn a_mirror_sets_the_mode_but_makes_no_program_of_another_user() {
     let rules = Preservation::new(Direction::WithinCluster, Fidelity::Plain).for_mirror();
     assert_eq!(rules.of_existing(&file(ALICE, 0o4755), &file(BOB, 0o700)), file(BOB, 0o755));

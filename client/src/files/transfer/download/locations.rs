@@ -197,13 +197,10 @@ impl Locations {
 
     /// Returns true if the replicas without known damage can supply a chunk.
     pub(super) fn is_intact(&self, index: ChunkIndex) -> bool {
-        self.groups.iter().filter(|group| group.group == index.group()).any(|group| {
-            let is_held = |chunk: ChunkIndex, node| {
-                let holders = group.holders_beside(chunk);
-                holders.iter().any(|holder| holder.node == node && holder.held.has(chunk.slot()))
-            };
-            group.worth_in_copies(index, is_held) > 0
-        })
+        self.groups
+            .iter()
+            .filter(|group| group.group == index.group())
+            .any(|group| group.worth_in_copies(index, |chunk, node| group.is_held(chunk, node)) > 0)
     }
 
     /// Returns the location of a chunk that the tokens allow to read.

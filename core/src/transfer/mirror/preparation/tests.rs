@@ -346,3 +346,43 @@ fn a_prepared_home_is_withdrawn_once_the_source_no_longer_has_it() {
     facts.prepared = vec![user("bob", 1001), home.clone()];
     assert_eq!(steps(&facts), [(Withdraw, home)]);
 }
+
+#[test]
+fn anonymous_gets_only_the_current_state_from_a_source_with_broad_grants() {
+    let principal = Principal::Group(crate::model::ANONYMOUS.to_owned());
+    let public =
+        |rights| SetupItem::Grant { directory: ROOT, principal: principal.clone(), rights };
+    let broad: Rights = "list,read".parse().unwrap();
+    let narrow = broad & Rights::CURRENT;
+    let inherited =
+        SetupItem::InheritedGrant { directory: ROOT, principal: principal.clone(), rights: broad };
+
+    for source_item in [public(broad), inherited] {
+        let mut facts = facts(&[source_item]);
+        assert_eq!(steps(&facts), [(Add, public(narrow))]);
+
+        // The sites then agree, whichever form the target's level stores.
+        facts.prepared = vec![public(broad)];
+        for stored in [narrow, broad] {
+            facts.target = vec![public(stored)];
+            assert_eq!(plan(&facts), PreparationPlan::default());
+        }
+    }
+}
+
+#[test]
+fn a_policy_that_the_target_has_narrowed_matches_its_source_and_is_withdrawn_with_it() {
+    let policy = |rights| {
+        let principal = Principal::Group(crate::model::ANONYMOUS.to_owned());
+        let grants = vec![crate::model::PolicyGrant { below: None, principal, rights }];
+        setting(BucketChange::Policy(Some(BucketPolicy { text: "{}".to_owned(), grants })))
+    };
+    let broad: Rights = "read".parse().unwrap();
+    let mut facts = facts(&[policy(broad)]);
+    facts.prepared = vec![policy(broad)];
+    facts.target = vec![policy(broad & Rights::CURRENT)];
+    assert_eq!(plan(&facts), PreparationPlan::default());
+
+    facts.source.clear();
+    assert_eq!(steps(&facts), [(Withdraw, policy(broad))]);
+}

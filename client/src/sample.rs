@@ -34,6 +34,7 @@ pub fn file_info(name: &str, size: u64) -> FileInfo {
         merges: 0,
         data_bytes: size,
         stored_bytes: size,
+        is_unfinished: false.into(),
         extended: ExtendedAttributes::default(),
     }
 }

@@ -63,7 +63,7 @@ impl TestPeer {
         static REQUESTS: AtomicU64 = AtomicU64::new(1);
         let number = REQUESTS.fetch_add(1, Ordering::Relaxed);
         let time = FileTime(1);
-        let first_tried = self.call(to, &ShowTime {}).await.expect("the time");
+        let first_tried = self.call(to, &ShowTime {}).await.expect("the time").time;
         let key = RequestKey {
             id: RequestId(number.into()),
             first_tried,

@@ -937,8 +937,9 @@ impl RollbackRun {
         }
 
         let path = self.pins.resolve(&name).path;
-        let file =
-            Box::pin(self.tree.copy_preserving(&past, path, Replace::Any, Preserve::All)).await?;
+        let change = Preserve::All.change(past.attributes);
+        let copy = FileCopy::to_name(&self.tree, &past, path, Replace::Any, change);
+        let file = Box::pin(copy.with_completion_of(&past).run()).await?;
         let inode = file.inode;
         self.restore_attributes(&ListEntry::File(file), &past_entry).await?;
         Ok(RestoredFile { inode, is_changed: true })
@@ -977,7 +978,8 @@ impl RollbackRun {
             ..AttributeChange::default()
         };
 
-        match Box::pin(FileCopy::to_inode(&self.tree, past, live.inode, change).run()).await {
+        let copy = FileCopy::to_inode(&self.tree, past, live.inode, change);
+        match Box::pin(copy.with_completion_of(past).run()).await {
             Ok(file) => Ok(Some(file)),
             // With hard links, do not fall back to a new file: it would have only one of the names.
             Err(error) if error.kind() == ErrorKind::Unavailable || live.links > 1 => Err(error),

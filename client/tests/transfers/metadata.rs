@@ -228,7 +228,7 @@ impl Dispatch for Member {
             }
 
             route! { |state, request|
-                ShowTime => Ok(state.time()),
+                ShowTime => Ok(ShownTime { time: state.time(), level: Default::default() }),
                 ShowSettings => Ok(Default::default()),
 
                 CreateBlob => state.leader.create(request),

@@ -11,10 +11,14 @@
 //! | write, truncate | the written bytes | none | inode | `InPlace` |
 //! | `O_TRUNC` and write | the written bytes | none | inode | `Replace` |
 //! | merge | bytes that the file has | what was read | inode | `Merge` |
+//! | finish | none | none | inode | `Append` |
+
+mod encoding;
 
 use super::{
     AttributeChange, FileAttributes, FileInfo, FilePath, NewObject, NewPart, StoredObject,
 };
+use crate::format::FormatLevel;
 use crate::types::id::{InodeId, Revision};
 use crate::types::range::FileSpan;
 use crate::types::time::FileTime;
@@ -23,7 +27,7 @@ use serde::{Deserialize, Serialize};
 /// Changes the contents of a file.
 ///
 /// `U` describes the upload. The leader converts it to another type after checking the proofs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit<U> {
     /// The upload with the concatenated bytes of all uploaded `ranges`, if there are any.
     pub upload: Option<U>,
@@ -50,6 +54,10 @@ pub struct Commit<U> {
     pub expect: Expect,
     /// How the new bytes combine with the target's existing contents.
     pub mode: CommitMode,
+    /// True if the writer has more to write, so that S3 must not show the result yet.
+    ///
+    /// Any other commit, except a merge, *finishes* its file. Needs [`Commit::level`].
+    pub is_unfinished: bool,
 }
 
 /// Consecutive bytes that a commit changes.
@@ -136,7 +144,7 @@ pub enum Expect {
 }
 
 /// How a commit combines its bytes with the target's existing contents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitMode {
     /// Replaces the whole contents with the base revision, overlaid with the commit's ranges.
     Replace,
@@ -245,7 +253,26 @@ impl<U> Commit<U> {
             target,
             expect,
             mode: CommitMode::Replace,
+            is_unfinished: false,
         }
+    }
+
+    /// Returns a commit that finishes a file, and changes neither its revision nor its ctime.
+    #[must_use]
+    pub fn finish(inode: InodeId) -> Commit<U> {
+        let empty = Commit::whole(CommitTarget::Inode(inode), Expect::Any, 0);
+        Commit { mode: CommitMode::Append, ..empty }
+    }
+
+    /// Returns the lowest format level whose builds can decode the commit.
+    #[must_use]
+    pub fn level(&self) -> FormatLevel {
+        if self.is_unfinished { FormatLevel::RELEASE_0_5 } else { FormatLevel::BASE }
+    }
+
+    /// Adapts the commit to a cluster at `level`. At level 4, every commit finishes its file.
+    pub fn limit_level(&mut self, level: FormatLevel) {
+        self.is_unfinished &= self.level() <= level;
     }
 
     /// Returns a commit that copies a file's contents and attributes to a new file.
@@ -273,7 +300,8 @@ impl<U> Commit<U> {
     /// Returns this commit with another upload.
     #[must_use]
     pub fn with_upload<V>(self, upload: Option<V>) -> Commit<V> {
-        let Commit { base, ranges, size, attributes, target, expect, mode, .. } = self;
-        Commit { upload, base, ranges, size, attributes, target, expect, mode }
+        let Commit { base, ranges, size, attributes, target, expect, mode, is_unfinished, .. } =
+            self;
+        Commit { upload, base, ranges, size, attributes, target, expect, mode, is_unfinished }
     }
 }

@@ -1,6 +1,7 @@
 //! The metadata of files and directories, as commands and queries return it.
 
 use super::{ExtendedAttributes, FileAttributes};
+use crate::format::{Added, FormatLevel};
 use crate::types::id::{BlobNumber, CommitNumber, InodeId, Revision};
 use crate::types::name::{FileName, NameBytes};
 use crate::types::time::FileTime;
@@ -47,6 +48,8 @@ pub struct FileInfo {
     pub stored_bytes: u64,
     /// The extended attributes.
     pub extended: ExtendedAttributes,
+    /// True if the file's writer has not [finished](super::Commit::is_unfinished) it.
+    pub is_unfinished: Added<{ FormatLevel::RELEASE_0_5.0 }, bool>,
 }
 
 impl FileInfo {

@@ -143,7 +143,8 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
     let mut numbers = Vec::new();
     for (key, record) in &tables.trash {
         // Space reclamation would never find an item that is older than `first_in_trash`.
-        let valid_times = counters.first_in_trash[key.retention as usize]..=counters.time;
+        let first_time = counters.first_in_trash.get(key.retention as usize);
+        let valid_times = first_time.copied().unwrap_or_default()..=counters.time;
         if !valid_times.contains(&key.at) || key.number >= counters.next_trash {
             return Err(format!(
                 "the trash has {key:?}, but only {valid_times:?} and numbers below {}",

@@ -5,12 +5,13 @@
 
 use super::tables::StateTables;
 use super::{compare, compare_keys, compare_rows, forbid};
-use dfs_core::meta::inspect::{InodePlace, InodeRecord, KeptItem};
+use dfs_core::meta::inspect::{InodePlace, InodeRecord, KeptItem, Retention};
 use dfs_core::wire::metadata::{ObjectVersion, ReferenceRole, Versioning};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks the tables of buckets against the inodes and against each other.
 pub fn check(tables: &StateTables) -> Result<u64, String> {
+    check_served_versions(tables)?;
     Ok(check_files(tables)? + check_rows(tables)? + check_roles(tables)? + check_buckets(tables)?)
 }
 
@@ -47,6 +48,24 @@ fn check_files(tables: &StateTables) -> Result<u64, String> {
         Some((file, _)) => Err(format!("file {file} is kept, and is neither a version nor a part")),
         None => Ok(files_with_rows.len() as u64),
     }
+}
+
+/// Checks that the old versions of unfinished objects exist, and that no others stay for ever.
+fn check_served_versions(tables: &StateTables) -> Result<(), String> {
+    let mut served: BTreeSet<_> = tables
+        .inodes
+        .iter()
+        .filter_map(|(inode, file)| Some((*inode, file.served_version()?)))
+        .collect();
+
+    for (id, old) in &tables.old_versions {
+        let is_served = served.remove(&(id.inode, id.created));
+        let wrong_retention = if is_served { Retention::Expired } else { Retention::Served };
+        if old.trash.retention == wrong_retention {
+            return Err(format!("{id:?} is {wrong_retention:?}, and served by S3: {is_served}"));
+        }
+    }
+    forbid("S3 serves a version that is gone", served.first())
 }
 
 /// Checks that each row's upload, bucket or version exists. Returns the number of rows.

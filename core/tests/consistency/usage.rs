@@ -206,7 +206,9 @@ impl Recount {
                         self.trash_below.insert((*directory, key.number), *key);
                     }
                 }
-                Retention::Served => self.charge(&record.marked, bytes, |charges| &mut charges.held),
+                Retention::Served => {
+                    self.charge(&record.marked, bytes, |charges| &mut charges.held)
+                }
                 Retention::Purged | Retention::Expired => {
                     self.charge(&record.marked, bytes, |charges| &mut charges.purged)
                 }

@@ -156,8 +156,8 @@ impl FileSystem {
         self.supervision.stop().await
     }
 
-    /// Drops the changes that [`FileSystem::stop`] still waits for. With write-back, saves their
-    /// files on the local disk.
+    /// Drops the changes that [`FileSystem::stop`] still waits for, and saves their files
+    /// on the local disk.
     pub async fn abandon(&self) {
         self.volume.abandon().await;
     }
@@ -201,7 +201,15 @@ impl FileSystem {
         };
 
         self.volume.reading.update_found(&inode, self.caller.thread).await?;
-        Ok(self.volume.names.entry(&inode))
+        Ok(self.announced_entry(&inode).await)
+    }
+
+    /// Returns an entry for a reply, once the kernel can safely take its size.
+    async fn announced_entry(&self, inode: &Arc<Inode>) -> Entry {
+        let entry = self.volume.names.entry(inode);
+        // An unreadable file can still be found.
+        let _ = Box::pin(self.volume.reading.announce_growth(inode, entry.attributes.size)).await;
+        entry
     }
 
     /// Drops `entries` of the kernel's references to an inode. Each [`Entry`] gave it one.
@@ -235,7 +243,8 @@ impl FileSystem {
 
     /// Returns an open file's attributes, which the kernel requests before a read.
     ///
-    /// Fails with `EIO` if a cluster recovery rolled the file back while `handle` was open.
+    /// Fails with `EIO` if a cluster recovery rolled the file back while `handle` was open, or if
+    /// `handle` has lost a lock or changes.
     pub async fn attributes_of_open(
         &self,
         inode: InodeNumber,
@@ -249,6 +258,7 @@ impl FileSystem {
             && file.inode.number() == inode.number()
         {
             file.check_revision(self.volume.context.client.history())?;
+            self.volume.locks.check_reader(&file, handle).await?;
         }
 
         // Only a direct read relies on the new size. Any other read meets the error itself.
@@ -344,12 +354,19 @@ impl FileSystem {
             .writing
             .set_attributes(&inode, update, request.size, file.as_deref(), user, requester)
             .await?;
-        Ok(volume.names.attributes(&inode))
+
+        // The reply may show another machine's appends. During a truncation, the kernel holds back
+        // the writes that an invalidation would wait for.
+        let attributes = volume.names.attributes(&inode);
+        if request.size.is_none() {
+            let _ = Box::pin(volume.reading.announce_growth(&inode, attributes.size)).await;
+        }
+        Ok(attributes)
     }
 
     /// Returns true if an inode is a file whose cached mode has the set-group-ID bit.
     pub(crate) async fn is_set_group_id_file(&self, number: InodeNumber) -> bool {
-        let inode = self.volume.names.unverified_inode(number, self.caller).await;
+        let inode = self.volume.names.inode(number, self.caller).await;
         inode.is_ok_and(|inode| inode.state.lock().shown().has_set_group_id())
     }
 
@@ -359,7 +376,7 @@ impl FileSystem {
 
         // The kernel asks for capabilities before writes, which must not wait for the cluster.
         let inode = if name == CAPABILITY_ATTRIBUTE {
-            self.volume.names.unverified_inode(inode, self.caller).await?
+            self.volume.names.inode(inode, self.caller).await?
         } else {
             self.fresh_inode(inode).await?
         };
@@ -536,7 +553,7 @@ impl FileSystem {
             )
             .await?;
         self.volume.reading.handle_name_won(&linked_inode).await;
-        Ok(self.volume.names.entry(&linked_inode))
+        Ok(self.announced_entry(&linked_inode).await)
     }
 
     /// Returns the target of a symbolic link.
@@ -647,15 +664,18 @@ impl FileSystem {
             owner,
         );
         let file = self.create_file(&directory, name, attributes, flags).await?;
+        file.inode.state.lock().completion.begin(file.writer);
         let creator = Caller { user: owner.user, group: owner.group, ..self.caller };
         self.volume.names.record_opener(&file.inode, creator, flags | libc::O_CREAT);
 
-        // Store an `O_EXCL` file at once, so that the cluster or the delegation decides who created
-        // it first. In a versioned bucket, wait: the empty file would become a version.
+        // Store an `O_EXCL` file at once, so that the cluster decides who created it first. In a
+        // versioned bucket, a placeholder already holds its name.
         let durability =
             if flags & libc::O_DSYNC == 0 { Durability::Queued } else { Durability::Stored };
-        if flags & libc::O_EXCL != 0 && !file.inode.is_sealed() {
-            self.volume.writing.store_exclusive(&file, self.caller, durability).await?;
+        if flags & libc::O_EXCL != 0 {
+            if !file.inode.is_draft() {
+                self.volume.writing.store_exclusive(&file, durability).await?;
+            }
             self.volume.reading.handle_name_won(&file.inode).await;
         } else if self.volume.writing.deferred.may_defer_names(directory.id) {
             // Queue the name now, so that the user's later changes do not pass it.
@@ -694,6 +714,7 @@ impl FileSystem {
             .writing
             .create_nameless(&parent, attributes, flags, self.subqueue())
             .await?;
+        file.inode.state.lock().completion.begin(file.writer);
         Ok((
             self.volume.names.entry(&file.inode),
             self.volume.kernel.register_handle(file, self.caller),
@@ -714,13 +735,18 @@ impl FileSystem {
         };
 
         let inode = self.inode(inode).await?;
-        self.volume.names.check_size_shown(&inode, flags, self.caller.thread)?;
+        let is_size_shown =
+            self.volume.names.check_size_shown(&inode, flags, self.caller.thread)?;
 
         let is_locked = || self.volume.locks.has_lockers(&inode);
         let file = self.volume.reading.open(&inode, flags, self.caller, author, is_locked).await?;
         self.volume.reading.handle_flags(&inode, flags).await;
+        if !is_size_shown && inode.size() > 0 {
+            // An unreadable file can still be opened.
+            let _ = Box::pin(self.volume.reading.raise_kernel_size(&inode, inode.size())).await;
+        }
         if truncates && flags & libc::O_DSYNC != 0 && !file.inode.is_versioned() {
-            self.volume.writing.synchronise(&file).await?;
+            self.volume.writing.synchronise_truncation(&file).await?;
         }
         Ok(self.volume.kernel.register_handle(file, self.caller))
     }
@@ -772,10 +798,6 @@ impl FileSystem {
         &self,
         change: impl Future<Output = Result<T, Errno>> + Send + 'static,
     ) -> Result<T, Errno> {
-        // Discard the thread's guess, a name that was resolved from a cached listing. It needs no
-        // verification, because the cluster checks that the request affects the expected inodes.
-        self.volume.names.drop_guess(self.caller.thread);
-
         // If the caller holds locks and is interrupted, the guard delays their release until the
         // change has ended.
         let (sender, receiver) = watch::channel(());
@@ -832,9 +854,7 @@ impl FileSystem {
 
     /// Returns an inode with fresh attributes, for reading its extended attributes.
     async fn fresh_inode(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
-        // The kernel reads access control lists while it is still resolving the path. So leave a
-        // name from a cached listing for the caller's next request to verify.
-        let inode = self.volume.names.unverified_inode(number, self.caller).await?;
+        let inode = self.volume.names.inode(number, self.caller).await?;
         self.root.update(&inode).await?;
         Ok(inode)
     }
@@ -849,9 +869,10 @@ impl FileSystem {
     ) -> Result<OpenFile, Errno> {
         self.volume.names.check_reserved_name(directory, name)?;
 
-        let session = self.requester()?.session;
+        let requester = self.requester()?;
         let file =
-            self.volume.writing.create(directory, name, attributes, flags, self.subqueue()).await?;
+            self.volume.writing.create(directory, name, attributes, flags, requester).await?;
+        let session = requester.session;
         let author = Author { session, process: self.caller.process, clears_set_id: false };
         file.inode.state.lock().edit().handle_author(author);
         Ok(file)

@@ -136,6 +136,30 @@ pub struct LockRequest {
     pub waits: bool,
 }
 
+/// A `close` of a file that a program is writing.
+#[derive(Clone, Copy, Debug)]
+pub struct FileClose {
+    /// The file.
+    pub inode: InodeNumber,
+    /// The process that opened it, or zero if that is unknown.
+    pub opener: u32,
+    /// The thread that closes it, or zero if that is unknown.
+    pub closer: u32,
+    /// True if a program may go on writing through a mapping.
+    pub may_be_mapped: bool,
+}
+
+/// What a `close` means for the file that a program is writing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CloseKind {
+    /// The program has finished the file.
+    Last,
+    /// The program can still write to the file, through another descriptor or a mapping.
+    Duplicate,
+    /// A signal has ended the program, and Linux closes its files.
+    Killed,
+}
+
 /// Inspects the local processes, which can inherit locks through file descriptors.
 pub trait ProcessTree: Send + Sync {
     /// Returns the parent of a process, its parent, and so on.
@@ -147,11 +171,15 @@ pub trait ProcessTree: Send + Sync {
     /// Returns true if a process has a file open, or if that cannot be determined.
     fn has_open(&self, process: u32, inode: InodeNumber) -> bool;
 
-    /// Returns true if a process has the file with this number and name open for writing.
+    /// Returns what a running `close` means for its file, or `None` if that cannot be determined.
     ///
-    /// Returns false if that cannot be determined. The result is never cached, and the call may
-    /// block.
-    fn can_write(&self, process: u32, inode: InodeNumber, name: &[u8]) -> bool;
+    /// The call may block.
+    fn classify_close(&self, close: FileClose) -> Option<CloseKind>;
+
+    /// Returns false if a thread waits in a system call that is certainly no rename.
+    ///
+    /// Returns `None` while the thread is running. The call may block.
+    fn may_be_renaming(&self, thread: u32) -> Option<bool>;
 }
 
 /// The changes that chmod(2), chown(2), truncate(2) or utimensat(2) requests.

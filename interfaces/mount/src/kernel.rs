@@ -17,9 +17,10 @@ pub use open_file::{OpenFile, Prefetch};
 
 use crate::context::Context;
 use crate::inode::Inode;
-use crate::interface::{Caller, HandleNumber, KernelCache, Opened, ProcessTree};
-use crate::limit::{CACHE_TIME, ROUND_PAUSE_PER_FILE};
-use crate::state::Lifecycle;
+use crate::interface::{
+    Caller, CloseKind, FileClose, HandleNumber, KernelCache, Opened, ProcessTree,
+};
+use crate::limit::{CACHE_TIME, ROUND_PAUSE_PER_FILE, SYSTEM_CALL_PAUSE, SYSTEM_CALL_WAIT_MAX};
 use crate::state::permissions::Credentials;
 use dfs_client::InodeId;
 use parking_lot::Mutex;
@@ -37,6 +38,8 @@ pub struct Kernel {
     processes: OnceLock<Arc<dyn ProcessTree>>,
     files: HandleTable<OpenFile>,
     unverified_files: Mutex<UnverifiedFiles>,
+    /// Held during [`Kernel::fence_old_replies`].
+    fence_turn: tokio::sync::Mutex<()>,
 }
 
 impl Kernel {
@@ -47,6 +50,7 @@ impl Kernel {
             processes: OnceLock::new(),
             files: HandleTable::new(),
             unverified_files: Mutex::new(UnverifiedFiles::new(context.leases.recalls())),
+            fence_turn: ().into(),
         })
     }
 
@@ -69,27 +73,48 @@ impl Kernel {
         Credentials { user, group, groups }
     }
 
-    /// Returns true if the file is an unpublished version that its opener can still write to.
+    /// Finds out whether a `close` by the thread `closer` ends the writing of a file.
     ///
-    /// A `close` must not publish it yet. For the redirection `>`, a shell closes a duplicate
-    /// descriptor before the first write, and each of its children closes one too.
-    pub async fn is_draft_still_open(&self, file: &OpenFile) -> bool {
-        let name = match file.inode.state.lock().lifecycle() {
-            Lifecycle::Draft(draft) => draft.path.name.clone(),
-            _ => return false,
+    /// Linux reports each `close` of a duplicated descriptor alike. For the redirection `>`, a shell
+    /// closes one before the first write, and each of its children closes one too.
+    pub async fn classify_close(&self, file: &OpenFile, closer: u32) -> CloseKind {
+        let Some(processes) = self.processes.get().cloned() else { return CloseKind::Last };
+        let is_empty = file.inode.size() == 0;
+        let close = FileClose {
+            inode: file.inode.number(),
+            opener: file.opener,
+            closer,
+            may_be_mapped: file.can_map && !is_empty,
         };
-        let Some(processes) = self.processes.get().cloned() else { return false };
-        let opener = file.opener;
-        let number = file.inode.number();
 
         // Use a timeout, because reading `/proc` can block on a process that is waiting for this
         // request.
-        let check = self
-            .context
-            .world
-            .scope
-            .blocking(move || processes.can_write(opener, number, name.as_bytes()));
-        matches!(self.context.world.scope.timeout(CACHE_TIME, check).await, Ok(Ok(true)))
+        let scope = &self.context.world.scope;
+        let check = scope.blocking(move || processes.classify_close(close));
+        match scope.timeout(CACHE_TIME, check).await {
+            Ok(Ok(Some(kind))) => kind,
+            // If the file is meant to stay empty, the release of its handle finishes it.
+            _ if is_empty => CloseKind::Duplicate,
+            _ => CloseKind::Last,
+        }
+    }
+
+    /// Returns false if a thread that waits for a reply is certainly not in a rename.
+    pub async fn may_be_renaming(&self, thread: u32) -> bool {
+        let Some(processes) = self.processes.get().filter(|_| thread != 0) else { return true };
+        let scope = &self.context.world.scope;
+
+        let check = async {
+            loop {
+                let processes = Arc::clone(processes);
+                match scope.blocking(move || processes.may_be_renaming(thread)).await {
+                    Ok(Some(may_be_renaming)) => return may_be_renaming,
+                    Ok(None) => tokio::time::sleep(SYSTEM_CALL_PAUSE).await,
+                    Err(_) => return true,
+                }
+            }
+        };
+        scope.timeout(SYSTEM_CALL_WAIT_MAX, check).await.unwrap_or(true)
     }
 
     /// Assigns a handle to an open file, and returns the reply for the kernel.

@@ -55,8 +55,8 @@ pub use error::MountError;
 pub use file_system::{DirectoryPage, FileSystem};
 pub use fuse::Mount;
 pub use interface::{
-    AttributeRequest, Attributes, Caller, Entry, FileKind, HandleNumber, InodeNumber, KernelCache,
-    LockRequest, NewTime, Opened, ProcessTree, SpaceUse, WriteOrigin,
+    AttributeRequest, Attributes, Caller, CloseKind, Entry, FileClose, FileKind, HandleNumber,
+    InodeNumber, KernelCache, LockRequest, NewTime, Opened, ProcessTree, SpaceUse, WriteOrigin,
 };
 pub use limit::{BLOCK_CACHE_BYTES, BUFFER_BYTES, CACHE_TIME, INODE_CACHE_BYTES};
 pub use rustix::io::Errno;

@@ -91,6 +91,7 @@ impl Reading {
         }
         if flags & O_TRUNC != 0 {
             let lock = self.writing.losses.lock_inode(inode).await;
+            inode.state.lock().completion.begin(file.writer);
             self.writing.deferred.assign_subqueue(inode, file.subqueue);
             self.writing.truncate(inode, lock, 0, AttributeChange::default(), author).await?;
         }

@@ -17,6 +17,7 @@
 
 mod access;
 mod attributes;
+mod completion;
 mod copy;
 mod deferral;
 pub mod dirty;
@@ -40,6 +41,7 @@ mod write_back;
 
 pub use access::Access;
 pub use attributes::AttributeUpdate;
+pub use completion::WriterId;
 pub use copy::CopiedRange;
 pub use deferral::WholeCommit;
 pub use draft::DraftName;
@@ -52,6 +54,7 @@ pub use steps::{
 pub use write_back::{OnFailure, WriteBackProgress};
 
 use attributes::CachedAttributes;
+use completion::Completion;
 use deferral::Deferral;
 use dfs_client::{FileInfo, FileRevision, InodeId};
 use dfs_core::types::time::FileTime;
@@ -66,7 +69,6 @@ use space::InodeSpace;
 use std::sync::Arc;
 use substitution::Substitution;
 use tokio::time::Instant;
-use view::Shown;
 use write_back::WriteBackState;
 
 /// The state of a cached inode after a reply from the cluster was applied.
@@ -93,6 +95,7 @@ pub struct InodeState {
     pub freshness: Freshness,
     pub handles: HandleCounts,
     pub pending: PendingChanges,
+    pub completion: Completion,
     write_back: WriteBackState,
     pub deferral: Deferral,
     pub losses: LossRecord,
@@ -120,6 +123,7 @@ impl InodeState {
             freshness: Freshness::new(now),
             handles: HandleCounts::default(),
             pending: PendingChanges::default(),
+            completion: Completion::default(),
             write_back: WriteBackState::default(),
             deferral: Deferral::NONE,
             losses: LossRecord::NONE,
@@ -187,9 +191,14 @@ impl InodeState {
         self.lifecycle.content()
     }
 
-    /// Returns true if the file itself, or a change to its bytes, is not stored yet.
+    /// Returns true if the file itself, a change to its bytes, or its end is not stored yet.
     pub fn has_changes(&self) -> bool {
-        self.lifecycle.is_local() || self.has_new_bytes()
+        self.lifecycle.is_local() || self.has_new_bytes() || self.awaits_finish()
+    }
+
+    /// Returns true if a commit must finish the file, or an attempt to do so is undecided.
+    fn awaits_finish(&self) -> bool {
+        self.completion.is_due() || self.pending.has_unfinished_commit()
     }
 
     /// Returns true if the file has pending changes, and no other machine can change it.
@@ -280,7 +289,11 @@ impl InodeState {
         if self.attributes.has_changed_after(change_time) {
             self.freshness.expire(now);
         } else {
+            let revision = self.file().map(|file| file.info.revision());
             self.adopt_entry(entry);
+            if self.file().map(|file| file.info.revision()) != revision {
+                self.kernel.handle_remote_change(now);
+            }
             self.freshness.handle_own_change(now);
         }
         change_time
@@ -341,28 +354,16 @@ impl InodeState {
         self.kernel.outdate_pages();
     }
 
-    /// Adopts a file's new layout after its extents were merged, which leaves its revision
-    /// unchanged.
+    /// Adopts a file's state after its extents were merged or it was finished, which leaves its
+    /// revision unchanged.
     pub fn handle_merged(&mut self, info: FileInfo) {
         let Some(file) = self.file() else { return };
 
-        if file.info.revision() == info.revision() && file.info.merges != info.merges {
+        let differs =
+            file.info.merges != info.merges || file.info.is_unfinished != info.is_unfinished;
+        if file.info.revision() == info.revision() && differs {
             self.lifecycle.handle_content(FileRevision::new(info));
         }
-    }
-}
-
-impl Shown<'_> {
-    /// Returns true if a lookup of this inode may be guessed: answered from a recent listing, and
-    /// verified only at the next request.
-    ///
-    /// Only closed regular files with one name qualify. The kernel opens special files and follows
-    /// symbolic links without another request, so the mount could not verify the guess. A request
-    /// for an open file may come through a descriptor, and not through the name.
-    pub fn can_be_guessed(&self, now: Instant) -> bool {
-        let is_plain =
-            self.file().is_some() && self.attributes.is_regular() && self.links.count() == 1;
-        is_plain && !self.handles.is_open() && !self.needs_refresh(now)
     }
 }
 

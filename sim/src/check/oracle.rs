@@ -362,6 +362,7 @@ mod tests {
             extended: Default::default(),
             data_bytes: 0,
             stored_bytes: 0,
+            is_unfinished: false.into(),
             inode: InodeId(file),
             commit: CommitNumber(file),
             created: FileTime(0),

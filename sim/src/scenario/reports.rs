@@ -138,7 +138,7 @@ impl LyingClient<'_> {
         let target = CommitTarget::Path(self.path.clone(), FileAttributes::from(time).into());
 
         // Send the commit with an idempotency key, which includes the current cluster time.
-        let first_tried = self.user.call(self.metadata, &ShowTime {}).await?;
+        let first_tried = self.user.call(self.metadata, &ShowTime {}).await?.time;
         let key = RequestKey {
             id: RequestId(1),
             first_tried,

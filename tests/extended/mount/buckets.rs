@@ -1,4 +1,4 @@
-//! Tests a mount of a bucket with versioning.
+//! Tests a mount of a bucket.
 
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
@@ -49,6 +49,34 @@ fn each_file_that_a_program_writes_is_one_version() {
     assert_eq!(versions(&s3, &mounted, "shell"), [&b""[..], b"two\nthree\n", b"one\n"]);
     assert_eq!(versions(&s3, &mounted, "sub/moved"), [b"copied\n"]);
     assert!(versions(&s3, &mounted, "gone").is_empty());
+}
+
+/// `O_EXCL` takes the name at once, but S3 shows nothing before the file is closed.
+#[test]
+fn an_exclusive_create_takes_its_name_without_adding_a_version() {
+    needs!("python3");
+    let (s3, first) = mounted("mount-exclusive");
+    first.run_python(&first.mount_again(&[]), "extended/mount/buckets/exclusive_create.py");
+
+    assert_eq!(versions(&s3, &first, "lock"), [b"first"]);
+    assert_eq!(versions(&s3, &first, "empty"), [b""]);
+    assert_eq!(versions(&s3, &first, "broken"), [b"second"]);
+    assert!(versions(&s3, &first, "released").is_empty());
+}
+
+/// Descriptors, children, mappings and signals decide when a program has finished a file.
+#[test]
+fn s3_shows_a_file_only_after_its_program_has_finished_it() {
+    needs!("python3");
+    let (s3, versioned) = mounted("mount-finished-versions");
+    let bucket = s3.bucket("mount-finished").to_string();
+    let plain = Mounted::start(Arc::clone(&s3.cluster), bucket, &[]);
+
+    for mounted in [plain, versioned] {
+        s3.publish(&format!("{}/", mounted.prefix));
+        let url = format!("http://{}/{}", s3.address, mounted.prefix);
+        mounted.run(&format!(r#"python3 "$TESTS/extended/mount/buckets/finish.py" {url}"#));
+    }
 }
 
 /// Pausing the mount process must not publish a file that is still open as an S3 version.

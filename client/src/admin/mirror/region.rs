@@ -8,7 +8,7 @@
 //! checkpoint. So the source still sends only the bytes that have changed.
 
 use super::MirrorError;
-use super::content::has_equal_attributes;
+use super::content::{awaits_finish, has_equal_attributes};
 use super::walk::{DELETED_AT_ONCE, KnownEntry, Walk};
 use crate::files::error::ClientError;
 use crate::files::tree::Tree;
@@ -167,7 +167,8 @@ impl Walk<'_> {
             } else {
                 has_equal_attributes(copy, original)
             };
-            return Ok(is_in_place && has_same_bytes && has_same_attributes);
+            let is_current = has_same_bytes && !awaits_finish(copy, original);
+            return Ok(is_in_place && is_current && has_same_attributes);
         }
 
         if self.is_split(known_entry, goal_entry).await? {

@@ -305,7 +305,8 @@ impl<'a> FileWriter<'a> {
                 operation,
                 session: self.session,
             };
-            let request = key.of(tries.without_recorded_reports(commit));
+            let mut request = key.of(tries.without_recorded_reports(commit));
+            request.request.limit_level(client.leader.level());
 
             let ask = || client.change(&request, position, Subject::Commit(commit));
             let error = match client.in_session(self.session, ask).await {

@@ -6,6 +6,7 @@ use super::waiter::{Waiter, while_waiting};
 use crate::files::error::{ClientError, Subject};
 use crate::files::holder_state::{ChangeDescription, Enclosure, HolderState, RunningRequest};
 use crate::files::settings::ClientSettings;
+use dfs_core::format::FormatLevel;
 use dfs_core::limit::{CLUSTER_TIME_KEPT_MS, METADATA_ATTEMPT_MS, METADATA_WORK_MS};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::ClusterIdentity;
@@ -13,7 +14,7 @@ use dfs_core::types::position::LeaderTime;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    Leadership, Once, ServeSigned, ShowSettings, ShowTime, Signer, WhoLeads,
+    Leadership, Once, ServeSigned, ShowSettings, ShowTime, ShownTime, Signer, WhoLeads,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::encoded::{EncodedRequest, ReceivedMessage};
@@ -81,6 +82,7 @@ struct TimeCache {
 #[derive(Clone, Copy, Debug)]
 struct TimeReading {
     time: ClusterTime,
+    level: FormatLevel,
     requested_at: Instant,
     /// The cluster's identity at the reading. A recovery changes the identity and advances the
     /// time, which invalidates the reading.
@@ -326,10 +328,15 @@ impl LeaderClient {
     /// Asks the leader for the cluster time, and caches it.
     async fn request_time(&self) -> Result<ClusterTime, ClientError> {
         let requested_at = Instant::now();
-        let time = self.ask(&ShowTime {}, Subject::Cluster).await?;
-        *self.time.last.lock() =
-            Some(TimeReading { time, requested_at, cluster: self.endpoint.cluster() });
+        let ShownTime { time, level } = self.ask(&ShowTime {}, Subject::Cluster).await?;
+        let cluster = self.endpoint.cluster();
+        *self.time.last.lock() = Some(TimeReading { time, level: *level, requested_at, cluster });
         Ok(time)
+    }
+
+    /// Returns the cluster's format level, as of the last call of [`LeaderClient::time`].
+    pub(crate) fn level(&self) -> FormatLevel {
+        self.time.last.lock().map_or_default(|reading| reading.level)
     }
 
     /// Returns true if erasure coding is on.

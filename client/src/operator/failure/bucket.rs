@@ -10,8 +10,8 @@ impl Buckets<'_> {
         let name = self.find_hidden_file(bucket, error).await?;
 
         Some(format!(
-            "the bucket still contains {name}, which is a link or another file that S3 cannot \
-             show; remove it with `dfs-cli rm`"
+            "the bucket still contains {name}, which is a link, an unfinished file or another \
+             file that S3 cannot show; remove it with `dfs-cli rm`"
         ))
     }
 }

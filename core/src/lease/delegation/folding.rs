@@ -57,7 +57,14 @@ pub fn fold(
     }
 
     let content = if let Change::Commit(commit) = later { commit } else { earlier_commit };
+
+    // S3 must show the finished contents while they are rewritten.
+    if content.is_unfinished && !earlier_commit.is_unfinished {
+        return None;
+    }
+
     Some(Change::Commit(Box::new(Commit {
+        is_unfinished: content.is_unfinished,
         ranges: content.ranges.clone(),
         size: content.size,
         attributes: change,

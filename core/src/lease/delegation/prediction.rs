@@ -164,6 +164,7 @@ impl Predictor<'_> {
             merges: 0,
             data_bytes: request.size,
             stored_bytes: request.size,
+            is_unfinished: request.is_unfinished.into(),
             extended,
         };
 
@@ -196,6 +197,7 @@ impl Predictor<'_> {
             merges: 0,
             data_bytes: request.size,
             stored_bytes: request.size,
+            is_unfinished: request.is_unfinished.into(),
             ..file.clone()
         };
 

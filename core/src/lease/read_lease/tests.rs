@@ -70,6 +70,7 @@ fn file_info(inode: InodeId, text: &str, version: u64) -> FileInfo {
         merges: 0,
         data_bytes: 0,
         stored_bytes: 0,
+        is_unfinished: false.into(),
         extended: ExtendedAttributes::default(),
     }
 }

@@ -250,7 +250,10 @@ impl Access<'_> {
             }
         }
 
-        if let (Some(file), Some(checkpoint)) = (&mut file, checkpoint) {
+        // For an unfinished file, `file` is an old version, which the checkpoint does not contain.
+        if let (Some(file), Some(checkpoint)) = (&mut file, checkpoint)
+            && !*file.is_unfinished
+        {
             let revision = self.readable_revision(checkpoint, file.revision())?;
             file.inode = revision.inode;
             file.commit = revision.commit;

@@ -4,10 +4,10 @@ use super::checked::{CheckedCommit, CheckedUpload};
 use super::new_content::{NewContent, NewVersion};
 use super::new_file::{self, NewFile, NewPlace};
 use super::{extent_map, multipart, small_file, upload};
-use crate::limit::EDITED_FILE_BYTES_MAX;
+use crate::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX};
 use crate::meta::blob::completion;
 use crate::meta::inode::version::ContentChange;
-use crate::meta::inode::{bucket, description, facts, inodes, quota, version};
+use crate::meta::inode::{bucket, description, facts, inodes, quota, unfinished, version};
 use crate::meta::record::{ExtentTotals, InodeBody, InodeRecord};
 use crate::meta::session::claim;
 use crate::meta::state::{BLOBS, QuotaAllowance, Transaction};
@@ -30,6 +30,41 @@ pub fn execute(
 ) -> Result<Committed, MetadataError> {
     check_fields(commit)?;
 
+    // S3 goes on serving the version that an unfinished commit would edit, so edit a copy of it.
+    let Some(copy) = plan_copy(tx, commit)? else { return store(tx, commit) };
+    let previous = store(tx, &copy)?.previous;
+    let edit = Commit { expect: Expect::Any, ..commit.clone() };
+    Ok(Committed { previous, ..store(tx, &edit)? })
+}
+
+/// Returns the commit that gives a finished object a new version before an unfinished edit.
+///
+/// An object with too many extents for one commit gets none. S3 then shows nothing for a while.
+fn plan_copy(
+    tx: &Transaction<'_>,
+    commit: &CheckedCommit,
+) -> Result<Option<CheckedCommit>, MetadataError> {
+    let is_unfinished_edit = commit.is_unfinished && commit.mode != CommitMode::Replace;
+    let (CommitTarget::Inode(inode), true) = (&commit.target, is_unfinished_edit) else {
+        return Ok(None);
+    };
+    let Some(file) = inodes::get(&tx.state, *inode)? else { return Ok(None) };
+    let Some(version) = file.version() else { return Ok(None) };
+
+    let fits_commit = version.totals().count < COMMIT_EXTENTS_MAX as u64;
+    if !fits_commit || !unfinished::is_finished_object(&tx.state, *inode, &file)? {
+        return Ok(None);
+    }
+    Ok(Some(Commit {
+        base: Some(Revision { inode: *inode, commit: version.commit }),
+        ranges: Vec::new(),
+        is_unfinished: true,
+        ..Commit::whole(CommitTarget::Inode(*inode), commit.expect, version.size)
+    }))
+}
+
+/// Executes a commit whose fields are consistent.
+fn store(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Committed, MetadataError> {
     // Turn the upload, if any, into a stored blob. An empty blob needs no record.
     let mut map = None;
     let blob = match &commit.upload {
@@ -138,7 +173,19 @@ fn check_fields(commit: &CheckedCommit) -> Result<(), Refusal> {
         }
     };
 
-    if fits_mode && fits_target { Ok(()) } else { Err(Refusal::InconsistentCommit) }
+    let may_be_unfinished = match target {
+        CommitTarget::Path(_, new) | CommitTarget::Nameless(_, new) => {
+            new.attributes.file_type == FileType::Regular && mode == CommitMode::Replace
+        }
+        CommitTarget::Inode(_) => mode != CommitMode::Merge,
+        CommitTarget::Object(_) | CommitTarget::Part(_) => false,
+    };
+
+    if fits_mode && fits_target && (may_be_unfinished || !commit.is_unfinished) {
+        Ok(())
+    } else {
+        Err(Refusal::InconsistentCommit)
+    }
 }
 
 /// Checks a commit's precondition against the file that is at its target now, if any.
@@ -174,7 +221,7 @@ fn edit(
     bucket::check_unsealed(tx, &old)?;
 
     let commit = content.commit;
-    let NewVersion { version, crowded } = match commit.mode {
+    let NewVersion { mut version, crowded } = match commit.mode {
         CommitMode::Replace => content.replace(tx, id, *redundancy, content.base(tx)?.as_ref())?,
         CommitMode::InPlace | CommitMode::Append => content.add(tx, id, *redundancy, current)?,
         CommitMode::Merge => content.merge(tx, id, *redundancy, current)?,
@@ -183,6 +230,14 @@ fn edit(
     // Keep the file's versions in order. An extent map got its number before this commit.
     if version.created < current.created {
         return Err(Refusal::Replaced.into());
+    }
+
+    // For S3, a file is written when it is finished.
+    let is_merge = commit.mode == CommitMode::Merge;
+    let finishes = old.unfinished.is_some() && !commit.is_unfinished && !is_merge;
+    if finishes {
+        version.committed_at = version.committed_at.max(tx.request.time);
+        version.stored_at = tx.counters.time;
     }
 
     let replaces_all_content =
@@ -194,21 +249,28 @@ fn edit(
     // Update the inode. A merge only defragments the file, so it does not count as a change.
     let previous = Some(Revision { inode: id, commit: current.commit });
     let old_totals = current.totals();
-    let mut record = InodeRecord { body, ..old };
+    let unfinished = if commit.is_unfinished {
+        Some(unfinished::after_commit(&tx.state, id, &old, &body)?)
+    } else {
+        old.unfinished.filter(|_| is_merge)
+    };
+    let mut record = InodeRecord { body, unfinished: unfinished.into(), ..old };
     facts::change(&mut record, commit.attributes);
     let has_new_revision =
         record.version().map(|version| version.commit) != previous.map(|previous| previous.commit);
     if has_new_revision {
         facts::drop_outdated(&mut record.extended);
     }
-    if commit.mode != CommitMode::Merge {
+    let only_finishes =
+        finishes && !has_new_revision && commit.attributes == AttributeChange::default();
+    if !is_merge && !only_finishes {
         record.touch(tx.request.time);
     }
     inodes::put(tx, id, &record)?;
 
     // A compaction may use up to twice the quota. If a nameless file grows, check its quotas
     // explicitly, because it is not charged to them.
-    let is_compaction = commit.mode == CommitMode::Merge
+    let is_compaction = is_merge
         && record.version().is_some_and(|version| only_compacts(old_totals, version.totals()));
     if is_compaction {
         tx.usage.allowance = QuotaAllowance::Double;

@@ -11,7 +11,7 @@ use crate::meta::inode::{
 };
 use crate::meta::record::{
     Amount, EntryTarget, InodePlace, InodeRecord, Link, ObjectRecord, Retention, TrashItem,
-    TrashRecord,
+    TrashRecord, UnfinishedFile,
 };
 use crate::meta::state::{INODES, Transaction};
 use crate::meta::table::{MetadataError, StateError};
@@ -141,15 +141,13 @@ impl<'c> NewFile<'c> {
             NewPlace::Part => (InodePlace::Kept(marked_directories(tx)?), initial_attributes),
             NewPlace::Name(path, replaced) => {
                 let link = Link { directory, component: path.name.base().into() };
-                let unlink = |id| {
-                    removal::unlink(
-                        tx,
-                        &link,
-                        EntryTarget::File(id),
-                        RemovalReason::Replaced,
-                        path.parents,
-                    )
-                };
+                // An unfinished file is no version, so a delete marker must hide the older ones.
+                let needs_marker = content.commit.is_unfinished
+                    && bucket::versioned_above(tx, directory)?.is_some();
+                let reason =
+                    if needs_marker { RemovalReason::Deleted } else { RemovalReason::Replaced };
+                let unlink =
+                    |id| removal::unlink(tx, &link, EntryTarget::File(id), reason, path.parents);
                 let replaced = replaced.map(unlink).transpose()?;
 
                 let first = entries::add(tx, path, EntryTarget::File(id), None)?;
@@ -186,6 +184,7 @@ impl<'c> NewFile<'c> {
             place,
             body,
             named: None,
+            unfinished: content.commit.is_unfinished.then(UnfinishedFile::default).into(),
         };
         inodes::put(tx, id, &record)?;
         check_nameless(tx, id, &record)?;
@@ -273,7 +272,12 @@ impl<'c> NewFile<'c> {
                 return Ok(());
             }
 
+            // An unfinished file only takes the name, until a finished one replaces it.
             let key = key.ok_or(BucketRefusal::Sealed)?;
+            if content.commit.is_unfinished {
+                return Ok(());
+            }
+
             if let Some(version) = content.mapped_version() {
                 versioning::check_newest(&tx.state, &key, version)?;
             }

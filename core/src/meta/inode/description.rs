@@ -113,7 +113,7 @@ pub fn entry(
 pub fn of_record(inode: InodeId, name: FileName, record: InodeRecord) -> ListEntry {
     let links = record.links();
     let parent = record.first_link().map_or(InodeId::ROOT, |link| link.directory);
-    let InodeRecord { attributes, created, changed, extended, body, .. } = record;
+    let InodeRecord { attributes, created, changed, extended, body, unfinished, .. } = record;
 
     match body {
         InodeBody::File(version, redundancy) => ListEntry::File(FileInfo {
@@ -121,6 +121,7 @@ pub fn of_record(inode: InodeId, name: FileName, record: InodeRecord) -> ListEnt
             changed,
             links,
             extended,
+            is_unfinished: unfinished.is_some().into(),
             ..of_version(inode, name, &version, redundancy, attributes)
         }),
         InodeBody::Directory(DirectoryState { entries, subdirectories, is_kept, .. }) => {
@@ -202,5 +203,6 @@ fn of_version(
         data_bytes,
         stored_bytes,
         extended: ExtendedAttributes::default(),
+        is_unfinished: false.into(),
     }
 }

@@ -28,6 +28,7 @@ pub fn is_change(old: Option<&InodeRecord>, new: Option<&InodeRecord>) -> bool {
         || old.attributes != new.attributes
         || old.extended != new.extended
         || content(old) != content(new)
+        || old.unfinished.is_some() != new.unfinished.is_some()
 }
 
 /// Runs after each command: refuses changes to read-only mirrors, and checks the quotas.

@@ -1,6 +1,6 @@
 //! Reads and writes inodes, and keeps the cluster's totals and the usage sums up to date.
 
-use super::{acceptance, arrival, grants, hold, past, reclaimable, usage};
+use super::{acceptance, arrival, grants, hold, past, reclaimable, unfinished, usage};
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord, NameTime};
 use crate::meta::state::{INODES, KEPT_AS, ORIGINALS, Transaction};
 use crate::meta::table::{StateError, StateReader};
@@ -99,6 +99,7 @@ pub fn new_directory(
             ..DirectoryState::default()
         }),
         named: None,
+        unfinished: None.into(),
     }
 }
 
@@ -107,6 +108,10 @@ pub fn new_directory(
 /// For S3, that counts as a change of the object, or of all objects below a directory.
 pub fn stamp_name(tx: &Transaction<'_>, record: &mut InodeRecord) {
     record.named = Some(NameTime { since: tx.counters.time, at: tx.request.time });
+    // The old contents of an unfinished file never had this name, which may have other readers.
+    if let Some(unfinished) = &mut *record.unfinished {
+        unfinished.served = None;
+    }
     record.touch(tx.request.time);
 }
 
@@ -149,6 +154,7 @@ fn recount(
     past::save_inode(tx, id, old.as_ref(), new)?;
     if let (Some(old), Some(new)) = (&old, new) {
         reclaimable::handle_inode(tx, id, old, new);
+        unfinished::handle_inode(tx, id, old, new)?;
     }
 
     if let Some(old) = &old {

@@ -30,6 +30,8 @@ const USERS_MAX: usize = 64;
 pub struct BlobNeed {
     /// The status of the blob's most important reference.
     pub status: FileStatus,
+    /// The file of that reference. An upload has none.
+    pub file: Option<InodeId>,
     /// The number of replicas that each chunk needs.
     pub copies: u8,
     /// True if the blob has references, and an administrator has abandoned them all. Nothing then
@@ -62,6 +64,7 @@ impl FoundReference {
         Ok(match self.role.kind() {
             ReferenceKind::File | ReferenceKind::OlderVersion => Demand::AllCopies,
             ReferenceKind::Part | ReferenceKind::Held | ReferenceKind::Snapshot => Demand::Alarm,
+            ReferenceKind::Trash if self.record.is_served(view)? => Demand::Alarm,
             ReferenceKind::Trash | ReferenceKind::Displaced | ReferenceKind::Upload => {
                 Demand::Quiet
             }
@@ -106,6 +109,7 @@ impl BlobNeeds {
             let status = FileStatus::Upload { progress: open.progress };
             return Ok(BlobNeed {
                 status,
+                file: None,
                 copies: possible_copies.max(write_quorum(requested_copies)),
                 is_abandoned: false,
             });
@@ -113,10 +117,14 @@ impl BlobNeeds {
 
         let mut references = BlobReferences::of(number, record);
         let mut highest_demand = None;
+        let mut file = None;
         let mut copies = possible_copies;
         while let Some(reference) = references.next(view, &self.grace)? {
             let demand = reference.demand(view)?;
-            highest_demand = highest_demand.max(Some(demand));
+            if Some(demand) > highest_demand {
+                highest_demand = Some(demand);
+                file = reference.id.inode();
+            }
             // A file or an older S3 version that asks for more replicas lifts the cap.
             if demand == Demand::AllCopies && reference.record.copies() > possible_copies {
                 copies = requested_copies;
@@ -133,7 +141,8 @@ impl BlobNeeds {
             Some(Demand::Abandoned | Demand::Quiet) => FileStatus::Removed,
             Some(Demand::Alarm | Demand::AllCopies) => FileStatus::Visible,
         };
-        Ok(BlobNeed { status, copies, is_abandoned: highest_demand == Some(Demand::Abandoned) })
+        let is_abandoned = highest_demand == Some(Demand::Abandoned);
+        Ok(BlobNeed { status, file, copies, is_abandoned })
     }
 
     /// Returns the number of replicas that one reference to a blob needs.

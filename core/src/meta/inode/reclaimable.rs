@@ -227,10 +227,10 @@ fn outlasts_trash(
     Ok(false)
 }
 
-/// Returns true if a version is in the trash, and no session holds it open.
+/// Returns true if a version is in the trash, and neither a session nor S3 uses it.
 fn is_discarded(view: &dyn StateReader, record: &ReferenceRecord) -> Result<bool, StateError> {
     Ok(match record {
-        ReferenceRecord::Old(..) => true,
+        ReferenceRecord::Old(..) => !record.is_served(view)?,
         ReferenceRecord::Current(id, InodeRecord { place: InodePlace::Trash(key), .. }) => {
             !hold::keeps(view, *id, *key)?
         }

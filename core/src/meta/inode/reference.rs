@@ -6,7 +6,7 @@
 use super::past_file::{self, PAST_USES_READ_MAX, PastFile};
 use super::requester::Requester;
 use super::trash::RemovalGrace;
-use super::{description, inodes};
+use super::{description, inodes, unfinished};
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::query;
 use crate::meta::record::{
@@ -67,6 +67,12 @@ impl ReferenceRecord {
             ReferenceRecord::Old(_, old) => Some(&old.version),
             ReferenceRecord::Upload(..) => None,
         }
+    }
+
+    /// Returns true for an old version that S3 serves in place of its unfinished file.
+    pub fn is_served(&self, view: &dyn StateReader) -> Result<bool, StateError> {
+        let ReferenceRecord::Old(inode, old) = self else { return Ok(false) };
+        unfinished::is_served(view, old.version.id(*inode))
     }
 
     /// Returns the number of replicas that the reference asks for.
@@ -158,6 +164,7 @@ impl FoundReference {
         let role = match &record {
             ReferenceRecord::Upload(..) => Some(ReferenceRole::Upload),
             ReferenceRecord::Past(_) => Some(ReferenceRole::Snapshot),
+            ReferenceRecord::Old(..) if record.is_served(view)? => Some(ReferenceRole::Trash),
             ReferenceRecord::Old(_, old) => trash_role(old.trash),
             ReferenceRecord::Current(inode, file) => match &file.place {
                 InodePlace::Root | InodePlace::Linked { .. } => Some(ReferenceRole::File),
@@ -167,7 +174,7 @@ impl FoundReference {
                     Retention::Grace | Retention::Brief | Retention::Purged => {
                         held_role(*inode)?.or(trash_role(*key))
                     }
-                    Retention::Expired => None,
+                    Retention::Expired | Retention::Served => None,
                 },
                 // An older S3 version or a multipart part.
                 InodePlace::Kept(_) => Some(kept.insert(KEPT_AS.referred(view, *inode)?).role),

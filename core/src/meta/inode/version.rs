@@ -2,7 +2,7 @@
 
 use super::past_file::PastFile;
 use super::past_view::Snapshot;
-use super::{inodes, mark, trash};
+use super::{inodes, mark, trash, unfinished};
 use crate::meta::record::{
     ChangeId, ChangeRecord, InodeBody, InodeRecord, OldVersion, Retention, TrashItem, TrashRecord,
     VersionId, VersionRecord,
@@ -182,5 +182,6 @@ fn readable_old(
     id: VersionId,
 ) -> Result<Option<OldVersion>, StateError> {
     let Some(old) = OLD_VERSIONS.get(view, (id.inode, id.created))? else { return Ok(None) };
-    if trash::has_expired(view, now, old.trash)? { Ok(None) } else { Ok(Some(old)) }
+    let is_gone = trash::has_expired(view, now, old.trash)? && !unfinished::is_served(view, id)?;
+    Ok(if is_gone { None } else { Some(old) })
 }

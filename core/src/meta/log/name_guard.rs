@@ -12,8 +12,8 @@ use crate::types::name::NameBytes;
 use std::cmp::Reverse;
 
 impl Command {
-    /// Refuses a user's bucket over an open upload, and `If-None-Match: *` over a symbolic link or
-    /// a special file.
+    /// Refuses a user's bucket over an open upload, and `If-None-Match: *` over a symbolic link,
+    /// a special file or an unfinished file.
     pub(super) fn check_names_in_use(
         &self,
         view: &dyn StateReader,

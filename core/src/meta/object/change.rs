@@ -11,9 +11,9 @@ use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::{directory, object, path};
 use crate::model::refusal::Refusal;
 use crate::model::{
-    BucketRefusal, ChangeObject, Governance, MakeDirectory, ObjectChange, ObjectKey, ObjectLock,
-    ObjectVersion, PutDirectory, Right, Rights, S3_ATTRIBUTES, StoredObject, TAG_ATTRIBUTE,
-    Versioning,
+    BucketRefusal, ChangeObject, Governance, LockedVersion, MakeDirectory, ObjectChange, ObjectKey,
+    ObjectLock, ObjectVersion, PutDirectory, Right, Rights, S3_ATTRIBUTES, StoredObject,
+    TAG_ATTRIBUTE, Versioning,
 };
 use crate::types::id::InodeId;
 
@@ -109,8 +109,11 @@ pub fn change(
     }
 
     // A delete marker has no inode.
-    let (id, mut record) = target.inode.ok_or(BucketRefusal::IsMarker)?;
+    let (id, _) = target.inode.ok_or(BucketRefusal::IsMarker)?;
+    let mut record = inodes::referred(&tx.state, id)?;
     let is_manager = rights_above(tx, key)?.has(Right::Manage);
+    let old_object = record.version().and_then(|version| version.object.as_deref());
+    let old_lock = old_object.map_or_default(|object| object.lock);
     match (change, &mut record.body) {
         (ObjectChange::Tags(tags), _) => {
             record.extended.0.retain(|name, _| !name.starts_with(TAG_ATTRIBUTE));
@@ -138,6 +141,13 @@ pub fn change(
                 return Err(BucketRefusal::Locked.into());
             }
         }
+    }
+
+    if let InodeBody::File(file_version, _) = &record.body
+        && let Some(object) = file_version.object.as_ref().filter(|new| new.lock != old_lock)
+    {
+        let version = LockedVersion { inode: id, created: file_version.created };
+        retention::list_change(tx, version, old_lock, object)?;
     }
 
     write(tx, id, record)?;

@@ -6,7 +6,7 @@
 use super::change::{check_write_scope, rights_above};
 use crate::limit::DELETED_FILES_MAX;
 use crate::meta::inode::requester::Requester;
-use crate::meta::inode::{bucket, mark, quota, retention};
+use crate::meta::inode::{bucket, inodes, mark, quota, retention};
 use crate::meta::record::{Amount, EntryTarget, KeptItem, KeptVersion};
 use crate::meta::state::{QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
@@ -16,7 +16,8 @@ use crate::meta::tree::{directory, object, path, removal, versioning};
 use crate::model::refusal::Refusal;
 use crate::model::{
     BucketInfo, BucketRefusal, DeleteFile, DeleteObject, DeleteObjects, DeletionResult, Governance,
-    ObjectKey, ObjectVersion, Parents, RemovalReason, RemoveDirectory, Right, Versioning,
+    ObjectCondition, ObjectKey, ObjectVersion, Parents, RemovalReason, RemoveDirectory, Right,
+    Versioning,
 };
 
 /// Deletes the listed objects that the caller may write, and returns one result per object.
@@ -89,6 +90,12 @@ fn delete_checked(
         target => {
             // No version was named. Only older versions and delete markers have a `row`.
             let has_current = target.is_some_and(|target| target.row.is_none());
+
+            // Free a name that an unfinished file has taken. Its writer may have died.
+            if *condition == ObjectCondition::default() && object::is_withheld(&tx.state, key)? {
+                removal::delete(tx, &DeleteFile { path: key.path(), expected: None })?;
+            }
+
             let current = if has_current { CurrentFile::Exists } else { CurrentFile::Missing };
             delete_latest(tx, bucket, key, current)
         }
@@ -170,7 +177,8 @@ pub fn delete_version(
         FoundObject { inode, .. } => {
             // Only older versions and delete markers have a row, so this is the current file in the
             // tree.
-            let (id, record) = inode.ok_or(Refusal::NotFound)?;
+            let (id, _) = inode.ok_or(Refusal::NotFound)?;
+            let record = inodes::referred(&tx.state, id)?;
             let (link, _) = path::existing(&tx.state, &key.path(), None)?;
             retention::check_unlocked(tx, &record, governance)?;
 

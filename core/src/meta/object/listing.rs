@@ -123,7 +123,8 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
         };
         let (name, version) = if let Some((name, id)) = self.next_name.take_if(is_first) {
             let path_time = self.parent_path_time(&name)?;
-            (name, FoundObject::current(self.view, id, inodes::referred(self.view, id)?, path_time))
+            let record = inodes::referred(self.view, id)?;
+            (name, FoundObject::current(self.view, id, record, path_time)?)
         } else if let Some(((_, name, Reverse(number)), row)) = self.next_row.take() {
             let is_latest = name != self.last_key;
             (name, Some(FoundObject::of_row(self.view, (number, row), is_latest)?))

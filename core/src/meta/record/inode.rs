@@ -1,11 +1,12 @@
 //! The records of files and directories. An inode keeps its id when its names or contents change.
 
 use super::{MarkedDirectories, Marks, TrashKey, VersionRecord};
+use crate::format::{Added, FormatLevel};
 use crate::limit::RESERVED_INODES;
 use crate::model::{EntryKind, ExtendedAttributes, FileAttributes};
 use crate::placement::class::ClassPreference;
 use crate::placement::quorum::Redundancy;
-use crate::types::id::InodeId;
+use crate::types::id::{CommitNumber, InodeId};
 use crate::types::name::NameBytes;
 use crate::types::time::{ClusterTime, FileTime};
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,15 @@ pub struct InodeRecord {
     pub body: InodeBody,
     /// When a move, link or restore last gave the inode a name. Absent if it has its original name.
     pub named: Option<NameTime>,
+    /// Present while the file's writer has not finished it.
+    pub unfinished: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<UnfinishedFile>>,
+}
+
+/// The state of a file that is still being written, or whose writer has died.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfinishedFile {
+    /// The old version that S3 serves in the meantime. Without one, S3 does not show the file.
+    pub served: Option<CommitNumber>,
 }
 
 /// When an inode got a name.
@@ -136,6 +146,17 @@ impl InodeRecord {
     /// Returns the current version of a file, or `None` for a directory.
     pub fn version(&self) -> Option<&VersionRecord> {
         if let InodeBody::File(version, _) = &self.body { Some(version) } else { None }
+    }
+
+    /// Returns the old version that S3 serves in place of an unfinished file, unless it is deleted.
+    pub fn served_version(&self) -> Option<CommitNumber> {
+        let is_object = matches!(self.place, InodePlace::Linked { .. } | InodePlace::Kept(_));
+        self.unfinished.filter(|_| is_object)?.served
+    }
+
+    /// Returns true for an unfinished file that S3 does not show at all.
+    pub fn is_withheld(&self) -> bool {
+        self.unfinished.is_some() && self.served_version().is_none()
     }
 
     /// Returns a file's requested redundancy, or `None` for a directory.

@@ -23,11 +23,15 @@ pub enum Retention {
     Purged,
     /// The item has already expired, but has too many extents for one log entry to remove.
     Expired,
+    /// The old version's time is over, but S3 serves it until its file is finished.
+    Served,
 }
 
 impl Retention {
     /// All retentions, in the order of their keys.
     pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().unwrap();
+    /// The retentions that end by themselves, in the order of their keys.
+    pub const EXPIRING: [Self; 4] = *Self::VARIANTS.first_chunk().unwrap();
 }
 
 /// The position of an item in the trash. Items with the same retention expire in this order.

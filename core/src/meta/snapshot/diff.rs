@@ -169,8 +169,10 @@ impl Comparison<'_> {
                 .push((DifferenceKind::Renamed(old_file.name_below_root(self.view)?), &new_file));
         }
 
-        let content =
-            |file: &InodeRecord| (file.version().map(|version| version.commit), file.attributes);
+        let content = |file: &InodeRecord| {
+            let commit = file.version().map(|version| version.commit);
+            (commit, file.attributes, file.unfinished.is_some())
+        };
         if content(&old_file.record) != content(&new_file.record)
             || old_file.record.extended != new_file.record.extended
         {

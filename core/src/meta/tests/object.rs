@@ -16,6 +16,8 @@ mod name;
 mod policy;
 mod public_access;
 mod reference;
+mod setting_edit;
+mod unfinished;
 mod upgrade;
 
 use super::*;

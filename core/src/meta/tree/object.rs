@@ -2,10 +2,11 @@
 
 use super::path::{self, NameLookup};
 use super::versioning::{self, VersionRow};
-use crate::meta::inode::inodes;
+use crate::meta::inode::{inodes, unfinished};
 use crate::meta::record::{
     InodeRecord, KeptItem, KeptVersion, NameTime, ObjectRecord, VersionRecord,
 };
+use crate::meta::state::INODES;
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
 use crate::model::{
@@ -22,7 +23,7 @@ pub struct FoundObject {
     pub is_latest: bool,
     /// The row in the table of older versions; absent for the current version.
     pub row: Option<VersionRow>,
-    /// The file or directory; absent for a delete marker.
+    /// The file or directory, [as S3 shows it](unfinished::as_served). Absent for a delete marker.
     pub inode: Option<(InodeId, InodeRecord)>,
     /// When the object, or a directory above it, was last moved, linked or restored.
     pub moved: Option<NameTime>,
@@ -31,14 +32,15 @@ pub struct FoundObject {
 impl FoundObject {
     /// Wraps an inode in the tree as the current version of its key.
     ///
-    /// Returns `None` unless the inode is a regular file or an explicitly created directory.
+    /// Returns `None` unless the inode is an explicitly created directory, or a regular file that
+    /// is finished or has old contents to show.
     /// `path_moved` is the last time that a directory above it was moved.
     pub fn current(
         view: &dyn StateReader,
         id: InodeId,
         record: InodeRecord,
         path_moved: Option<NameTime>,
-    ) -> Option<FoundObject> {
+    ) -> Result<Option<FoundObject>, StateError> {
         let moved = path_moved.max(record.named);
         let is_object = match record.directory() {
             Some(state) => {
@@ -48,12 +50,13 @@ impl FoundObject {
             None => record.attributes.file_type == FileType::Regular,
         };
 
-        is_object.then_some(FoundObject {
+        let record = unfinished::as_served(view, id, record)?.filter(|_| is_object);
+        Ok(record.map(|record| FoundObject {
             is_latest: true,
             row: None,
             inode: Some((id, record)),
             moved,
-        })
+        }))
     }
 
     /// Loads the older version or delete marker that `row` describes.
@@ -63,7 +66,10 @@ impl FoundObject {
         is_latest: bool,
     ) -> Result<FoundObject, StateError> {
         let inode = match row.1.item {
-            KeptItem::File(id) => Some((id, inodes::referred(view, id)?)),
+            KeptItem::File(id) => {
+                let file = unfinished::as_served(view, id, inodes::referred(view, id)?)?;
+                Some((id, file.ok_or_else(|| INODES.damaged(id))?))
+            }
             KeptItem::Marker { .. } => None,
         };
 
@@ -226,7 +232,18 @@ pub fn current(
         return Ok(None);
     }
 
-    Ok(FoundObject::current(view, target.inode(), record, path_moved))
+    Ok(FoundObject::current(view, target.inode(), record, path_moved)?)
+}
+
+/// Returns true if an unfinished file that S3 does not show has a key's name.
+pub fn is_withheld(view: &dyn StateReader, key: &ObjectKey) -> Result<bool, MetadataError> {
+    match path::look(view, &key.path()) {
+        Ok(NameLookup::Found(_, target)) if !key.is_directory => {
+            Ok(inodes::referred(view, target.inode())?.is_withheld())
+        }
+        Ok(_) | Err(MetadataError::Refused(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// Looks up a version of a key, or the latest version if `version` is `None`.

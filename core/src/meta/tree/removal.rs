@@ -81,6 +81,11 @@ pub fn unlink(
     };
     let Some(bucket) = bucket else { return discard(tx, link, target, record, reason, parents) };
 
+    // A file that S3 has never shown leaves neither a version nor a delete marker.
+    if record.is_withheld() {
+        return discard(tx, link, target, record, reason, parents);
+    }
+
     let name = description::whole_name(&tx.state, link)?;
     let key = versioning::key_of(&bucket, &name, record.attributes.file_type);
     let marked = mark::above(&tx.state, link.directory)?;
@@ -136,8 +141,17 @@ pub fn discard(
 
     let id = target.inode();
     let item = TrashRecord::new(TrashItem::Entry(target), mark::above(&tx.state, link.directory)?);
-    let item = trash::with_origin(tx, item, link, reason)?;
-    let key = trash::add(tx, Retention::Grace, &item);
+    // There is nothing to restore of an empty file that only held the name for its successor.
+    let is_placeholder = reason == RemovalReason::Replaced
+        && record.is_withheld()
+        && record.version().is_some_and(|version| version.size == 0)
+        && bucket::versioned_above(tx, link.directory)?.is_some();
+    let key = if is_placeholder {
+        trash::add(tx, Retention::Brief, &item)
+    } else {
+        let item = trash::with_origin(tx, item, link, reason)?;
+        trash::add(tx, Retention::Grace, &item)
+    };
     entries::remove(tx, link, target, parents)?;
 
     // The inode itself goes to the trash only with its last name.

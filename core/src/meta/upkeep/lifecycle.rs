@@ -10,7 +10,7 @@ use crate::limit::{
     MULTIPART_IDLE_DAYS,
 };
 use crate::meta::commit::multipart;
-use crate::meta::inode::{bucket, fence, mark, retention};
+use crate::meta::inode::{bucket, fence, inodes, mark, retention};
 use crate::meta::object::deletion;
 use crate::meta::object::deletion::CurrentFile;
 use crate::meta::object::listing::VersionWalk;
@@ -341,10 +341,15 @@ impl Rules {
         let mut rules =
             self.enabled.iter().filter(|rule| matches_filter(&rule.filter, key, object));
         let Some((number, row)) = &object.row else {
-            // The object is the current version.
-            return Ok(object
-                .since()
-                .is_some_and(|since| rules.any(|rule| self.has_expired(rule, since))));
+            // The object is the current version. Its age ends when a program begins to rewrite it.
+            let mut since = object.since();
+            if let Some((id, file)) = &object.inode
+                && file.unfinished.is_some()
+            {
+                let file = inodes::referred(&tx.state, *id)?;
+                since = since.max(file.version().map(|version| version.stored_at));
+            }
+            return Ok(since.is_some_and(|since| rules.any(|rule| self.has_expired(rule, since))));
         };
 
         // A latest version that is not in the tree is a delete marker. It expires only when it

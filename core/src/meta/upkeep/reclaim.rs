@@ -34,7 +34,7 @@ use crate::meta::cluster::query;
 use crate::meta::commit::upload::UploadRecords;
 use crate::meta::commit::{extent_map, multipart, upload};
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{extent_removal, hold, inodes, reclaimable, trash, version};
+use crate::meta::inode::{extent_removal, hold, inodes, reclaimable, trash, unfinished, version};
 use crate::meta::record::{
     InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, UploadRecord,
 };
@@ -192,7 +192,7 @@ fn expire_trash(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
 
     // Each retention class expires in order of removal time. `first_in_trash` follows its oldest
     // item, so that a scan starts only when it may find work, and after the tombstones.
-    for retention in Retention::ALL.into_iter().rev() {
+    for retention in Retention::EXPIRING.into_iter().rev() {
         let first = trash::oldest_key(&tx.counters, retention);
         if !grace.is_over(first) {
             continue;
@@ -218,7 +218,7 @@ fn expire_trash(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
 
             // Decide how soon the storage nodes must delete the freed chunks.
             match retention {
-                Retention::Grace => {}
+                Retention::Grace | Retention::Served => {}
                 Retention::Brief => freed::count_waste(tx, tx.counters.freed_bytes - freed_before)?,
                 // Purged data must be deleted soon. So must a partly removed (`Expired`) item,
                 // because it may have been purged.
@@ -253,6 +253,9 @@ fn expire(
             if !extent_removal::remove_change(tx, change, extent_budget)? {
                 trash::put(tx, key, &item);
             }
+        }
+        TrashItem::Version(id) if unfinished::is_served(&tx.state, id)? => {
+            unfinished::keep(tx, id, Retention::Served, &item)?;
         }
         TrashItem::Version(id) => {
             let old = OLD_VERSIONS.referred(&tx.state, (id.inode, id.created))?;

@@ -2,8 +2,8 @@
 
 use super::NodeDescription;
 use super::{Health, NodeMode};
-use crate::format::FormatLevel;
 use crate::format::build::Build;
+use crate::format::{Added, FormatLevel};
 use crate::model::{DiskFault, HealthChange, HostDisk};
 use crate::placement::capacity::StorageLoad;
 use crate::placement::capacity::UsableSpace;
@@ -531,6 +531,15 @@ impl UnhealthyNode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowTime {}
 
+/// The reply to [`ShowTime`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShownTime {
+    /// The cluster time.
+    pub time: ClusterTime,
+    /// The cluster's format level, which limits what changes can contain.
+    pub level: Added<{ FormatLevel::RELEASE_0_5.0 }, FormatLevel>,
+}
+
 /// Requests the settings of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowSettings {}
@@ -562,3 +571,18 @@ pub struct GatewayRequests {
 /// Lists the latest [`GatewayRequests`] of the gateways, by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListGatewayRequests {}
+
+/// Asks which requests the cluster can serve now. A majority confirms the leader that replies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShowService {}
+
+/// The requests for which enough nodes are online. Free space does not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ServiceLevel {
+    /// No storage node is online, so no data can be read or written.
+    MetadataOnly,
+    /// Too few storage nodes are online for a write with the default replication.
+    Reads,
+    /// Data can be read and written.
+    Writes,
+}

@@ -27,10 +27,8 @@ impl FileSystem {
         flags: i32,
     ) -> Result<Bytes, Errno> {
         let file = self.volume.kernel.file(handle)?;
-        // Fail if a lock taken through this handle was lost with its session.
-        self.volume.locks.session_of_handle(&file, handle)?;
         self.volume.reading.handle_flags(&file.inode, flags).await;
-        self.volume.reading.read(&file, span).await
+        self.volume.locks.read(&file, handle, span).await
     }
 
     /// Copies a write's bytes to memory, or to a temporary file if memory is short.
@@ -62,6 +60,7 @@ impl FileSystem {
         file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
 
         let record_failure = |error: &Errno| {
+            file.inode.state.lock().edit().interrupt_file(file.writer);
             self.volume.writing.losses.handle_failure(file.subqueue, *error);
             self.volume.locks.handle_failure(self.caller.process, handle, &file, *error)
         };
@@ -144,6 +143,9 @@ impl FileSystem {
             // Like any write, a copy ends the process's group of removals for `undelete`.
             Ok(_) => self.volume.writing.end_operation(self.caller),
             Err(error) => {
+                if error != Errno::OPNOTSUPP {
+                    file.inode.state.lock().edit().interrupt_file(file.writer);
+                }
                 self.volume.locks.handle_failure(self.caller.process, target, &file, error)
             }
         }
@@ -196,7 +198,7 @@ impl FileSystem {
         if !file.is_writer {
             return Ok(());
         }
-        self.volume.writing.flush(&file).await.inspect_err(|error| {
+        self.volume.writing.flush(&file, self.caller.thread).await.inspect_err(|error| {
             self.volume.locks.handle_failure(self.caller.process, handle, &file, *error)
         })
     }

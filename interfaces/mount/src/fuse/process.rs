@@ -1,13 +1,13 @@
 //! Reads information about calling processes from `/proc`. A FUSE request contains only a thread
 //! id.
 
+mod closing;
+
 use crate::limit::{ANCESTORS_MAX, CACHE_TIME, THREADS_MAX};
-use crate::{InodeNumber, ProcessTree};
+use crate::{CloseKind, FileClose, InodeNumber, ProcessTree};
 use dfs_transport::world::Worker;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
 use tokio::time::Instant;
 
 /// Caches information about recent callers and their ancestors.
@@ -98,28 +98,54 @@ impl ProcessTree for ProcessCache {
         }
     }
 
-    fn can_write(&self, process: u32, inode: InodeNumber, name: &[u8]) -> bool {
-        let Ok(descriptors) = std::fs::read_dir(format!("/proc/{process}/fd")) else {
-            return false;
-        };
+    fn classify_close(&self, close: FileClose) -> Option<CloseKind> {
+        if close.opener == 0 || close.closer == 0 {
+            return None;
+        }
 
-        descriptors.flatten().any(|descriptor| {
-            // Compare the name too, because a file on another file system can have the same inode
-            // number.
-            let has_name =
-                |path: PathBuf| path.file_name().is_some_and(|last| last.as_bytes() == name);
-            if !std::fs::read_link(descriptor.path()).is_ok_and(has_name) {
-                return false;
-            }
-
-            let path = format!("/proc/{process}/fdinfo/{}", descriptor.file_name().display());
-            let text = std::fs::read(path).unwrap_or_default();
-            let flags = field::<String>(&text, "flags:")
-                .and_then(|octal| i32::from_str_radix(&octal, 8).ok());
-            let is_writable = flags.is_some_and(|flags| flags & libc::O_ACCMODE != libc::O_RDONLY);
-            field(&text, "ino:") == Some(inode.0) && is_writable
-        })
+        // Check a foreign closer and its parent too: they may have inherited the file from an
+        // opener that is done with it.
+        let mut others = Vec::new();
+        if close.closer != close.opener && self.process_of(close.closer) != close.opener {
+            others.push(close.opener);
+            others.extend(self.thread_info(close.closer).parent.filter(|id| *id != close.opener));
+        }
+        closing::classify(close, &others)
     }
+
+    fn may_be_renaming(&self, thread: u32) -> Option<bool> {
+        // The `/proc` of another PID namespace would show an unrelated thread.
+        let status = std::fs::read("/proc/self/status").unwrap_or_default();
+        if ids(&status, "NSpid:").len() != 1 {
+            return Some(true);
+        }
+
+        // This needs the right to trace the thread. Without it, the text is empty.
+        let text = std::fs::read_to_string(format!("/proc/{thread}/syscall")).unwrap_or_default();
+        (text.trim_end() != "running").then(|| may_be_rename(&text))
+    }
+}
+
+/// Returns false if a thread's line shows a system call that is no rename: proc_pid_syscall(5).
+fn may_be_rename(line: &str) -> bool {
+    /// The numbers of `rename`, `renameat` and `renameat2`, also in 32-bit programs.
+    const RENAMES: Option<&[u16]> = if cfg!(target_arch = "x86_64") {
+        Some(&[82, 264, 316, 38, 302, 353])
+    } else if cfg!(target_arch = "aarch64") {
+        Some(&[38, 276, 329, 382])
+    } else {
+        None
+    };
+
+    // The workers of io_uring and of the kernel's file servers have no program counter, and their
+    // numbers mean nothing.
+    let mut fields = line.split_whitespace();
+    let number = fields.next().and_then(|number| number.parse().ok());
+    let is_program = fields.next_back().is_some_and(|counter| counter != "0x0");
+    number
+        .zip(RENAMES)
+        .filter(|_| is_program)
+        .is_none_or(|(number, renames)| renames.contains(&number))
 }
 
 /// Returns the supplementary groups of a thread.
@@ -179,6 +205,16 @@ mod tests {
         let thread_path = std::fs::read_link("/proc/thread-self").unwrap();
         let thread = thread_path.file_name().unwrap().to_str().unwrap().parse().unwrap();
         assert_eq!(ProcessCache::default().process_of(thread), std::process::id());
+    }
+
+    #[test]
+    fn any_call_may_be_a_rename_unless_a_program_shows_another_number() {
+        let line = |number, counter| format!("{number} 0x1 0x2 0x3 0x4 0x5 0x6 0x7ffc {counter}\n");
+        assert!(!may_be_rename(&line(libc::SYS_mkdirat, "0x7f00")));
+
+        let unclear_lines = [line(libc::SYS_mkdirat, "0x0"), line(-1, "0x7f00"), String::new()];
+        assert!(unclear_lines.iter().all(|line| may_be_rename(line)));
+        assert!(may_be_rename(&line(libc::SYS_renameat2, "0x7f00")));
     }
 
     #[test]

@@ -2,9 +2,10 @@
 
 use crate::inode::Inode;
 use crate::limit::{CACHE_TIME, REQUEST_BYTES_MAX};
+use crate::state::{InodeState, WriterId};
 use dfs_client::{FileReader, SubqueueId, TransferMemory};
 use dfs_core::types::id::History;
-use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_RDONLY, O_TRUNC, O_WRONLY};
+use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_RDONLY, O_RDWR, O_TRUNC, O_WRONLY};
 use rustix::io::Errno;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +19,10 @@ pub struct OpenFile {
     pub inode: Arc<Inode>,
     /// True if the handle can change the file, or has created or truncated it.
     pub is_writer: bool,
+    /// Identifies the handle as one that can finish the file.
+    pub writer: WriterId,
+    /// True if the handle allows a writable, shared mapping.
+    pub can_map: bool,
     /// True if writes bypass the kernel's cache.
     ///
     /// That saves a memory copy, and keeps the kernel from splitting an append at a page boundary.
@@ -60,6 +65,8 @@ impl OpenFile {
         OpenFile {
             inode: Arc::clone(inode),
             is_writer,
+            writer: state.completion.add_writer(),
+            can_map: flags & O_ACCMODE == O_RDWR,
             is_direct,
             is_mapped: false.into(),
             has_loss_under_lock: false.into(),
@@ -78,7 +85,12 @@ impl OpenFile {
     /// error in the middle of a large write into a short count, and shells ignore errors from
     /// `close`.
     pub fn check(&self) -> Result<(), Errno> {
-        self.inode.state.lock().check_losses(self.losses)
+        self.check_with(&self.inode.state.lock())
+    }
+
+    /// Like [`OpenFile::check`], for a caller that has locked the file's state.
+    pub fn check_with(&self, state: &InodeState) -> Result<(), Errno> {
+        state.check_losses(self.losses)
     }
 
     /// Fails with `EIO` if a cluster recovery rolled the file back while this handle was open.
@@ -132,7 +144,9 @@ impl OpenFile {
 
 impl Drop for OpenFile {
     fn drop(&mut self) {
-        self.inode.state.lock().handle_released(self.is_writer, Instant::now());
+        let mut state = self.inode.state.lock();
+        state.completion.remove_writer(self.writer);
+        state.handle_released(self.is_writer, Instant::now());
     }
 }
 

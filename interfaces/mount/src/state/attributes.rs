@@ -11,7 +11,7 @@ use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedAttributes,
     ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, ListEntry, OwnerChange,
-    posix_mode,
+    depends_on_bytes, posix_mode,
 };
 use rustix::io::Errno;
 use std::time::Duration;
@@ -86,6 +86,11 @@ impl CachedAttributes {
 
     pub fn has_extended(&self, name: &str) -> bool {
         self.extended.0.contains_key(name)
+    }
+
+    /// Returns true if new bytes would remove any of the extended attributes.
+    pub(super) fn depend_on_bytes(&self) -> bool {
+        self.extended.0.keys().any(|name| depends_on_bytes(name) || name == CAPABILITY_ATTRIBUTE)
     }
 
     /// Returns the ctime that `fstat` has shown, which the next commit should store.
@@ -177,7 +182,7 @@ impl InodeState {
         let mode =
             self.shown().mode().map(|mode| if hides_set_id { mode.without_set_id() } else { mode });
 
-        let size = self.size();
+        let size = self.size().max(self.handles.lost_index_size().unwrap_or(0));
         let data_bytes =
             self.base().map_or(0, |base| base.info.data_bytes) + self.pending.dirty().data_bytes();
 
@@ -232,7 +237,7 @@ impl Shown<'_> {
         // bits, and a commit changes the times of a directory, or of a file that needs no lookup.
         let may_change = self.has_set_id()
             || self.has_set_group_id()
-            || (self.has_changes() && self.kernel.cached_name(Some(now)).is_some())
+            || (self.has_changes() && self.kernel.has_cached_name(now))
             || (self.is_directory() && self.attributes.has_newer_local_change());
 
         // Do not cache the size of an open file that was rolled back. The kernel would report an
@@ -244,7 +249,8 @@ impl Shown<'_> {
         let is_overlapped =
             !self.is_directory() && (self.kernel.awaits_reply() || self.kernel.is_contended(now));
 
-        let must_ask = self.is_expired() || self.handles.has_direct_reader();
+        let must_ask =
+            self.is_expired() || self.handles.has_direct_reader() || self.handles.has_lost_lock();
         if may_change || has_older_size || is_overlapped || must_ask {
             Duration::ZERO
         } else if self.is_directory() {

@@ -54,6 +54,7 @@ impl CommitPlanner<'_> {
             base: Some(source),
             attributes,
             size: self.size().max(to.end()),
+            is_unfinished: self.is_unfinished(),
             ..empty_commit
         };
 

@@ -142,10 +142,18 @@ impl CommitPlanner<'_> {
     pub fn has_small_replacement(&self) -> bool {
         let is_plain = matches!(self.lifecycle, Lifecycle::New(_) | Lifecycle::Stored(_));
         // Do not turn an edit into a replacement, which would leave a version in the trash.
-        let replaces_all = self.base().is_none() || self.is_being_created();
+        // An exclusive create leaves an empty file in the cluster, whose filling is no edit.
+        let confirmed =
+            self.deferral.content.as_ref().and_then(|content| content.confirmed.as_ref());
+        let is_being_filled = confirmed.is_some_and(|revision| revision.info.size == 0);
+        let replaces_all = self.base().is_none() || self.is_being_created() || is_being_filled;
+        // A commit that only finishes the file must keep what was set after the last write.
+        let drops_attributes =
+            self.file().is_some() && !self.has_new_bytes() && self.attributes.depend_on_bytes();
 
         is_plain
             && replaces_all
+            && !drops_attributes
             && self.needs_commit()
             && self.pending.store_error().is_none()
             && self.size() <= u64::from(SMALL_FILE_BYTES_MAX)
@@ -168,6 +176,7 @@ impl CommitPlanner<'_> {
 
         let replacement = |expect| Commit {
             attributes: self.pending.attributes(),
+            is_unfinished: self.is_unfinished(),
             ..Commit::whole(CommitTarget::Inode(self.id), expect, size)
         };
         let commit = match self.file() {

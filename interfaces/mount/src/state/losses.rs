@@ -53,6 +53,7 @@ impl CommitTracker<'_> {
     pub fn handle_lost(&mut self, cause: WriteBackError, now: Instant) {
         self.reset_to_stored(now);
         self.losses.record(cause.into());
+        self.completion.handle_lost();
 
         // Unlink a new file or a draft. Otherwise a later commit would give it its name without the
         // lost bytes.
@@ -71,6 +72,7 @@ impl CommitTracker<'_> {
     /// Drops the pending changes without reporting a loss, and invalidates the cached state.
     pub fn reset_to_stored(&mut self, now: Instant) {
         self.clear_pending();
+        self.completion.handle_dropped();
         self.kernel.outdate_pages();
         // The dropped bytes no longer count against a nearly full quota.
         self.space.expire_if_scarce(now);

@@ -19,7 +19,10 @@ impl<'a> CommitPlanner<'a> {
     /// again or is published.
     pub fn needs_commit(&self) -> bool {
         let was_never_stored = self.lifecycle.is_local() && self.file().is_none();
-        was_never_stored || self.has_new_bytes() || self.draft_to_publish().is_some()
+        was_never_stored
+            || self.has_new_bytes()
+            || self.awaits_finish()
+            || self.draft_to_publish().is_some()
     }
 
     /// Returns true if a program relies on the pending changes that `error` has prevented.
@@ -49,6 +52,7 @@ impl<'a> CommitPlanner<'a> {
         let template = Commit {
             base,
             ranges,
+            is_unfinished: self.is_unfinished(),
             ..Commit::whole(CommitTarget::Inode(self.id), Expect::Any, size)
         };
 
@@ -147,6 +151,9 @@ impl CommitTracker<'_> {
             previous == self.file().map(|base| base.info.revision()) && file.size == self.size();
         if !is_expected {
             self.kernel.outdate_pages();
+            if self.lifecycle.is_shared() {
+                self.kernel.handle_remote_change(now);
+            }
         }
         self.0.write_back.handle_stored(&self.0.pending, now);
 
@@ -156,6 +163,7 @@ impl CommitTracker<'_> {
             self.substitution.checked_version = Some(file.inode);
         }
         self.adopt_attributes(&file);
+        self.completion.handle_stored(*file.is_unfinished);
         self.0.lifecycle.handle_commit(FileRevision::new(file), self.0.pending.publishes());
         self.clear_pending();
 
@@ -194,7 +202,8 @@ impl CommitTracker<'_> {
         }
 
         match self.plan().draft_to_publish().map(|draft| draft.origin) {
-            Some(DraftOrigin::CreatedExclusively) => Err(Errno::EXIST),
+            // Another client has removed or replaced the file. A lock file must not come back.
+            Some(DraftOrigin::CreatedExclusively(_)) => Err(Errno::STALE),
             Some(DraftOrigin::CreatedAndAdjusted) => Ok(false),
             Some(DraftOrigin::Created | DraftOrigin::Changed) => {
                 // A draft replaces that version, and inherits its mode and owner.

@@ -188,7 +188,9 @@ impl CommitPlanner<'_> {
         // An upload that has started is finished, or its space would stay allocated for days.
         let has_upload = is_unfinished || buffer.stream_limit.is_some();
 
-        if is_unfinished && self.lifecycle.is_versioned() && self.needs_commit() {
+        // The reply to a repeated commit may be that of an earlier try, which finished nothing.
+        let finishes = self.lifecycle.is_versioned() || self.completion.is_due();
+        if is_unfinished && finishes && self.needs_commit() {
             StoreStep::FinishCommit
         } else if self.lifecycle.is_unreachable() && !has_upload {
             StoreStep::Skip

@@ -41,6 +41,7 @@ pub(super) fn info(commit: u64, size: u64) -> FileInfo {
         merges: 0,
         data_bytes: size,
         stored_bytes: size,
+        is_unfinished: false.into(),
         extended: ExtendedAttributes::default(),
     }
 }
@@ -438,19 +439,22 @@ fn pages_outlive_an_evicted_inode_only_if_the_revision_is_the_same() {
 
 /// The kernel ignores a lookup's reply if it takes another thread's older one in the meantime.
 #[test]
-fn attributes_from_before_a_remote_change_expire_before_another_thread_gets_a_reply() {
+fn a_reply_from_before_a_remote_change_is_fenced_before_another_thread_gets_one() {
     let ownership = Ownership::of_process(true, None);
     let show = |state: &mut InodeState, now| state.show(InodeNumber(5), ownership, now).valid;
 
     for (second_thread, is_contended) in [(7, false), (8, true)] {
         let (mut state, start) = stored_file();
-        assert_eq!(state.kernel.handle_asked(7, start), None);
+        state.kernel.handle_asked(7, start);
         let cache_time = show(&mut state, start);
+        assert!(!state.kernel.begin_fence(second_thread, start));
 
-        let now = start + MOMENT;
+        // The first thread may be stalled for any time.
+        let now = start + 10 * CONTENTION_TIME;
         state.handle_found(Some(&file(11, 101)), now);
-        let expiry = state.kernel.handle_asked(second_thread, now);
-        assert_eq!(expiry > Some(start + cache_time), is_contended);
+        assert_eq!(state.kernel.begin_fence(second_thread, now), is_contended);
+        state.kernel.finish_fence();
+        state.kernel.handle_asked(second_thread, now);
         assert_eq!(show(&mut state, now).is_zero(), is_contended);
         assert!(!state.kernel.can_keep_pages());
 

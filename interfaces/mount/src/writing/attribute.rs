@@ -72,8 +72,9 @@ impl Writing {
         let session = requester.session;
 
         let mut lock = self.losses.lock_inode(inode).await;
-        if let Some(file) = file {
+        if let Some((file, size)) = file.zip(size) {
             file.check()?;
+            inode.state.lock().edit().resize_file(file.writer, size);
         }
 
         // Run as root, SQLite gives each new journal the owner that it already has. Skip the two
@@ -173,7 +174,7 @@ impl Writing {
         let AttributeChange { mode, clears_set_id, .. } = update.change;
         let changes_mode_or_owner =
             mode.is_some() || update.user.is_some() || update.group.is_some();
-        if origin == DraftOrigin::CreatedExclusively || !changes_mode_or_owner {
+        if matches!(origin, DraftOrigin::CreatedExclusively(_)) || !changes_mode_or_owner {
             return Ok(None);
         }
 

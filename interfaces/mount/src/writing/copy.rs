@@ -63,6 +63,7 @@ impl Writing {
         target.check()?;
         self.losses.admit_change(target.subqueue)?;
         self.deferred.assign_subqueue(inode, target.subqueue);
+        inode.state.lock().edit().continue_file(target.writer);
         if self.context.is_stopping() {
             return Err(self.context.stopping_error());
         }

@@ -1,32 +1,42 @@
 //! Creates, synchronises and closes files.
 
-use super::{Durability, Writing};
+use super::{Durability, Requester, Writing};
 use crate::entry_name::EntryName;
 use crate::error::{WriteBackError, errno};
 use crate::inode::Inode;
-use crate::interface::{Caller, HandleNumber};
+use crate::interface::{CloseKind, HandleNumber};
 use crate::kernel::OpenFile;
-use crate::state::{InodeState, Lifecycle, OnFailure, SpaceEstimate};
+use crate::state::{DraftOrigin, InodeState, Lifecycle, NewFile, OnFailure, SpaceEstimate};
 use dfs_client::{Right, SubqueueId};
-use dfs_core::wire::metadata::{FileAttributes, FileType};
-use libc::O_CREAT;
+use dfs_core::wire::metadata::{FileAttributes, FileType, posix_mode};
+use libc::{O_CREAT, O_EXCL};
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
+/// The call for which an open file is written back.
+#[derive(Clone, Copy)]
+enum StoreCause {
+    Open,
+    Sync,
+    Close(CloseKind),
+}
+
 impl Writing {
     /// Creates a file in the mount. It reaches the cluster with its first commit.
+    ///
+    /// In a versioned bucket, that commit waits for `close`. So `O_EXCL` takes the name here.
     ///
     /// `O_TRUNC` is ignored, because the preceding lookup found no file.
     pub async fn create(
         &self,
         parent: &Inode,
         name: &OsStr,
-        attributes: FileAttributes,
+        mut attributes: FileAttributes,
         flags: i32,
-        subqueue: SubqueueId,
+        requester: Requester,
     ) -> Result<OpenFile, Errno> {
         self.names.require(parent, Right::Write.into()).await?;
         if parent.is_vanished_directory() {
@@ -44,14 +54,26 @@ impl Writing {
         }
 
         let id = self.context.reserved_ids.take(&self.context.client).await?;
+        let is_exclusive = flags & O_EXCL != 0;
+        let lifecycle = if !is_sealed {
+            Lifecycle::New(NewFile { path, is_exclusive })
+        } else if is_exclusive {
+            // The cluster applies the directory's default ACL only to the placeholder.
+            let placeholder = self.create_placeholder(&path, attributes, requester).await?;
+            attributes.mode = posix_mode(&placeholder.attributes, &placeholder.extended);
+            attributes.owner = placeholder.attributes.owner;
+            Lifecycle::new_draft(path, DraftOrigin::CreatedExclusively(placeholder.revision()))
+        } else {
+            Lifecycle::new_draft(path, DraftOrigin::Created)
+        };
+
         let now = Instant::now();
-        let mut state =
-            InodeState::new(id, Lifecycle::created(path, flags, is_sealed), attributes, now);
+        let mut state = InodeState::new(id, lifecycle, attributes, now);
         state.handle_created_in(parent.id, &parent.state.lock());
         let inode = self.names.live.create_named(name, state, now);
 
         let space = parent.state.lock().edit().handle_file_created(attributes.modified, now);
-        Ok(self.open_created(&inode, flags | O_CREAT, subqueue, space))
+        Ok(self.open_created(&inode, flags | O_CREAT, requester.subqueue, space))
     }
 
     /// Creates a file without a name: `O_TMPFILE`.
@@ -106,12 +128,21 @@ impl Writing {
         if has_space { Ok(()) } else { self.write_back.store_early(inode, lock).await.map(drop) }
     }
 
-    /// Makes all changes of a file durable and visible, for `fsync`.
+    /// Finishes a file, and makes all its changes durable and visible, for `fsync`.
     pub async fn synchronise(&self, file: &OpenFile) -> Result<(), Errno> {
+        self.store_durably(file, StoreCause::Sync).await
+    }
+
+    /// Makes the truncation by an `open` with `O_DSYNC` durable. The file stays unfinished.
+    pub async fn synchronise_truncation(&self, file: &OpenFile) -> Result<(), Errno> {
+        self.store_durably(file, StoreCause::Open).await
+    }
+
+    async fn store_durably(&self, file: &OpenFile, cause: StoreCause) -> Result<(), Errno> {
         // Even after a successful write-back, report any changes that were lost since the last
         // `fsync`.
         let outcome =
-            self.store_open(file, Durability::Stored).await.and(self.losses.take_loss(file));
+            self.store_open(file, cause, Durability::Stored).await.and(self.losses.take_loss(file));
         self.deferred.synchronise_subqueue(file.subqueue, file.inode.id, outcome).await
     }
 
@@ -123,18 +154,17 @@ impl Writing {
     ) -> Result<(), Errno> {
         // The call reports a failure. A retry would later leave a lock file that nobody holds.
         file.inode.state.lock().pending.set_failure_policy(OnFailure::Lose);
-        self.store_open(file, durability).await.and(self.losses.take_loss(file))
+        self.store_open(file, StoreCause::Open, durability).await.and(self.losses.take_loss(file))
     }
 
     /// Like [`Writing::store_created`] for `O_EXCL`, which may need more than `durability`.
     pub async fn store_exclusive(
         &self,
         file: &OpenFile,
-        caller: Caller,
         durability: Durability,
     ) -> Result<(), Errno> {
-        let needed_durability = self.deferred.exclusive_durability(caller.thread, &file.inode);
-        self.store_created(file, durability.max(needed_durability)).await?;
+        // A delegation proves nothing here: it is revoked if the mount is cut off after this call.
+        self.store_created(file, durability.max(self.deferred.close_durability())).await?;
 
         file.inode.state.lock().deferral.set_created_at(Some(Instant::now()));
         Ok(())
@@ -161,21 +191,59 @@ impl Writing {
     /// Makes all changes to a file visible, for `close`. Without write-back, they are durable.
     ///
     /// If this reports lost changes, the next `fsync` reports them again.
-    pub async fn flush(&self, file: &OpenFile) -> Result<(), Errno> {
-        // Do not publish a new version while its opener still has another writable descriptor.
-        if self.kernel.is_draft_still_open(file).await {
+    pub async fn flush(&self, file: &OpenFile, thread: u32) -> Result<(), Errno> {
+        let is_draft = file.inode.is_draft();
+        let is_producing = file.inode.state.lock().completion.is_producing(file.writer);
+        let kind = if is_draft || is_producing {
+            self.kernel.classify_close(file, thread).await
+        } else {
+            CloseKind::Last
+        };
+
+        // Only the last `close` publishes a new version.
+        if is_draft && kind != CloseKind::Last {
+            if kind == CloseKind::Killed {
+                self.abandon_draft(&file.inode).await;
+            }
             return file.check();
         }
 
-        let outcome = self.store_open(file, self.deferred.close_durability()).await;
+        let durability = self.deferred.close_durability();
+        let outcome = self.store_open(file, StoreCause::Close(kind), durability).await;
         file.inode.state.lock().deferral.set_created_at(None);
         outcome
     }
 
+    /// Drops an unpublished version whose program was killed, because it may lack its end.
+    async fn abandon_draft(&self, inode: &Inode) {
+        let mut lock = self.losses.lock_inode(inode).await;
+        if inode.is_draft() {
+            let cause = WriteBackError::Final(Errno::CANCELED);
+            self.losses.drop_changes_as_lost(inode, &mut lock, cause);
+        }
+    }
+
     /// Writes back an open file, and fails if any of its changes were lost while it was open.
-    async fn store_open(&self, file: &OpenFile, durability: Durability) -> Result<(), Errno> {
+    async fn store_open(
+        &self,
+        file: &OpenFile,
+        cause: StoreCause,
+        durability: Durability,
+    ) -> Result<(), Errno> {
         let start = Instant::now();
         let lock = self.losses.lock_inode(&file.inode).await;
+        {
+            let mut state = file.inode.state.lock();
+            let is_intact = file.check_with(&state).is_ok();
+            match cause {
+                StoreCause::Sync if is_intact => state.edit().finish_file(),
+                StoreCause::Close(CloseKind::Last) if is_intact => {
+                    state.edit().close_file(file.writer);
+                }
+                StoreCause::Close(CloseKind::Duplicate) | StoreCause::Open => {}
+                StoreCause::Close(_) | StoreCause::Sync => state.edit().interrupt_file(file.writer),
+            }
+        }
         if file.is_writer {
             self.deferred.assign_subqueue(&file.inode, file.subqueue);
         }
@@ -205,12 +273,20 @@ impl Writing {
         if file.is_writer {
             let mut lock = self.losses.lock_inode(&file.inode).await;
 
-            // Write back only for the last writer or after memory-mapped writes. The kernel sends
+            // No `close` has finished the file if a mapping or another process outlasted it.
+            let was_producing = file.inode.state.lock().completion.is_producing(file.writer);
+            if file.check().is_ok() {
+                file.inode.state.lock().edit().close_file(file.writer);
+            }
+
+            // Otherwise write back only for the last writer or after memory-mapped writes. The kernel sends
             // this request after `close` returns, so the pending changes may belong to the next
             // program that opened the file.
             let is_last_writer = file.inode.state.lock().handles.has_single_writer();
             let awaits_retry = file.inode.store_error().is_some();
-            if !awaits_retry && (is_last_writer || file.is_mapped.load(Ordering::Relaxed)) {
+            let is_mapped = file.is_mapped.load(Ordering::Relaxed);
+            let finishes = was_producing && !file.inode.is_draft();
+            if !awaits_retry && (is_last_writer || is_mapped || finishes) {
                 drop(
                     self.write_back
                         .store_with(&file.inode, lock, self.deferred.close_durability())

@@ -54,6 +54,7 @@ impl Writing {
             self.losses.admit_change(file.subqueue)?;
         }
         self.deferred.assign_subqueue(inode, file.subqueue);
+        inode.state.lock().edit().continue_file(file.writer);
 
         if can_refuse && self.space.lacks_space(inode).await {
             // Drop an unfinished version. Otherwise it would be published without these bytes.
@@ -218,6 +219,7 @@ impl Writing {
         let lock = self.losses.lock_inode(&file.inode).await;
         file.check().and(check_size(size))?;
         self.deferred.assign_subqueue(&file.inode, file.subqueue);
+        file.inode.state.lock().edit().continue_file(file.writer);
         self.reshape(&file.inode, lock, Reshaping::Extend(size), author).await
     }
 
@@ -231,6 +233,7 @@ impl Writing {
         let lock = self.losses.lock_inode(&file.inode).await;
         file.check()?;
         self.deferred.assign_subqueue(&file.inode, file.subqueue);
+        file.inode.state.lock().edit().continue_file(file.writer);
         if range.is_empty() {
             Ok(())
         } else {

@@ -61,6 +61,8 @@ struct NewReplies {
     /// Number of replies that can have begun a version without naming it: those to completed
     /// multipart uploads, and to pages of extent maps.
     unnamed_versions: usize,
+    /// The revisions that unfinished commits may have made, as copies of objects, before their own.
+    copies: BTreeSet<Revision>,
 }
 
 impl NewReplies {
@@ -72,6 +74,10 @@ impl NewReplies {
             Outcome::CheckedCommit(Committed { file, previous, .. })
                 if previous != Some(file.revision()) =>
             {
+                if *file.is_unfinished {
+                    let commit = CommitNumber(file.commit.0 - 1);
+                    self.copies.insert(Revision { inode: file.inode, commit });
+                }
                 return Some(Effect::Commit(file.revision()));
             }
             Outcome::DeleteFile(file) => {
@@ -210,7 +216,9 @@ impl RequestsTakeEffectOnce {
         for version in tables.versions().filter(|version| is_new(&version.record.commit)) {
             // If no commit has begun the version, use up a reply that names no revision.
             let first = Revision { inode: version.id.inode, commit: version.record.created };
-            if is_new(&first.commit) && !self.causes.contains_key(&Effect::Commit(first)) {
+            let has_reply = self.causes.contains_key(&Effect::Commit(first))
+                || new_replies.copies.contains(&first);
+            if is_new(&first.commit) && !has_reply {
                 if new_replies.unnamed_versions == 0 {
                     return Err(format!(
                         "revision {first} exists, and there is no reply to its commit"

@@ -5,6 +5,7 @@
 
 mod coherence;
 mod faults;
+mod finishing;
 mod limits;
 mod neighbours;
 mod queue;
@@ -29,6 +30,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     let scenarios = [
         coherence::all(),
         faults::all(),
+        finishing::all(),
         limits::all(),
         neighbours::all(),
         queue::all(),

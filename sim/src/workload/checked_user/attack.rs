@@ -186,7 +186,9 @@ impl CheckedUser<'_> {
         };
         let Ok(mut blobs) = self.user.call_at(&destination, &prepare).await else { return Ok(()) };
         let prepared = blobs.pop().ok_or("the leader prepared no blob")?;
-        let Ok(first_tried) = self.user.call_at(&destination, &ShowTime {}).await else {
+        let Ok(first_tried) =
+            self.user.call_at(&destination, &ShowTime {}).await.map(|shown| shown.time)
+        else {
             return Ok(());
         };
 

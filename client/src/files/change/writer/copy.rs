@@ -31,6 +31,8 @@ pub(crate) struct FileCopy<'a> {
     layout: Option<SparseLayout>,
     /// The finished upload, which later attempts reuse.
     staged: Option<StagedUpload>,
+    /// True if S3 must not show the copy yet.
+    is_unfinished: bool,
 }
 
 /// The file that gets the bytes of a copy.
@@ -50,7 +52,15 @@ impl<'a> FileCopy<'a> {
         attributes: AttributeChange,
     ) -> FileCopy<'a> {
         let target = CopyTarget::Name(ExpectedName::new(tree, path, replace));
-        FileCopy { tree, source, target, attributes, layout: None, staged: None }
+        FileCopy {
+            tree,
+            source,
+            target,
+            attributes,
+            layout: None,
+            staged: None,
+            is_unfinished: false,
+        }
     }
 
     /// Prepares a copy that replaces the bytes of an existing file, under all of its names.
@@ -67,7 +77,13 @@ impl<'a> FileCopy<'a> {
             attributes,
             layout: None,
             staged: None,
+            is_unfinished: false,
         }
+    }
+
+    /// Makes the copy as finished or unfinished as `original`.
+    pub(crate) fn with_completion_of(self, original: &FileInfo) -> FileCopy<'a> {
+        FileCopy { is_unfinished: *original.is_unfinished, ..self }
     }
 
     /// Makes the copy atomically, and returns it.
@@ -111,12 +127,17 @@ impl FileChange for FileCopy<'_> {
             }
             CopyTarget::Name(name) => {
                 let copy = Commit::copy(self.source, name.path.clone(), name.expect().await?);
-                Ok(Commit { attributes: self.attributes, ..copy })
+                Ok(Commit {
+                    attributes: self.attributes,
+                    is_unfinished: self.is_unfinished,
+                    ..copy
+                })
             }
             CopyTarget::Inode(inode) => Ok(Commit {
                 base: Some(self.source.revision()),
                 ranges: Vec::new(),
                 attributes: self.attributes,
+                is_unfinished: self.is_unfinished,
                 ..Commit::whole(CommitTarget::Inode(*inode), Expect::Any, self.source.size)
             }),
         }

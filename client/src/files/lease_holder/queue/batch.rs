@@ -134,6 +134,7 @@ impl<'q> RunningBatch<'q> {
             let mut change = pending.change.clone().with_upload(upload);
             if let Change::Commit(commit) = &mut change {
                 **commit = pending.tries.without_recorded_reports(commit);
+                commit.limit_level(self.queue.client().leader.level());
             }
             changes.push(BatchedChange { key, fence, change });
             self.items.push(pending.items.clone());

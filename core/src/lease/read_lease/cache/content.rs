@@ -5,7 +5,7 @@
 use super::directory_names::DirectoryNames;
 use super::names::{CachedNames, NameState};
 use super::prefetch::PrefetchCredit;
-use crate::format::encoding;
+use crate::format::{FormatLevel, encoding};
 use crate::limit::{
     DEPTH_MAX, LIST_PAGE_BYTES_MAX, MISSES_PER_PAGE, SMALL_DIRECTORY_ENTRIES, WALK_PAUSE_MAX,
 };
@@ -86,7 +86,8 @@ impl CachedLease {
 
 impl CachedInode {
     fn decode(&self) -> ListEntry {
-        encoding::decode(&self.entry).expect("the cache has encoded the entry")
+        encoding::decode_at(FormatLevel::NEWEST, &self.entry)
+            .expect("the cache has encoded the entry")
     }
 
     fn bytes(&self) -> usize {
@@ -394,7 +395,7 @@ impl CacheContent {
             self.credit.handle_prefetched();
         }
 
-        let encoded_entry = encoding::encode(entry).as_slice().into();
+        let encoded_entry = encoding::encode_at(FormatLevel::NEWEST, entry).0.as_slice().into();
         let inode =
             CachedInode { lease, entry: encoded_entry, is_unused: fetch == Fetch::Prefetched };
         self.bytes += inode.bytes();

@@ -348,6 +348,7 @@ impl Model {
             merges: 0,
             data_bytes: version.content.data_bytes(),
             stored_bytes: blobs.iter().map(|blob| self.uploads[blob].size()).sum(),
+            is_unfinished: false.into(),
             extended: Default::default(),
         }
     }

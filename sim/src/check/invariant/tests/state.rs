@@ -301,6 +301,7 @@ pub fn linked(directory: InodeId, component: &str) -> InodePlace {
 fn inode(place: InodePlace, body: InodeBody) -> InodeRecord {
     InodeRecord {
         named: Default::default(),
+        unfinished: Default::default(),
         attributes: FileTime(0).into(),
         created: FileTime(5),
         changed: FileTime(5),
@@ -372,6 +373,7 @@ pub fn info(inode: InodeId, text: &str, commit: u64) -> FileInfo {
         merges: 0,
         data_bytes: 0,
         stored_bytes: 0,
+        is_unfinished: false.into(),
         extended: Default::default(),
     }
 }

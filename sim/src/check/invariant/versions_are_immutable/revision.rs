@@ -183,6 +183,9 @@ fn check_edits(
     let expected = VersionRecord {
         layout: record.layout,
         object: record.object.clone(),
+        // Finishing a file advances these times.
+        committed_at: record.committed_at.max(known.record.committed_at),
+        stored_at: record.stored_at.max(known.record.stored_at),
         ..known.record.clone()
     };
     let has_mirror = tables.counters.mirrors > 0;

@@ -153,7 +153,11 @@ async fn is_seen(stage: &Stage<'_>, mode: DelegationMode) {
     // By default the file is still open, so only its name must be visible.
     let bytes = if mode == WriteBack { NEW.len() as u64 } else { 0 };
 
-    for witness in Witness::ALL {
+    // S3 shows no file that is still open.
+    let is_object = |witness| matches!(witness, Witness::GetObject | Witness::ListObjects);
+    for witness in
+        Witness::ALL.into_iter().filter(|witness| mode == WriteBack || !is_object(*witness))
+    {
         let directory = format!("/d-{witness:?}");
         let path = format!("{directory}/f");
         stage.store_directory(&directory).await;

@@ -179,6 +179,45 @@ impl<'s> Stage<'s> {
         self.step(format_args!("{witness:?} finds {path}"), check).await;
     }
 
+    /// Requires that S3 reads and lists this text under a file's name, or no object for `None`.
+    pub async fn expect_object(&self, bucket: &SharedBucket, path: &str, text: Option<&str>) {
+        let objects = bucket.gateway.objects();
+        let name = path.trim_start_matches('/');
+
+        let check = async {
+            let key = ObjectKey::new(bucket.directory, name)?;
+            let request =
+                OpenObject { key, version: None, parts: Default::default(), locates: true };
+            let content = match objects.open(&request).await {
+                Err(ClientError::NotFound { .. } | ClientError::Refused(Refusal::NotFound)) => None,
+                result => {
+                    let reader = objects.read(&result?, (0..u64::MAX).into(), &Default::default());
+                    Some(reader.ok_or("it is no file")?.read_all().await?)
+                }
+            };
+            require(content.as_deref() == text.map(str::as_bytes), || {
+                format!("it read {content:?}")
+            })?;
+
+            let keys = KeySelection {
+                bucket: bucket.directory,
+                prefix: name.to_owned(),
+                delimiter: String::new(),
+                after: String::new(),
+                limit: 1,
+            };
+            let size = objects.list(keys).await?.items.into_iter().find_map(|item| match item {
+                KeyItem::One(object) => (object.key == name).then_some(object.size),
+                KeyItem::Prefix(_) => None,
+            });
+            require(size == text.map(|text| text.len() as u64), || {
+                format!("it lists {size:?} bytes")
+            })
+        };
+
+        self.step(format_args!("S3 shows {text:?} in {path}"), check).await;
+    }
+
     /// Deletes a file as a gateway does.
     pub async fn delete_as_object(&self, bucket: &SharedBucket, path: &str) {
         let delete = async {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dfs_core::wire::metadata::FileMode;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 /// Files and directories by their relative paths.
 pub type TreeState = BTreeMap<String, Item>;
@@ -25,6 +26,8 @@ pub struct UserHistory {
     pub prefix: String,
     /// The result of each change that has begun.
     states: Vec<TreeState>,
+    /// The ranges of states in which a file is open, so that S3 may still show the state before.
+    open_ranges: Vec<Range<usize>>,
     /// The oldest state that other clients may see while the mount is healthy.
     pub visible: usize,
     /// The oldest state that the cluster may have, whatever happens to the mount.
@@ -48,6 +51,7 @@ impl UserHistory {
         UserHistory {
             prefix: format!("u{user}-"),
             states: vec![TreeState::new()],
+            open_ranges: Vec::new(),
             visible: 0,
             durable: 0,
             has_failed: false,
@@ -69,6 +73,26 @@ impl UserHistory {
         let mut state = self.current().clone();
         change(&mut state);
         self.states.push(state);
+    }
+
+    /// Records that the newest state is the result of an `open`.
+    pub fn handle_open(&mut self) {
+        self.open_ranges.push(self.latest()..usize::MAX);
+    }
+
+    /// Adds the state in which the open file is finished.
+    pub fn push_close(&mut self) {
+        self.push(|_| ());
+        let end = self.latest();
+        if let Some(range) = self.open_ranges.last_mut() {
+            range.end = end;
+        }
+    }
+
+    /// Returns the oldest state that S3 may show, if the other interfaces may show `oldest`.
+    pub fn oldest_object_state(&self, oldest: usize) -> usize {
+        let range = self.open_ranges.iter().find(|range| range.contains(&oldest));
+        range.map_or(oldest, |range| range.start - 1)
     }
 
     /// Returns the path of a file that the last visible change of any file affected.

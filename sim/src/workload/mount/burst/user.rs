@@ -97,6 +97,7 @@ impl<'b, 'w> LocalUser<'b, 'w> {
                 content.clear();
             }
         });
+        self.history.borrow_mut().handle_open();
         self.shown_attributes.remove(path);
         self.program.call(Call::Open(FILE, path.to_owned(), access)).await?;
 
@@ -135,6 +136,7 @@ impl<'b, 'w> LocalUser<'b, 'w> {
 
     /// Closes the open file, and notes its attributes as git does.
     pub async fn close(&mut self, path: &str) -> Result<(), Setback> {
+        self.history.borrow_mut().push_close();
         self.complete(Call::Close(FILE)).await?;
         self.check_attributes(path).await
     }
@@ -223,6 +225,11 @@ impl<'b, 'w> LocalUser<'b, 'w> {
     pub fn record_visible(&self, began_at: Instant) {
         let mut history = self.history.borrow_mut();
         history.visible = history.latest();
+        self.count_change(began_at);
+    }
+
+    /// Counts a call that began at this time towards the length of the burst.
+    pub fn count_change(&self, began_at: Instant) {
         if !self.counts_changes {
             return;
         }

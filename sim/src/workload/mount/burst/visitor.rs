@@ -127,7 +127,10 @@ impl Burst<'_> {
     async fn check_last_changes(&self, route: &Route<'_, '_>) -> Verdict {
         for history in &self.histories {
             let Some(path) = history.borrow().last_changed_file() else { continue };
-            let oldest = self.oldest_state(&history.borrow());
+            let mut oldest = self.oldest_state(&history.borrow());
+            if let Route::Gateway(_) = route {
+                oldest = history.borrow().oldest_object_state(oldest);
+            }
 
             let size = match self.size_of(route, &path).await? {
                 Err(Errno::NOENT) => None,

@@ -1,0 +1,174 @@
+//! Decides when a file is *finished*, so that S3 may show it.
+//!
+//! A handle *produces* a file if it has created or truncated it, or continues one that a dead writer
+//! has left. Commits are [unfinished](dfs_core::wire::metadata::Commit::is_unfinished) until an
+//! `fsync`, or the last `close` of the last such handle. That call's own commit finishes the file.
+//!
+//! A file in a bucket with versioning is a [`Draft`](super::Draft) instead, which the same calls
+//! publish.
+
+use super::view::{CommitPlanner, Editor};
+use std::collections::BTreeMap;
+
+/// Identifies a handle among those of its file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WriterId(u64);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ProducerState {
+    Active,
+    /// The handle was closed, or its last write failed. Another change makes it active again.
+    Paused,
+}
+
+/// What the next commits must achieve, whatever the handles do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum CompletionGoal {
+    /// The file stays as finished or unfinished as it is.
+    #[default]
+    Keep,
+    /// The pending changes lack their end.
+    Withhold,
+    Finish,
+}
+
+/// The handles that produce a file.
+#[derive(Debug, Default)]
+pub struct Completion {
+    producers: BTreeMap<WriterId, ProducerState>,
+    last_writer: WriterId,
+    goal: CompletionGoal,
+}
+
+impl Completion {
+    /// Returns an id for a new handle.
+    pub fn add_writer(&mut self) -> WriterId {
+        self.last_writer.0 += 1;
+        self.last_writer
+    }
+
+    /// Forgets a handle that is gone.
+    pub fn remove_writer(&mut self, writer: WriterId) {
+        self.producers.remove(&writer);
+    }
+
+    /// Records that a handle creates or truncates the file.
+    pub fn begin(&mut self, writer: WriterId) {
+        self.producers.insert(writer, ProducerState::Active);
+        self.goal = CompletionGoal::Keep;
+    }
+
+    /// Returns true if closing this handle can finish the file.
+    pub fn is_producing(&self, writer: WriterId) -> bool {
+        self.producers.get(&writer) == Some(&ProducerState::Active)
+    }
+
+    fn has_producer(&self) -> bool {
+        self.producers.values().any(|state| *state == ProducerState::Active)
+    }
+
+    /// Returns true until a commit has finished the file, once a call has asked for that.
+    pub(super) fn is_due(&self) -> bool {
+        self.goal == CompletionGoal::Finish
+    }
+
+    /// Records a commit. An unfinished one may be the reply to a try from before the last `close`.
+    pub(super) fn handle_stored(&mut self, is_unfinished: bool) {
+        if !is_unfinished || self.goal == CompletionGoal::Withhold {
+            self.goal = CompletionGoal::Keep;
+        }
+    }
+
+    /// Records that the pending changes were dropped.
+    pub(super) fn handle_dropped(&mut self) {
+        self.goal = CompletionGoal::Keep;
+    }
+
+    /// Records that accepted changes were lost. No `close` of a present handle finishes the file.
+    pub(super) fn handle_lost(&mut self) {
+        self.producers.clear();
+    }
+}
+
+impl CommitPlanner<'_> {
+    /// Returns true if the next commit must leave the file unfinished.
+    pub fn is_unfinished(&self) -> bool {
+        let is_unfinished = match self.completion.goal {
+            CompletionGoal::Keep => self.completion.has_producer() || self.is_stored_unfinished(),
+            CompletionGoal::Withhold => true,
+            CompletionGoal::Finish => false,
+        };
+        is_unfinished && !self.lifecycle.is_versioned()
+    }
+
+    fn is_stored_unfinished(&self) -> bool {
+        self.file().is_some_and(|file| *file.info.is_unfinished)
+    }
+}
+
+impl Editor<'_> {
+    /// Records that a handle is about to change the file's bytes. The caller holds the write lock.
+    pub fn continue_file(&mut self, writer: WriterId) {
+        let is_abandoned = self.plan().is_unfinished() && !self.completion.has_producer();
+        if is_abandoned || self.completion.producers.contains_key(&writer) {
+            self.completion.begin(writer);
+        }
+    }
+
+    /// Records that a handle is about to set the file's size. The caller holds the write lock.
+    pub fn resize_file(&mut self, writer: WriterId, size: u64) {
+        if size == 0 || size < self.size() {
+            self.completion.begin(writer);
+        } else {
+            self.continue_file(writer);
+        }
+    }
+
+    /// Records that a handle's write has failed or its program was killed, so that bytes are missing.
+    pub fn interrupt_file(&mut self, writer: WriterId) {
+        if !self.completion.is_producing(writer) {
+            return;
+        }
+
+        self.completion.producers.insert(writer, ProducerState::Paused);
+        if self.has_changes() {
+            self.completion.goal = CompletionGoal::Withhold;
+        }
+    }
+
+    /// Records the last `close` of a handle. The caller holds the write lock.
+    pub fn close_file(&mut self, writer: WriterId) {
+        if !self.completion.is_producing(writer) {
+            return;
+        }
+
+        // A temporary file is not worth a commit once it can no longer get a name.
+        self.completion.producers.insert(writer, ProducerState::Paused);
+        let is_garbage = self.links.is_nameless() && !self.handles.has_several();
+        if !self.completion.has_producer() && !is_garbage {
+            self.request_finish();
+        }
+    }
+
+    /// Records an `fsync`, after which all handles only edit the file.
+    ///
+    /// Any handle can finish a dead writer's file in this way, if its user may write to it.
+    pub fn finish_file(&mut self) {
+        if self.completion.has_producer() || self.plan().write_refusal().is_none() {
+            self.request_finish();
+        }
+        self.completion.producers.clear();
+    }
+
+    fn request_finish(&mut self) {
+        let needs_commit = self.has_changes() || self.plan().is_stored_unfinished();
+        let can_commit = !self.lifecycle.is_versioned()
+            && !self.lifecycle.is_unreachable()
+            && !self.links.is_gone();
+        self.completion.goal =
+            if needs_commit && can_commit { CompletionGoal::Finish } else { CompletionGoal::Keep };
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,88 @@
+"""Writes files in a public bucket, and checks when S3 shows them. The argument is its URL."""
+
+import ctypes
+import mmap
+import os
+import signal
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+
+REWRITE = os.O_RDWR | os.O_CREAT | os.O_TRUNC
+
+
+def served(name):
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        return opener.open(f"{sys.argv[1]}/{name}").read()
+    except urllib.error.HTTPError as error:
+        assert error.code in (403, 404), error
+        return None
+
+
+def expect(name, content):
+    actual = served(name)
+    assert actual == content, f"S3 shows {actual!r} in {name}, and not {content!r}"
+
+
+def begin(name):
+    """Stores an old object, and returns a descriptor that has truncated it."""
+    with open(name, "wb") as file:
+        file.write(b"old")
+    expect(name, b"old")
+    return os.open(name, REWRITE)
+
+
+# Neither a duplicate's close, nor a child's exit, nor a child's death finishes the file.
+descriptor = begin("shared")
+os.write(descriptor, b"one")
+os.close(os.dup(descriptor))
+subprocess.run(["printf", "two"], stdout=descriptor, check=True)
+subprocess.run(["sh", "-c", "kill -KILL $$"], stdout=descriptor, check=False)
+expect("shared", b"old")
+os.close(descriptor)
+expect("shared", b"onetwo")
+
+subprocess.run(["touch", "empty"], check=True)
+expect("empty", b"")
+
+# A writer that a signal kills leaves the old contents.
+os.close(begin("killed"))
+child = os.fork()
+if child == 0:
+    os.write(os.open("killed", REWRITE), b"half")
+    os.kill(os.getpid(), signal.SIGKILL)
+os.waitpid(child, 0)
+expect("killed", b"")
+
+# A file that is stored and linked before its `close` is finished by it.
+if "versions" not in sys.argv[1]:
+    descriptor = os.open(".", os.O_TMPFILE | os.O_WRONLY)
+    os.write(descriptor, b"linked")
+    os.link(str(descriptor), "linked", src_dir_fd=os.open("/proc/self/fd", os.O_RDONLY))
+    expect("linked", None)
+    os.close(descriptor)
+    expect("linked", b"linked")
+
+# A mapping outlasts its descriptor. Python's own `mmap` would keep a duplicate.
+libc = ctypes.CDLL(None)
+libc.mmap.restype = ctypes.c_void_p
+descriptor = begin("mapped")
+os.ftruncate(descriptor, 3)
+length = ctypes.c_size_t(3)
+protection = mmap.PROT_READ | mmap.PROT_WRITE
+address = libc.mmap(None, length, protection, mmap.MAP_SHARED, descriptor, ctypes.c_long(0))
+os.close(descriptor)
+ctypes.memmove(address, b"new", 3)
+expect("mapped", b"old")
+libc.munmap(ctypes.c_void_p(address), length)
+
+deadline = time.monotonic() + 30
+while served("mapped") == b"old" and time.monotonic() < deadline:
+    time.sleep(0.02)
+expect("mapped", b"new")
+
+# The killed writer's handle has been released by now.
+expect("killed", b"")

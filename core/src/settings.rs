@@ -10,6 +10,7 @@ mod table;
 pub use change::{InvalidSettingChange, SettingChange};
 pub use table::{CLUSTER_SETTINGS, ClusterSetting, SettingKey, SettingUnit};
 
+use crate::format::FormatLevel;
 use crate::limit::REPLICATION_MAX;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -81,6 +82,8 @@ pub struct ClusterSettings {
     /// The time after a user's last sign-in with its provider at which all its credentials pause,
     /// in milliseconds of wall time.
     pub sign_in_pause_ms: u64,
+    /// 1 if the health checks expect the hosts, racks and zones of removed storage nodes too.
+    pub warn_if_shrunk: u64,
     /// A setting for tests only. It belongs to
     /// [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL).
     pub trial_note_max: u64,
@@ -164,6 +167,7 @@ impl Default for ClusterSettings {
             read_leases: 1,
             remote_metrics: 0,
             sign_in_pause_ms: 30 * 24 * 60 * 60 * 1000,
+            warn_if_shrunk: 1,
             trial_note_max: 1_000,
             is_encrypted: false,
         }
@@ -256,6 +260,14 @@ impl ClusterSettings {
     #[must_use]
     pub fn has_remote_metrics(&self) -> bool {
         self.remote_metrics == 1
+    }
+
+    /// Returns true if the health checks expect the failure domains of removed storage nodes too.
+    ///
+    /// Below the setting's format level, an operator could not turn the warnings off.
+    #[must_use]
+    pub fn expects_removed_domains(&self, level: FormatLevel) -> bool {
+        self.warn_if_shrunk == 1 && level >= SettingKey::WarnIfShrunk.level()
     }
 
     /// Returns the interval between the heartbeats of a storage node.

@@ -6,13 +6,16 @@ use crate::disk::NamedPath;
 use crate::enrolment::{Enrolment, HostOptions, Waivers};
 use crate::file::MachineFile;
 use crate::local::LocalPlace;
+use crate::startable::{check_distinct, probe_port};
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind, NEW_INVITATION, SET_CLOCK};
 use dfs_client::report::moment::utc;
 use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, local_file};
+use dfs_core::health::{ServiceLayout, ServiceMargin};
 use dfs_core::limit::JOIN_CLOCK_DIFFERENCE_MAX_MS;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::Role;
+use dfs_core::placement::location::Location;
+use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::{InvitedRole, Joined, Leadership};
 use dfs_nodes::{TlsCertificate, TlsFiles};
 use dfs_transport::address::HostAddress;
@@ -146,6 +149,60 @@ impl Joining {
     }
 }
 
+/// What a cluster survives once a new machine's nodes have started.
+#[derive(Debug)]
+pub struct Outlook {
+    /// The failures that stop the service.
+    pub service: ServiceMargin,
+    /// Number of hosts that can fail without the loss of a file with the default replication.
+    pub spare_data_hosts: usize,
+}
+
+impl Outlook {
+    /// Combines the cluster's nodes with those of this machine that it does not know yet.
+    ///
+    /// Returns `None` while a new leader waits for the storage nodes' reports.
+    pub async fn of(
+        world: &World,
+        directory: &MachineDirectory,
+        file: &MachineFile,
+    ) -> Result<Option<Outlook>, Failure> {
+        let client = directory.client(world, file)?;
+        let replies = tokio::try_join!(client.admin().nodes(), client.admin().settings());
+        client.close().await;
+        let (mut nodes, settings) = replies?;
+
+        // This machine's nodes count as running, whatever the leader has heard of them so far.
+        let is_own = |name: NodeName| file.nodes.iter().any(|node| node.name == name);
+        nodes.metadata.retain(|node| !is_own(NodeName::metadata(node.address.node)));
+        nodes.storage.retain(|node| !is_own(NodeName::storage(node.address.node)));
+        nodes.gateways.retain(|gateway| gateway.host != file.name);
+        let Some(mut layout) = ServiceLayout::of(&nodes.metadata, &nodes.storage, &nodes.gateways)
+        else {
+            return Ok(None);
+        };
+
+        for node in &file.nodes {
+            let location = Location {
+                zone: file.zone.clone(),
+                rack: file.rack.clone(),
+                host: file.name.clone(),
+            };
+            match node.name.role {
+                Role::Metadata => layout.add_member(location),
+                Role::Storage => layout.add_disk(location),
+                _ => layout.add_gateway(location),
+            }
+        }
+
+        let data_hosts = layout.storage_hosts().min(settings.replication.into());
+        Ok(Some(Outlook {
+            service: layout.margin(&settings),
+            spare_data_hosts: data_hosts.saturating_sub(1),
+        }))
+    }
+}
+
 /// Joins as a user, writes the client file `path`, and returns the user's identity.
 ///
 /// The file's directory must exist. `machine` is this machine's directory, which need not exist.
@@ -234,9 +291,16 @@ impl GatewayOptions {
             || self.allow_http
     }
 
+    fn s3_address(&self) -> SocketAddr {
+        self.s3_listen.unwrap_or_else(|| S3_LISTEN_DEFAULT.parse().expect("it is an address"))
+    }
+
     /// Plans a gateway with these options.
     pub(crate) fn add_to(&self, enrolment: &mut Enrolment<'_>) -> Result<(), Failure> {
         let (port, settings) = self.settings(enrolment.directory)?;
+        let addresses = [Some(self.s3_address()), self.console];
+        check_distinct(&enrolment.file, &Vec::from_iter(addresses.into_iter().flatten()))?;
+
         enrolment.file.settings.gateway.extend(settings);
         enrolment.add(Role::Gateway, port);
         Ok(())
@@ -247,8 +311,7 @@ impl GatewayOptions {
         &self,
         directory: &MachineDirectory,
     ) -> Result<(u16, toml::Table), Failure> {
-        let listen =
-            self.s3_listen.unwrap_or_else(|| S3_LISTEN_DEFAULT.parse().expect("it is an address"));
+        let listen = self.s3_address();
         let console = self.console.map(|address| ("console_listen", "--console", address));
 
         // Bind the ports until the end of this function, to check that they are free and differ.
@@ -290,13 +353,6 @@ impl GatewayOptions {
         }
         Ok((listen.port(), table))
     }
-}
-
-/// Binds a TCP address, to check that it is free.
-pub(crate) fn probe_port(address: SocketAddr) -> Result<std::net::TcpListener, Failure> {
-    std::net::TcpListener::bind(address).map_err(|cause| {
-        Failure::new(FailureKind::Other, format_args!("cannot listen on {address}: {cause}"))
-    })
 }
 
 /// Returns the key in the client file at `path`, if that file exists.

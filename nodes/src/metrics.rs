@@ -447,7 +447,7 @@ fn add_class_metrics(metrics: &mut MetricSet, classes: &[ClassSpace]) {
     add("dfs_class_available_bytes", "Free space on the disks of a class.", |space| {
         Some(space.available_bytes)
     });
-    let help = "Bytes of copies on the disks of a class that belong on the other class.";
+    let help = "Bytes of copies on the disks of a class that prefer the other class.";
     add("dfs_wrong_class_bytes", help, |space| space.wrong_class_bytes);
 }
 

@@ -48,12 +48,11 @@ fn small_files_go_to_ssds_and_large_ones_to_hdds_unless_their_directory_has_a_cl
     assert_eq!(site.admin("class d").succeeds().stdout, "hdd\n");
     assert_eq!(site.json("df")["classes"][0]["wrong_class_bytes"], 7);
     for (command, text) in [
-        ("df", "7 B on SSDs belong on HDDs"),
+        ("df", "7 B stay on SSDs, because rebalancing is off"),
         ("status", "hdd: 1 disk"),
-        ("why d/small", "it belongs on HDDs, but uses storage-1"),
+        ("why d/small", "it prefers HDDs, but uses storage-1"),
     ] {
-        let output = site.admin(command).stdout;
-        assert!(output.contains(text), "{output}");
+        wait_until(text, || site.admin(command).stdout.contains(text));
     }
 
     site.admin("settings set rebalance_mib_per_s=32").succeeds();

@@ -15,7 +15,8 @@ mod usage_check;
 
 pub use assessment::CopyAssessment;
 pub use credential::PreparedDescent;
-use dfs_core::wire::metadata::GatewayInfo;
+use dfs_core::health::{ServiceLayout, ServiceMargin};
+use dfs_core::wire::metadata::{GatewayInfo, ServiceLevel, ShowService};
 pub use metadata_check::{MetadataCheck, ReferencesAtRisk};
 pub use node_choice::{InvalidNodeChoice, NodeChoice, NodeLookupError};
 pub use node_report::{Leaderless, NodeReport};
@@ -74,6 +75,12 @@ pub struct ClusterNodes {
 pub type MemberDescriptions = BTreeMap<NodeId, NodeDescription>;
 
 impl ClusterNodes {
+    /// Returns the failures that the service survives, once the leader knows every node's health.
+    #[must_use]
+    pub fn service_margin(&self, settings: &ClusterSettings) -> Option<ServiceMargin> {
+        Some(ServiceLayout::of(&self.metadata, &self.storage, &self.gateways)?.margin(settings))
+    }
+
     /// Returns the nodes that still count as healthy, although their heartbeats are overdue.
     ///
     /// `interval_ms` is the heartbeat interval of storage nodes. Any busy machine can cause such a
@@ -254,6 +261,20 @@ impl Admin<'_> {
     /// Returns a storage node's health changes, as recorded by the current metadata leader.
     pub async fn node_history(self, node: NodeId) -> Result<NodeHealthHistory, ClientError> {
         self.0.leader.ask(&NodeHistory { node }, Subject::Cluster).await
+    }
+
+    /// Returns which requests the cluster can serve now. This is cheap enough for health checks.
+    ///
+    /// # Errors
+    /// No leader with a majority responds, or it does not accept this client.
+    pub async fn service_level(self) -> Result<ServiceLevel, ClientError> {
+        match self.0.leader.ask(&ShowService {}, Subject::Cluster).await {
+            // A leader of release 0.4.0 can only prove that it has a majority.
+            Err(ClientError::Refused(Refusal::UnknownMethod)) => {
+                self.settings().await.map(|_| ServiceLevel::Writes)
+            }
+            result => result,
+        }
     }
 
     /// Returns the cluster-wide settings, such as the default number of replicas.

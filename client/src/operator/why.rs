@@ -160,20 +160,33 @@ fn survival_line(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> O
 fn class_line(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Option<String> {
     let class = explanation.class?;
     let holders = nodes.iter().filter(|node| is_holder(explanation, node.address.node));
-    let other_holders: Vec<NodeName> = holders
-        .filter(|node| node.class != class)
-        .map(|node| NodeName::storage(node.address.node))
-        .collect();
+    let other_holders: Vec<&StorageNodeInfo> =
+        holders.clone().filter(|node| node.class != class).collect();
 
     let disks = class.plural();
-    Some(if other_holders.is_empty() {
-        format!("it belongs on {disks}, and is stored on them")
-    } else {
+    if other_holders.is_empty() {
+        return Some(format!("it belongs on {disks}, and is stored on them"));
+    }
+
+    // A replica can move only to a disk that shares no more domains with the other replicas.
+    let can_move = |holder: &&StorageNodeInfo| {
+        let others = holders.clone().filter(|other| other.address != holder.address);
+        let others = Vec::from_iter(others.map(|other| other.location.domains()));
+        let overlap = |node: &StorageNodeInfo| node.location.domains().overlap(&others);
+        nodes.iter().filter(|node| node.class == class && node.mode.stays()).any(|node| {
+            !is_holder(explanation, node.address.node) && overlap(node) <= overlap(holder)
+        })
+    };
+    let names = other_holders.iter().map(|node| NodeName::storage(node.address.node));
+    let names = words::names(&Vec::from_iter(names));
+
+    Some(if explanation.stripe.is_some() || other_holders.iter().any(can_move) {
         format!(
-            "it belongs on {disks}, but uses {}; copies move while {disks} have free space \
-             and spread them as well",
-            words::names(&other_holders)
+            "it prefers {disks}, but uses {names}; copies move while {disks} have free space and \
+             spread them as well"
         )
+    } else {
+        format!("it prefers {disks}, but stays on {names}, which keeps its copies apart")
     })
 }
 

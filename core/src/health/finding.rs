@@ -3,7 +3,7 @@
 use super::majority::{Majority, host_at, member_host};
 use crate::limit::{REPLICATION_MAX, REVOCATIONS_MAX, SESSIONS_MAX, TROUBLED_NODES_MAX};
 use crate::placement::capacity::StorageLoad;
-use crate::placement::quorum::WriteQuorum;
+use crate::placement::quorum::{Topology, WriteQuorum};
 use crate::settings::{ClusterSettings, write_quorum};
 use crate::types::id::{NodeId, NodeName};
 use crate::types::time::WallTime;
@@ -225,7 +225,7 @@ pub fn certificate_problems(
 impl ClusterSummary {
     /// Adds the problems that follow from the summary's other fields, and sorts worst first.
     #[must_use]
-    pub fn diagnosed(mut self) -> ClusterSummary {
+    pub fn diagnosed(mut self, topology: Topology) -> ClusterSummary {
         let fault_problem = |node: &MetadataNodeInfo| {
             Some(Problem::MetadataNodeFaulty(node.address.node, node.fault?))
         };
@@ -234,7 +234,7 @@ impl ClusterSummary {
         // Skip these checks if the metadata is outdated: it refuses all storage nodes, so they only
         // seem dead.
         if !self.has(ProblemKind::MetadataOutdated) {
-            self.problems.extend(self.copy_problems());
+            self.problems.extend(self.copy_problems(topology));
             self.problems.extend(self.node_problems());
             self.problems.extend(self.space_problems());
         }
@@ -279,11 +279,12 @@ impl ClusterSummary {
     }
 
     /// Returns the problems of chunk replication and repair.
-    fn copy_problems(&self) -> Vec<Problem> {
+    fn copy_problems(&self, topology: Topology) -> Vec<Problem> {
         let repair = &self.repair;
-        // `lacking` counts the under-replicated chunks by their number of live replicas. With a
-        // single storage node, one replica is no emergency: there never was room for a second.
-        let last_replica_chunks = if self.storage_nodes > 1 { repair.lacking.0[1] } else { 0 };
+        // `lacking` counts the under-replicated chunks by their number of live replicas. One
+        // replica is no emergency only if the cluster has never had a disk for a second.
+        let last_replica_chunks =
+            if topology == Topology::OneDisk { 0 } else { repair.lacking.0[1] };
         let under_replicated_chunks =
             repair.chunks_below.saturating_sub(repair.chunks_unavailable + last_replica_chunks);
 

@@ -172,7 +172,7 @@ impl fmt::Display for MaintenanceRisk {
             }
             MaintenanceRisk::Unchecked(node) => write!(
                 f,
-                "chunks may have no copy, because {} is still checking its disk",
+                "chunks may have no copy, because {} has not checked its disk yet",
                 NodeName::storage(node)
             ),
             MaintenanceRisk::Domains(shortage) => shortage.fmt(f),

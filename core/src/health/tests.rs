@@ -3,9 +3,9 @@
 use super::*;
 use crate::format::build::Build;
 use crate::health::maintenance::{MaintenanceRisk, find_member_risk, members_on_hosts};
-use crate::model::refusal::Refusal;
 use crate::model::{BucketRefusal, JoinRefusal, WaitReason};
 use crate::placement::location::{DomainKind, Location};
+use crate::placement::quorum::Topology;
 use crate::types::id::InodeId;
 use crate::types::id::{Incarnation, NodeId, StoreId};
 use crate::types::time::ClusterTime;
@@ -22,6 +22,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::LazyLock;
 
+const THREE_HOSTS: Topology = Topology::Domains([1, 1, 3]);
+
 /// Returns a value of each variant of an enum.
 fn variants<T: Serialize + DeserializeOwned>() -> Vec<T> {
     Catalog::default().variants::<T>().into_iter().map(|sample| sample.value).collect()
@@ -35,7 +37,8 @@ fn all_problems() -> Vec<Problem> {
     let mirrors = variants::<MirrorFault>()
         .into_iter()
         .map(|fault| Problem::MirrorFaulty(InodeId::ROOT, fault));
-    variants::<Problem>().into_iter().chain(faults).chain(mirrors).collect()
+    let recoveries = crate::model::WithdrawalKind::ALL.map(Problem::RecoveryUnconfirmed);
+    variants::<Problem>().into_iter().chain(recoveries).chain(faults).chain(mirrors).collect()
 }
 
 /// Reads a file in `docs/`.
@@ -67,13 +70,25 @@ fn healthy_summary() -> ClusterSummary {
 }
 
 #[test]
+fn a_last_copy_is_critical_unless_the_cluster_has_always_had_one_disk() {
+    let severity = |topology| {
+        let mut summary = ClusterSummary { storage_nodes: 1, ..healthy_summary() };
+        summary.repair.chunks_below = 1;
+        summary.repair.lacking.0[1] = 1;
+        summary.diagnosed(topology).severity()
+    };
+    assert_eq!(severity(Topology::OneDisk), Some(Severity::Warning));
+    assert_eq!(severity(Topology::Domains([1, 1, 1])), Some(Severity::Critical));
+}
+
+#[test]
 fn space_is_not_low_while_a_new_leader_waits_for_storage_nodes() {
     let node: UnhealthyNode = Catalog::default().sample().value;
     let is_low = |health| {
         let mut summary = healthy_summary();
         summary.usable.total_bytes = 1000;
         summary.storage_troubled.push(UnhealthyNode { health, ..node.clone() });
-        summary.diagnosed().has(ProblemKind::SpaceLow)
+        summary.diagnosed(THREE_HOSTS).has(ProblemKind::SpaceLow)
     };
 
     assert!(!is_low(Health::Unknown));
@@ -157,7 +172,7 @@ fn every_wait_that_can_last_belongs_to_a_problem() {
             };
             summary.storage_troubled.extend(is_drain.then_some(node));
 
-            let summary = summary.diagnosed();
+            let summary = summary.diagnosed(THREE_HOSTS);
             let is_shown =
                 !summary.is_healthy() && reason.problems().iter().any(|kind| summary.has(*kind));
             assert_eq!(is_shown, reason.is_stuck(), "{reason:?}: {:?}", summary.problems);
@@ -217,11 +232,11 @@ fn only_a_new_cluster_is_healthy_without_a_recent_backup() {
     let problems = |minutes: u64, backup_age_ms| {
         let cluster_time = ClusterTime(minutes * 60_000);
         ClusterSummary { backups: 0, backup_age_ms, cluster_time, ..healthy_summary() }
-            .diagnosed()
+            .diagnosed(THREE_HOSTS)
             .problems
     };
 
-    assert_eq!(healthy_summary().diagnosed().problems, []);
+    assert_eq!(healthy_summary().diagnosed(THREE_HOSTS).problems, []);
     assert_eq!(problems(1, None), []);
     assert_eq!(problems(3, None), [Problem::NoRecentBackup]);
     assert_eq!(problems(4320, Some(72 * 3_600_000)), [Problem::NoRecentBackup]);

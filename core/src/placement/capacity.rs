@@ -6,8 +6,13 @@
 //!
 //! Only live nodes that stay in the cluster count, and a disk that has failed or hangs counts like
 //! a dead one. If there are fewer nodes than replicas, the result assumes one replica per node.
+//!
+//! With both classes of disks, the result is that for the class of data of which less fits.
+
+mod class_fill;
 
 use crate::limit::{CHUNK_BYTES_DEFAULT, LIMITING_NODES_MAX};
+use crate::placement::class::DiskClass;
 use crate::placement::erasure::{CodingTotals, SHARDS, SpreadLimit};
 use crate::placement::location::{DomainKind, Domains};
 use crate::placement::quorum::WriteQuorum;
@@ -63,6 +68,8 @@ pub struct NodeSpace {
     pub node: NodeId,
     /// The failure domains of the node.
     pub domains: Domains,
+    /// The class of the node's disk; absent if the cluster has only one class.
+    pub class: Option<DiskClass>,
     /// The load that the node last reported.
     pub load: StorageLoad,
 }
@@ -178,7 +185,13 @@ fn usable(nodes: &[NodeSpace], replication: u8) -> UsableSpace {
         nodes.iter().map(|node| bytes(node)).fold(0, u64::saturating_add)
     };
     let available_bytes = sum(free_space);
-    let free_bytes = layout.largest_size(&nodes, replicas);
+    let mut free_bytes = layout.largest_size(&nodes, replicas);
+    if DiskClass::are_mixed(nodes.iter().filter_map(|node| node.class)) {
+        for class in DiskClass::ALL {
+            free_bytes =
+                class_fill::fitting_bytes(&nodes, &layout, replicas as usize, class, free_bytes);
+        }
+    }
 
     // If much space is stranded, try one byte more to see which nodes are the limit.
     let stranded_bytes = available_bytes - free_bytes * replicas;
@@ -389,6 +402,7 @@ mod tests {
         let node = |(node, &(zone, host, available_bytes))| NodeSpace {
             node: NodeId(node),
             domains: Domains([zone, zone, host]),
+            class: None,
             load: StorageLoad { available_bytes, chunk_bytes: 100, ..StorageLoad::default() },
         };
         (1..).zip(disks).map(node).collect()
@@ -420,6 +434,7 @@ mod tests {
         let full_disk = |node, chunk_mib: u64| NodeSpace {
             node: NodeId(node),
             domains: Domains([0, 0, node]),
+            class: None,
             load: StorageLoad {
                 chunk_bytes: chunk_mib << 20,
                 refuses_chunks: true,

@@ -106,6 +106,7 @@ mod tests {
         let node = |(node, free_gib): (u64, &u64)| NodeSpace {
             node: NodeId(node),
             domains: Domains([0, 0, node]),
+            class: None,
             load: StorageLoad {
                 chunk_bytes: (100 - free_gib) * GIB,
                 available_bytes: free_gib * GIB,

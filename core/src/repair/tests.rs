@@ -91,6 +91,7 @@ fn group(blob: u64, chunks: Vec<ChunkFacts>) -> (GroupFacts, Duration) {
         group,
         replication: 3,
         purpose: FileStatus::Visible,
+        file: None,
         chunks,
         parity: Default::default(),
     };

@@ -58,6 +58,8 @@ pub enum SettingKey {
     RemoteMetrics,
     /// When users who do not sign in pause: [`ClusterSettings::sign_in_pause_ms`].
     SignInPauseMs,
+    /// Whether removals may lower the expected spread: [`ClusterSettings::warn_if_shrunk`].
+    WarnIfShrunk,
     /// A setting that only upgrade tests use. This variant must remain the last.
     TrialNoteMax,
 }
@@ -314,6 +316,16 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         about: "how long after the last sign-in with a provider all of a user's credentials pause",
     },
     ClusterSetting {
+        key: SettingKey::WarnIfShrunk,
+        name: "warn_if_shrunk",
+        unit: SettingUnit::Count,
+        min: 0,
+        max: 1,
+        relation: None,
+        about: "1 if the cluster stays degraded when removals leave it dependent on one host, \
+                rack or zone",
+    },
+    ClusterSetting {
         key: SettingKey::TrialNoteMax,
         name: "trial_note_max",
         unit: SettingUnit::Count,
@@ -335,6 +347,7 @@ impl SettingKey {
     #[must_use]
     pub fn level(self) -> FormatLevel {
         match self {
+            SettingKey::WarnIfShrunk => FormatLevel::RELEASE_0_5,
             SettingKey::TrialNoteMax => FormatLevel::TRIAL,
             _ => FormatLevel::BASE,
         }
@@ -420,6 +433,7 @@ impl ClusterSettings {
             SettingKey::ReadLeases => self.read_leases,
             SettingKey::RemoteMetrics => self.remote_metrics,
             SettingKey::SignInPauseMs => self.sign_in_pause_ms,
+            SettingKey::WarnIfShrunk => self.warn_if_shrunk,
             SettingKey::TrialNoteMax => self.trial_note_max,
         }
     }
@@ -455,6 +469,7 @@ impl ClusterSettings {
             SettingKey::ReadLeases => self.read_leases = value,
             SettingKey::RemoteMetrics => self.remote_metrics = value,
             SettingKey::SignInPauseMs => self.sign_in_pause_ms = value,
+            SettingKey::WarnIfShrunk => self.warn_if_shrunk = value,
             SettingKey::TrialNoteMax => self.trial_note_max = value,
         }
         Ok(())

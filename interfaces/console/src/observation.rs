@@ -3,6 +3,7 @@
 use super::history::TrafficHistory;
 use dfs_client::diagnosis::Diagnosis;
 use dfs_client::{ClientError, ClusterNodes, NodeReport};
+use dfs_core::health::ServiceMargin;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::NodeId;
 use dfs_core::types::time::WallTime;
@@ -38,6 +39,8 @@ pub struct LeaderReport {
     pub at: WallTime,
     pub summary: ClusterSummary,
     pub nodes: ClusterNodes,
+    /// The failures that the service survives, if they are known.
+    pub service: Option<ServiceMargin>,
     /// The files that lack replicas. `None` if the leader did not list them.
     pub degraded: Option<DegradedFiles>,
 }

@@ -110,10 +110,11 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
         events = Arc::default();
     }
 
-    let (members, new_events, degraded) = tokio::join!(
+    let (members, new_events, degraded, settings) = tokio::join!(
         describe(client, nodes.metadata.iter().map(|node| node.address)),
         admin.events(events.back().map_or(0, |(number, _)| number + 1)),
         degraded_files(client, &summary),
+        admin.settings(),
     );
 
     // Append the new events. If the request failed, the next poll asks for them again.
@@ -133,7 +134,8 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
     let diagnosis =
         Diagnosis::with_certificates(&summary, admin.authority_expires(), certificates, at);
 
-    let report = Some(Arc::new(LeaderReport { at, summary, nodes, degraded }));
+    let service = settings.ok().and_then(|settings| nodes.service_margin(&settings));
+    let report = Some(Arc::new(LeaderReport { at, summary, nodes, service, degraded }));
     Observation {
         at,
         diagnosis,

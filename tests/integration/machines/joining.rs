@@ -35,6 +35,9 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
                 && result.stderr.contains("UDP 7001-7002"),
             "{result:?}"
         );
+        if machine == 2 {
+            assert!(result.stderr.contains("everything stops without m1 or m2"), "{result:?}");
+        }
         site.start(machine);
         site.put_test_file(machine.into());
     }
@@ -45,6 +48,7 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
         site.json("stat --name file-1")["replication"] == 3
     });
     wait_until("the cluster is complete", || !has_problem("incomplete"));
+    wait_until("one host can fail", || site.json("status")["service"]["hosts"] == 1);
 
     site.run(1, "leave --yes").succeeds();
     wait_until("the service has ended", || site.log(1).contains("this machine has left"));

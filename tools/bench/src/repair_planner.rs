@@ -76,6 +76,7 @@ fn group(blob: u64) -> GroupFacts {
         group: GroupIndex(0),
         replication: 3,
         purpose: FileStatus::Visible,
+        file: None,
         chunks,
         parity: Default::default(),
     }

@@ -47,8 +47,7 @@ impl NamespaceServer {
         let wrong_class_bytes =
             self.raft.read_local(|view| CensusView::open(view)?.wrong_class_bytes()).await?;
         let of_class = |class: DiskClass| {
-            let disks =
-                || space.targets.iter().filter(|disk| registry.class(disk.node) == Some(class));
+            let disks = || space.targets.iter().filter(|disk| disk.class == Some(class));
             ClassSpace {
                 class,
                 disks: u32::try_from(disks().count()).unwrap_or(u32::MAX),
@@ -88,7 +87,8 @@ impl NamespaceServer {
             if states.contains(&status.health)
                 && let Some(load) = status.load.filter(|load| !load.is_faulty())
             {
-                targets.push(NodeSpace { node, domains: registry.domains(node), load });
+                let domains = registry.domains(node);
+                targets.push(NodeSpace { node, domains, class: registry.class(node), load });
             }
         }
 

@@ -364,7 +364,7 @@ impl NamespaceServer {
             coding: (settings.is_coding() || totals.coding.has_parity()).then_some(totals.coding),
         };
 
-        let mut summary = summary.diagnosed();
+        let mut summary = summary.diagnosed(totals.topology);
 
         // Add the disk of each storage node that the summary mentions.
         let mentioned_nodes = summary

@@ -5,6 +5,7 @@
 use super::NamespaceServer;
 use dfs_core::health::liveness::NodeStatus;
 use dfs_core::meta::{self, NodeRecord, StateError};
+use dfs_core::model::WithdrawalKind;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::placement::quorum::WriteQuorum;
@@ -122,7 +123,7 @@ impl NamespaceServer {
         problems.extend(self.quota_problems().await);
         problems.extend(health::write_problems(&settings, quorum, totals.topology.hosts()));
         problems.extend(health::limit_problems(totals.revocations, totals.sessions));
-        problems.extend(self.node_problems(nodes));
+        problems.extend(self.node_problems(nodes, settings.expects_removed_domains(level)));
         problems.extend(self.gateway_load.problems());
         problems.extend(self.pausing.problem());
         let host_with_key = self.raft.storage_nodes().described().host_with_recovery_key();
@@ -162,11 +163,20 @@ impl NamespaceServer {
     }
 
     /// Returns the problems of Raft members and of the storage nodes' disks.
-    fn node_problems(&self, nodes: ClusterNodes<'_>) -> Vec<Problem> {
-        let hosts: Vec<_> = nodes
+    ///
+    /// With `counts_removed`, the majority must be spread as well as the removed hosts allowed.
+    fn node_problems(&self, nodes: ClusterNodes<'_>, counts_removed: bool) -> Vec<Problem> {
+        let registry = self.raft.storage_nodes();
+        let removed = registry.on_removed_hosts().filter(|_| counts_removed);
+        let locations: Vec<_> = nodes
             .registered
             .iter()
-            .map(|node| (node.address.ip(), node.location.host.as_str()))
+            .chain(removed)
+            .map(|node| (node.address.ip(), &node.location))
+            .collect();
+        let hosts: Vec<_> = locations
+            .iter()
+            .map(|(address, location)| (*address, location.host.as_str()))
             .collect();
         let members_with_full_disks = self.raft.full_members();
         let mut problems =
@@ -177,8 +187,6 @@ impl NamespaceServer {
             problems.push(Problem::MetadataDisksLow(low_members));
         }
 
-        let locations: Vec<_> =
-            nodes.registered.iter().map(|node| (node.address.ip(), &node.location)).collect();
         problems.extend(health::indispensable_domain(nodes.metadata, &locations));
 
         let loads: Vec<_> = nodes
@@ -219,6 +227,12 @@ impl NamespaceServer {
 
             let admission_waits = self.raft.read_local(|view| meta::admission_waits(view)).await?;
             problems.extend(health::admission_problems(admission_waits));
+
+            for kind in WithdrawalKind::ALL {
+                if self.raft.read_local(move |view| meta::is_unconfirmed(view, kind)).await? {
+                    problems.push(Problem::RecoveryUnconfirmed(kind));
+                }
+            }
 
             if self.raft.read_local(|view| meta::lacks_key_secret(view)).await? {
                 problems.push(Problem::AccessSecretLost);

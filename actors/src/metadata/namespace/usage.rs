@@ -54,7 +54,9 @@ impl NamespaceServer {
         let space = self.cluster_space(&records, &status).await?;
         let takes_writes = space.will_take_writes(quorum);
         let are_nodes_full = !takes_writes && blocking_disks(&records, &status, quorum) > 0;
-        let has_offline_nodes = status.iter().any(|node| node.health != Health::Alive);
+        let has_offline_nodes = status.iter().any(|node| {
+            node.health != Health::Alive || node.load.is_some_and(|load| load.is_faulty())
+        });
 
         let usable = if takes_writes || are_nodes_full || !has_offline_nodes {
             space.usable(copies, quorum, counters.coding)

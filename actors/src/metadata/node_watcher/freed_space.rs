@@ -324,7 +324,8 @@ impl FreedSpace {
 
         let mut nodes = Vec::new();
         for (node, domains) in raft.storage_nodes().staying() {
-            nodes.extend(self.expected_load(node).map(|load| NodeSpace { node, domains, load }));
+            let space = |load| NodeSpace { node, domains, class: None, load };
+            nodes.extend(self.expected_load(node).map(space));
         }
         capacity::divide_shared(&mut nodes);
         nodes

@@ -130,14 +130,17 @@ fn text(report: &SpaceReport, copies: u32) -> String {
             (format!("on {}", disks.class.plural()), space)
         })
         .collect();
-    let rows = [(files_label.as_str(), &report.usable), ("on disks", &report.disks)];
-    let table = table(
-        rows.into_iter().chain(class_rows.iter().map(|(label, space)| (label.as_str(), space))),
-    );
+    // During an outage, no space is usable, although the disks are not full.
+    let files_row = report.outage.is_none().then_some((files_label.as_str(), &report.usable));
+    let outage = report.outage.as_ref().map_or_default(|reason| {
+        format!("the space for files is unknown while disks are offline: {reason}\n")
+    });
+    let rows = files_row.into_iter().chain([("on disks", &report.disks)]);
+    let table = table(rows.chain(class_rows.iter().map(|(label, space)| (label.as_str(), space))));
     let references =
         report.references.as_ref().map_or_default(|sums| format!("\n{}", references::table(sums)));
 
-    format!("{table}\n{}\n{references}", report.contents())
+    format!("{table}\n{outage}{}\n{references}", report.contents())
 }
 
 #[cfg(test)]
@@ -153,6 +156,7 @@ mod tests {
         let report = SpaceReport {
             reclaimable_bytes: 0,
             usable,
+            outage: None,
             disks,
             classes: Vec::new(),
             replication: 3,
@@ -175,5 +179,9 @@ mod tests {
             ]
         );
         assert!(text(&report, 1).contains("for files (1 copy)"));
+
+        let outage = Some("too few nodes".to_owned());
+        let report = SpaceReport { usable: SpaceFigures::new(100, 0), outage, ..report };
+        assert!(!text(&report, 1).contains("100 %"));
     }
 }

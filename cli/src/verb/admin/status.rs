@@ -5,6 +5,7 @@ mod verdict;
 
 use crate::view::table::labelled;
 use dfs_client::report::figures;
+use dfs_core::health::ServiceMargin;
 
 use crate::command::connect::{ClusterArgs, local_cluster_of};
 use crate::command::runtime::run_with_client;
@@ -111,6 +112,7 @@ enum ClusterState {
     /// The metadata leader responded.
     WithLeader {
         summary: Box<ClusterSummary>,
+        service: Option<ServiceMargin>,
         /// How long a new leader waits for reports before it declares storage nodes dead.
         listen_ms: u64,
         /// The nodes whose heartbeats are overdue. They do not affect the verdict.
@@ -170,6 +172,7 @@ impl Status {
             diagnosis,
             state: ClusterState::WithLeader {
                 summary: summary.into(),
+                service: nodes.service_margin(&settings),
                 listen_ms: settings.dead_after_ms,
                 overdue: nodes.overdue(settings.heartbeat_interval_ms),
             },
@@ -195,8 +198,9 @@ impl Status {
     fn screen(&self) -> String {
         let verdict = |overdue: &[NodeName]| verdict::screen(&self.diagnosis, overdue);
         match &self.state {
-            ClusterState::WithLeader { summary, listen_ms, overdue } => {
-                verdict(overdue) + "\n" + &labelled(figures::all(summary, *listen_ms))
+            ClusterState::WithLeader { summary, service, listen_ms, overdue } => {
+                let lines = figures::all(summary, service.as_ref(), *listen_ms);
+                verdict(overdue) + "\n" + &labelled(lines)
             }
             ClusterState::Leaderless(members, _) => {
                 verdict(&[]) + "\n" + &leaderless::screen(members)
@@ -207,8 +211,8 @@ impl Status {
 
     fn json(&self) -> String {
         let text = match &self.state {
-            ClusterState::WithLeader { summary, .. } => {
-                json::indented(&StatusReport::new(summary, &self.diagnosis))
+            ClusterState::WithLeader { summary, service, .. } => {
+                json::indented(&StatusReport::new(summary, &self.diagnosis, service.as_ref()))
             }
             ClusterState::Leaderless(members, _) => json::indented(&members.report()),
             ClusterState::Unreachable(_) => json::indented(&DiagnosisReport::from(&self.diagnosis)),

@@ -7,12 +7,15 @@ use crate::view::output::{NOTES, note};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Invitation, ShellCommand};
+use dfs_core::types::unit::count;
 use dfs_core::wire::metadata::InvitedRole;
 use dfs_machine::disk::NamedPath;
-use dfs_machine::join::{GatewayOptions, Joining, join_user};
+use dfs_machine::join::{GatewayOptions, Joining, Outlook, join_user};
 use std::io::{self, BufRead, IsTerminal, Read};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::timeout;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,6 +28,8 @@ interrupted join can be retried. To add a role to a machine, join again with ano
 
 /// Maximum size of an invitation on standard input, in bytes.
 const INPUT_BYTES_MAX: u64 = 64 * 1024;
+/// How long a machine that has joined waits for the list of nodes.
+const OUTLOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -109,7 +114,17 @@ impl JoinArgs {
         } else {
             note(format_args!("this machine has already joined as {}:", file.name));
         }
-        super::report(&directory, &file)
+        super::report(&directory, &file)?;
+
+        // The machine has joined, so a cluster that does not answer now is no failure.
+        let outlook = runtime::run_interruptible(async |world| {
+            Ok(timeout(OUTLOOK_TIMEOUT, Outlook::of(&world, &directory, &file)).await)
+        })?;
+        match outlook {
+            Ok(Ok(Some(outlook))) => note_outlook(&outlook),
+            _ => note("`dfs-cli status` shows which failures the cluster survives"),
+        }
+        Ok(())
     }
 
     /// Reads the invitation from the argument or standard input. Fails if it was given after
@@ -157,6 +172,20 @@ impl JoinArgs {
         )
         .hint(fix))
     }
+}
+
+/// Says which failures will lose data, and which will stop the service.
+fn note_outlook(outlook: &Outlook) {
+    let data = match outlook.spare_data_hosts {
+        0 => "new files may not survive a host failure".to_owned(),
+        hosts => {
+            format!("new files survive the loss of any {}", count(hosts as u64, "host", "hosts"))
+        }
+    };
+
+    note("once this machine's nodes are running:");
+    note(format_args!("  data        {data}"));
+    note(format_args!("  service     {}", outlook.service));
 }
 
 /// Parses an invitation, or reads it from standard input if `argument` is `-`.

@@ -154,6 +154,8 @@ impl Admin<'_> {
             Some(NodeSpace {
                 node: info.address.node,
                 domains: info.location.domains(),
+                // A drain uses either class.
+                class: None,
                 load: info.load?,
             })
         };

@@ -6,11 +6,13 @@ use crate::operator::report::words::disk_failure;
 use crate::operator::report::{mirror_command, mirror_copy_text, mirror_name, rfc3339};
 use dfs_core::health::{MACHINES_MIN, SPACE_LOW_PERCENT};
 use dfs_core::limit::{REPLICATION_MAX, SESSIONS_MAX};
+use dfs_core::model::WithdrawalKind;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{BalanceState, WaitReason};
 use dfs_core::placement::erasure::{PARITY_SHARDS, SHARDS};
+use dfs_core::placement::location::DomainKind;
 use dfs_core::placement::survival::Exposure;
-use dfs_core::settings::write_quorum;
+use dfs_core::settings::{SettingKey, write_quorum};
 use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::{NodeId, NodeName};
 use dfs_core::types::shell_command::ShellCommand;
@@ -281,6 +283,20 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             )
             .run("certs admit --without NODE"),
         ),
+        Reported::RecoveryUnconfirmed(WithdrawalKind::Rights) => (
+            "the recovery may have brought back withdrawn rights or access keys, so only \
+             administrators are served"
+                .to_owned(),
+            advise("check `dfs-cli certs list`, and withdraw again what must not be there; then")
+                .run("meta confirm rights"),
+        ),
+        Reported::RecoveryUnconfirmed(WithdrawalKind::Locks) => (
+            "the recovery may have lost retentions or legal holds, so the recovered versions in \
+             buckets with object lock cannot be deleted"
+                .to_owned(),
+            advise("check `dfs-cli s3 bucket list`, and set the latest locks again; then")
+                .run("meta confirm locks"),
+        ),
         Reported::KeysWaiting(keys) => (
             format!(
                 "the cluster is refusing {} that it no longer recognises after its recovery",
@@ -353,16 +369,19 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             advise("create a new authority, reissue all certificates and restart all nodes")
                 .run("certs ca --help"),
         ),
-        Reported::ChunksOnOneHost(chunks) => {
-            (format!("{} all copies on one host", chunks_have(chunks)), missing_copies(summary))
-        }
+        Reported::ChunksOnOneHost(chunks) => (
+            format!("{} all copies on one host", chunks_have(chunks)),
+            regrow(DomainKind::Host, 2, summary).unwrap_or_else(|| missing_copies(summary)),
+        ),
         Reported::MajorityOnOneHost(host) => (
             format!(
                 "the cluster would stop without the host {host}, because the remaining metadata \
                  nodes are not a majority"
             ),
-            advise("add a metadata node on another host, and then remove one from this host")
-                .run("meta --help"),
+            regrow(DomainKind::Host, MACHINES_MIN, summary).unwrap_or_else(|| {
+                advise("add a metadata node on another host, and then remove one from this host")
+                    .run("meta --help")
+            }),
         ),
         Reported::ChunksNeedOneDomain(exposure) => exposed_chunks(*exposure, summary),
         Reported::MajorityInOneDomain(kind, name) => (
@@ -371,7 +390,10 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                  nodes are not a majority",
                 kind.word()
             ),
-            advise("add a metadata node elsewhere, and then remove one there").run("meta --help"),
+            regrow(*kind, MACHINES_MIN, summary).unwrap_or_else(|| {
+                advise("add a metadata node elsewhere, and then remove one there")
+                    .run("meta --help")
+            }),
         ),
         Reported::StorageNodesUnchecked(nodes) => (
             format!("the copies on {} are not confirmed yet", storage_names(nodes, summary)),
@@ -734,13 +756,28 @@ fn stuck_drain(summary: &ClusterSummary) -> Remedy {
         .run("nodes")
 }
 
+/// Returns the remedy for a poor spread, if fewer than the `needed` domains of this kind are left.
+///
+/// Such a cluster has the problem only because it had more domains before nodes were removed.
+fn regrow(kind: DomainKind, needed: u64, summary: &ClusterSummary) -> Option<Remedy> {
+    let advice = format!(
+        "add nodes in another {}; if the cluster is meant to be this small, set warn_if_shrunk to 0",
+        kind.word()
+    );
+    let is_too_small = (summary.domains[kind as usize] as u64) < needed;
+    let can_accept = summary.level >= SettingKey::WarnIfShrunk.level();
+    (is_too_small && can_accept).then(|| advise(advice).run("settings"))
+}
+
 /// Describes chunks that depend on one zone, rack or host.
 fn exposed_chunks(exposure: Exposure, summary: &ClusterSummary) -> (String, Remedy) {
     let domain = exposure.kind.word();
     let noun = if exposure.is_coded { "coded chunk" } else { "chunk" };
     let chunks = count(exposure.chunks, noun, &format!("{noun}s"));
 
-    let remedy = if exposure.is_coded {
+    let remedy = if let Some(remedy) = regrow(exposure.kind, 2, summary) {
+        remedy
+    } else if exposure.is_coded {
         advise(format!(
             "repair spreads them if {} {domain}s have {PARITY_SHARDS} disks with free space each; \
              otherwise add disks, or turn erasure coding off",

@@ -2,6 +2,7 @@
 
 use crate::operator::report::moment::{span, span_ms};
 use crate::operator::report::words;
+use dfs_core::health::ServiceMargin;
 use dfs_core::model::HealthCause;
 use dfs_core::placement::location::LEVELS;
 use dfs_core::settings::SettingKey;
@@ -14,7 +15,11 @@ use dfs_core::wire::problem::ProblemKind;
 /// Returns the labelled status lines of a cluster, omitting the empty ones.
 ///
 /// `listen_ms` is how long a new leader waits for reports before it declares storage nodes dead.
-pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, String)> {
+pub fn all(
+    summary: &ClusterSummary,
+    service: Option<&ServiceMargin>,
+    listen_ms: u64,
+) -> Vec<(&'static str, String)> {
     let leader = NodeName::metadata(summary.leader.node);
     let address = summary.leader.address;
     let term = summary.term;
@@ -53,6 +58,7 @@ pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, Strin
         ("erasure", summary.coding.map_or_default(super::coding_line)),
         ("domains", domains(summary)),
         ("margin", super::survival_text("stored data", summary.survival.all).unwrap_or_default()),
+        ("service", service.map_or_default(ToString::to_string)),
         ("balance", words::balance_progress(&summary.repair)),
         ("backups", backups(summary)),
         ("mirrors", mirrors.collect::<Vec<_>>().join("\n")),
@@ -65,6 +71,9 @@ pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, Strin
 fn space(summary: &ClusterSummary) -> String {
     if summary.storage_alive == 0 {
         return "unknown: no storage node is alive".to_owned();
+    }
+    if let Some(refusal) = summary.space_outage() {
+        return format!("unknown while disks are offline: {refusal}");
     }
 
     let usable = &summary.usable;
@@ -100,7 +109,7 @@ fn space(summary: &ClusterSummary) -> String {
 
 /// Describes each class of disks in a line. The text is empty if the cluster has only one class.
 fn classes(summary: &ClusterSummary) -> String {
-    let lines = summary.classes.iter().map(super::ClassReport::from).map(|report| {
+    let lines = super::ClassReport::all(summary).into_iter().map(|report| {
         let disks = count(report.disks.into(), "disk", "disks");
         let free = ByteCount(report.available_bytes);
         let size = ByteCount(report.capacity_bytes);

@@ -3,7 +3,8 @@
 use crate::files::client::Client;
 use crate::files::tree::Tree;
 use crate::operator::failure::Failure;
-use dfs_core::placement::class::DiskClass;
+use dfs_core::model::BalanceState;
+use dfs_core::placement::class::{DiskClass, RETURN_FROM_PERCENT};
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{ClassSpace, ClusterSummary, ReferenceKind, ReferenceNames, Usage};
@@ -93,6 +94,8 @@ pub struct SpaceReport {
     ///
     /// Deleted data that nothing else refers to counts as free.
     pub usable: SpaceFigures,
+    /// Why uploads are refused, as text, if offline disks make `usable` look full; otherwise null.
+    pub outage: Option<String>,
     /// The part of the usable free space that deleted data still occupies. Writes wait for it.
     pub reclaimable_bytes: u64,
     /// The file systems of the storage nodes that are alive.
@@ -152,29 +155,78 @@ pub struct ClassReport {
     pub capacity_bytes: u64,
     /// Their free space.
     pub available_bytes: u64,
-    /// The size of the replicas on this class that belong on the other one; null while the leader
+    /// The size of the replicas on this class that prefer the other one; null while the leader
     /// counts them.
     pub wrong_class_bytes: Option<u64>,
+    /// Why those replicas stay: `spread` (over failure domains), `space` or `rebalancing_off`; null
+    /// while some of them may still move.
+    #[schemars(with = "Option<String>")]
+    pub kept_by: Option<ClassObstacle>,
+}
+
+/// Why replicas do not move to the class of disks that they prefer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClassObstacle {
+    /// A move would put replicas of a chunk closer together.
+    Spread,
+    /// The preferred disks are nearly full.
+    Space,
+    /// The setting `rebalance_mib_per_s` is 0.
+    RebalancingOff,
 }
 
 impl ClassReport {
-    /// Says how much data on this class belongs on the other one. Returns `None` if none does.
+    /// Describes each class of disks. Empty if the cluster has only one class.
+    #[must_use]
+    pub fn all(summary: &ClusterSummary) -> Vec<ClassReport> {
+        let is_nearly_full = |class: DiskClass| {
+            summary.classes.iter().any(|space| {
+                space.class == class
+                    && space.available_bytes < space.capacity_bytes / 100 * RETURN_FROM_PERCENT
+            })
+        };
+        // The census counts every replica on the other class. Only the balancer knows which of
+        // them can move, and none can once it has finished.
+        let obstacle = |class: DiskClass| match summary.repair.balance.state {
+            BalanceState::Checking | BalanceState::Moving => None,
+            BalanceState::Off => Some(ClassObstacle::RebalancingOff),
+            BalanceState::Balanced if is_nearly_full(class.other()) => Some(ClassObstacle::Space),
+            BalanceState::Balanced => Some(ClassObstacle::Spread),
+        };
+
+        let report = |space: &ClassSpace| {
+            let ClassSpace { class, disks, capacity_bytes, available_bytes, wrong_class_bytes } =
+                *space;
+            let kept_by = obstacle(class).filter(|_| wrong_class_bytes > Some(0));
+            ClassReport {
+                class,
+                disks,
+                capacity_bytes,
+                available_bytes,
+                wrong_class_bytes,
+                kept_by,
+            }
+        };
+        summary.classes.iter().map(report).collect()
+    }
+
+    /// Says what happens to the data on this class that prefers the other one, if there is any.
     #[must_use]
     pub fn wrong_class_text(&self) -> Option<String> {
         let bytes = ByteCount(self.wrong_class_bytes.filter(|bytes| *bytes > 0)?);
-        Some(format!(
-            "{bytes} on {} belong on {}",
-            self.class.plural(),
-            self.class.other().plural()
-        ))
-    }
-}
+        let disks = self.class.plural();
+        let others = self.class.other().plural();
 
-impl From<&ClassSpace> for ClassReport {
-    fn from(space: &ClassSpace) -> ClassReport {
-        let ClassSpace { class, disks, capacity_bytes, available_bytes, wrong_class_bytes } =
-            *space;
-        ClassReport { class, disks, capacity_bytes, available_bytes, wrong_class_bytes }
+        let reason = match self.kept_by {
+            None => return Some(format!("up to {bytes} on {disks} may move to {others}")),
+            Some(ClassObstacle::Spread) => {
+                format!("no {others} can take them and keep the copies apart")
+            }
+            Some(ClassObstacle::Space) => format!("the {others} are nearly full"),
+            Some(ClassObstacle::RebalancingOff) => "rebalancing is off".to_owned(),
+        };
+        Some(format!("{bytes} stay on {disks}, because {reason}"))
     }
 }
 
@@ -200,8 +252,9 @@ impl From<ClusterSummary> for SpaceReport {
     fn from(summary: ClusterSummary) -> SpaceReport {
         SpaceReport {
             usable: SpaceFigures::new(summary.usable.total_bytes, summary.usable.free_bytes),
+            outage: summary.space_outage().map(ToString::to_string),
             disks: SpaceFigures::new(summary.capacity_bytes, summary.available_bytes),
-            classes: summary.classes.iter().map(Into::into).collect(),
+            classes: ClassReport::all(&summary),
             reclaimable_bytes: summary.reclaimable_bytes,
             replication: summary.replication,
             files: summary.files,

@@ -1,8 +1,9 @@
 //! The report about the state of a whole cluster.
 
-use super::SurvivedFailures;
 use super::diagnosis::DiagnosisReport;
+use super::{ServiceReport, SurvivedFailures};
 use crate::operator::diagnosis::Diagnosis;
+use dfs_core::health::ServiceMargin;
 use dfs_core::model::BalanceSummary;
 use dfs_core::placement::capacity::UsableSpace;
 use dfs_core::types::id::NodeName;
@@ -68,6 +69,8 @@ pub struct StatusReport {
     pub domains: DomainCounts,
     /// The failures that all data survives; null if that is unknown, or if there is no data.
     pub survives: Option<SurvivedFailures>,
+    /// The failures that stop the service; null while a new leader waits for storage nodes.
+    pub service: Option<ServiceReport>,
     /// The progress of rebalancing.
     pub balance: BalanceStatus,
     /// Number of replicas of uploaded chunks that storage nodes still have to make.
@@ -79,9 +82,13 @@ pub struct StatusReport {
 }
 
 impl StatusReport {
-    /// Combines the leader's summary with its diagnosis.
+    /// Combines the leader's summary with its diagnosis, and with what the service survives.
     #[must_use]
-    pub fn new(summary: &ClusterSummary, diagnosis: &Diagnosis) -> StatusReport {
+    pub fn new(
+        summary: &ClusterSummary,
+        diagnosis: &Diagnosis,
+        service: Option<&ServiceMargin>,
+    ) -> StatusReport {
         let has_storage = summary.storage_alive > 0;
         let [zones, racks, hosts] = summary.domains;
 
@@ -107,10 +114,11 @@ impl StatusReport {
             capacity_bytes: has_storage.then_some(summary.capacity_bytes),
             available_bytes: has_storage.then_some(summary.available_bytes),
             usable: has_storage.then(|| SpaceStatus::from(&summary.usable)),
-            classes: summary.classes.iter().map(Into::into).collect(),
+            classes: super::ClassReport::all(summary),
             replication: summary.replication,
             domains: DomainCounts { zones, racks, hosts },
             survives: SurvivedFailures::of(summary.survival.all),
+            service: service.map(Into::into),
             balance: BalanceStatus {
                 left_bytes: summary.repair.balance_left.map(|backlog| backlog.bytes),
                 eta_ms: summary.repair.balance_left.map(|backlog| whole_milliseconds(backlog.time)),

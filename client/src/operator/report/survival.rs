@@ -1,5 +1,7 @@
-//! The report about the failures that data survives.
+//! The reports about the failures that the data and the service survive.
 
+use dfs_core::health::{ServiceMargin, Stoppage};
+use dfs_core::placement::location::DomainKind;
 use dfs_core::placement::survival::{Survival, Tolerance};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -37,5 +39,40 @@ pub fn survival_text(subject: &str, survival: Survival) -> Option<String> {
         }
         Survival::NoData => None,
         Survival::Tolerates(tolerance) => Some(format!("{subject} {tolerance}")),
+    }
+}
+
+/// The failures after which the cluster still has a leader, and accepts writes.
+///
+/// Nodes that are offline are already subtracted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ServiceReport {
+    /// Number of hosts that can fail at once.
+    pub hosts: u32,
+    /// Number of racks that can fail at once.
+    pub racks: u32,
+    /// Number of zones that can fail at once.
+    pub zones: u32,
+    /// The hosts without any one of which the metadata nodes have no majority.
+    pub stops_without: Vec<String>,
+    /// The other hosts without any one of which writes are refused.
+    pub writes_stop_without: Vec<String>,
+    /// Another host that runs the only S3 gateways.
+    pub s3_stops_without: Vec<String>,
+}
+
+impl From<&ServiceMargin> for ServiceReport {
+    fn from(margin: &ServiceMargin) -> ServiceReport {
+        let hosts =
+            |stoppage| margin.needed_hosts.get(&stoppage).into_iter().flatten().cloned().collect();
+
+        ServiceReport {
+            hosts: margin.spare(DomainKind::Host),
+            racks: margin.spare(DomainKind::Rack),
+            zones: margin.spare(DomainKind::Zone),
+            stops_without: hosts(Stoppage::Everything),
+            writes_stop_without: hosts(Stoppage::Writes),
+            s3_stops_without: hosts(Stoppage::S3),
+        }
     }
 }

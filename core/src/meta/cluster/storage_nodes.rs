@@ -11,7 +11,7 @@ use crate::placement::class::DiskClass;
 use crate::placement::location::{DomainKind, Domains};
 use crate::types::checksum::crc32c;
 use crate::types::id::{NodeId, StoreId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// All registered storage nodes, with their keys and the descriptions that their hosts sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -89,6 +89,12 @@ impl StorageNodes {
     /// Returns the records of all storage nodes that are not removed, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = &NodeRecord> {
         self.records.values().filter(|record| record.mode != NodeMode::Removed)
+    }
+
+    /// Returns the removed storage nodes at whose IP addresses no other storage node is left.
+    pub fn on_removed_hosts(&self) -> impl Iterator<Item = &NodeRecord> {
+        let addresses = BTreeSet::from_iter(self.iter().map(|record| record.address.ip()));
+        self.records.values().filter(move |record| !addresses.contains(&record.address.ip()))
     }
 
     /// Returns the nodes of all roles, as their hosts have described them.

@@ -60,6 +60,7 @@ pub fn group_facts(
             replication: need.copies,
             class: record.class(),
             purpose: need.status,
+            file: need.file,
             chunks,
             parity,
         });

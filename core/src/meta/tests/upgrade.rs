@@ -74,7 +74,7 @@ fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
     let row = |machine: &Machine| machine.state.pairs[&USERS.encode(&user())].clone();
     let settings =
         |machine: &Machine| Vec::from(CLUSTER.referred(&machine.state, ()).unwrap().settings).len();
-    let settings_before = SettingKey::TrialNoteMax as usize;
+    let settings_before = Vec::from(crate::settings::ClusterSettings::default()).len();
     // The user's encoded record, with a limit of 7 buckets. The test-only level `TRIAL` adds a
     // field.
     let old_row = vec![1, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0];

@@ -73,6 +73,14 @@ impl SpreadGoal {
         }
     }
 
+    /// Expects chunks to survive the loss of each kind of domain of which `disks` have several.
+    pub fn expect_domains_of(&mut self, disks: &[Domains]) {
+        let kinds = SpreadGoal::of(disks).redundant_kinds;
+        let is_redundant =
+            |kind: &DomainKind| kinds.contains(kind) || self.redundant_kinds.contains(kind);
+        self.redundant_kinds = DomainKind::ALL.into_iter().filter(is_redundant).collect();
+    }
+
     /// Returns true if this many replicas are known to have no better spread than `pairs`.
     pub(super) fn is_best(&self, replicas: u32, pairs: SharedPairs) -> bool {
         let best_pairs = self.best_pairs.get(replicas.saturating_sub(1) as usize);

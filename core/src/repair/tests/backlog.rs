@@ -235,6 +235,7 @@ fn chunks_without_a_copy_are_counted_separately() {
     let (group, _) = group(1, vec![chunk(1, 0, &[on(3)]), chunk(1, 1, &[on(1), on(2), on(3)])]);
 
     let needs = GroupNeeds {
+        file: None,
         fewest_live: Some(2),
         chunks_below: 2,
         chunks_unavailable: 1,
@@ -314,6 +315,17 @@ fn a_file_is_counted_once_for_all_its_groups() {
         (summaries, more),
         (vec![(first_group(1), Some(0), 3), (first_group(2), Some(1), 1)], false)
     );
+}
+
+#[test]
+fn the_blobs_of_one_file_count_as_one_file() {
+    let mut backlog = RepairBacklog::default();
+    for (blob, file) in [(1, 7), (2, 8), (3, 7)] {
+        let (facts, needs) = assessed_group(blob, &[on(1)]);
+        let file = Some(crate::types::id::InodeId(file));
+        let _ = backlog.note(&facts, GroupNeeds { file, ..needs }, HOUR);
+    }
+    assert_eq!(backlog.files_with(|needs| needs.chunks_below > 0), 2);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::observation::LeaderReport;
 use crate::route::Route;
 use dfs_client::ShellCommand;
 use dfs_client::diagnosis::{Diagnosis, Verdict};
-use dfs_client::report::{mirror_line, mirror_name};
+use dfs_client::report::{mirror_line, mirror_name, survival_text};
 use dfs_core::types::id::NodeName;
 use dfs_core::types::traffic::{TrafficRates, TransferRate};
 use dfs_core::types::unit::ByteCount;
@@ -71,6 +71,7 @@ fn figures(context: Context<'_>, report: &LeaderReport) -> Html {
     let is_new = report.summary.files == 0 && report.summary.restorable_bytes == 0;
     html! {
         div.tiles { (tiles(&report.summary, context.observation.growth.forecast(report.summary.usable.free_bytes))) }
+        (failures(report))
         @if is_new && context.viewer.is_admin { (first_steps()) }
         @else { div.grid { (repair::copies(&report.summary)) (repair::progress(report)) (charts(context)) } }
         @if !report.summary.mirrors.is_empty() { (mirrors(&report.summary)) }
@@ -80,6 +81,17 @@ fn figures(context: Context<'_>, report: &LeaderReport) -> Html {
             events::list(context, latest_events),
         ))
     }
+}
+
+/// Renders which failures lose data, and which stop the service.
+fn failures(report: &LeaderReport) -> Html {
+    let data = survival_text("stored data", report.summary.survival.all);
+    let service = report.service.as_ref().map(ToString::to_string);
+    let lines = html! {
+        @if let Some(text) = &data { p { b { "Data: " } (text) "." } }
+        @if let Some(text) = &service { p { b { "Service: " } (text) "." } }
+    };
+    html! { @if data.is_some() || service.is_some() { (card("If machines fail", html! {}, lines)) } }
 }
 
 /// Greets the administrator of a cluster that has no files yet.
@@ -159,6 +171,8 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Html {
     html! {
         @if summary.storage_alive == 0 {
             (tile("Usable space", html! { "Unknown" }, html! {}, html! { "No storage node is alive" }))
+        } @else if summary.space_outage().is_some() {
+            (tile("Usable space", html! { "Unknown" }, html! {}, html! { "Too many disks are offline" }))
         } @else {
             (tile("Usable space", html! { (ByteCount(free)) " " small { "free" } }, space_bar(used, total), space_note))
         }

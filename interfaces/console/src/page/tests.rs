@@ -13,6 +13,7 @@ use dfs_client::sample::{
 use dfs_core::model::{DiskDescription, DiskFault, HostDisk};
 use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::placement::location::Location;
+use dfs_core::placement::quorum::Topology;
 use dfs_core::types::id::{
     BlobNumber, ChunkIndex, CommitNumber, InodeId, NodeId, OperationId, SnapshotId,
 };
@@ -86,7 +87,7 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
         traffic.record(WallTime(NOW.0 - 900_000 + second * 1000), Some(sample));
     }
 
-    let summary = summary().diagnosed();
+    let summary = summary().diagnosed(Topology::Domains([1, 1, 3]));
     let gateways = vec![GatewayInfo {
         address: storage_node(7).address,
         host: name.to_owned(),
@@ -110,6 +111,7 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
         report: Some(Arc::new(LeaderReport {
             at: NOW,
             summary,
+            service: None,
             nodes: ClusterNodes { metadata, storage: storage.collect(), gateways },
             degraded: Some(DegradedFiles { files: vec![file], more: true }),
         })),

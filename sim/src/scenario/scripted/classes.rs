@@ -1,6 +1,6 @@
 //! Scenarios about SSDs beside HDDs.
 //!
-//! Each has three hosts, ten small files of one chunk, and a large file of 32 chunks.
+//! Most have three hosts, ten small files of one chunk, and a large file of 32 chunks.
 
 use super::space::minutes;
 use super::{ScriptedScenario, Stage, mib, scripted, seconds};
@@ -23,6 +23,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         ),
         scripted("first-hdd", 3, 6, first_hdd).begins_without_storage().shows(
             "The first HDDs get the large files, even if a disk and the leader fail meanwhile.",
+        ),
+        scripted("one-host-of-ssds", 1, 4, one_host_of_ssds).begins_without_storage().shows(
+            "The usable space excludes SSDs that large files reach only once the other hosts are \
+             full (110).",
         ),
         scripted("ssds-spill", 1, 6, ssds_spill)
             .begins_without_storage()
@@ -75,6 +79,21 @@ async fn first_ssd(stage: &Stage<'_>) {
     stage.until_classes_settle().await;
     expect_counts(stage, &[64, 64, 64, 10, 10, 10]).await;
     expect_wrong_bytes(stage, [0, 0]).await;
+}
+
+async fn one_host_of_ssds(stage: &Stage<'_>) {
+    stage.add_disks(Hdd, ALL_HOSTS).await;
+    stage.add_disks(Ssd, &[4]).await;
+    for node in 1..=4 {
+        stage.leave_space(Storage(node), mib(900)).await;
+    }
+
+    // Without classes, a third more would fit.
+    stage
+        .expect_status("the HDDs limit the space", |status| {
+            (mib(800)..=mib(900)).contains(&status.usable.free_bytes)
+        })
+        .await;
 }
 
 async fn last_ssd_lost(stage: &Stage<'_>) {

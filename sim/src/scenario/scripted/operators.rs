@@ -5,8 +5,11 @@ use super::space::{SOON, minutes};
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, CutOff, EmptyDisk, PowerCut};
 use crate::scenario::stage::Nodes::{Holder, Leader, Storage};
+use dfs_core::placement::class::DiskClass;
+use dfs_core::settings::SettingKey::{Replication, WarnIfShrunk};
 use dfs_core::wire::metadata::Health;
 use dfs_core::wire::metadata::NodeMode::{Active, Draining, Removed};
+use dfs_core::wire::problem::ProblemKind::{ChunksOnOneHost, ChunksWithLastCopy};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
@@ -18,6 +21,11 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         ),
         scripted("removal-undone", 1, 6, removal_undone).shows(
             "Removed nodes keep their replicas, which count again when the removal is undone (89).",
+        ),
+        scripted("shrunk-to-one-disk", 1, 3, shrunk_to_one_disk)
+            .shows("Removing dead nodes does not end the alarm about a last replica (52)."),
+        scripted("shrunk-to-one-host", 1, 4, shrunk_to_one_host).begins_without_storage().shows(
+            "A cluster stays degraded when its second host is removed, until that is accepted (180).",
         ),
         scripted("maintenance", 3, 4, maintenance).shows(
             "The replicas of a node in maintenance are replaced only after the maintenance \
@@ -120,6 +128,52 @@ async fn removal_undone(stage: &Stage<'_>) {
     stage.wait(minutes(16)).await;
     stage.expect_at_risk(&[]).await;
     stage.read_back("a").await;
+}
+
+/// Removes two of a file's three holders after their deaths.
+async fn shrunk_to_one_disk(stage: &Stage<'_>) {
+    stage.upload("a", kib(100)).await;
+    stage.expect_copies("a", 3).await;
+    stage.change_settings(&[(Replication, 1)]).await;
+
+    let nodes = [Storage(2), Storage(3)];
+    for node in nodes {
+        stage.inject(Crash, node).await;
+    }
+    stage.expect_status("one copy is left", |status| status.has(ChunksWithLastCopy)).await;
+
+    for node in nodes {
+        stage.set_mode(node, Removed).await;
+    }
+    stage
+        .expect_status_for(seconds(20), "the alarm stays", |status| status.has(ChunksWithLastCopy))
+        .await;
+
+    for node in nodes {
+        stage.set_mode(node, Active).await;
+    }
+    stage.change_settings(&[(Replication, 3)]).await;
+}
+
+/// Removes the second of two hosts. The first has enough disks for all replicas.
+async fn shrunk_to_one_host(stage: &Stage<'_>) {
+    stage.add_disks(DiskClass::Ssd, &[1, 1, 1, 2]).await;
+    stage.upload("a", kib(100)).await;
+    stage.expect_copies("a", 3).await;
+
+    let node = stage.inject(Crash, Storage(4)).await;
+    stage.expect_health(node, Health::Dead).await;
+    stage.set_mode(node, Removed).await;
+    stage.expect_repaired("a", 3, node).await;
+    stage
+        .expect_status("only the host is missing", |status| {
+            status.repair.chunks_below == 0 && status.has(ChunksOnOneHost)
+        })
+        .await;
+
+    stage.change_settings(&[(WarnIfShrunk, 0)]).await;
+    stage.expect_status("the operator has accepted it", |status| status.is_healthy()).await;
+    stage.set_mode(node, Active).await;
 }
 
 /// Checks that repair leaves a dead node's replicas alone until its maintenance expires.

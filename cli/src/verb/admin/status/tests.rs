@@ -6,6 +6,7 @@ use dfs_client::diagnosis::Verdict;
 use dfs_client::sample::summary;
 use dfs_core::model::WaitReason;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::placement::quorum::Topology;
 use dfs_core::types::id::{NodeId, NodeName};
 use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{LackingChunks, MemberFault, RepairSummary};
@@ -70,7 +71,7 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
         assert!(screen.contains(lines), "{lines} is not in\n{screen}");
     }
 
-    let json = value(&StatusReport::new(&summary, &Diagnosis::of(&summary)));
+    let json = value(&StatusReport::new(&summary, &Diagnosis::of(&summary), None));
     let dead_node = &json["storage"]["unhealthy"][0];
     assert_eq!((&dead_node["state"], &dead_node["state_for_ms"]), (&"dead".into(), &10_000.into()));
     assert_eq!(
@@ -86,7 +87,7 @@ fn diagnosis(repair: RepairSummary, problems: Vec<Problem>) -> Diagnosis {
     let storage_troubled = Vec::new();
     Diagnosis::of(
         &ClusterSummary { metadata_troubled, storage_troubled, repair, problems, ..summary() }
-            .diagnosed(),
+            .diagnosed(Topology::Domains([1, 1, 3])),
     )
 }
 
@@ -179,6 +180,8 @@ fn every_command_to_copy_is_valid() {
         Problem::StorageDisksFull(vec![node]),
         Problem::SessionsNearlyFull(1),
         Problem::AccessSecretLost,
+        Problem::RecoveryUnconfirmed(dfs_core::model::WithdrawalKind::Rights),
+        Problem::RecoveryUnconfirmed(dfs_core::model::WithdrawalKind::Locks),
         Problem::SingleCopies,
         Problem::MetadataDisksLow(vec![NodeId(1)]),
         Problem::QuotasNearlyFull(1),
@@ -212,8 +215,12 @@ fn every_command_to_copy_is_valid() {
         ClusterSummary { problems, repair: lacking(1, 1, 1), unknown_bytes: 1, ..summary() };
     summary.storage_troubled.truncate(1);
     let certificates = [(NodeName::storage(node), WallTime(0))];
-    let diagnosis =
-        Diagnosis::with_certificates(&summary.diagnosed(), WallTime(0), certificates, WallTime(0));
+    let diagnosis = Diagnosis::with_certificates(
+        &summary.diagnosed(Topology::Domains([1, 1, 3])),
+        WallTime(0),
+        certificates,
+        WallTime(0),
+    );
 
     let commands: BTreeSet<String> = diagnosis
         .problems
@@ -233,8 +240,9 @@ fn every_command_to_copy_is_valid() {
 fn old_metadata_comes_before_notices_and_hides_its_consequences() {
     let problems =
         vec![Problem::FewHosts(1), Problem::MetadataOutdated("storage-1".parse().unwrap())];
-    let sorted_problems =
-        ClusterSummary { problems, repair: under_replicated(), ..summary() }.diagnosed().problems;
+    let sorted_problems = ClusterSummary { problems, repair: under_replicated(), ..summary() }
+        .diagnosed(Topology::Domains([1, 1, 3]))
+        .problems;
     assert_eq!(
         sorted_problems.iter().map(|problem| problem.kind().name()).collect::<Vec<_>>(),
         ["metadata_outdated", "few_hosts"]
@@ -274,7 +282,7 @@ fn nothing_is_called_whole_that_was_not_looked_at() {
 
 /// Renders the figures of `status`. `listen_ms` is how long a new leader waits for storage nodes.
 fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
-    crate::view::table::labelled(dfs_client::report::figures::all(summary, listen_ms))
+    crate::view::table::labelled(dfs_client::report::figures::all(summary, None, listen_ms))
 }
 
 #[test]

@@ -7,12 +7,12 @@ use crate::limit::{CENSUS_PAGE_GROUPS, REPAIR_PAGE_MAX};
 use crate::meta::blob::group_index::{FIRST, LAST, groups_in_store};
 use crate::meta::cluster::query;
 use crate::meta::inode::need::BlobNeeds;
-use crate::meta::record::{CensusRecord, NodeCopies, StoreCensus};
-use crate::meta::state::{BLOBS, CENSUS, GROUPS, STORE_CENSUS, WEAK_GROUPS};
+use crate::meta::record::{CensusRecord, NodeCopies, NodeRecord, StoreCensus};
+use crate::meta::state::{BLOBS, CENSUS, CLUSTER, GROUPS, STORE_CENSUS, WEAK_GROUPS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::NodeMode;
 use crate::placement::location::Domains;
-use crate::placement::survival::{CensusReport, ChunkClass, SpreadPage, Weakness};
+use crate::placement::survival::{CensusReport, ChunkClass, SpreadGoal, SpreadPage, Weakness};
 use crate::repair::FileStatus;
 use crate::types::id::{GroupId, NodeId};
 use crate::wire::metadata::CodingSurvey;
@@ -130,9 +130,9 @@ impl<'v> CensusView<'v> {
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn report(&self) -> Result<CensusReport, StateError> {
-        let goal = &self.record.goal;
         let nodes = query::all_nodes(self.state)?;
         let members = nodes.iter().filter(|node| node.mode != NodeMode::Removed);
+        let goal = &self.expected_spread(&nodes)?;
 
         if !self.is_complete() {
             let disks: Vec<Domains> = members.clone().map(|node| node.location.domains()).collect();
@@ -168,6 +168,21 @@ impl<'v> CensusView<'v> {
         let current_stores = stores.iter().filter(|(_, store)| store.is_current);
         let holders = current_stores.map(|((node, _), _)| *node).collect();
         Ok(CensusReport { holders, lost_stores, ..CensusReport::new(&chunks, goal) })
+    }
+
+    /// Returns the spread by which the chunks are judged.
+    ///
+    /// Removing a node makes no chunk safer, so the failure domains of removed nodes still count.
+    fn expected_spread(&self, nodes: &[NodeRecord]) -> Result<SpreadGoal, StateError> {
+        let mut goal = self.record.goal.clone();
+        if nodes.iter().any(|node| node.mode == NodeMode::Removed)
+            && let Some(cluster) = CLUSTER.get(self.state, ())?
+            && cluster.settings.expects_removed_domains(cluster.level)
+        {
+            let disks = nodes.iter().filter(|node| node.mode != NodeMode::Draining);
+            goal.expect_domains_of(&Vec::from_iter(disks.map(|node| node.location.domains())));
+        }
+        Ok(goal)
     }
 
     /// Returns the chunks by class, with these groups judged by their current stores and users.

@@ -8,6 +8,7 @@ use crate::file::MachineFile;
 use crate::network;
 use dfs_client::cluster::{ClusterFile, FILE_NAME};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_core::types::id::Role;
 use dfs_transport::address::HostAddress;
 use dfs_transport::world::World;
 use std::net::{IpAddr, SocketAddr};
@@ -36,6 +37,7 @@ impl AddressChange {
     ) -> Result<(MachineFile, bool), Failure> {
         let (_lock, mut file) = directory.lock_and_read(&directory.read()?).await?;
         let old_address = file.address;
+        let old_listen = file.listen;
         let new_address = self.own.unwrap_or(file.address);
 
         if self.own.is_some() {
@@ -76,6 +78,9 @@ impl AddressChange {
         update_metadata_addresses(&mut file.metadata);
         update_listen_settings(&mut file, old_address);
         file.address = new_address;
+        if new_address != old_address {
+            check_move(world, &file, old_listen)?;
+        }
 
         // Increment each node's `replacements` counter, which makes the service restart the node.
         for node in &mut file.nodes {
@@ -105,8 +110,34 @@ impl AddressChange {
     }
 }
 
+/// Fails if the nodes could not run on their new address, or could not reach the cluster from it.
+fn check_move(world: &World, file: &MachineFile, old_listen: IpAddr) -> Result<(), Failure> {
+    let is_remote = |address: &&HostAddress| matches!(address, HostAddress::Ip(socket) if !socket.ip().is_loopback());
+    if file.address.is_loopback()
+        && let Some(member) = file.metadata.iter().find(is_remote)
+    {
+        let message = format!("the metadata node at {member} could not reach {}", file.address);
+        return Err(Failure::new(FailureKind::Usage, message)
+            .hint("specify an address that the other machines can reach"));
+    }
+
+    // With a wildcard address on either side, the running nodes themselves hold the ports.
+    if !old_listen.is_unspecified() && !file.listen.is_unspecified() {
+        for node in file.nodes.iter().filter(|node| node.name.role != Role::Gateway) {
+            network::bind(world, file, node.port)?;
+        }
+    }
+    Ok(())
+}
+
 /// Replaces `old_address` with `file.listen` in all settings whose names end in `listen`.
+///
+/// What listens on loopback stays there: it may serve plain HTTP, which others must not reach.
 fn update_listen_settings(file: &mut MachineFile, old_address: IpAddr) {
+    if old_address.is_loopback() && !file.listen.is_loopback() {
+        return;
+    }
+
     let tables =
         [&mut file.settings.metadata, &mut file.settings.storage, &mut file.settings.gateway];
 
@@ -120,5 +151,25 @@ fn update_listen_settings(file: &mut MachineFile, old_address: IpAddr) {
         } else if text.parse::<IpAddr>() == Ok(old_address) {
             *value = file.listen.to_string().into();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_follows_the_machine_unless_it_would_leave_loopback() {
+        let moved = |old: &str, new: &str| {
+            let mut file: MachineFile =
+                toml::from_str(include_str!("../../docs/examples/machine.toml")).unwrap();
+            file.settings.gateway.insert("listen".to_owned(), format!("{old}:9000").into());
+            file.listen = new.parse().unwrap();
+            update_listen_settings(&mut file, old.parse().unwrap());
+            file.settings.gateway["listen"].as_str().unwrap().to_owned()
+        };
+
+        assert_eq!(moved("10.0.0.1", "10.0.0.2"), "10.0.0.2:9000");
+        assert_eq!(moved("127.0.0.1", "10.0.0.2"), "127.0.0.1:9000");
     }
 }

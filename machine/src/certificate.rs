@@ -18,6 +18,7 @@ use dfs_core::types::id::{NodeName, Role};
 use dfs_core::types::time::WallTime;
 use dfs_transport::authority::{Authority, AuthorityError, CertificateSummary, describe};
 use dfs_transport::identity::IdentityPart;
+use dfs_transport::small_file;
 use dfs_transport::world::World;
 use std::fs::DirBuilder;
 use std::io;
@@ -321,7 +322,7 @@ pub fn inspect(path: &Path) -> Result<CertificateSummary, Failure> {
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
-    std::fs::read_to_string(path).map_err(|cause| {
+    small_file::read_text(path).map_err(|cause| {
         let failure = Failure::local_file("read", path, &cause);
         if cause.kind() == io::ErrorKind::NotFound {
             Failure { kind: FailureKind::NotFound, ..failure }

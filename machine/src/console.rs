@@ -2,7 +2,6 @@
 
 use crate::directory::MachineDirectory;
 use crate::file::MachineFile;
-use crate::join::probe_port;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::types::id::Role;
 use dfs_nodes::settings::GatewaySettings;
@@ -30,16 +29,8 @@ pub async fn set_address(
         return Ok(file);
     }
 
-    // The gateway itself may be using the port.
-    if let Some(address) =
-        address.filter(|address| old_address.is_none_or(|old| old.port() != address.port()))
-    {
-        probe_port(address)?;
-    }
     let value = address.map_or("off".to_owned(), |address| address.to_string());
     file.settings.gateway.insert("console_listen".to_owned(), value.into());
-    directory.settings(&file, &file.nodes[index], GatewaySettings::load)?;
-
     file.nodes[index].replacements += 1;
     directory.write(&file)?;
     Ok(file)

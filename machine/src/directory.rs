@@ -21,6 +21,7 @@ use dfs_core::types::id::ClusterId;
 use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
 use dfs_transport::identity::Identity;
 use dfs_transport::key::{OwnKey, certificates_pem};
+use dfs_transport::small_file;
 use dfs_transport::world::World;
 use std::fmt::Display;
 use std::fs;
@@ -291,7 +292,11 @@ impl MachineDirectory {
     }
 
     /// Replaces `machine.toml` durably. The caller holds the lock.
+    ///
+    /// Refuses a change after which a node could not start.
     pub fn write(&self, file: &MachineFile) -> Result<(), Failure> {
+        self.check_startable(file)?;
+
         let text =
             toml::to_string(file).map_err(|error| Failure::new(FailureKind::Usage, error))?;
         self.system.replace(&self.path(FILE), format!("{HEADING}{text}").as_bytes(), 0o644)
@@ -482,7 +487,8 @@ fn read_text(system: &dyn System, path: &Path) -> Result<Option<String>, Failure
 ///
 /// Also returns `None` if this user cannot read the directory.
 pub fn host_in(directory: &Path, cluster: ClusterId) -> Option<String> {
-    let file: MachineFile = toml::from_str(&fs::read_to_string(directory.join(FILE)).ok()?).ok()?;
+    let file: MachineFile =
+        toml::from_str(&small_file::read_text(directory.join(FILE)).ok()?).ok()?;
     (file.cluster == cluster).then_some(file.name)
 }
 

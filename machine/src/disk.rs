@@ -95,6 +95,7 @@ impl NewDirectory {
         let route = trace(path.path(), privileges, machine)?;
         // A symbolic link may lead to a device too.
         check_not_device(&route.path)?;
+        machine.check_unprotected(&route.path)?;
 
         if privileges.is_root() {
             // The owner of the machine's directory gets the disk, so check that path too.

@@ -66,7 +66,7 @@ pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Resu
         let bytes = backlog.under_replicated_bytes;
         peak_bytes = bytes.max(peak_bytes);
         let wait_text = if let Some(other) = progress.unchecked_node {
-            format!("; {} is still checking its disk", NodeName::storage(other))
+            format!("; {} has not checked its disk yet", NodeName::storage(other))
         } else if let Some(reason) = wait_reason(client, &progress).await? {
             format!("; {reason}{}", stuck_files(reason, &progress))
         } else {

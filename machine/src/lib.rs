@@ -41,6 +41,7 @@ mod retirement;
 pub mod route;
 pub mod serve;
 pub mod space;
+mod startable;
 pub mod system;
 
 use dfs_core::format::build::Build;

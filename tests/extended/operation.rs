@@ -203,3 +203,33 @@ fn a_node_ends_if_an_actor_keeps_failing() {
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(stderr.contains("HeartbeatActor failed 6 times within 60s"), "{stderr}");
 }
+
+#[test]
+fn a_restarted_local_cluster_skips_removed_nodes_and_prints_no_outdated_password() {
+    let cluster = Cluster::with_gateways(1, 2, 1);
+    let password = std::fs::read_to_string(cluster.path().join("password")).unwrap();
+    let up = || cluster.launcher(&["up", "-d"]).succeeds().stderr;
+    assert!(up().contains(password.trim()));
+
+    cluster.run(&["users", "password", "dev"]).succeeds();
+    cluster.run(&["settings", "set", "replication=1"]).succeeds();
+    cluster.run(&["drain", "storage-2"]).succeeds();
+    cluster.launcher(&["stop", "storage-2"]).succeeds();
+    cluster.run(&["nodes", "remove", "storage-2"]).succeeds();
+
+    let notes = up();
+    assert!(notes.contains("storage-2 is not in service"), "{notes}");
+    assert!(!notes.contains(password.trim()) && notes.contains("users password"), "{notes}");
+}
+
+#[test]
+fn an_endless_file_in_an_option_is_an_error() {
+    for line in
+        ["ls --cluster /dev/zero", "node storage --config /dev/zero", "certs show /dev/zero"]
+    {
+        let mut command = executable();
+        command.args(line.split(' '));
+        let result = CommandResult::run(command);
+        assert!(result.code != 0 && result.stderr.contains("larger than 16 MiB"), "{result:?}");
+    }
+}

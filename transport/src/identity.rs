@@ -9,6 +9,7 @@
 //! changes.
 
 use crate::lock::Mutex;
+use crate::small_file;
 use crate::tls;
 use dfs_core::limit::PRINCIPAL_NAME_BYTES_MAX;
 use dfs_core::model::Principal;
@@ -275,7 +276,7 @@ impl IdentityPart {
     pub fn read(self, path: &Path) -> Result<String, IdentityError> {
         let unreadable =
             |source| IdentityError::Unreadable { part: self, path: path.to_owned(), source };
-        let text = std::fs::read_to_string(path).map_err(unreadable)?;
+        let text = small_file::read_text(path).map_err(unreadable)?;
 
         if self == IdentityPart::Key {
             check_private(path)?;

@@ -25,6 +25,7 @@ pub mod lock;
 pub mod peers;
 pub mod renewal;
 pub mod share;
+pub mod small_file;
 mod tls;
 pub mod validator;
 pub mod world;

@@ -13,12 +13,9 @@ pub mod set_address;
 use crate::view::output::note;
 use dfs_client::ShellCommand;
 use dfs_client::failure::Failure;
-use dfs_machine::directory::{MachineDirectory, runs_under_systemd, start_command};
+use dfs_machine::directory::{MachineDirectory, start_command};
 use dfs_machine::file::MachineFile;
 use dfs_machine::network;
-
-/// The directories that the packaged systemd unit makes read-only.
-const PROTECTED: [&str; 3] = ["/usr", "/etc", "/boot"];
 
 /// The minimum width of the column of node names.
 const NAME_WIDTH_MIN: usize = 11;
@@ -59,14 +56,6 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
             file.address_of(node),
             data.display()
         ));
-        if runs_under_systemd(directory.root())
-            && let Some(protected) = PROTECTED.iter().find(|protected| data.starts_with(protected))
-        {
-            note(format_args!(
-                "warning: under systemd, the service cannot write under {protected}; use /mnt or \
-                 /srv"
-            ));
-        }
     }
 
     note(format_args!(

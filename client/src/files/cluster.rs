@@ -28,6 +28,7 @@ use dfs_transport::address::HostAddress;
 use dfs_transport::identity::{
     Identity, IdentityError, IdentityPart, IdentityStore, StoreError, check_private, replace_file,
 };
+use dfs_transport::small_file;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -201,7 +202,7 @@ impl ClusterFile {
     /// Reads a cluster file without resolving its relative paths. Also returns the raw text.
     fn parse(path: &Path) -> Result<(ClusterFile, String), ClusterFileError> {
         let file_path = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() };
-        let text = std::fs::read_to_string(&file_path).map_err(|cause| match cause.kind() {
+        let text = small_file::read_text(&file_path).map_err(|cause| match cause.kind() {
             io::ErrorKind::NotFound => ClusterFileError::Missing { path: path.to_owned() },
             _ => ClusterFileError::Unreadable { path: file_path.clone(), cause },
         })?;

@@ -12,6 +12,7 @@ use dfs_client::report::moment::{remaining, utc};
 use dfs_client::{Client, ClientError, ClientSettings, Identity, World, local_file};
 use dfs_transport::identity::IdentityPart::{Authority, Certificate, Key};
 use dfs_transport::lock::Mutex;
+use dfs_transport::small_file;
 use dfs_transport::world::Scope;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -97,7 +98,7 @@ impl Secret {
     fn try_open(&self) -> Result<(PathBuf, Client), Failure> {
         // Hold the lock throughout, or a concurrent call could overwrite a new Secret's files.
         let mut current_copy = self.current_copy.lock();
-        let text = std::fs::read(&self.path)
+        let text = small_file::read(&self.path)
             .map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
         let version = digest(&text);
 

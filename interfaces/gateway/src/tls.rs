@@ -4,10 +4,11 @@
 
 use dfs_transport::identity::check_private;
 use dfs_transport::lock::Mutex;
+use dfs_transport::small_file;
 use dfs_transport::world::Scope;
 use dfs_transport::world::https_algorithms;
 use rustls::ServerConfig;
-use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -55,20 +56,21 @@ pub enum TlsError {
 impl TlsFiles {
     /// Loads the certificate chain and its private key from their PEM files.
     fn read(&self) -> Result<CertifiedKey, TlsError> {
-        let file_error = |path: &Path, expected, cause| match cause {
-            Some(pem::Error::Io(cause)) => TlsError::Unreadable { path: path.to_owned(), cause },
-            _ => TlsError::Malformed { path: path.to_owned(), expected },
+        let read = |path: &Path| {
+            small_file::read(path)
+                .map_err(|cause| TlsError::Unreadable { path: path.to_owned(), cause })
         };
+        let malformed =
+            |path: &Path, expected| TlsError::Malformed { path: path.to_owned(), expected };
 
-        let chain = CertificateDer::pem_file_iter(&self.certificate)
-            .and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        let chain = match chain {
+        let text = read(&self.certificate)?;
+        let chain = match CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>() {
             Ok(chain) if !chain.is_empty() => chain,
-            failure => return Err(file_error(&self.certificate, "certificate", failure.err())),
+            _ => return Err(malformed(&self.certificate, "certificate")),
         };
 
-        let key = PrivateKeyDer::from_pem_file(&self.key);
-        let key = key.map_err(|cause| file_error(&self.key, "private key", Some(cause)))?;
+        let key = PrivateKeyDer::from_pem_slice(&read(&self.key)?)
+            .map_err(|_| malformed(&self.key, "private key"))?;
         Ok(CertifiedKey::from_der(chain, key, &https_algorithms())?)
     }
 

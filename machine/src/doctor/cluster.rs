@@ -251,12 +251,18 @@ async fn check_connection(
 
     findings.push(check_clock(world, client).await);
 
-    if let Some((directory, file)) = directory.zip(machine)
-        && client.admin().settings().await.is_ok_and(|settings| settings.is_encrypted)
-    {
+    if let Some((directory, file)) = directory.zip(machine) {
         let fix = "give the data a disk of its own, or put this disk on LUKS";
         let warnings = encryption::unprotected_disks(directory, file);
-        findings.extend(warnings.iter().map(|text| Finding::warning("disk", text, fix)));
+        match client.admin().settings().await {
+            Ok(settings) if settings.is_encrypted => {
+                findings.extend(warnings.iter().map(|text| Finding::warning("disk", text, fix)));
+            }
+            Err(error) if !warnings.is_empty() => {
+                findings.push(Finding::failure("encryption", error.into()));
+            }
+            _ => {}
+        }
     }
     client.close().await;
 }

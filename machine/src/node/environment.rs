@@ -7,6 +7,7 @@ use dfs_core::format::build::Build;
 use dfs_nodes::settings::{MetricsListen, NodeSettings};
 use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
 use dfs_nodes::{Environment, EnvironmentError, Node};
+use dfs_transport::small_file;
 use std::path::Path;
 
 /// Opens the identity, the data directory and the metrics port of a node.
@@ -62,7 +63,7 @@ pub fn load_settings<T>(
     parse: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
 ) -> Result<T, Failure> {
     let text = match config {
-        Some(path) => std::fs::read_to_string(path)
+        Some(path) => small_file::read_text(path)
             .map_err(|cause| Failure::local_file("read", path, &cause))?,
         None => String::new(),
     };

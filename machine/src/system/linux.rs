@@ -12,6 +12,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{self, directory_of, sync_directory};
 use dfs_core::types::unit::ByteCount;
 use dfs_transport::identity::{Identity, IdentityError};
+use dfs_transport::small_file;
 use futures_util::future::BoxFuture;
 use rustix::fs::{Access, AtFlags, CWD, accessat, major, minor};
 use rustix::process::{Pid, Signal, kill_process};
@@ -34,7 +35,7 @@ pub struct Linux;
 
 impl System for Linux {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        fs::read(path)
+        small_file::read(path)
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {

@@ -133,6 +133,22 @@ fn the_health_check_notices_a_frozen_node() {
 }
 
 #[test]
+fn a_change_after_which_the_gateway_could_not_start_is_refused() {
+    let site = Site::new();
+    start(&site, serve(&site));
+    site.stop(1);
+    let settings = || fs::read_to_string(site.path("m1/machine.toml")).unwrap();
+    let old_settings = settings();
+
+    // The service is stopped, so these ports are free now.
+    let address = site.address(1);
+    site.run(1, &format!("console {address}:9000")).fails(2, "already uses the TCP port 9000");
+    site.run(1, &format!("console {address}:7002")).fails(2, "storage-1 uses the TCP port");
+    site.run(1, &format!("set-address --metadata {address}:7002")).fails(2, "could not start");
+    assert_eq!(settings(), old_settings);
+}
+
+#[test]
 fn an_attempt_that_cannot_show_the_password_is_repeated() {
     let site = Site::new();
     let mut first = serve(&site);

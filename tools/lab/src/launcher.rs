@@ -26,7 +26,7 @@ use crate::launcher::missing::Start;
 use dfs_machine::local::{Process, log_file};
 use dfs_machine::system::Linux;
 use dfs_machine::{Program, format};
-pub use gateway::{DEV_USER, LocalS3};
+pub use gateway::{DEV_USER, DevSecrets, LocalS3};
 pub use layout::Layout;
 pub use port::PortReservations;
 pub use shape::{RequestedShape, Shape};
@@ -34,7 +34,8 @@ use std::net::SocketAddr;
 
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientSettings};
-use dfs_core::types::id::NodeName;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{NodeName, Role};
 use dfs_transport::world::World;
 use lock::DirectoryLock;
 use missing::MissingNodes;
@@ -74,6 +75,10 @@ pub struct ReadyCluster {
     pub started: Vec<NodeName>,
     /// The nodes that did not start, each with the reason.
     pub missing: BTreeMap<NodeName, Failure>,
+    /// The nodes that were removed from the cluster.
+    pub removed: Vec<NodeName>,
+    /// Which of the stored secrets of [`DEV_USER`] the cluster still accepts.
+    pub secrets: DevSecrets,
 }
 
 /// How long the nodes of a local cluster run.
@@ -180,8 +185,14 @@ impl Launcher {
         hosts.enrol(&client, &mut starts).await?;
         let names: Vec<_> = shape.names().collect();
         hosts.start(&names, &mut starts).await?;
-        self.wait_until_ready(&client, names, &starts, |name, failure| missing.add(name, failure))
+        let removed = self
+            .wait_until_ready(&client, names, &starts, |name, failure| missing.add(name, failure))
             .await?;
+        starts.retain(|name, _| !removed.contains(name));
+        // A removed metadata node must keep running, so that `meta add` can add it back.
+        for name in removed.iter().filter(|name| name.role == Role::Storage) {
+            self.forget_process(*name).await?;
+        }
 
         // Replace the certificate-signing key if a disaster recovery lost it.
         hosts.restore_issuer().await;
@@ -190,14 +201,24 @@ impl Launcher {
             record.cluster = Some(client.admin().status().await?.cluster);
             record.write(&self.layout.record())?;
         }
-        if shape.gateways() > 0 {
-            self.create_dev_key().await?;
-            self.create_dev_password().await?;
-        }
+        let secrets = if shape.gateways() > 0 {
+            self.prepare_dev_user().await?
+        } else {
+            DevSecrets::default()
+        };
 
         let missing = missing.into_reasons();
         let started = starts.into_keys().filter(|name| !missing.contains_key(name)).collect();
-        Ok(ReadyCluster { shape, started, missing })
+        Ok(ReadyCluster { shape, started, missing, removed, secrets })
+    }
+
+    /// Stops a removed node, and keeps its exit from being shown as a crash.
+    async fn forget_process(&self, name: NodeName) -> Result<(), Failure> {
+        if let Some(process) = self.running(name) {
+            self.terminate(name, process).await?;
+        }
+        let _ = std::fs::remove_file(self.layout.pid(name));
+        Ok(())
     }
 
     /// Fails unless `new` equals `old` or only adds gateways to it.
@@ -323,7 +344,12 @@ impl Launcher {
         hosts.start(&[name], &mut starts).await?;
 
         let client = self.client(ready::client_settings())?;
-        self.wait_until_ready(&client, vec![name], &starts, |_, failure| Err(failure)).await?;
+        let removed =
+            self.wait_until_ready(&client, vec![name], &starts, |_, failure| Err(failure)).await?;
+        if !removed.is_empty() {
+            let message = format!("{name} is not in service: {}", Refusal::NodeRemoved);
+            return Err(Failure::new(FailureKind::Other, message));
+        }
 
         // Replace the certificate-signing key if a disaster recovery lost it.
         hosts.restore_issuer().await;

@@ -12,6 +12,7 @@ use dfs_client::input::byte_limit;
 use dfs_core::wire::metadata::{
     ClientSecret, ExternalIdentity, LimitChange, Provider, Quota, QuotaChange,
 };
+use dfs_transport::small_file;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -228,7 +229,7 @@ impl AddArgs {
 
         let secret = match &self.client_secret_file {
             Some(path) => {
-                std::fs::read(path).map_err(|cause| Failure::local_file("read", path, &cause))?
+                small_file::read(path).map_err(|cause| Failure::local_file("read", path, &cause))?
             }
             None => Vec::new(),
         };
@@ -249,8 +250,19 @@ impl AddArgs {
             client_secret: self.console.then_some(secret),
         };
 
+        let providers = client.sign_on().providers().await?;
+        let old_provider = providers.into_iter().find(|old| old.issuer == self.issuer);
+        let new_text = ProviderReport::from(provider.clone()).text();
+
         let is_new = client.sign_on().set_provider(provider).await?;
         note(format_args!("{} {}", if is_new { "added" } else { "updated" }, self.issuer));
+
+        // The command replaces all settings, including those that another administrator has made.
+        let old_text = old_provider.map_or_default(|old| ProviderReport::from(old).text());
+        for (old_line, _) in old_text.lines().zip(new_text.lines()).filter(|(old, new)| old != new)
+        {
+            note(format_args!("replaced: {old_line}"));
+        }
         Ok(())
     }
 }
@@ -261,7 +273,7 @@ fn read_authorities(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
         Failure::new(FailureKind::Usage, format_args!("cannot use {}: {cause}", path.display()))
     };
 
-    let text = std::fs::read(path).map_err(|error| invalid(&error))?;
+    let text = small_file::read(path).map_err(|error| invalid(&error))?;
     let blocks = pem::parse_many(text).map_err(|error| invalid(&error))?;
     let certificates = blocks.into_iter().filter(|block| block.tag() == "CERTIFICATE");
     let certificates: Vec<_> = certificates.map(pem::Pem::into_contents).collect();

@@ -17,6 +17,7 @@ use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::{InvitedRole, SNAPSHOTTERS};
 use dfs_machine::client_file::ClientFileRequest;
 use dfs_transport::address::HostAddress;
+use dfs_transport::small_file;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -187,7 +188,7 @@ impl SetupArgs {
                 .await?;
         }
 
-        std::fs::read_to_string(path).map_err(|cause| Failure::local_file("read", path, &cause))
+        small_file::read_text(path).map_err(|cause| Failure::local_file("read", path, &cause))
     }
 
     /// Reads the cluster file of the administrator who runs this command.

@@ -10,21 +10,18 @@ use dfs_client::local_file::blocking;
 use dfs_client::secret_file::{decode, encode};
 use dfs_client::{Client, ClientError, World, local_file};
 use dfs_core::model::refusal::Refusal;
-use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use dfs_transport::small_file;
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
-
-/// Maximum number of bytes to read from a secret's file.
-const FILE_BYTES_MAX: u64 = 4096;
 
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli s3 secret export s3.secret
   dfs-cli s3 secret import s3.secret
 
-Metadata backups do not contain this secret, so access keys stop working when one is restored. \
-Export it once, and again after a recovery that did not restore it. Store it separately from the \
-backups, because together they reveal all access keys. Only administrators can use these commands.";
+A recovery with recovery.key restores this secret by itself. Export it if you use your own \
+certificate authority, or until you have finalized the upgrade from 0.4.0. Store it separately from \
+the backups, because together they reveal all access keys. Only administrators can use these commands.";
 
 const IMPORT_EXAMPLES: &str = "\
 Example:
@@ -122,12 +119,12 @@ pub(super) async fn read_secret(world: &World, path: &Path) -> Result<String, Fa
     let owned_path = path.to_owned();
     let read = move || {
         if owned_path != Path::new("-") {
-            io::read_to_string(File::open(owned_path)?.take(FILE_BYTES_MAX))
+            small_file::read_text(owned_path)
         } else if io::stdin().is_terminal() {
             let terminal = console::Term::stderr();
             terminal.write_str("secret: ").and_then(|()| terminal.read_secure_line())
         } else {
-            io::read_to_string(io::stdin().take(FILE_BYTES_MAX))
+            small_file::read_text_from(io::stdin())
         }
     };
 

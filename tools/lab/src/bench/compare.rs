@@ -3,6 +3,7 @@
 use super::report::{median, median_and_spread};
 use crate::table::{LayOut, Table};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_transport::small_file;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
@@ -31,7 +32,7 @@ impl Runs {
             failure.hint("specify two files written by `dfs-cli bench --json`")
         };
 
-        let text = std::fs::read_to_string(path).map_err(|cause| usage_error(&cause))?;
+        let text = small_file::read_text(path).map_err(|cause| usage_error(&cause))?;
         Runs::parse(&text).map_err(|cause| usage_error(&cause))
     }
 

@@ -1,16 +1,20 @@
 //! The S3 gateways of a local cluster, and the access key and the password of its user `dev`.
 
 use super::record::ClusterRecord;
-use super::{Launcher, LocalNode};
+use super::{Launcher, LocalNode, ready};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::s3::{Credentials, Endpoint};
 use dfs_client::{ClientSettings, local_file};
 use dfs_core::types::id::Role;
+use dfs_core::wire::metadata::{Credential, CredentialInfo};
 use dfs_machine::init::standalone::{add_first_user, make_administrator};
 use std::io;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The user whose access key `cluster up` prints.
 pub const DEV_USER: &str = "dev";
+/// Linux dates files by a clock that can be one timer tick behind.
+const FILE_CLOCK_LAG: Duration = Duration::from_millis(20);
 
 /// What an S3 client needs to use a local cluster.
 #[derive(Debug)]
@@ -30,9 +34,54 @@ impl LocalS3 {
     }
 }
 
+/// Which of the stored secrets of [`DEV_USER`] the cluster still accepts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DevSecrets {
+    /// False if the access key was revoked.
+    pub is_key_valid: bool,
+    /// False if the password was changed or removed.
+    pub is_password_valid: bool,
+}
+
 impl Launcher {
+    /// Creates the secrets of [`DEV_USER`] that the cluster directory lacks, and checks the others.
+    pub(super) async fn prepare_dev_user(&self) -> Result<DevSecrets, Failure> {
+        let is_new_key = !self.layout.access_key().exists();
+        let is_new_password = !self.layout.password().exists();
+        self.create_dev_key().await?;
+        self.create_dev_password().await?;
+        if is_new_key && is_new_password {
+            return Ok(DevSecrets { is_key_valid: true, is_password_valid: true });
+        }
+
+        // The cluster is running, so a failure here only withholds the password.
+        let client = self.client(ready::client_settings())?;
+        let credentials = client.admin().credentials().await;
+        client.close().await;
+        let Ok(credentials) = credentials else {
+            return Ok(DevSecrets { is_key_valid: true, is_password_valid: is_new_password });
+        };
+
+        // Only a gateway can try a password. But the file is written just after the password is
+        // set, so a later one is another one.
+        let saved_at = self.layout.password().metadata().and_then(|file| file.modified()).ok();
+        let is_saved_password = |info: &CredentialInfo| {
+            let made_at = info.made.map(|time| UNIX_EPOCH + Duration::from_millis(time.0));
+            matches!(&info.credential, Credential::Password(user) if user == DEV_USER)
+                && made_at.zip(saved_at).is_some_and(|(made, saved)| made <= saved + FILE_CLOCK_LAG)
+        };
+        // The caller reports a damaged key file.
+        let is_key_valid = self.s3().ok().is_none_or(|s3| {
+            credentials.iter().any(|info| {
+                matches!(&info.credential, Credential::AccessKey(key) if key.id == s3.credentials.id)
+            })
+        });
+        let is_password_valid = is_new_password || credentials.iter().any(is_saved_password);
+        Ok(DevSecrets { is_key_valid, is_password_valid })
+    }
+
     /// Adds the user `dev` with an access key, unless the cluster directory has that key.
-    pub(super) async fn create_dev_key(&self) -> Result<(), Failure> {
+    async fn create_dev_key(&self) -> Result<(), Failure> {
         let path = self.layout.access_key();
         if path.exists() {
             return Ok(());
@@ -50,7 +99,7 @@ impl Launcher {
     }
 
     /// Makes `dev` an administrator of the console, unless the cluster directory has its password.
-    pub(super) async fn create_dev_password(&self) -> Result<(), Failure> {
+    async fn create_dev_password(&self) -> Result<(), Failure> {
         let path = self.layout.password();
         if path.exists() {
             return Ok(());

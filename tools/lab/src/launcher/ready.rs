@@ -5,7 +5,8 @@
 
 use super::{Launcher, READY_TIMEOUT};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientSettings, ClusterNodes};
+use dfs_client::{Client, ClientError, ClientSettings, ClusterNodes};
+use dfs_core::model::{Privilege, Revoked};
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::Health;
 use dfs_machine::local::log_file;
@@ -34,14 +35,15 @@ impl Launcher {
     /// Waits until the nodes in `names` are ready.
     ///
     /// Calls `on_failure` for each node that exits or is not ready in time. An error from
-    /// `on_failure` ends the wait and is returned.
+    /// `on_failure` ends the wait and is returned. Does not wait for nodes that were removed from
+    /// the cluster, and returns them.
     pub(super) async fn wait_until_ready(
         &self,
         client: &Client,
         mut names: Vec<NodeName>,
         starts: &Starts,
         mut on_failure: impl FnMut(NodeName, Failure) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Vec<NodeName>, Failure> {
         let node_failure = |kind, name: NodeName, problem: String| {
             let log = self.layout.log(name);
             let message =
@@ -51,8 +53,19 @@ impl Launcher {
 
         let mut deadline = Instant::now() + READY_TIMEOUT;
         let mut fewest_late = names.len();
+        let mut removed_nodes = Vec::new();
+        let mut has_unknown_node = false;
         loop {
-            for name in names.extract_if(.., |name| self.running(*name).is_none()) {
+            // A removed node exits when it reaches the leader. Until then, the leader omits it.
+            let mut exited_nodes = names.clone();
+            exited_nodes.retain(|name| self.running(*name).is_none());
+            if (has_unknown_node || !exited_nodes.is_empty())
+                && let Ok(Ok(removed)) = timeout(REQUEST_TIMEOUT, find_removed(client)).await
+            {
+                removed_nodes.extend(names.extract_if(.., |name| removed.contains(name)));
+            }
+
+            for name in names.extract_if(.., |name| exited_nodes.contains(name)) {
                 on_failure(
                     name,
                     node_failure(FailureKind::Other, name, "exited during startup".to_owned()),
@@ -61,8 +74,9 @@ impl Launcher {
 
             let late_nodes = self.find_late_nodes(client, &names, starts).await?;
             if late_nodes.is_empty() {
-                return Ok(());
+                return Ok(removed_nodes);
             }
+            has_unknown_node = late_nodes.iter().any(|(_, reason)| *reason == NOT_REGISTERED);
 
             // Extend the deadline whenever another node becomes ready.
             if late_nodes.len() < fewest_late {
@@ -74,7 +88,7 @@ impl Launcher {
                         format!("is not ready after {} s ({reason})", READY_TIMEOUT.as_secs());
                     on_failure(name, node_failure(FailureKind::Unavailable, name, problem))?;
                 }
-                return Ok(());
+                return Ok(removed_nodes);
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -111,6 +125,27 @@ impl Launcher {
 }
 
 const NO_LEADER: &str = "the metadata nodes have no leader";
+const NOT_REGISTERED: &str = "it has not registered";
+
+/// Returns the metadata and storage nodes that an administrator has removed from the cluster.
+async fn find_removed(client: &Client) -> Result<Vec<NodeName>, ClientError> {
+    let (revocations, nodes) =
+        tokio::try_join!(client.admin().revocations(), client.admin().nodes())?;
+
+    // The entries outlast a node's return, so compare them with the present nodes.
+    let removed_name = |entry: Revoked| match entry {
+        Revoked::Member(id) if nodes.metadata.iter().all(|node| node.address.node != id) => {
+            Some(NodeName::metadata(id))
+        }
+        Revoked::Privilege { privilege: Privilege::StorageNode(id), .. }
+            if nodes.storage.iter().all(|node| node.address.node != id) =>
+        {
+            Some(NodeName::storage(id))
+        }
+        _ => None,
+    };
+    Ok(revocations.into_iter().filter_map(removed_name).collect())
+}
 
 /// Returns the nodes that are not ready according to the leader, with the reasons.
 ///
@@ -148,7 +183,7 @@ fn not_ready(
         match is_ready {
             Some(true) => None,
             Some(false) => Some("the leader is getting no response from it"),
-            None => Some("it has not registered"),
+            None => Some(NOT_REGISTERED),
         }
     };
 

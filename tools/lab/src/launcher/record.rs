@@ -5,6 +5,7 @@ use super::Shape;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file;
 use dfs_core::types::id::{ClusterId, NodeName, Role};
+use dfs_transport::small_file;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -49,7 +50,7 @@ struct RecordFile {
 impl ClusterRecord {
     /// Reads `cluster.toml`. Returns `None` if the file does not exist.
     pub fn read(path: &Path) -> Result<Option<ClusterRecord>, Failure> {
-        let text = match std::fs::read_to_string(path) {
+        let text = match small_file::read_text(path) {
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|cause| Failure::local_file("read", path, &cause))?,
         };

@@ -8,7 +8,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::cluster_name::ClusterName;
 use dfs_client::{NameBytes, ShellCommand};
 use dfs_core::types::id::NodeName;
-use dfs_lab::launcher::{Launcher, ReadyCluster, RequestedShape};
+use dfs_lab::launcher::{DEV_USER, Launcher, ReadyCluster, RequestedShape};
 use dfs_machine::interrupt::Interrupt;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -33,7 +33,7 @@ pub async fn up(
     };
     // `shape` has the numbers of nodes, `started` lists the nodes that this command started, and
     // `missing` maps each node that did not start to its error.
-    let ReadyCluster { shape, started, missing } = match outcome {
+    let ReadyCluster { shape, started, missing, removed, secrets } = match outcome {
         Ok(ready) => ready,
         Err(failure) => {
             launcher.stop_started().await?;
@@ -50,6 +50,9 @@ pub async fn up(
 
     for reason in missing.values() {
         note(&reason.message);
+    }
+    for name in &removed {
+        note(format_args!("{name} is not in service, because it was removed from the cluster"));
     }
     let outcome = check_complete(missing.keys(), &command("cluster restart NODE"));
     match &outcome {
@@ -71,7 +74,12 @@ pub async fn up(
             ShellCommand::export("DFS_CLUSTER", joined)
         ));
     }
-    if shape.gateways() > 0 {
+    if shape.gateways() > 0 && !secrets.is_key_valid {
+        note(format_args!(
+            "the access key of {DEV_USER} was revoked; for a new one, delete {} and run this again",
+            launcher.layout().access_key().display()
+        ));
+    } else if shape.gateways() > 0 {
         note(format_args!("for S3 clients (`{}` prints this again):", command("cluster env")));
         // Print a failure instead of returning it: the cluster is already running and must be
         // watched.
@@ -80,12 +88,13 @@ pub async fn up(
         }
     }
     match launcher.console() {
-        Some((url, password)) => {
-            note(format_args!(
-                "to use it in a browser: open {url}, and sign in as {} with {password}",
-                dfs_lab::launcher::DEV_USER
-            ));
-        }
+        Some((url, password)) if secrets.is_password_valid => note(format_args!(
+            "to use it in a browser: open {url}, and sign in as {DEV_USER} with {password}"
+        )),
+        Some((url, _)) => note(format_args!(
+            "to use it in a browser: open {url}; for a new password: {}",
+            command("users password").operand(DEV_USER)
+        )),
         None => note("to see it in a browser: dfs-cli dashboard"),
     }
 

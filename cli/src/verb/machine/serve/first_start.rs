@@ -19,6 +19,7 @@ use dfs_machine::directory::{MachineDirectory, RECOVERY_KEY};
 use dfs_machine::enrolment::HostOptions;
 use dfs_machine::file::MachineFile;
 use dfs_machine::init::standalone::{Standalone, is_initialised};
+use dfs_transport::small_file;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -47,7 +48,7 @@ fn variable<T, E: Display>(
     let text = match (value_of(name), value_of(&format!("{name}_FILE"))) {
         (None, None) => return Ok(None),
         (Some(value), None) => value.to_string_lossy().into_owned(),
-        (None, Some(path)) => std::fs::read_to_string(&path)
+        (None, Some(path)) => small_file::read_text(&path)
             .map_err(|cause| Failure::local_file("read", Path::new(&path), &cause))?,
         (Some(_), Some(_)) => {
             return Err(usage(format_args!("set {name} or {name}_FILE, not both")));

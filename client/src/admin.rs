@@ -21,6 +21,7 @@ pub(crate) mod restoring;
 pub(crate) mod rollback;
 pub mod secret_file;
 pub(crate) mod selection;
+pub(crate) mod setting_edit;
 pub(crate) mod sign_on;
 pub(crate) mod verification;
 

@@ -78,6 +78,7 @@ pub use admin::references::{AppliedReplication, KeptCopies, ReferenceListing};
 pub use admin::restoring::{EarlierOperation, Restoration, RestoreScope};
 pub use admin::rollback::{IncompleteRollback, Rollback, RollbackRequest};
 pub use admin::selection::Selection;
+pub use admin::setting_edit::SettingEdits;
 pub use admin::sign_on::SignOn;
 pub use admin::verification::{
     AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport,

@@ -5,6 +5,7 @@ mod attacks;
 mod browser;
 mod commands;
 mod dashboard;
+mod edits;
 mod limits;
 mod pages;
 mod tasks;

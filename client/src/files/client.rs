@@ -22,7 +22,7 @@ use crate::files::transfer::download::{self, DownloadRequest, FileReader, FileRe
 use crate::files::transfer::upload::{StageRequest, Stager, UploadRequest};
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::Snapshots;
-use dfs_core::limit::{CLIENT_IN_FLIGHT_BYTES, HOLES_MAX};
+use dfs_core::limit::{CLIENT_IN_FLIGHT_BYTES, EDITED_FILE_BYTES_MAX, HOLES_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{ClusterId, History, KeyId};
 use dfs_core::types::name::FileName;
@@ -30,8 +30,8 @@ use dfs_core::types::range::FileSpan;
 use dfs_core::types::time::WallTime;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{
-    FileInfo, FileTarget, GatewayRequests, GroupPage, ListEntry, NewInode, NewObject, OpenedEntry,
-    ReportOverload, Signer, UploadTarget,
+    CheckUpload, FileInfo, FileTarget, GatewayRequests, GroupPage, ListEntry, NewInode, NewObject,
+    OpenedEntry, ReportOverload, Signer, UploadTarget,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
@@ -491,6 +491,24 @@ impl Client {
         download::is_readable(&self.context, file).await
     }
 
+    /// Checks whether an upload of `size` bytes could succeed, before its bytes are available.
+    ///
+    /// # Errors
+    /// This client lacks a right, the name is unusable, or the file exceeds a quota or the largest
+    /// size.
+    pub async fn check_upload(&self, target: UploadTarget, size: u64) -> Result<(), ClientError> {
+        if size > EDITED_FILE_BYTES_MAX {
+            return Err(ClientError::Refused(Refusal::FileTooLarge));
+        }
+
+        let request = CheckUpload { target, size };
+        match self.context.leader.ask(&request, Subject::Upload(&request.target)).await {
+            // A leader of release 0.4.0 checks only the upload itself.
+            Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(()),
+            result => result,
+        }
+    }
+
     /// Appends `content` to a file, which is created if necessary.
     ///
     /// Several clients can append to the same file. The bytes of each call stay together.
@@ -537,6 +555,11 @@ impl Client {
         request: StageRequest<'_>,
         destination: Destination<'_>,
     ) -> Result<FileInfo, ClientError> {
+        let size = layout.as_ref().map(|layout| layout.size).or(source.size());
+        if size.is_some_and(|size| size > EDITED_FILE_BYTES_MAX) {
+            return Err(ClientError::Refused(Refusal::FileTooLarge));
+        }
+
         let writer = self.writer().with_progress(request.progress);
         let overwrites = destination.overwrites();
         let needs_open_upload = layout.as_ref().is_some_and(SparseLayout::needs_map);

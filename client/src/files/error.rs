@@ -4,7 +4,7 @@
 
 use crate::files::cluster::ClusterFileError;
 use dfs_core::health::maintenance::MaintenanceRisk;
-use dfs_core::limit::STANDSTILL_ENDS_CONNECTIONS_MS;
+use dfs_core::limit::{EDITED_FILE_BYTES_MAX, STANDSTILL_ENDS_CONNECTIONS_MS};
 use dfs_core::model::JoinRefusal;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::quorum::DomainShortage;
@@ -14,8 +14,8 @@ use dfs_core::types::name::{FileName, InvalidName};
 use dfs_core::types::range::BeyondEnd;
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
-    BucketRefusal, Commit, CommitTarget, FilePath, FileTarget, QuotaExcess, SignOnRefusal,
-    SnapshotRefusal, UploadTarget,
+    BucketRefusal, Commit, CommitMode, CommitTarget, FilePath, FileTarget, QuotaExcess,
+    SignOnRefusal, SnapshotRefusal, UploadTarget,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::BindError;
@@ -440,6 +440,12 @@ impl ClientError {
             ) => ClientError::NameExists { name: subject.name() },
             (Refusal::Replaced, Subject::Commit(_)) => {
                 ClientError::Replaced { name: subject.name() }
+            }
+            // `apply` has only one refusal for all that is too large.
+            (Refusal::TooLarge, Subject::Commit(commit))
+                if commit.mode == CommitMode::Append || commit.size > EDITED_FILE_BYTES_MAX =>
+            {
+                ClientError::Refused(Refusal::FileTooLarge)
             }
             (Refusal::TooFewNodes { needed, available }, _) => {
                 ClientError::TooFewNodes { needed, available }

@@ -9,7 +9,8 @@ use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    BucketAcl, BucketChange, ChangeBucket, ChangeGrant, CreateBucket, Once, Principal, Rights,
+    BucketAcl, BucketChange, ChangeBucket, ChangeGrant, CreateBucket, EditSetting, NewSetting,
+    Once, Principal, Rights,
 };
 
 /// A request that gives rights.
@@ -39,6 +40,12 @@ impl GivesRights for ChangeBucket {
             }
             _ => Vec::new(),
         }
+    }
+}
+
+impl GivesRights for EditSetting {
+    fn rights(&mut self) -> Vec<(&mut Rights, bool)> {
+        if let NewSetting::Bucket(change) = &mut self.change { change.rights() } else { Vec::new() }
     }
 }
 

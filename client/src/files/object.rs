@@ -19,7 +19,8 @@ use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
     AbortMultipart, ChangeObject, CompleteMultipart, CreateMultipart, DeleteObject, DeleteObjects,
     DeletionResult, FileInfo, FileTarget, Multipart, MultipartId, ObjectKey, ObjectVersion,
-    OpenObject, OpenedObject, PutDirectory, RequestKey, SignMultipart, StoredObject,
+    OpenObject, OpenedObject, PublicRights, PutDirectory, RequestKey, ShowPublicRights,
+    SignMultipart, StoredObject,
 };
 use std::future::pending;
 use std::sync::Arc;
@@ -34,6 +35,16 @@ use tokio::time::sleep;
 pub struct Objects<'c>(pub(crate) &'c Arc<ClientContext>);
 
 impl Objects<'_> {
+    /// Returns the rights of the public groups on a key. Only a gateway may ask.
+    ///
+    /// Returns `None` if the leader runs release 0.4.0.
+    pub async fn public_rights(self, key: ObjectKey) -> Result<Option<PublicRights>, ClientError> {
+        match self.0.leader.ask(&ShowPublicRights(key), Subject::Cluster).await {
+            Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
     /// Looks up a version of an object, which may be a delete marker.
     ///
     /// # Errors

@@ -70,6 +70,7 @@ impl Refusal {
             Refusal::OldHistory | Refusal::Outdated => Cluster(&[Kind::HistoryRefused]),
             Refusal::TooManyRevocations => Cluster(&[Kind::RevocationsFull]),
             Refusal::RevocationsAwaited { .. } => Cluster(&[Kind::RevocationsAwaited]),
+            Refusal::RightsUnconfirmed => Cluster(&[Kind::RightsUnconfirmed]),
             Refusal::KeyNotAdmitted { .. } => Cluster(&[Kind::KeysWaiting]),
             Refusal::TooManyLocks => Cluster(&[Kind::SessionsNearlyFull]),
             Refusal::QuotaExceeded(_) => {
@@ -112,6 +113,8 @@ impl Refusal {
             | Refusal::ConflictingContent
             | Refusal::Settings(_)
             | Refusal::Replaced
+            | Refusal::SettingChanged
+            | Refusal::FileTooLarge
             | Refusal::NameTooLong
             | Refusal::TooDeep
             | Refusal::NodeSilent
@@ -169,6 +172,7 @@ impl BucketRefusal {
             | BucketRefusal::NameReserved
             | BucketRefusal::NotAccepted(_)
             | BucketRefusal::TooManyAcceptances
+            | BucketRefusal::ControlCharacter
             | BucketRefusal::AlreadyOwned
             | BucketRefusal::TooManyBuckets { .. }
             | BucketRefusal::RemovedBucketsFull

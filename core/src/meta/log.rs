@@ -9,4 +9,5 @@ pub mod digest;
 pub mod entry;
 mod level_4;
 mod name_guard;
+pub mod setting_edit;
 mod touch;

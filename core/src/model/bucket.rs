@@ -158,14 +158,14 @@ pub enum Versioning {
 }
 
 /// A bucket's object lock configuration.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Locking {
     /// The retention for new objects that specify none, whichever interface creates them.
     pub default: Option<(RetentionMode, RetentionPeriod)>,
 }
 
 /// The length of a default retention. It is at least one day.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RetentionPeriod {
     /// This many days.
     Days(u32),
@@ -393,7 +393,40 @@ pub enum BucketChange {
     OwnerEnforced(bool),
 }
 
+/// Returns true if XML can contain this character (XML 1.0, section 2.2).
+#[must_use]
+pub fn fits_xml(character: char) -> bool {
+    matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
+}
+
 impl BucketChange {
+    /// Checks that S3 clients, which get the setting as XML, will be able to read it back.
+    ///
+    /// # Errors
+    /// [`BucketRefusal::ControlCharacter`].
+    pub fn check_text(&self) -> Result<(), BucketRefusal> {
+        let mut texts: Vec<&String> = Vec::new();
+        match self {
+            BucketChange::Lifecycle(rules) => {
+                for LifecycleRule { id, filter, .. } in rules {
+                    texts.extend([id, &filter.prefix]);
+                    texts.extend(filter.tags.keys().chain(filter.tags.values()));
+                }
+            }
+            BucketChange::Cors(rules) => {
+                for rule in rules {
+                    texts.extend(rule.id.iter().chain(&rule.origins).chain(&rule.methods));
+                    texts.extend(rule.headers.iter().chain(&rule.exposed_headers));
+                }
+            }
+            BucketChange::Tags(tags) => texts.extend(tags.keys().chain(tags.values())),
+            _ => {}
+        }
+
+        let fits = texts.iter().all(|text| text.chars().all(fits_xml));
+        fits.ok_or(BucketRefusal::ControlCharacter)
+    }
+
     /// Returns the change that removes this setting, or `None` if it cannot be removed.
     #[must_use]
     pub fn cleared(&self) -> Option<BucketChange> {
@@ -610,4 +643,7 @@ pub enum BucketRefusal {
          `dfs-cli s3 bucket confirm` for all others"
     )]
     TooManyAcceptances,
+    /// A rule or a tag has a character that no S3 response could show.
+    #[error("rules and tags cannot contain control characters")]
+    ControlCharacter,
 }

@@ -579,6 +579,20 @@ pub enum Refusal {
         /// The name.
         user: String,
     },
+    /// The setting no longer has the value on which an edit of it is based.
+    #[error("someone else changed this setting in the meantime")]
+    SettingChanged,
+    /// The file would exceed [`EDITED_FILE_BYTES_MAX`](crate::limit::EDITED_FILE_BYTES_MAX).
+    #[error(
+        "the file would be too large: the limit is {}",
+        crate::types::unit::ByteCount(crate::limit::EDITED_FILE_BYTES_MAX)
+    )]
+    FileTooLarge,
+    /// A recovery may have brought back withdrawn rights, and no administrator has confirmed them.
+    #[error(
+        "after a recovery, the cluster serves only administrators until one confirms the rights"
+    )]
+    RightsUnconfirmed,
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.
@@ -639,6 +653,7 @@ impl Refusal {
                 | Refusal::Internal
                 | Refusal::TrashFull
                 | Refusal::RevocationsAwaited { .. }
+                | Refusal::RightsUnconfirmed
                 | Refusal::Unknown { is_retryable: true, .. }
         )
     }

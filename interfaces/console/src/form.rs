@@ -8,7 +8,9 @@ use axum::body::{Body, to_bytes};
 use axum::http::request::Parts;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{ClientError, Deletion, FileName, NameBytes, ShellCommand, SnapshotError};
+use dfs_core::model::refusal::Refusal;
 use dfs_core::types::checksum::Digest;
+use dfs_core::wire::metadata::SettingDigest;
 use maud::{Html, html};
 use std::fmt::Display;
 use std::time::Duration;
@@ -179,6 +181,10 @@ pub struct Form<'i> {
     pub button: &'static str,
     /// True if the button removes something.
     pub is_destructive: bool,
+    /// Identifies the settings that the form shows. The browser sends it back.
+    pub basis: Option<SettingDigest>,
+    /// True if those settings have changed since the form was opened.
+    is_outdated: bool,
 }
 
 impl<'i> Form<'i> {
@@ -193,6 +199,8 @@ impl<'i> Form<'i> {
             command: None,
             button: "",
             is_destructive: false,
+            basis: None,
+            is_outdated: false,
         }
     }
 
@@ -205,6 +213,15 @@ impl<'i> Form<'i> {
         self.introduction = html! { (self.introduction) p { (text.to_string()) } };
     }
 
+    /// Names the present settings on which the form is based. Call this before adding fields.
+    ///
+    /// If they have changed since the form was opened, it is refused and shows the new values.
+    pub fn based_on(&mut self, settings: SettingDigest) {
+        let seen = self.inputs.text("basis");
+        self.is_outdated = self.is_submitted && !seen.is_empty() && seen != settings.to_string();
+        self.basis = Some(settings);
+    }
+
     fn add(
         &mut self,
         key: &'static str,
@@ -212,7 +229,8 @@ impl<'i> Form<'i> {
         default: &str,
         control: Control,
     ) -> Field {
-        let value = self.inputs.all(key).next().unwrap_or(default).to_owned();
+        let typed = self.inputs.all(key).next().filter(|_| !self.is_outdated);
+        let value = typed.unwrap_or(default).to_owned();
         let field = Field { key, label, value, control };
         self.fields.push(field.clone());
         field
@@ -245,6 +263,12 @@ impl<'i> Form<'i> {
     pub fn submit(&mut self, button: &'static str, command: ShellCommand) -> Result<(), Stop> {
         self.button = button;
         self.command = Some(command).filter(|command| *command != ShellCommand::default());
+        if self.is_outdated {
+            let failure = Failure::new(FailureKind::Refused, Refusal::SettingChanged);
+            return Err(failure
+                .hint("nothing was saved; the form now shows the present state")
+                .into());
+        }
         if self.is_submitted { Ok(()) } else { Err(Stop::Unsubmitted) }
     }
 

@@ -226,7 +226,7 @@ impl Site {
         let client = &connection.client;
         match (page, &head.method) {
             ("upload", &Method::GET) => {
-                return Ok(transfer::check_upload(client, &Inputs::of_query(head)).await);
+                return Ok(transfer::check_upload(&connection, &Inputs::of_query(head)).await);
             }
             ("upload", &Method::PUT) => {
                 return Ok(transfer::upload(self, connection, head, body).await);

@@ -21,7 +21,7 @@ use dfs_client::{
     Replace, Source, UploadRequest, WallTime,
 };
 use dfs_core::model::refusal::Refusal;
-use dfs_core::wire::metadata::FileType;
+use dfs_core::wire::metadata::{FileType, UploadTarget};
 use futures_util::{StreamExt, stream};
 use std::io;
 use std::sync::Arc;
@@ -50,6 +50,8 @@ const TRANSFER_MIB: u64 = 20;
 pub const SILENCE_MAX: Duration = Duration::from_secs(150);
 /// How long the rest of a refused upload is read, so that the browser gets to see the refusal.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
+/// How soon a browser asks again for a download that has to wait.
+const RETRY_SECONDS: &str = "2";
 /// The size of the pieces of a download, in bytes.
 const PIECE_BYTES: usize = 256 * 1024;
 
@@ -65,15 +67,26 @@ pub fn picture_type(bytes: &[u8]) -> Option<&'static str> {
     })
 }
 
+/// Returns the memory for a transfer of `size` bytes in MiB, and the user's share that provides it.
+fn demand(connection: &Connection, size: u64) -> (u32, &Arc<Semaphore>) {
+    let mib = (size >> 20).saturating_add(1).min(TRANSFER_MIB) as u32;
+    let share = &connection.share;
+    (mib, if mib <= SMALL_TRANSFER_MIB { &share.small_memory } else { &share.memory })
+}
+
+/// Returns true if a large transfer would have to wait for another one of the same user.
+fn must_wait(connection: &Connection, size: u64) -> bool {
+    let (mib, own) = demand(connection, size);
+    mib > SMALL_TRANSFER_MIB && own.available_permits() < mib as usize
+}
+
 /// Waits for the memory to transfer `size` bytes, first in the user's share and then in `memory`.
 async fn reserve(
     memory: &Arc<Semaphore>,
     connection: &Connection,
     size: u64,
 ) -> Result<[Option<OwnedSemaphorePermit>; 2], ClientError> {
-    let mib = (size >> 20).saturating_add(1).min(TRANSFER_MIB) as u32;
-    let share = &connection.share;
-    let own = if mib <= SMALL_TRANSFER_MIB { &share.small_memory } else { &share.memory };
+    let (mib, own) = demand(connection, size);
     let own = Arc::clone(own).acquire_many_owned(mib).await;
     let shared = timeout(MEMORY_WITHIN, Arc::clone(memory).acquire_many_owned(mib)).await;
     Ok([own.ok(), shared.map_err(|_| ClientError::Refused(Refusal::Overloaded))?.ok()])
@@ -102,16 +115,35 @@ fn upload_path(inputs: &Inputs) -> Result<FileName, ClientError> {
     child(inputs.name()?.as_ref(), inputs.text("path").trim_end_matches('/').as_bytes())
 }
 
-/// Responds with 409 if an upload would replace a file, so that the browser can ask first.
-pub async fn check_upload(client: &Client, inputs: &Inputs) -> Response {
+/// Fails if a file of `size` bytes cannot be stored where the parameters say.
+async fn check_file(client: &Client, inputs: &Inputs, size: u64) -> Result<(), ClientError> {
+    let path = upload_path(inputs)?.into();
+    let target = match inputs.text("replace") {
+        "" => UploadTarget::Create(path),
+        _ => UploadTarget::Replace(path),
+    };
+    client.check_upload(target, size).await
+}
+
+/// Tells the browser what would become of an upload, before it sends the file.
+///
+/// Responds with 409 if the upload would replace a file, so that the browser can ask first, and with
+/// 202 if it would have to wait.
+pub async fn check_upload(connection: &Connection, inputs: &Inputs) -> Response {
+    let size = inputs.text("size").parse().unwrap_or(0);
     let check = async {
         let name = upload_path(inputs)?;
-        match client.tree().find(name.clone()).await? {
-            Some(_) => Err(ClientError::NameExists { name }),
-            None => Ok(()),
+        let tree = connection.client.tree();
+        if inputs.text("replace").is_empty() && tree.find(name.clone()).await?.is_some() {
+            return Err(ClientError::NameExists { name });
         }
+        check_file(&connection.client, inputs, size).await
     };
-    reply(check.await.map_err(Failure::from))
+
+    match check.await {
+        Ok(()) if must_wait(connection, size) => StatusCode::ACCEPTED.into_response(),
+        result => reply(result.map_err(Failure::from)),
+    }
 }
 
 /// The body of an upload.
@@ -152,6 +184,15 @@ pub async fn upload(
     let Some(size) = length else { return StatusCode::LENGTH_REQUIRED.into_response() };
     let inputs = Inputs::of_query(head);
     let modified = inputs.text("modified").parse().map_or(site.world.wall_clock.now(), WallTime);
+
+    // Reading the body would ask such a client to send it.
+    if head.headers.contains_key(header::EXPECT)
+        && size > 0
+        && let Err(error) = check_file(&connection.client, &inputs, size).await
+    {
+        return reply(Err(error.into()));
+    }
+
     let mut source =
         BodySource { stream: body.into_data_stream(), piece: Bytes::new(), missing_bytes: size };
 
@@ -229,6 +270,12 @@ async fn start_download(
 
     let etag = format!("\"{}\"", file.revision());
     let first = resume_offset(head, &etag, &file);
+    if first == 0 && wants_page(head) && must_wait(&connection, file.size) {
+        let headers = [(header::REFRESH, RETRY_SECONDS), (header::RETRY_AFTER, RETRY_SECONDS)];
+        let page = html(StatusCode::SERVICE_UNAVAILABLE, notice::waiting_download());
+        return Ok((headers, page).into_response());
+    }
+
     let permits = reserve(&site.memory, &connection, file.size - first).await?;
     let range = (first > 0).then_some(ByteRange::From { first, last: None });
     let request =
@@ -266,6 +313,11 @@ async fn start_download(
     }
     let range = [(header::CONTENT_RANGE, format!("bytes {first}-{}/{}", file.size - 1, file.size))];
     Ok((StatusCode::PARTIAL_CONTENT, headers, range, body).into_response())
+}
+
+/// Returns true if a browser follows a link, and so can show a page in place of the file.
+fn wants_page(head: &Parts) -> bool {
+    head.headers.get(header::ACCEPT).is_some_and(|types| types.as_bytes().starts_with(b"text/html"))
 }
 
 /// Returns where a browser resumes a download of this revision (RFC 9110, sections 13.1.5 and 14.2).

@@ -7,6 +7,7 @@ use crate::label;
 use crate::secret::Secret;
 use crate::site;
 use dfs_client::{Client, ClientError, ErrorKind, FileName, FileTarget, InodeId, Right};
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{DirectoryInfo, KEPT_ROOTS_DIRECTORY, ListEntry, ListLevel, Quota};
 use futures_util::future::join_all;
 use std::collections::VecDeque;
@@ -130,7 +131,7 @@ pub(crate) async fn adopt(
 ) -> Result<Quota, ClientError> {
     let target = FileTarget::Inode(volume.inode);
     let mut quota = Quota { bytes: bytes_min, files: None };
-    for _ in 0..SIZE_ATTEMPTS_MAX {
+    for attempt in 1..=SIZE_ATTEMPTS_MAX {
         let enforced_quota = client.tree().usage(target.clone()).await?.usage.quota;
         let entry = client.tree().find(target.clone()).await?;
         let recorded_quota = entry.map_or_default(|entry| label::recorded_quota(entry.extended()));
@@ -147,8 +148,15 @@ pub(crate) async fn adopt(
             label::record_quota(client, volume.inode, quota).await?;
         }
         if enforced_quota != quota {
-            client.tree().set_quota(target.clone(), quota).await?;
-            tracing::info!(volume = %volume.name, "set the quota of a volume to its size");
+            match client.edits().quota(target.clone(), enforced_quota, quota.into()).await {
+                Ok(()) => {
+                    tracing::info!(volume = %volume.name, "set the quota of a volume to its size");
+                }
+                // The next attempt takes the other change into account.
+                Err(ClientError::Refused(Refusal::SettingChanged))
+                    if attempt < SIZE_ATTEMPTS_MAX => {}
+                Err(error) => return Err(error),
+            }
         }
     }
     Ok(quota)

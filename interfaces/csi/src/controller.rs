@@ -11,7 +11,7 @@ use crate::grpc::{self, Call, Code, Status};
 use crate::message::{
     Capabilities, CapacityRange, Confirmed, ControllerExpandVolume, ControllerGetCapabilities,
     CreateSnapshot, CreateVolume, CreatedSnapshot, DeleteSnapshot, DeleteVolume, ExpandedVolume,
-    Method, Snapshot, Timestamp, ValidateVolumeCapabilities, Validation,
+    Method, Probe, Snapshot, Timestamp, ValidateVolumeCapabilities, Validation,
 };
 use crate::running::RunningCalls;
 use crate::secret::Secret;
@@ -101,6 +101,9 @@ impl Controller {
             }
             DeleteSnapshot::PATH => {
                 call.run(async |request: DeleteSnapshot| self.delete_snapshot(request).await).await
+            }
+            Probe::PATH => {
+                call.run::<Probe>(async |_| crate::identity::probe(&self.secret).await).await
             }
             _ => crate::identity::handle(call).await,
         }

@@ -370,7 +370,7 @@ mod tests {
         // The handler panics on every call except `Probe`.
         let handle = |call: Call| async move {
             assert_eq!(call.path, Probe::PATH, "on purpose");
-            crate::identity::handle(call).await
+            call.run::<Probe>(async |_| Ok(Default::default())).await
         };
         let server = Server::bind(&socket, handle).unwrap();
         let _listener = scope.spawn_permanent(TaskName::CsiListener, server.accept(scope.clone()));

@@ -28,7 +28,7 @@ macro_rules! methods {
 methods! {
     Identity   GetPluginInfo              => PluginInfo;
     Identity   GetPluginCapabilities      => PluginCapabilities;
-    Identity   Probe                      => ();
+    Identity   Probe                      => ProbeResult;
     Controller ControllerGetCapabilities  => Capabilities;
     Controller CreateVolume               => CreatedVolume;
     Controller DeleteVolume               => ();
@@ -82,6 +82,20 @@ pub struct EnumValue {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Probe {}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct ProbeResult {
+    /// Absent means ready.
+    #[prost(message, optional, tag = 1)]
+    pub ready: Option<BoolValue>,
+}
+
+/// Protobuf's wrapper for an optional boolean.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct BoolValue {
+    #[prost(bool, tag = 1)]
+    pub value: bool,
+}
 
 #[derive(Clone, PartialEq, Message)]
 pub struct ControllerGetCapabilities {}

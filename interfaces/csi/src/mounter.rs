@@ -8,7 +8,7 @@
 
 use crate::binding::{self, CoveredMounts, MountOptions, Staging, ignore_absence, is_dead};
 use crate::grpc::{self, Call, Code, Status};
-use crate::message::{Method, NodeStageVolume, NodeUnstageVolume};
+use crate::message::{Method, NodeStageVolume, NodeUnstageVolume, Probe};
 use crate::probe::MountProbes;
 use crate::running::RunningCalls;
 use crate::secret::Secret;
@@ -203,6 +203,9 @@ impl Mounter {
             }
             NodeUnstageVolume::PATH => {
                 call.run(async |request: NodeUnstageVolume| self.unstage(request).await).await
+            }
+            Probe::PATH => {
+                call.run::<Probe>(async |_| crate::identity::probe(&self.secret).await).await
             }
             _ => crate::identity::handle(call).await,
         };

@@ -4,8 +4,8 @@
 use crate::binding::{self, MountOptions, Staging, absolute, is_dead, shows_volume};
 use crate::grpc::{self, Call, Code, Status, required};
 use crate::message::{
-    Capabilities, Method, NodeGetCapabilities, NodeGetInfo, NodeGetVolumeStats, NodeInfo,
-    NodePublishVolume, NodeStageVolume, NodeUnpublishVolume, NodeUnstageVolume, Probe,
+    Capabilities, GetPluginInfo, Method, NodeGetCapabilities, NodeGetInfo, NodeGetVolumeStats,
+    NodeInfo, NodePublishVolume, NodeStageVolume, NodeUnpublishVolume, NodeUnstageVolume, Probe,
     VolumeCondition, VolumeStats, VolumeUsage,
 };
 use crate::probe::MountProbes;
@@ -107,6 +107,10 @@ impl NodePlugin {
             NodeGetVolumeStats::PATH => {
                 call.run(async |request: NodeGetVolumeStats| self.stats(request).await).await
             }
+            Probe::PATH => {
+                call.run::<Probe>(async |_| crate::identity::probe_mounter(&self.mounter).await)
+                    .await
+            }
             _ => crate::identity::handle(call).await,
         }
     }
@@ -117,7 +121,7 @@ impl NodePlugin {
             Code::UNAVAILABLE
                 .because(format_args!("the mounter on node {} is not running: {status}", self.name))
         };
-        grpc::call(&self.mounter, &Probe {}).await.map_err(not_running)
+        grpc::call(&self.mounter, &GetPluginInfo {}).await.map(drop).map_err(not_running)
     }
 
     async fn stage(&self, request: NodeStageVolume) -> Result<(), Status> {

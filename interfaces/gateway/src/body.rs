@@ -23,7 +23,7 @@ use chunk::ChunkCollector;
 use dfs_client::{ChunkSize, InodeId, Source, StageRequest, TransferMemory};
 use dfs_core::limit::SMALL_FILE_BYTES_MAX;
 use dfs_core::placement::erasure::fitting_chunk_size;
-use dfs_core::wire::metadata::{ChecksumAlgorithm, Digests, UploadTarget};
+use dfs_core::wire::metadata::{ChecksumAlgorithm, Digests, ObjectKey, UploadTarget};
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::StreamExt;
 use http::StatusCode;
@@ -47,6 +47,8 @@ const READ_BYTES: usize = SMALL_FILE_BYTES_MAX as usize;
 pub(crate) struct RequestBody {
     context: Context,
     receiver: BodyReceiver,
+    /// True if the client sends the body only once it gets `100 Continue`.
+    is_held_back: bool,
 }
 
 impl RequestBody {
@@ -88,7 +90,36 @@ impl RequestBody {
             trailers,
             digests: PendingDigests::default(),
         };
-        Ok(RequestBody { context, receiver })
+        let is_held_back = request.headers.contains_key(http::header::EXPECT);
+        Ok(RequestBody { context, receiver, is_held_back })
+    }
+
+    /// Returns the size of the body in bytes, or zero if it is unknown.
+    pub(crate) fn size_min(&self) -> u64 {
+        self.receiver.size.unwrap_or(0)
+    }
+
+    /// Fails if the body cannot be stored under `key`. Reads none of it, so sends no `100 Continue`.
+    ///
+    /// A small body that is on its way already is not worth a request to the leader.
+    pub(crate) fn check(
+        &self,
+        bucket: &str,
+        key: &str,
+    ) -> impl Future<Output = S3Result<()>> + use<> {
+        let size = self.size_min();
+        let is_needed = size > READ_BYTES as u64 || (self.is_held_back && size > 0);
+        let request = is_needed.then(|| (self.context.clone(), bucket.to_owned(), key.to_owned()));
+
+        async move {
+            let Some((context, bucket, key)) = &request else { return Ok(()) };
+            let check = |bucket| async move {
+                let key = ObjectKey::new(bucket, key).map_err(error::of_name)?;
+                let target = UploadTarget::Replace(key.path());
+                context.client().check_upload(target, size).await.map_err(error::of_client)
+            };
+            context.in_bucket(bucket, check).await
+        }
     }
 
     /// Calls `upload` with the bucket's directory and the body.
@@ -103,7 +134,7 @@ impl RequestBody {
     where
         F: Future<Output = S3Result<T>>,
     {
-        let RequestBody { context, receiver } = self;
+        let RequestBody { context, receiver, .. } = self;
         let exact_size = receiver.size;
         let size_max = receiver.remaining;
         let digests = receiver.digests.clone();

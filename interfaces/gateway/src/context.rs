@@ -35,10 +35,10 @@ pub(crate) struct CachedBucket {
     cached_at: Instant,
 }
 
-/// The cached owner of a bucket, or the fact that there was no such bucket.
+/// Whether there was a bucket with some name.
 #[derive(Clone)]
-pub(crate) struct CachedOwner {
-    owner: Option<String>,
+pub(crate) struct CachedName {
+    is_bucket: bool,
     cached_at: Instant,
 }
 
@@ -193,32 +193,27 @@ impl Context {
         }
     }
 
-    /// Returns the owner of a bucket, or `None` if there is no such bucket.
-    ///
-    /// The result is cached for [`BUCKET_CACHE_TIME`].
-    pub(crate) async fn owner_of(&self, name: &str) -> S3Result<Option<String>> {
-        let owners = &self.0.gateway.owners;
-        if let Some(entry) = owners.get(name)
+    /// Returns true if a bucket has this name. The result is cached for [`BUCKET_CACHE_TIME`].
+    pub(crate) async fn has_bucket(&self, name: &str) -> S3Result<bool> {
+        let names = &self.0.gateway.names;
+        if let Some(entry) = names.get(name)
             && entry.cached_at.elapsed() < BUCKET_CACHE_TIME
         {
-            return Ok(entry.owner);
+            return Ok(entry.is_bucket);
         }
 
-        let owner = match self.find_bucket(name).await {
-            Ok(bucket) => Some(bucket.info.owner),
-            Err(error) if *error.code() == S3ErrorCode::NoSuchBucket => None,
+        let is_bucket = match self.find_bucket(name).await {
+            Ok(_) => true,
+            Err(error) if *error.code() == S3ErrorCode::NoSuchBucket => false,
             Err(error) => return Err(error),
         };
-        owners.insert(
-            name.to_owned(),
-            CachedOwner { owner: owner.clone(), cached_at: Instant::now() },
-        );
-        Ok(owner)
+        names.insert(name.to_owned(), CachedName { is_bucket, cached_at: Instant::now() });
+        Ok(is_bucket)
     }
 
-    /// Removes a bucket's directory and owner from the caches.
+    /// Removes a bucket from the caches.
     pub(crate) fn forget_bucket(&self, name: &str) {
-        self.0.gateway.owners.remove(name);
+        self.0.gateway.names.remove(name);
         self.0.gateway.buckets.remove(name);
     }
 

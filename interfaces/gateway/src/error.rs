@@ -123,6 +123,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
             key_conflict("a key cannot be both an object and the directory of other objects")
         }
         Refusal::Replaced => s3_error!(ConditionalRequestConflict, "{refusal}"),
+        Refusal::FileTooLarge => s3_error!(EntityTooLarge, "{refusal}"),
         Refusal::NameTooLong | Refusal::TooDeep => s3_error!(KeyTooLongError, "{refusal}"),
         // The request would fit if other uploads released their reservations, so ask for a retry.
         Refusal::QuotaExceeded(excess)
@@ -221,6 +222,7 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         | BucketRefusal::SettingsTooLarge
         | BucketRefusal::AccessKeyExists
         | BucketRefusal::TooManyAcceptances
+        | BucketRefusal::ControlCharacter
         | BucketRefusal::TooManyAccessKeys
         | BucketRefusal::TooManyLinks => S3ErrorCode::InvalidRequest,
         BucketRefusal::Conflict(_) => return key_conflict(refusal),

@@ -163,8 +163,8 @@ impl Exchange {
     /// Answers a browser's CORS preflight (`OPTIONS`) request from the bucket's CORS rules.
     async fn preflight(&mut self) -> S3Result<HttpResponse> {
         self.record.admission.operation = Some("Preflight".to_owned());
-        // Refuse an unknown host name.
-        self.addressing()?;
+        let anonymous = self.server.context(None, &self.record.running.activity());
+        self.addressing()?.check(&anonymous).await?;
 
         let mut response = HttpResponse::default();
         *response.headers_mut() = cors::preflight(&self.cors_rules().await?, &self.head.headers)?;

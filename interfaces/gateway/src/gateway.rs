@@ -1,7 +1,7 @@
 //! The state that all threads of a gateway share: options, limits, caches and metrics.
 
 use crate::body::SpoolDirectory;
-use crate::context::{CachedBucket, CachedOwner};
+use crate::context::{CachedBucket, CachedName};
 use crate::health::HealthCheck;
 use crate::host::Domains;
 use crate::keys::KeyCache;
@@ -65,8 +65,8 @@ pub struct Gateway {
     /// The MD5s that were computed for s3cmd, by the digest in the ETag of each revision.
     pub(crate) computed_md5s: Cache<[u8; 16], u128>,
     pub(crate) buckets: Cache<String, CachedBucket>,
-    /// Cached bucket owners, used to detect a bucket name at the start of an unknown host name.
-    pub(crate) owners: Cache<String, CachedOwner>,
+    /// Says which beginnings of unknown host names are buckets.
+    pub(crate) names: Cache<String, CachedName>,
     /// Whether the cluster encrypts its disks, which never changes. Set by the first bucket lookup.
     pub(crate) is_encrypted: OnceLock<bool>,
     pub(crate) memory: GatewayMemory,
@@ -103,7 +103,7 @@ impl Gateway {
             keys: KeyCache::new(),
             computed_md5s: Cache::new(CACHED_MD5S_MAX),
             buckets: Cache::new(CACHED_BUCKETS_MAX),
-            owners: Cache::new(CACHED_BUCKETS_MAX),
+            names: Cache::new(CACHED_BUCKETS_MAX),
             is_encrypted: OnceLock::new(),
             memory: GatewayMemory::new(options.memory_bytes),
             spool: SpoolDirectory::new(),

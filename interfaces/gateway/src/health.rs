@@ -1,10 +1,12 @@
 //! Health checks for load balancers. They need no key, and `_health` is not a valid bucket name.
 //!
 //! - `/_health/live` succeeds while the process serves requests.
-//! - `/_health` succeeds if the gateway reaches a metadata node that knows a leader.
+//! - `/_health/read` also needs a metadata leader with a majority, and a storage node.
+//! - `/_health` also needs enough storage nodes for a write.
 
 use crate::exchange::plain;
 use crate::server::Server;
+use dfs_core::wire::metadata::ServiceLevel;
 use http::request::Parts;
 use http::{Method, StatusCode};
 use s3s::HttpResponse;
@@ -21,20 +23,22 @@ const REPLY_TIME: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(crate) struct HealthCheck(Mutex<Option<Probe>>);
 
-/// The result of asking the cluster for its leader.
+/// The result of asking the leader which requests it can serve.
 struct Probe {
-    has_leader: bool,
+    /// Absent if no leader has replied.
+    level: Option<ServiceLevel>,
     finished_at: Instant,
 }
 
 impl HealthCheck {
     /// Returns the response to a health check, or `None` for any other request.
     pub(crate) async fn respond(&self, server: &Server, request: &Parts) -> Option<HttpResponse> {
-        let path_suffix = request
-            .uri
-            .path()
-            .strip_prefix("/_health")
-            .filter(|rest| ["", "/live"].contains(rest))?;
+        let needed_level = match request.uri.path() {
+            "/_health" => Some(ServiceLevel::Writes),
+            "/_health/read" => Some(ServiceLevel::Reads),
+            "/_health/live" => None,
+            _ => return None,
+        };
 
         let is_read = [Method::GET, Method::HEAD].contains(&request.method);
         // If the host names a bucket, `/_health` is an ordinary object key.
@@ -42,27 +46,28 @@ impl HealthCheck {
             return None;
         }
 
-        // `/_health/live` always succeeds, whereas `/_health` also needs a metadata leader.
-        if path_suffix == "/live" || self.has_leader(server).await {
-            Some(plain(StatusCode::OK, "ok\n".to_owned()))
-        } else {
-            Some(plain(StatusCode::SERVICE_UNAVAILABLE, "no metadata leader\n".to_owned()))
-        }
+        let level = if needed_level.is_some() { self.service_level(server).await } else { None };
+        let reason = match level {
+            _ if level >= needed_level => return Some(plain(StatusCode::OK, "ok\n".to_owned())),
+            None => "no metadata leader\n",
+            Some(_) => "too few storage nodes\n",
+        };
+        Some(plain(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned()))
     }
 
-    /// Returns true if the cluster reports a metadata leader. Reuses a recent answer.
-    async fn has_leader(&self, server: &Server) -> bool {
+    /// Returns which requests the cluster can serve, if it has a leader. Reuses a recent answer.
+    async fn service_level(&self, server: &Server) -> Option<ServiceLevel> {
         // Hold the lock during the probe, so that concurrent checks share its result.
         let mut last_probe = self.0.lock().await;
         if let Some(probe) = &*last_probe
             && probe.finished_at.elapsed() < REUSE_TIME
         {
-            return probe.has_leader;
+            return probe.level;
         }
 
-        let reply = timeout(REPLY_TIME, server.client.admin().who_leads()).await;
-        let has_leader = matches!(reply, Ok(Ok(leadership)) if leadership.leader.is_some());
-        *last_probe = Some(Probe { has_leader, finished_at: Instant::now() });
-        has_leader
+        let reply = timeout(REPLY_TIME, server.client.admin().service_level()).await;
+        let level = reply.ok().and_then(Result::ok);
+        *last_probe = Some(Probe { level, finished_at: Instant::now() });
+        level
     }
 }

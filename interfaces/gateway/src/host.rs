@@ -101,18 +101,19 @@ impl Domains {
         tls: Option<&TlsCertificate>,
     ) -> S3Result<Addressing> {
         let name = match self.addressing_of(headers) {
-            Addressing::Unknown(name) if self.are_configured => name,
+            Addressing::Unknown(name) => name,
             addressing => return Ok(addressing),
         };
 
-        // The host is under none of the configured domains. If the certificate names it exactly, it
-        // is the gateway itself, so the bucket is in the path.
+        // The host is under none of the domains. If the certificate names it exactly, it is the
+        // gateway itself, so the bucket is in the path.
         let certificate_names = tls.map_or_default(TlsCertificate::names);
         if certificate_names.contains(&name) {
             Ok(Addressing::Path)
-        } else if name
-            .split_once('.')
-            .is_some_and(|(_, parent)| certificate_names.contains(&format!("*.{parent}")))
+        } else if !self.are_configured
+            || name
+                .split_once('.')
+                .is_some_and(|(_, parent)| certificate_names.contains(&format!("*.{parent}")))
         {
             Ok(Addressing::Unknown(name))
         } else {
@@ -146,27 +147,26 @@ impl Addressing {
         }
     }
 
-    /// Refuses an unknown host name that starts with one of the signer's own buckets.
+    /// Refuses an unknown host name that could be meant as `BUCKET.DOMAIN`.
     ///
-    /// The client probably means `BUCKET.DOMAIN`, but the gateway would take the bucket from the
-    /// path. Other users' buckets do not count: otherwise any user could lock out all others by
-    /// naming a bucket after the gateway.
+    /// The gateway would take the bucket from the path. A name counts if it starts with any
+    /// existing bucket, or if the rest of it starts with `s3`, as the domains of S3 services do.
     pub(crate) async fn check(&self, context: &Context) -> S3Result<()> {
-        // Only a signed request to an unknown host needs this check.
-        let (Addressing::Unknown(name), Some(user)) = (self, context.user()) else { return Ok(()) };
+        let Addressing::Unknown(name) = self else { return Ok(()) };
 
         // Try each dot as the end of the bucket name, which can contain dots itself.
         for (dot, _) in name.match_indices('.') {
             let bucket = &name[..dot];
             let domain = &name[dot + 1..];
+            let is_s3_domain = domain.split(['.', '-']).next() == Some("s3");
             if bucket.parse::<BucketName>().is_ok()
-                && context.owner_of(bucket).await?.as_deref() == Some(user)
+                && (is_s3_domain || context.has_bucket(bucket).await?)
             {
                 return Err(s3_error!(
                     InvalidRequest,
-                    "the host begins with your bucket {bucket}, but {domain} is not among the \
-                     `domains` of this gateway; use path-style addresses, or ask the operator to \
-                     set `domains`"
+                    "the host could name the bucket {bucket}, but neither {name} nor {domain} is \
+                     among the `domains` of this gateway; use path-style addresses with its IP \
+                     address, or ask the operator to set `domains`"
                 ));
             }
         }

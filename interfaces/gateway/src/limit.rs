@@ -93,7 +93,7 @@ pub(crate) const KEY_FETCHES_MAX: usize = 4;
 pub(crate) const KEY_FETCH_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of bucket names in memory.
 pub(crate) const CACHED_BUCKETS_MAX: usize = 10_000;
-/// How long a bucket's directory and owner are cached.
+/// How long a bucket's directory and existence are cached.
 pub(crate) const BUCKET_CACHE_TIME: Duration = Duration::from_secs(2);
 
 /// The number of permits that throttle concurrent requests without a valid access key.

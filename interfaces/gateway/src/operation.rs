@@ -32,7 +32,6 @@ mod upload_id;
 mod version;
 
 pub(crate) use encryption::{ENCRYPTION_HEADER, check_encryption, report_encryption};
-pub(crate) use key::fits_xml;
 pub(crate) use listing::order_versions;
 pub(crate) use policy::parse_session_policy;
 

@@ -29,7 +29,7 @@ pub enum MountError {
     /// The temporary directory is inside the mount point, so the mount would write to itself.
     #[error("the temporary directory is inside the mount point")]
     HidesTemporaryDirectory,
-    /// The files of a stopped queue could not be saved in the rescue directory.
+    /// Dropped files could not be saved in the rescue directory.
     #[error("cannot use the rescue directory: {0}")]
     RescueDirectory(io::Error),
     /// The kernel or `fusermount3` refused to mount.
@@ -46,7 +46,7 @@ pub enum MountError {
         /// The number of files.
         files: usize,
     },
-    /// A write-back queue has stopped since the mount began, and its changes were dropped.
+    /// Changes were dropped since the mount began, and no program may have learned of it.
     #[error(
         "{changes} of the queued changes could not be stored; the mount's log says why, and where \
          their files are saved"
@@ -64,6 +64,8 @@ pub(crate) enum WriteBackError {
     Temporary(Errno),
     /// The changes are dropped.
     Final(Errno),
+    /// The changes are dropped, because they are late and would overwrite another client's.
+    Superseded,
 }
 
 impl From<ClientError> for WriteBackError {
@@ -102,6 +104,7 @@ impl From<WriteBackError> for Errno {
     fn from(error: WriteBackError) -> Errno {
         match error {
             WriteBackError::Temporary(number) | WriteBackError::Final(number) => number,
+            WriteBackError::Superseded => Errno::IO,
         }
     }
 }
@@ -127,6 +130,7 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
         ClientError::Refused(
             Refusal::MetadataFull | Refusal::TooLarge | Refusal::DisksFullOfTrash { .. },
         ) => Errno::NOSPC,
+        ClientError::Refused(Refusal::FileTooLarge) => Errno::FBIG,
         error if error.kind() == ErrorKind::Quota => Errno::DQUOT,
         ClientError::Refused(Refusal::CrossesMark) => Errno::XDEV,
         ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::ReadOnly) | Refusal::Mirror(_)) => {

@@ -17,8 +17,12 @@ use tokio::time::timeout;
 /// The timeout for each step. A gateway's health check waits up to 2 s for the cluster.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 const HEALTH_REQUEST: &[u8] =
-    b"HEAD /_health HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+    b"GET /_health HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
 const HEALTHY: &[u8] = b"HTTP/1.1 200";
+/// The end of the response of a gateway that works. The cluster's own checks report the shortage.
+const LACKS_STORAGE: &[u8] = b"too few storage nodes\n";
+/// Maximum size of the response, in bytes.
+const RESPONSE_BYTES_MAX: u64 = 4096;
 
 /// Checks that the gateway's key is valid, that it owns its port, and that it responds.
 pub async fn check(
@@ -61,7 +65,11 @@ pub async fn check(
         Ok(stream) => match with_timeout(ask_health(stream)).await {
             // An HTTPS gateway answers this plain HTTP request with a TLS alert. Accept that as
             // proof that the process responds.
-            Ok(response) if response == HEALTHY || tls.is_some() => {
+            Ok(response)
+                if response.starts_with(HEALTHY)
+                    || response.ends_with(LACKS_STORAGE)
+                    || tls.is_some() =>
+            {
                 Finding::ok("nodes", format_args!("{name} responds at {listen}"))
             }
             Ok(_) => problem("it cannot reach the metadata leader"),
@@ -74,11 +82,14 @@ async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Resul
     timeout(STEP_TIMEOUT, work).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
 }
 
-/// Sends a health request, and returns the start of the response's status line.
+/// Sends a health request, and returns the response.
 async fn ask_health(mut stream: TcpStream) -> io::Result<Vec<u8>> {
     let mut response = Vec::new();
 
     stream.write_all(HEALTH_REQUEST).await?;
-    stream.take(HEALTHY.len() as u64).read_to_end(&mut response).await?;
-    Ok(response)
+    match stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await {
+        Err(cause) if response.is_empty() => Err(cause),
+        // An HTTPS gateway can reset the connection after its alert.
+        _ => Ok(response),
+    }
 }

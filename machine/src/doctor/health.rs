@@ -5,9 +5,10 @@ use crate::directory::MachineDirectory;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::types::id::Role;
 use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::ServiceLevel;
 use dfs_transport::world::World;
 
-/// Checks that the service runs, that all of its nodes respond, and that the cluster has a leader.
+/// Checks that the service runs, that all of its nodes respond, and that the cluster takes writes.
 ///
 /// # Errors
 /// The first of these that does not hold.
@@ -36,10 +37,12 @@ pub async fn check(world: &World, directory: &MachineDirectory) -> Result<(), Fa
         })
         .collect();
     let client = directory.client(world, &file)?;
-    let (members, responses) =
-        tokio::join!(client.admin().members(), cluster::check_outbound_ports(&client, &nodes));
+    let (level, responses) = tokio::join!(
+        client.admin().service_level(),
+        cluster::check_outbound_ports(&client, &nodes)
+    );
     client.close().await;
-    members?;
+    let level = level?;
 
     let mut findings = vec![responses];
     for node in file.nodes_of(Role::Gateway) {
@@ -47,6 +50,10 @@ pub async fn check(world: &World, directory: &MachineDirectory) -> Result<(), Fa
     }
     match findings.into_iter().find(|finding| finding.result == CheckResult::Problem) {
         Some(problem) => Err(Failure::new(FailureKind::Unavailable, problem.text)),
+        None if level < ServiceLevel::Writes => Err(Failure::new(
+            FailureKind::Unavailable,
+            "too few storage nodes are online for a write",
+        )),
         None => Ok(()),
     }
 }

@@ -1,7 +1,7 @@
 //! Tests the console with large files, long directories and many sessions.
 
 use super::Console;
-use dfs_tests::cluster::bytes;
+use dfs_tests::cluster::{bytes, wait_until};
 use dfs_tests::s3::Connection;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -108,6 +108,16 @@ fn abandoned_uploads_do_not_pile_up() {
     // Large uploads that stall do not hold up small ones.
     let _large = ["a", "b", "c", "d"].map(|name| begin(&head(&format!("path={name}"), 20 << 20)));
     assert_eq!(session.change("PUT", "upload?path=note").body("text").send().status, 204);
+
+    // Another large transfer learns that it has to wait. One that cannot fit learns that instead.
+    let check = |size: u64| session.get(&format!("upload?path=next&size={size}"));
+    wait_until("the large uploads have begun", || check(20 << 20).status == 202);
+    assert_eq!(check(1).status, 204);
+    assert!(check(300 << 40).text().contains("too large"));
+
+    console.cluster.put("large", &bytes(5 << 20, 1));
+    let download = session.request("GET", "download?name=large").header("accept", "text/html");
+    assert!(download.send().text().contains("The download is waiting"));
 
     // These take the rest of the user's memory, so all others must wait.
     let _small = ["e", "f", "g", "h"].map(|name| begin(&head(&format!("path={name}"), 3 << 20)));

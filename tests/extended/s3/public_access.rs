@@ -90,3 +90,22 @@ fn an_object_under_a_lifecycle_rule_shows_its_expiry() {
         }
     }
 }
+
+#[test]
+fn an_object_that_all_users_can_read_cannot_be_called_private() {
+    let s3 = S3::shared();
+    s3.bucket("partly-open");
+    let put = |key: &str, acl: &str| {
+        s3.put(&format!("/partly-open/{key}")).header("x-amz-acl", acl).send()
+    };
+    put("team/a", "private").succeeds();
+    let grant = ["grant", "partly-open/team", "--group", "everyone", "--allow", "read"];
+    s3.cluster.run(&grant).succeeds();
+
+    for key in ["team/a?acl", "team/a", "team/new/b", "team/"] {
+        put(key, "private").fails(400, "AccessControlListNotSupported");
+        put(key, "authenticated-read").succeeds();
+    }
+    assert!(s3.get("/partly-open/team/a?acl").send().text().contains("AuthenticatedUsers"));
+    put("team-b", "private").succeeds();
+}

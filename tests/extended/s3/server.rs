@@ -192,33 +192,33 @@ fn a_host_below_a_domain_names_the_bucket() {
 
 /// A virtual-hosted request for an unconfigured domain is refused, not read as path-style.
 ///
-/// Otherwise the key `misled/dump` would go to the bucket `misled`. The gateway refuses only if the
-/// host name starts with one of the caller's buckets.
+/// Otherwise the key `misled/dump` would go to the bucket `misled`.
 #[test]
 fn a_bucket_in_front_of_an_unknown_domain_does_not_lead_to_the_bucket_that_the_key_begins_with() {
     let s3 = S3::shared();
     let put = |host: &str| s3.put("/misled/dump").header("host", host).body(host).send();
     s3.bucket("misled");
-    s3.new_user("squatter").bucket("squatted");
+    s3.publish("misled/");
+    s3.bucket("with.dots");
+    s3.new_user("neighbour").bucket("of-neighbour");
 
-    // These hosts start with a bucket that does not exist yet, and with another user's bucket. Both
-    // requests are therefore path-style.
-    put("in-front.s3.example.test").succeeds();
-    put("squatted.example.test").succeeds();
+    // These hosts name no bucket, so the requests are path-style.
+    put("s3.example.test").succeeds();
+    put("gateway.example.test").succeeds();
 
-    // Once the caller owns a bucket with that name, the request is ambiguous and is refused.
-    for bucket in ["in-front", "with.dots"] {
-        let host = format!("{}.S3.example.test:9000", s3.bucket(bucket));
-        assert!(put(&host).fails(400, "InvalidRequest").text().contains("`domains`"));
-        s3.delete("/misled/dump")
-            .header("host", &host)
-            .presigned(60)
-            .send()
-            .fails(400, "InvalidRequest");
-        s3.get("/misled/dump").header("host", &host).send().fails(400, "InvalidRequest");
+    for host in ["with.dots.Example.test:9000", "of-neighbour.nas", "mistyped.s3.example.test"] {
+        assert!(put(host).fails(400, "InvalidRequest").text().contains("`domains`"));
+        for request in [
+            s3.delete("/misled/dump").presigned(60),
+            s3.get("/misled/dump"),
+            s3.anonymous().get("/misled/dump"),
+            s3.anonymous().request("OPTIONS", "/misled/dump"),
+        ] {
+            request.header("host", host).send().fails(400, "InvalidRequest");
+        }
     }
 
-    assert_eq!(s3.get("/misled/dump").send().text(), "squatted.example.test");
+    assert_eq!(s3.get("/misled/dump").send().text(), "gateway.example.test");
 }
 
 #[test]
@@ -343,13 +343,35 @@ fn a_read_that_fails_halfway_breaks_the_connection_and_health_follows_the_cluste
     let body = download.rest();
     assert!(body.len() < LARGE && content.starts_with(&body));
 
-    // `/_health` needs a metadata leader, but `/_health/live` needs only the gateway.
+    // `/_health/live` needs only the gateway.
     let status = |path| s3.anonymous().get(path).send().status;
-    assert_eq!(status("/_health"), 200);
+    wait_until("the gateway reports the missing storage", || status("/_health/read") == 503);
+    assert_eq!([status("/_health"), status("/_health/live")], [503, 200]);
+}
 
-    s3.cluster.launcher(&["kill", "metadata-1"]).succeeds();
-    wait_until("the gateway reports the missing leader", || status("/_health") == 503);
-    assert_eq!(status("/_health/live"), 200);
+#[test]
+fn the_health_check_fails_when_requests_would() {
+    let s3 = S3::start(3, 3, 1);
+    let check = |path| s3.anonymous().get(path).send().text();
+    s3.cluster
+        .run(&["settings", "set", "heartbeat_interval_ms=300ms", "suspect_after_ms=3s"])
+        .succeeds();
+    wait_until("the gateway is healthy", || check("/_health") == "ok\n");
+
+    for node in ["storage-1", "storage-2"] {
+        s3.cluster.launcher(&["kill", node]).succeeds();
+    }
+    wait_until("writes are impossible", || check("/_health") == "too few storage nodes\n");
+    wait_until("reads are possible", || check("/_health/read") == "ok\n");
+
+    // The leader stays up, but loses its majority.
+    let status = s3.cluster.run(&["status", "--json"]).stdout;
+    let leader = &serde_json::from_str::<serde_json::Value>(&status).unwrap()["leader"]["name"];
+    for node in ["metadata-1", "metadata-2", "metadata-3"].into_iter().filter(|node| leader != node)
+    {
+        s3.cluster.launcher(&["kill", node]).succeeds();
+    }
+    wait_until("nothing is possible", || check("/_health/read") == "no metadata leader\n");
 }
 
 /// Begins an upload, and waits until the gateway asks for the body.

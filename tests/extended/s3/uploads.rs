@@ -337,3 +337,36 @@ fn an_upload_reaches_a_bucket_that_another_gateway_has_created_again() {
         other.delete("/created-again/a").send().succeeds();
     }
 }
+
+#[test]
+fn an_upload_that_cannot_fit_is_refused_before_its_body_is_sent() {
+    let s3 = S3::shared();
+    s3.bucket("unfit");
+    s3.put("/unfit/file").body("x").send().succeeds();
+    s3.cluster.run(&["quota", "unfit", "--bytes", "100KiB"]).succeeds();
+    let upload = s3.post("/unfit/parts?uploads").send().value("UploadId");
+    let part = format!("/unfit/parts?partNumber=1&uploadId={upload}");
+    let long_name = format!("/unfit/{}", "n".repeat(256));
+
+    let announce = |s3: &S3, target: &str, size: u64| {
+        let request = s3.put(target).header("content-length", size.to_string());
+        let request = request.header("x-amz-content-sha256", "UNSIGNED-PAYLOAD");
+        request.header("expect", "100-continue").send_on(&mut s3.connect())
+    };
+    for (target, size, status, code) in [
+        ("/unfit/a", 300 << 40, 400, "EntityTooLarge"),
+        (&part, 300 << 40, 400, "EntityTooLarge"),
+        ("/unfit/a", 200 << 10, 403, "QuotaExceeded"),
+        ("/unfit/a", 200 << 20, 403, "QuotaExceeded"),
+        (&part, 200 << 20, 403, "QuotaExceeded"),
+        (&long_name, 1, 400, "KeyTooLongError"),
+        ("/unfit/a//b", 1, 400, "InvalidArgument"),
+        ("/unfit/directory/", 1, 400, "InvalidArgument"),
+        ("/unfit/file/below", 1, 409, "KeyConflict"),
+        ("/unfit-missing/a", 1, 404, "NoSuchBucket"),
+    ] {
+        announce(&s3, target, size).fails(status, code);
+    }
+    announce(&s3.anonymous(), "/unfit/a", 1).fails(403, "AccessDenied");
+    assert_eq!(announce(&s3, "/unfit/a", 50 << 10).status, 100);
+}

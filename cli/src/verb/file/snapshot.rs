@@ -251,16 +251,7 @@ impl ScheduleArgs {
         let loss = snapshots.deletion_by_schedule(old_schedule, new_schedule).await?;
         self.deletion.confirm(world, loss.as_slice()).await?;
 
-        // Read the schedule again, because the question can have been open for a long time.
-        if snapshots.schedule().await? != old_schedule {
-            return Err(Failure::new(
-                FailureKind::Refused,
-                "someone else changed the schedule in the meantime",
-            )
-            .hint("see `dfs-cli snapshot list`, and run the command again"));
-        }
-
-        snapshots.set_schedule(new_schedule).await?;
+        snapshots.edit_schedule(old_schedule, new_schedule).await?;
         Ok(new_schedule)
     }
 }

@@ -16,9 +16,9 @@ use dfs_core::types::id::{InodeId, Role};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
     BucketAcl, ChangeBucket, ChangeUser, ClearHome, CreateBucket, Credential, DescribeSetup,
-    FileTarget, InvitationInfo, InvitedRole, OutsideRight, Quota, QuotaChange, RecordPrepared,
-    RecordedPart, RemoveBucket, Revoked, SetBucketOwner, SetQuota, SetupCursor, SetupEntry,
-    SetupItem, UserSettings,
+    FileTarget, InvitationInfo, InvitedRole, NewSetting, OutsideRight, Quota, QuotaChange,
+    RecordPrepared, RecordedPart, RemoveBucket, Revoked, SetBucketOwner, SettingDigest,
+    SetupCursor, SetupEntry, SetupItem, UserSettings,
 };
 
 /// A plan for a current or former target. Later rounds do not change it.
@@ -265,8 +265,19 @@ impl Client {
         preparation: &Preparation,
         step: &PreparationStep,
     ) -> Result<(), ClientError> {
+        // The plan can have waited long for its confirmation, so compare what it replaces.
+        let seen_item = match &step.action {
+            SetupAction::Replace(old_item) => Some(&**old_item),
+            SetupAction::Withdraw => Some(&step.item),
+            _ => None,
+        };
         if let Some(change) = user_change(step) {
-            return self.users().change(&change).await.map(drop);
+            return match seen_item {
+                Some(SetupItem::UserQuota { quota, .. }) => {
+                    self.edits().user_quota(*quota, change).await
+                }
+                _ => self.users().change(&change).await.map(drop),
+            };
         }
 
         let context = &self.context;
@@ -298,8 +309,11 @@ impl Client {
             }
             SetupItem::Quota { directory, quota } => {
                 let change = quota_change(&step.action, quota);
-                let request = SetQuota { target: FileTarget::Inode(directory), change };
-                context.ask_once(&request, Subject::File(&request.target)).await.map(drop)
+                let seen = match seen_item {
+                    Some(SetupItem::Quota { quota, .. }) => *quota,
+                    _ => Quota::default(),
+                };
+                self.edits().quota(FileTarget::Inode(directory), seen, change).await
             }
             SetupItem::Bucket { directory, .. } if is_withdrawal => {
                 let request = RemoveBucket { bucket: directory, keeps_files: true };
@@ -331,10 +345,18 @@ impl Client {
             SetupItem::BucketSetting { directory, setting } => {
                 let change =
                     if is_withdrawal { setting.cleared().ok_or_else(malformed)? } else { setting };
-                context
-                    .give_rights(&ChangeBucket { bucket: directory, change }, Subject::Cluster)
-                    .await
-                    .map(drop)
+                let seen = match seen_item {
+                    Some(SetupItem::BucketSetting { setting, .. }) => Some(setting.clone()),
+                    _ => change.cleared(),
+                };
+
+                let request = ChangeBucket { bucket: directory, change };
+                match seen.as_ref().and_then(SettingDigest::of_value_after) {
+                    Some(seen) => {
+                        self.edits().send(seen, NewSetting::Bucket(request), Subject::Cluster).await
+                    }
+                    None => context.give_rights(&request, Subject::Cluster).await.map(drop),
+                }
             }
             _ => Err(malformed()),
         }

@@ -122,6 +122,8 @@ impl Buckets<'_> {
 
     /// Changes one setting of a bucket. Returns the grants that have changed.
     ///
+    /// If the new value is based on the old one, use [`Client::edits`](crate::Client::edits).
+    ///
     /// # Errors
     /// The setting does not fit the bucket, or this client may not manage it.
     pub async fn change(
@@ -129,6 +131,7 @@ impl Buckets<'_> {
         bucket: InodeId,
         change: BucketChange,
     ) -> Result<ChangedGrants, ClientError> {
+        change.check_text().map_err(|refusal| ClientError::Refused(refusal.into()))?;
         self.0.give_rights(&ChangeBucket { bucket, change }, Subject::Cluster).await
     }
 

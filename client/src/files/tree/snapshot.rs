@@ -215,7 +215,7 @@ impl Snapshots {
     /// Sends a request that is valid only if no hard link leaves the directory.
     ///
     /// If the leader has not checked that yet, runs the check and retries.
-    async fn ask_when_ready<R: Clone>(
+    pub(crate) async fn ask_when_ready<R: Clone>(
         &self,
         request: R,
     ) -> Result<<Once<R> as Request>::Reply, SnapshotError>

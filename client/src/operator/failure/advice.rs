@@ -191,6 +191,9 @@ fn hint(error: &ClientError) -> Option<String> {
         }
         ClientError::InvalidReply(_) => "the client and the cluster may have incompatible versions",
         ClientError::RangeBeyondEnd(_) => "see `dfs-cli stat` for the size of the file",
+        ClientError::Refused(Refusal::SettingChanged) => {
+            "look at its present value, and make your change again"
+        }
         ClientError::TooManyChunks => "choose a larger --chunk-size",
         ClientError::ChunkUnwritable { .. } => {
             "see `dfs-cli nodes` for the state of the storage nodes"
@@ -237,6 +240,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::RevocationsAwaited { .. }) => {
             "start them; if they are lost, the administrator who ran the recovery can run \
              `dfs-cli certs admit --without NODE`"
+        }
+        ClientError::Refused(Refusal::RightsUnconfirmed) => {
+            "ask an administrator to follow the advice of `dfs-cli status`"
         }
         ClientError::Refused(Refusal::Revoked) => "ask an admin for a new client file",
         ClientError::Refused(Refusal::TooManyRevocations) => {

@@ -17,7 +17,7 @@ use crate::model::{BucketInfo, FileTarget, Principal, Right, Rights};
 use crate::types::id::InodeId;
 use crate::wire::metadata::{
     AccessCursor, AccessPage, EffectiveGrant, Grant, GrantSource, ListAccess, ListGrants, Openness,
-    PublicRights, ShowAccess, ShowGrants,
+    PublicRights, ShowAccess, ShowGrants, ShowPublicRights,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,6 +114,41 @@ impl Access<'_> {
     pub fn list_grants(&self, request: &ListGrants) -> Result<Vec<Grant>, MetadataError> {
         let page = self.list_access(&ListAccess(request.clone()))?;
         Ok(page.into_iter().map(|effective| effective.grant).collect())
+    }
+
+    /// Returns the rights of the public groups on an object, including those that a policy will
+    /// give once the object's directory exists.
+    ///
+    /// Needs no rights: anybody in these groups could find them out by trying.
+    ///
+    /// # Errors
+    /// There is no such bucket.
+    pub fn show_public_rights(
+        &self,
+        ShowPublicRights(key): &ShowPublicRights,
+    ) -> Result<PublicRights, MetadataError> {
+        let bucket = bucket::existing(self.view, key.bucket)?;
+        let mut directory = path::last_directory(self.view, &key.path())?;
+        if key.is_directory
+            && let Ok((id, _, record)) =
+                path::resolve(self.view, None, &FileTarget::Path(key.path()))
+            && record.directory().is_some()
+        {
+            directory = id;
+        }
+
+        let mut exposure = Openness::default();
+        let place = Place { directory, file: None, is_managed: false, bucket: None };
+        self.count_applying(&mut exposure, &place)?;
+
+        let mut rights = exposure.whole;
+        let record = BUCKET_SETTINGS.get(self.view, key.bucket)?.unwrap_or_default();
+        let name = [bucket.name.as_str().as_bytes(), b"/", &key.text()].concat();
+        for grant in record.detached.iter().filter(|grant| name.starts_with(&grant.path)) {
+            let effective = describe_detached(self.view, &bucket, &record, grant)?;
+            rights = rights | PublicRights::of(&grant.principal, effective.rights);
+        }
+        Ok(rights)
     }
 
     fn find_place(&self, target: &FileTarget) -> Result<Place, MetadataError> {

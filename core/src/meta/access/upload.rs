@@ -25,7 +25,9 @@ use crate::model::{
 use crate::types::id::{BlobNumber, InodeId, Revision, UploadNonce};
 use crate::types::name::FileName;
 use crate::types::range::FileSpan;
-use crate::wire::metadata::{AllocateGroup, CreateBlob, FoundUpload, LocateUpload, PrepareBlob};
+use crate::wire::metadata::{
+    AllocateGroup, CheckUpload, CreateBlob, FoundUpload, LocateUpload, PrepareBlob,
+};
 use rangemap::RangeSet;
 use std::collections::BTreeMap;
 
@@ -40,6 +42,21 @@ impl Access<'_> {
     ) -> Result<PlacementNeed<CreatedUpload>, MetadataError> {
         self.may_open(request.nonce, &request.target, request.replication)?;
         upload::creation_state(self.view, request)
+    }
+
+    /// Answers [`CheckUpload`]. Does not fail for a full trash, for which an upload waits.
+    ///
+    /// # Errors
+    /// Fails if the upload would be refused in the current state.
+    pub fn check_upload(&self, request: &CheckUpload) -> Result<(), MetadataError> {
+        let CheckUpload { target, size } = request;
+        self.may_upload(target, None)?;
+        upload::copies(self.view, target, None)?;
+        upload::whole_name(self.view, target)?;
+        upload::check_size(self.view, target, *size)?;
+
+        let charged_target = admission::ChargedTarget::find(self.view, target)?;
+        charged_target.check_quotas(self.view, *size).map_err(|error| self.conceal_error(error))
     }
 
     /// Returns the storage nodes that a small blob needs.

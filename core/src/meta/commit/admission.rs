@@ -107,8 +107,13 @@ impl ChargedTarget {
 
     /// Fails unless an upload of this many bytes can begin now.
     pub fn admit(&self, view: &dyn StateReader, bytes: u64) -> Result<(), MetadataError> {
-        quota::check_space(view, &self.marked, Amount::file(bytes), self.credit)?;
+        self.check_quotas(view, bytes)?;
         quota::check_trash(view, &self.marked, bytes.max(1))
+    }
+
+    /// Fails if a file of this size would exceed a quota.
+    pub fn check_quotas(&self, view: &dyn StateReader, bytes: u64) -> Result<(), MetadataError> {
+        quota::check_space(view, &self.marked, Amount::file(bytes), self.credit)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::admission::ChargedTarget;
 use super::extent_map;
-use crate::limit::CHUNKS_PER_GROUP;
+use crate::limit::{CHUNKS_PER_GROUP, EDITED_FILE_BYTES_MAX};
 use crate::meta::blob::allocation::{Allocation, NodeNeed, PlacementNeed};
 use crate::meta::blob::{allocation, charge, freed};
 use crate::meta::cluster::query;
@@ -165,7 +165,25 @@ pub fn creation_state(
     }
 
     let replication = copies(view, &request.target, request.replication)?;
+    check_size(view, &request.target, request.size_hint.unwrap_or(0))?;
     Ok(PlacementNeed::Needed(node_need(view, &request.target, replication, request.size_hint)?))
+}
+
+/// Fails if an upload of `size` bytes would make its file too large. Only the leader calls this.
+pub fn check_size(
+    view: &dyn StateReader,
+    target: &UploadTarget,
+    size: u64,
+) -> Result<(), MetadataError> {
+    let mut start = 0;
+    if let UploadTarget::Append(path) = target
+        && let (_, Some(file)) = path::occupant(view, path)?
+    {
+        start = inodes::referred(view, file)?.version().map_or(0, |version| version.size);
+    }
+
+    let fits = start.saturating_add(size) <= EDITED_FILE_BYTES_MAX;
+    Ok(fits.ok_or(Refusal::FileTooLarge)?)
 }
 
 /// Returns the storage nodes that the first group of a new blob of `size` bytes needs.

@@ -350,6 +350,10 @@ pub struct ListParts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignMultipart(pub MultipartId);
 
+/// Requests the rights that the public groups have on an object, whether or not it exists.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShowPublicRights(pub ObjectKey);
+
 /// The reply to [`ListParts`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartPage {

@@ -31,6 +31,17 @@ pub struct CreateBlob {
     pub source_time: Option<FileTime>,
 }
 
+/// Fails if an upload would be refused for its rights, its name, its size or a quota.
+///
+/// Reserves nothing, so the upload itself can still fail.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckUpload {
+    /// The destination of the upload.
+    pub target: UploadTarget,
+    /// The size of the upload in bytes.
+    pub size: u64,
+}
+
 /// The reply to a request to open an upload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedBlob {

@@ -9,7 +9,8 @@ use dfs_client::audience::{self, describe_public_grant};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{EffectiveAccess, FileTarget, InodeId, Principal, Right, Rights, ShellCommand};
 use dfs_core::wire::metadata::{
-    ANONYMOUS, BucketChange, BucketInfo, EffectiveGrant, GrantSource, PublicAccessBlock,
+    ANONYMOUS, BucketChange, BucketDetails, BucketInfo, EffectiveGrant, GrantSource,
+    PublicAccessBlock, SettingDigest,
 };
 
 const CHOICES: Options = &[
@@ -33,8 +34,16 @@ struct Publication<'a> {
 }
 
 pub async fn set_access(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
-    let bucket = begin(call, form, "Access to").await?.info;
-    let access = call.client.grants().effective(FileTarget::Inode(bucket.directory)).await?;
+    let directory = begin(call, form, "Access to").await?.info.directory;
+    let seen = call.client.buckets().show(directory).await?;
+    let bucket = &seen.info;
+    let access = call.client.grants().effective(FileTarget::Inode(directory)).await?;
+    let public_grants = Vec::from_iter(access.public_grants());
+    form.based_on(SettingDigest::of(&(
+        bucket.public_access_block,
+        &seen.settings.policy,
+        public_grants,
+    )));
     form.explain(format_args!("Now: {}.", audience::describe(access.exposure)));
     form.explain(
         "Private sets a block, which cancels all grants to the groups everyone and anonymous in the \
@@ -42,8 +51,8 @@ pub async fn set_access(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     );
 
     match form.choice("access", "Change to", "keep", CHOICES).value.as_str() {
-        "private" => make_private(call, form, &bucket).await,
-        "public" => make_public(call, form, &bucket, &access).await,
+        "private" => make_private(call, form, bucket).await,
+        "public" => make_public(call, form, &seen, &access).await,
         _ => {
             form.submit("Save", ShellCommand::dfs("grants").path(bucket.name.as_str()))?;
             done("nothing was changed")
@@ -76,10 +85,11 @@ async fn make_private(call: Call<'_>, form: &mut Form<'_>, bucket: &BucketInfo) 
 async fn make_public(
     call: Call<'_>,
     form: &mut Form<'_>,
-    bucket: &BucketInfo,
+    seen: &BucketDetails,
     access: &EffectiveAccess,
 ) -> ActionResult {
-    let (buckets, grants) = (call.client.buckets(), call.client.grants());
+    let grants = call.client.grants();
+    let bucket = &seen.info;
     let name = &bucket.name;
     let plan = plan_publication(access);
     form.submit("Save", plan.as_ref().map_or_default(|plan| plan.command(bucket)))?;
@@ -89,14 +99,14 @@ async fn make_public(
 
     // Take rights before giving any, so that a failure leaves the bucket no more open than it was.
     if plan.deletes_policy {
-        buckets.change(bucket.directory, BucketChange::Policy(None)).await?;
+        call.client.edits().bucket(seen, BucketChange::Policy(None)).await?;
     }
     for effective in plan.excessive {
         let directory = FileTarget::Inode(effective.grant.directory);
         grants.revoke(directory, strangers(), Rights::ALL).await?;
     }
     if bucket.public_access_block.is_some() {
-        buckets.change(bucket.directory, BucketChange::PublicAccess(None)).await?;
+        call.client.edits().bucket(seen, BucketChange::PublicAccess(None)).await?;
     }
     grants.grant(FileTarget::Inode(bucket.directory), strangers(), PUBLIC_RIGHTS).await?;
     done(format_args!("anyone can read the current files in {name}"))

@@ -3,7 +3,7 @@
 use super::{ActionResult, Call, done};
 use crate::form::{Form, Inputs, Options, Stop};
 use crate::listing::parent;
-use crate::page::buckets::files_of;
+use crate::page::buckets::{describe, files_of};
 use crate::route::Route;
 use dfs_client::audience::{self, Audience};
 use dfs_client::failure::{Failure, FailureKind};
@@ -16,7 +16,7 @@ use dfs_core::types::id::CommitNumber;
 use dfs_core::wire::metadata::{
     AcceptBucket, BucketChange, BucketName, CommitTarget, CreateBucket, DeleteObject, FoundBucket,
     LifecycleRule, NewObject, ObjectExpiry, ObjectFilter, ObjectKey, ObjectProperties,
-    ObjectVersion, OpenObject, OpenedObject, Openness, Versioning,
+    ObjectVersion, OpenObject, OpenedObject, Openness, SettingDigest, Versioning,
 };
 
 fn usage(error: impl std::fmt::Display) -> Failure {
@@ -99,7 +99,10 @@ pub async fn set_versioning(call: Call<'_>, form: &mut Form<'_>) -> ActionResult
         ("Enabled", "Enabled: keep replaced and deleted files"),
         ("Suspended", "Suspended: keep only the versions that exist"),
     ];
-    let bucket = begin(call, form, "Versioning of").await?.info;
+    let directory = begin(call, form, "Versioning of").await?.info.directory;
+    let seen = call.client.buckets().show(directory).await?;
+    let bucket = &seen.info;
+    form.based_on(SettingDigest::of(&bucket.versioning));
     form.explain("Old versions count towards quotas.");
     if bucket.versioning == Versioning::Off {
         form.explain("Versioning cannot be turned off again. Files in the bucket can then no longer be edited in place, renamed or moved.");
@@ -124,7 +127,7 @@ pub async fn set_versioning(call: Call<'_>, form: &mut Form<'_>) -> ActionResult
         .option("--versioning-configuration", format!("Status={status}"));
     form.submit("Save", command)?;
 
-    call.client.buckets().change(bucket.directory, BucketChange::Versioning(versioning)).await?;
+    call.client.edits().bucket(&seen, BucketChange::Versioning(versioning)).await?;
     done(format_args!("versioning is {}", status.to_lowercase()))
 }
 
@@ -161,32 +164,28 @@ pub async fn add_rule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         return Err(days.refuse(usage("a rule must delete files, old versions, or both")));
     }
 
-    let mut rules = call.client.buckets().show(bucket.directory).await?.settings.lifecycle;
-    let id = (1..)
-        .map(|number| format!("rule-{number}"))
-        .find(|id| rules.iter().all(|rule| rule.id != *id));
-    rules.push(LifecycleRule {
-        id: id.unwrap_or_default(),
+    let rule = LifecycleRule {
         is_enabled: true,
         filter: ObjectFilter { prefix: prefix.value, ..ObjectFilter::default() },
         expiry,
-        removes_lone_markers: false,
         older_version_days,
-        older_versions_kept: None,
-        multipart_days: None,
-    });
-    call.client.buckets().change(bucket.directory, BucketChange::Lifecycle(rules)).await?;
+        ..LifecycleRule::default()
+    };
+    call.client.edits().add_lifecycle_rule(bucket.directory, &rule).await?;
     done("added the rule")
 }
 
 pub async fn remove_rule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let id = call.inputs.text("id");
     let bucket = begin(call, form, &format!("Remove {id} from")).await?.info;
+    let rules = call.client.buckets().show(bucket.directory).await?.settings.lifecycle;
+    let rule = rules.iter().find(|rule| rule.id == id);
+    let rule = rule.ok_or_else(|| Failure::new(FailureKind::NotFound, "there is no such rule"))?;
+    form.based_on(SettingDigest::of(rule));
+    form.explain(describe(rule));
     form.submit_removal("Remove rule", lifecycle_command(&bucket.name))?;
 
-    let mut rules = call.client.buckets().show(bucket.directory).await?.settings.lifecycle;
-    rules.retain(|rule| rule.id != id);
-    call.client.buckets().change(bucket.directory, BucketChange::Lifecycle(rules)).await?;
+    call.client.edits().remove_lifecycle_rule(bucket.directory, rule).await?;
     done("removed the rule")
 }
 

@@ -8,7 +8,7 @@ use dfs_client::input::{byte_limit, principal_name};
 use dfs_client::{FileName, NameBytes, Principal, Rights, ShellCommand};
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::types::unit::{ByteCount, count};
-use dfs_core::wire::metadata::{LimitChange, QuotaChange, SnapshotSchedule};
+use dfs_core::wire::metadata::{LimitChange, QuotaChange, SettingDigest, SnapshotSchedule};
 use std::str::FromStr;
 
 /// The usual sets of rights. A label must name all that its set gives.
@@ -107,16 +107,15 @@ pub async fn revoke(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 pub async fn quota(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let (name, path) = begin(call, form, "Quota of")?;
     let (tree, target) = (call.client.tree(), target(name.as_ref()));
-    let old_limit = limit_text(tree.usage(target.clone()).await?.usage.quota.bytes);
-    let bytes = form.text("bytes", "Size limit", old_limit, "Such as 100GiB, or none");
+    let seen = tree.usage(target.clone()).await?.usage.quota;
+    form.based_on(SettingDigest::of(&seen.bytes));
+    let bytes = form.text("bytes", "Size limit", limit_text(seen.bytes), "Such as 100GiB, or none");
     form.submit("Save", ShellCommand::dfs("quota").path(path).optional("--bytes", bytes.given()))?;
 
     let change = QuotaChange { bytes: bytes.parse(byte_limit)?, files: LimitChange::Keep };
     form.confirm_deletions(tree.deletion_by_quota(target.clone(), change).await?.as_slice())?;
-    done(format_args!(
-        "the quota is now: {}",
-        tree.set_quota(target, change).await.map_err(|error| bytes.refuse(error))?
-    ))
+    call.client.edits().quota(target, seen, change).await.map_err(|error| bytes.refuse(error))?;
+    done(format_args!("the quota is now: {}", seen.changed(change)))
 }
 
 pub async fn class(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
@@ -125,7 +124,9 @@ pub async fn class(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let (name, path) = begin(call, form, "Disks for")?;
     let (tree, target) = (call.client.tree(), target(name.as_ref()));
     form.explain("Existing files move too. For a very large folder, use the command.");
-    let present = tree.class(target.clone()).await?.to_string();
+    let seen = tree.class(target.clone()).await?;
+    form.based_on(SettingDigest::of(&seen));
+    let present = seen.to_string();
     let class = form.choice("class", "Class", &present, CLASSES);
     form.submit("Save", ShellCommand::dfs("class").path(path).operand(&class.value))?;
 
@@ -135,7 +136,11 @@ pub async fn class(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     }
 
     let preference = class.parse(str::parse::<ClassPreference>)?;
-    tree.set_class(target, Some(preference)).await.map_err(|error| class.refuse(error))?;
+    call.client
+        .edits()
+        .class(target, seen, preference)
+        .await
+        .map_err(|error| class.refuse(error))?;
     let totals = tree.apply_class(prefix(name.as_ref()), |_| ()).await?;
     let skipped = match totals.oversized_blobs {
         0 => String::new(),
@@ -161,6 +166,7 @@ pub async fn schedule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let (name, path) = begin(call, form, "Snapshot schedule of")?;
     let snapshots = call.client.snapshots(name);
     let old = snapshots.schedule().await?;
+    form.based_on(SettingDigest::of(&old));
     form.explain("Choose how many snapshots of each kind are kept.");
     let fields = [
         form.text("hourly", "Hourly", old.hourly, ""),
@@ -178,7 +184,7 @@ pub async fn schedule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let new =
         SnapshotSchedule { hourly: hourly?, daily: daily?, weekly: weekly?, monthly: monthly? };
     form.confirm_deletions(snapshots.deletion_by_schedule(old, new).await?.as_slice())?;
-    snapshots.set_schedule(new).await?;
+    snapshots.edit_schedule(old, new).await?;
     done(format_args!("the schedule is now: {new}"))
 }
 

@@ -12,7 +12,9 @@ use dfs_client::home::check_default_home;
 use dfs_client::input::{byte_limit, principal_name};
 use dfs_client::left_behind::{self, Departure};
 use dfs_client::{MembershipChange, Principal, SessionId, ShellCommand};
-use dfs_core::wire::metadata::{ChangeUser, HOMES, LimitChange, Quota, QuotaChange, UserSettings};
+use dfs_core::wire::metadata::{
+    ChangeUser, HOMES, LimitChange, Quota, QuotaChange, SettingDigest, UserSettings,
+};
 use maud::{Html, html};
 
 const QUOTA_HINT: &str = "For the home folder and all buckets, such as 100GiB, or none";
@@ -86,7 +88,9 @@ pub async fn add(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 pub async fn set_limits(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = begin(call, form, "Limits of")?;
     let user = call.client.users().show(&name).await?;
-    let quota = form.text("quota", "Quota", limit_text(user.settings.quota.bytes), QUOTA_HINT);
+    let seen = user.settings.quota;
+    form.based_on(SettingDigest::of(&(seen, user.buckets_max)));
+    let quota = form.text("quota", "Quota", limit_text(seen.bytes), QUOTA_HINT);
     let buckets = form.text("buckets", "Buckets", user.buckets_max, "How many the user can own");
     form.submit(
         "Save",
@@ -97,17 +101,23 @@ pub async fn set_limits(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     )?;
 
     let (limit, buckets_max) = (quota.parse(byte_limit)?, buckets.number()?);
-    // A new size limit also resets the limit on the number of files.
-    if limit != LimitChange::Set(user.settings.quota.bytes) {
+    let edits = call.client.edits();
+    if limit != LimitChange::Set(seen.bytes) {
+        // The limit on the number of files follows the size, unless somebody has chosen it.
+        let usual = seen.changed(QuotaChange::of_user(LimitChange::Set(seen.bytes), None));
+        let files = (seen != usual).then_some(LimitChange::Keep);
         let change = ChangeUser {
             name: name.clone(),
-            quota: QuotaChange::of_user(limit, None),
+            quota: QuotaChange::of_user(limit, files),
             ..ChangeUser::default()
         };
         form.confirm_deletions(&call.client.deletions_by_user_change(&change).await?)?;
-        call.client.users().change(&change).await.map_err(|error| quota.refuse(error))?;
+        edits.user_quota(seen, change).await.map_err(|error| quota.refuse(error))?;
     }
-    call.client.buckets().set_limit(&name, buckets_max).await?;
+    if buckets_max != user.buckets_max {
+        let result = edits.bucket_limit(&name, user.buckets_max, buckets_max).await;
+        result.map_err(|error| buckets.refuse(error))?;
+    }
     done(format_args!("changed the limits of {name}"))
 }
 

@@ -2,6 +2,7 @@
 
 const PARALLEL = 3;
 const FAILURES_SHOWN = 20;
+const RETRY_MS = 1000;
 
 const find = (selector) => document.querySelector(selector);
 const panel = find("#uploads");
@@ -47,7 +48,9 @@ function report(text) {
 function showProgress() {
   const sent = run.finishedBytes + [...run.requests.values()].reduce((sum, bytes) => sum + bytes, 0);
   Object.assign(panel.querySelector("progress"), { max: run.bytes || 1, value: sent });
-  report(`Uploading: ${run.stored} of ${run.files} files, ${size(sent)} of ${size(run.bytes)}`);
+  const queued = run.waiting.length > 0 ? `; ${run.waiting.length} waiting` : "";
+  const note = run.delayed > 0 ? "; waiting for your other large transfers to finish" : queued;
+  report(`Uploading: ${run.stored} of ${run.files} files, ${size(sent)} of ${size(run.bytes)}${note}`);
 }
 
 // Asks about one existing file at a time.
@@ -67,6 +70,11 @@ function mayReplace(path) {
   return (question = question.then(() => new Promise(ask)));
 }
 
+function refusal(status, type, text) {
+  const fallback = status === 403 ? "you are signed out" : "the connection broke";
+  return new Error(type?.startsWith("text/plain") ? text : fallback);
+}
+
 // `fetch` reports no progress of an upload.
 function put(url, file) {
   const request = new XMLHttpRequest();
@@ -76,9 +84,7 @@ function put(url, file) {
     request.onloadend = () => {
       run.requests.delete(request);
       if (request.status === 204) return resolve();
-      const isText = request.getResponseHeader("content-type")?.startsWith("text/plain");
-      const fallback = request.status === 403 ? "you are signed out" : "the connection broke";
-      reject(new Error(isText ? request.responseText : fallback));
+      reject(refusal(request.status, request.getResponseHeader("content-type"), request.responseText));
     };
     request.open("PUT", url);
     request.send(file ?? "");
@@ -90,11 +96,20 @@ async function upload({ path, file }) {
   url.searchParams.set("path", path);
   if (file) {
     url.searchParams.set("modified", file.lastModified);
-    if ((await fetch(url)).status === 409) {
+    url.searchParams.set("size", file.size);
+    let check = await fetch(url);
+    if (check.status === 409) {
       if ("forbidden" in find("#conflict").dataset) throw new Error("this name is taken, and you may only add files");
       if (!(await mayReplace(path))) return void run.skipped++;
       url.searchParams.set("replace", "1");
+      check = await fetch(url);
     }
+    for (; check.status === 202 && !run.isCancelled; check = await fetch(url)) {
+      showProgress(run.delayed++);
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+      run.delayed--;
+    }
+    if (!check.ok) throw refusal(check.status, check.headers.get("content-type"), await check.text());
   }
   if (run.isCancelled) return;
   await put(url, file);
@@ -131,7 +146,7 @@ async function leave() {
 
 async function start(items) {
   if (!run) panel.querySelector("ul").replaceChildren();
-  run ??= { waiting: [], requests: new Map(), workers: 0, files: 0, bytes: 0, finishedBytes: 0, stored: 0, skipped: 0, failed: 0 };
+  run ??= { waiting: [], requests: new Map(), workers: 0, delayed: 0, files: 0, bytes: 0, finishedBytes: 0, stored: 0, skipped: 0, failed: 0 };
   panel.hidden = false;
   panel.classList.add("running");
 

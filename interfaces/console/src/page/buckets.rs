@@ -110,7 +110,7 @@ pub async fn one(client: &Client, bucket: &BucketName) -> Result<Html, ClientErr
 }
 
 /// Says what a rule deletes.
-fn describe(rule: &LifecycleRule) -> String {
+pub fn describe(rule: &LifecycleRule) -> String {
     let after =
         |what: &str, days: u32| format!("{what} after {}", counted(days.into(), "day", "days"));
     let effects = [

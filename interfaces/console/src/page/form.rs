@@ -43,6 +43,7 @@ pub fn render(context: Context<'_>, form: &Form<'_>, stop: &Stop) -> Html {
             div role="alert" { (banner(Tone::Critical, refusal(failure))) }
         }
         form.fields method="post" {
+            @if let Some(basis) = form.basis { input type="hidden" name="basis" value=(basis.to_string()); }
             @for field in &form.fields {
                 (control(field, failure.filter(|_| refused_key == Some(field.key)), focused_key == Some(field.key)))
             }

@@ -57,6 +57,16 @@ pub fn not_found() -> Html {
     notice("Page not found", None, html! { a href="start" { "Go to the start page" } })
 }
 
+/// Renders the page that stands in for a download until it can start.
+pub fn waiting_download() -> Html {
+    let body = html! {
+        p { "You can have three large uploads or downloads at a time. Keep this page open, and the \
+             download starts when one of them has finished." }
+        a href="start" { "Go to the start page" }
+    };
+    notice("The download is waiting", None, body)
+}
+
 pub fn failed_download(reason: &str) -> Html {
     notice(
         "The download failed",

@@ -4,7 +4,7 @@
 //! That is dangerous: a lifecycle rule that loses its prefix applies to the whole bucket. So this
 //! module rewrites the document with only known elements and plain text, and s3s parses the result.
 
-use crate::operation::fits_xml;
+use dfs_core::wire::metadata::fits_xml;
 use quick_xml::Reader;
 use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesDecl, BytesRef, BytesStart, Event};

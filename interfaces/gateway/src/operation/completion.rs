@@ -9,7 +9,8 @@ use super::{Operations, condition, key, multipart, upload_id};
 use crate::context::Context;
 use crate::{checksum, error};
 use dfs_client::InodeId;
-use dfs_core::limit::PARTS_MAX;
+use dfs_core::limit::{EDITED_FILE_BYTES_MAX, PARTS_MAX};
+use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     BucketRefusal, ChecksumAlgorithm, ChecksumKind, CompleteMultipart, Digests, Etag,
     ObjectChecksum, PartInfo, PartPage, PartRange, StoredObject,
@@ -87,6 +88,10 @@ async fn complete(
             let checksum = checksum_kind(&page, input)?
                 .map(|kind| combine_checksums(kind, &stored_parts))
                 .transpose()?;
+            let size = stored_parts.iter().map(|part| part.size).fold(0, u64::saturating_add);
+            if size > EDITED_FILE_BYTES_MAX {
+                return Err(error::of_refusal(Refusal::FileTooLarge));
+            }
             // The ETag is the one that S3 defines only if each part's ETag is an MD5.
             let is_hash = stored_parts.iter().all(|part| part.digests.etag.parts.is_none());
             let digests = Digests { etag: if is_hash { etag } else { etag.opaque() }, checksum };

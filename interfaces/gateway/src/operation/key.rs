@@ -2,7 +2,7 @@
 
 use crate::error;
 use dfs_client::InodeId;
-use dfs_core::wire::metadata::{ObjectKey, ObjectVersion};
+use dfs_core::wire::metadata::{ObjectKey, ObjectVersion, fits_xml};
 use s3s::{S3Result, s3_error};
 
 /// Parses an object key. Fails if the key is not a valid file name.
@@ -22,11 +22,6 @@ pub(super) fn parse_version(id: Option<&str>) -> S3Result<Option<ObjectVersion>>
 /// Returns `None` for S3's "null" version, which objects get while versioning is not enabled.
 pub(super) fn new_version(version: Option<ObjectVersion>) -> Option<String> {
     version.filter(|version| *version != ObjectVersion::Null).map(|version| version.to_string())
-}
-
-/// Returns true if XML can contain this character (XML 1.0, section 2.2).
-pub(crate) fn fits_xml(character: char) -> bool {
-    matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
 }
 
 /// Prepares a key for being echoed in a response, by replacing characters that XML forbids.

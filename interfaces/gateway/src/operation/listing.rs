@@ -3,7 +3,7 @@
 //! The leader selects and orders the keys. Each request names the key after which its page begins,
 //! so the gateway keeps no state between pages.
 
-use super::{Operations, acl, digest, key, multipart};
+use super::{Operations, acl, digest, multipart};
 use crate::context::Context;
 use crate::error;
 use base64::Engine;
@@ -11,7 +11,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use dfs_client::ClientError;
 use dfs_core::limit::LIST_PAGE_MAX;
-use dfs_core::wire::metadata::{KeyItem, KeyPage, KeySelection, MultipartInfo, ObjectSummary};
+use dfs_core::wire::metadata::{
+    KeyItem, KeyPage, KeySelection, MultipartInfo, ObjectSummary, fits_xml,
+};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::dto::{self, CommonPrefix, EncodingType, StorageClass};
 use s3s::xml::{SerializeContent, Serializer};
@@ -300,7 +302,7 @@ impl KeyQuery {
     fn encode(&self, key: &str) -> S3Result<String> {
         match self.encoding {
             Some(_) => Ok(utf8_percent_encode(key, ESCAPED).to_string()),
-            None if key.chars().all(key::fits_xml) => Ok(key.to_owned()),
+            None if key.chars().all(fits_xml) => Ok(key.to_owned()),
             None => Err(s3_error!(
                 InvalidArgument,
                 "XML cannot represent the key {key:?}; list with encoding-type=url"

@@ -73,6 +73,7 @@ impl Operations {
         let (upload, info) = &find(context, &input.bucket, &input.key, &input.upload_id).await?;
         let algorithm = info.checksum.map(|kind| kind.algorithm);
         let body = RequestBody::new(&request, stream, algorithm)?;
+        body.check(&input.bucket, &input.key).await?;
 
         // The part's digests are known only after the upload, so a closure builds the commit
         // target.

@@ -14,7 +14,7 @@ use dfs_core::wire::metadata::{
 };
 use http::header::ETAG;
 use http::{HeaderMap, HeaderValue, Method};
-use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
+use s3s::{S3Error, S3Request, S3Response, S3Result, dto, s3_error};
 
 impl Operations {
     /// Stores the request's body as an object. Also serves uploads from POST forms.
@@ -31,6 +31,10 @@ impl Operations {
         let body = RequestBody::new(&request, stream, required_checksum)?;
         let properties = &stated_properties!(input).check(&request, &input.bucket).await?;
         let condition = &condition::of_write(input.if_match.as_ref(), input.if_none_match.as_ref());
+        if input.key.ends_with('/') && body.size_min() > 0 {
+            return Err(not_for_directories());
+        }
+        body.check(&input.bucket, &input.key).await?;
 
         let store = |bucket, source: BodySource| async move {
             let key = key::parse(bucket, &input.key)?;
@@ -109,10 +113,7 @@ pub(super) async fn put_directory(
     size: u64,
 ) -> S3Result<StoredObject> {
     if size > 0 || object.properties.lock != ObjectLock::default() {
-        return Err(s3_error!(
-            InvalidArgument,
-            "a key that ends with a slash is a directory and cannot have content or a lock"
-        ));
+        return Err(not_for_directories());
     }
 
     let request = PutDirectory {
@@ -121,4 +122,11 @@ pub(super) async fn put_directory(
         extended: object.properties.extended,
     };
     context.client().objects().put_directory(&request).await.map_err(error::of_client)
+}
+
+fn not_for_directories() -> S3Error {
+    s3_error!(
+        InvalidArgument,
+        "a key that ends with a slash is a directory and cannot have content or a lock"
+    )
 }

@@ -4,7 +4,9 @@ use super::version::{Lookup, OpenedVersion};
 use super::{Operations, key, property};
 use crate::context::Context;
 use crate::error;
-use dfs_core::wire::metadata::{ChangeObject, ExtendedAttributes, ObjectChange, TAG_ATTRIBUTE};
+use dfs_core::wire::metadata::{
+    ChangeObject, ExtendedAttributes, ObjectChange, TAG_ATTRIBUTE, fits_xml,
+};
 use percent_encoding::percent_decode_str;
 use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
 use std::collections::BTreeMap;
@@ -142,7 +144,7 @@ fn check(pairs: impl Iterator<Item = S3Result<(String, String)>>) -> S3Result<Ta
 }
 
 fn is_printable(text: &str) -> bool {
-    text.chars().all(|character| !character.is_control() && key::fits_xml(character))
+    text.chars().all(|character| !character.is_control() && fits_xml(character))
 }
 
 #[cfg(test)]

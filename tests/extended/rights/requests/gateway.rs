@@ -31,7 +31,7 @@ fn is_expected(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool 
         // A gateway needs the settings to choose the size of chunks.
         (_, "who_leads" | "show_settings", _) => answer.is_ok(),
         ("revoked" | "outdated", ..) => refusal == Some(&BucketRefusal::NoSuchAccessKey.into()),
-        (_, "show_time" | "who_am_i", _) => answer.is_ok(),
+        (_, "show_time" | "show_service" | "who_am_i", _) => answer.is_ok(),
         ("none" | "anonymous", "create_bucket", _) => refusal.is_some(),
         // One of the writer's limited keys, whose scope lacks the new bucket.
         ("stranger" | "reader", "create_bucket", _) if matches!(refusal, Some(Refusal::AccessDenied { user, .. }) if &**user == "writer") => {
@@ -48,7 +48,7 @@ fn is_expected(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool 
             is_denied || is_hidden
         }
         // A signed upload must start its path at a bucket, and not at the root.
-        (_, "create_blob" | "prepare_blob", _) if by == By::Name => {
+        (_, "create_blob" | "prepare_blob" | "check_upload", _) if by == By::Name => {
             refusal == Some(&BucketRefusal::NoSuchBucket.into())
         }
         (_, _, Requirement::Manage) => is_denied,

@@ -190,8 +190,9 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
         if let Some(layout) = &self.layout {
             layout.describe(self.stager.client, &staged, commit).await?;
         } else if staged.size() > 0 {
-            let end =
-                offset.checked_add(staged.size()).ok_or(ClientError::Refused(Refusal::TooLarge))?;
+            let end = offset
+                .checked_add(staged.size())
+                .ok_or(ClientError::Refused(Refusal::FileTooLarge))?;
             commit.ranges = vec![EditedRange::uploaded(FileSpan::from(offset..end))];
             commit.size = commit.size.max(end);
             commit.attributes.modified = Some(modified);

@@ -14,14 +14,17 @@ use std::path::Path;
 /// Refusals that appear in the state machine's code, but that only queries and the leader's checks
 /// return.
 const NOT_FROM_APPLY: &[&str] = &[
+    "BucketRefusal::ControlCharacter",
     "BucketRefusal::KeyExpired",
     "BucketRefusal::Scope",
     "BucketRefusal::SecretLost",
     "JoinRefusal::IssuerLost",
     "JoinRefusal::NoIssuer",
     "JoinRefusal::UnknownKey",
+    "Refusal::FileTooLarge",
     "Refusal::NotObserver",
     "Refusal::RevocationsAwaited",
+    "Refusal::RightsUnconfirmed",
     "SnapshotRefusal::DeletedMeanwhile",
     "SnapshotRefusal::NoUsage",
     "SnapshotRefusal::WrongOrder",

@@ -129,8 +129,17 @@ async fn widest_readers(
     bucket: &FoundBucket,
     object: Lookup<'_>,
 ) -> S3Result<Option<&'static str>> {
+    let key = key::parse(bucket.info.directory, object.key)?;
+    let public_rights = context.client().objects().public_rights(key.clone()).await;
+    if let Some(rights) = public_rights.map_err(error::of_client)? {
+        let groups = [(ANONYMOUS, rights.anybody), (EVERYONE, rights.all_users)];
+        let readers = groups.into_iter().find(|(_, rights)| rights.has(right_to_read(object)));
+        return Ok(readers.map(|(group, _)| group));
+    }
+
+    // A leader of release 0.4.0 can only be tried, and shows only the grants on the whole bucket.
     let open = OpenObject {
-        key: key::parse(bucket.info.directory, object.key)?,
+        key,
         version: key::parse_version(object.version)?,
         parts: PartRange::default(),
         locates: false,

@@ -131,9 +131,7 @@ impl Mounted {
         if !options.contains(&"--personal") {
             command.arg("--shared");
         }
-        if options.contains(&"--write-back") {
-            command.arg("--rescue-dir").arg(local.path().join("rescued"));
-        }
+        command.arg("--rescue-dir").arg(local.path().join("rescued"));
         command.args(options).arg(&root).stderr(File::create(local.path().join("log")).unwrap());
 
         let mut mounted =

@@ -11,7 +11,7 @@ pub(crate) use queue::SubqueuePosition;
 pub use queue::{ChangeQueue, QueueSlot};
 
 use crate::files::error::{ClientError, Subject};
-use crate::files::holder_state::{HolderState, RecallHook};
+use crate::files::holder_state::{HolderPhase, HolderState, RecallHook};
 use crate::files::tree::Tree;
 use dfs_core::lease::read_lease::{CacheMiss, KernelLease, KernelLeaseId, LeaseCache};
 use dfs_core::limit::KERNEL_LEASE_PAUSE;
@@ -257,6 +257,13 @@ impl LeaseHolder {
     /// If the holder has a hook already.
     pub fn on_recalls(&self, hook: Box<dyn Fn(&Recalls) + Send + Sync>) {
         self.state.recall_hook.set(RecallHook(hook)).expect("a holder has one hook");
+    }
+
+    /// Ends the running epoch, because its term may have passed unnoticed. A miss starts the next.
+    pub fn drop_leases(&self) {
+        if let HolderPhase::Registered(id) = self.state.phase() {
+            self.state.handle_recalls(id, &Recalls::Ended);
+        }
     }
 
     /// Returns true if an epoch is running, so that reads can get leases.

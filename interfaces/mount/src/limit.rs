@@ -3,6 +3,7 @@
 //! | memory for | MiB at most |
 //! |---|---:|
 //! | cached metadata, by default | 56 |
+//! | names that the kernel may have | 9 |
 //! | cached blocks and locations | 32 |
 //! | cached extents of edited files | 28 |
 //! | deferred changes | 16 |
@@ -65,10 +66,6 @@ pub const OPERATIONS_MAX: usize = 1024;
 pub const OPERATION_IDLE_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of threads in the process cache, and in the table of recent lookups.
 pub const THREADS_MAX: usize = 1024;
-/// Maximum number of threads that can copy in bulk at the same time.
-pub const COPYING_THREADS_MAX: usize = 256;
-/// A thread's bulk copy ends after this time without an exclusive create.
-pub const COPY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of a process's ancestors that are searched for inherited locks.
 pub const ANCESTORS_MAX: usize = 64;
 /// Maximum number of lock requests that wait at the leader. Further ones queue locally.
@@ -97,12 +94,24 @@ const _: () =
     assert!(2 * OPEN_FILES_CHECK_INTERVAL.as_secs() * 1000 < dfs_core::limit::PURGE_DELAY_MS);
 /// Maximum number of a file's former names that the mount remembers.
 pub const FORMER_NAMES_MAX: usize = 8;
+/// Memory for the names that the mount has forgotten, and the kernel may still have.
+pub const FORGOTTEN_NAMES_BYTES: usize = MIB;
+/// Maximum memory for the names that the kernel may use without a lookup.
+pub const CACHED_NAMES_BYTES_MAX: usize = 8 * MIB;
+/// Estimated memory of such a name, excluding its text.
+pub const CACHED_NAME_OVERHEAD_BYTES: usize = 176;
+/// Maximum number of such names of one inode.
+pub const CACHED_NAMES_PER_INODE: usize = 4;
+/// How long the mount tries to find out which system call a thread is making.
+pub const SYSTEM_CALL_WAIT_MAX: Duration = Duration::from_millis(200);
+/// The pause between two such tries, while the thread is not waiting for its reply yet.
+pub const SYSTEM_CALL_PAUSE: Duration = Duration::from_millis(1);
 /// How long a rename may take from using a cached old name until its lookup of the new one.
 pub const RENAME_LOOKUP_DELAY_MAX: Duration = Duration::from_secs(5);
 /// How long the kernel may cache a file's attributes.
 pub const KERNEL_ATTRIBUTES_TIME: Duration = Duration::from_millis(100);
-/// How long after the reply they count as expired. The kernel starts its timer a little later.
-pub const KERNEL_ATTRIBUTES_MAX: Duration = Duration::from_millis(300);
+/// The machine was paused if its date has advanced this much more than its running time.
+pub const PAUSE_MIN: Duration = Duration::from_millis(250);
 /// A file is contended if another machine changed it, and several threads used it, in this time.
 pub const CONTENTION_TIME: Duration = Duration::from_secs(10);
 /// How long the mount busy-polls for the next request after a lookup or a `getxattr`.
@@ -153,6 +162,8 @@ pub const FAST_BYTES_MIN: u64 = 4 * MIB as u64;
 pub const FAST_STEP_MAX: Duration = Duration::from_secs(30);
 /// Delay before a failed write-back is retried.
 pub const STORE_BACKOFF: Backoff = Backoff::new(1_000, 20_000);
+/// Changes of this age never overwrite another client's. It allows for a store during an election.
+pub const LATE_CHANGE_AGE: Duration = STORE_DELAY.saturating_mul(3);
 /// Changes are dropped if their write-backs have failed for this long.
 pub const KEPT_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of closed files that await a write-back retry. Beyond it, failed writes are lost.

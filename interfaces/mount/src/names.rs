@@ -7,6 +7,7 @@ mod export;
 mod inode_cache;
 mod listing;
 mod lookup;
+mod pause;
 mod position;
 mod query;
 mod substitution;
@@ -26,6 +27,7 @@ use dfs_core::types::id::CommitNumber;
 use dfs_core::wire::metadata::{DirectoryName, FoundEntry, SNAPSHOTS_DIRECTORY};
 use inode_cache::InodeCache;
 use parking_lot::Mutex;
+use pause::ClockReading;
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -41,6 +43,7 @@ pub struct Names {
     pub live: Arc<LiveInodes>,
     inodes: Mutex<InodeCache>,
     threads: Mutex<ThreadTable>,
+    last_clock_reading: Mutex<Option<ClockReading>>,
     /// Held during a rename between two directories.
     moves: tokio::sync::Mutex<()>,
 }
@@ -70,6 +73,7 @@ impl Names {
             live,
             inodes: Mutex::new(inodes),
             threads: Mutex::default(),
+            last_clock_reading: Mutex::default(),
             moves: ().into(),
         })
     }
@@ -87,9 +91,14 @@ impl Names {
     /// The kernel does not cache the name. Each `open` of a file then starts with a lookup, and
     /// needs no other request to the cluster.
     pub fn entry(&self, inode: &Arc<Inode>) -> Entry {
+        let is_known = self.inodes.lock().get(inode.id).is_some();
         self.remember(inode);
         let attributes = self.attributes(inode);
-        Entry { attributes, attributes_valid: attributes.valid, name_valid: Duration::ZERO }
+
+        // No invalidation reaches a file before the kernel has handled its first entry.
+        let is_cacheable = is_known || attributes.kind == FileKind::Directory;
+        let attributes_valid = if is_cacheable { attributes.valid } else { Duration::ZERO };
+        Entry { attributes, attributes_valid, name_valid: Duration::ZERO }
     }
 
     /// Like [`Names::entry`], but may let the kernel cache the name of a directory.
@@ -112,7 +121,7 @@ impl Names {
             entry.name_valid = self.lease_directory_name(name, inode, &mut kernel_lease);
         }
         if let Some(KernelLease { id, .. }) = kernel_lease {
-            self.handle_kernel_lease(thread, id, Instant::now());
+            self.handle_kernel_lease(thread, id);
         }
         entry
     }
@@ -138,15 +147,15 @@ impl Names {
         };
 
         *reply = Some(kernel_lease);
-        inode.state.lock().kernel.handle_kernel_lease(name.clone(), Instant::now());
+        self.live.cached_names.lock().insert(inode.id, name.clone(), Instant::now());
         kernel_lease.validity
     }
 
     /// Records that the kernel was given names that it may cache, in a reply to this thread.
-    fn handle_kernel_lease(&self, thread: u32, id: KernelLeaseId, now: Instant) {
+    fn handle_kernel_lease(&self, thread: u32, id: KernelLeaseId) {
         // A request of an unknown thread says nothing about an earlier one.
         if thread != 0 {
-            self.threads.lock().get(thread, now).kernel_lease = Some(id);
+            self.thread(thread).kernel_lease = Some(id);
         }
     }
 

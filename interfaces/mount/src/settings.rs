@@ -24,9 +24,9 @@ pub struct MountSettings {
     pub label: String,
     /// Which changes the mount defers in delegated directories; absent to ask for no delegations.
     pub delegations: Option<DelegationMode>,
-    /// Where a mount that writes back saves the files of a stopped queue; absent to drop them.
+    /// Where the files of a stopped queue or of a failed retry are saved; absent to drop them.
     ///
-    /// Each stop creates a private subdirectory. It must not be below the mount point.
+    /// Each rescue creates a private subdirectory. It must not be below the mount point.
     pub rescue_directory: Option<PathBuf>,
     /// If true, the kernel treats each file as if it was opened with `O_SYNC`.
     pub is_synchronous: bool,

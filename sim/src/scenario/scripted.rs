@@ -14,6 +14,7 @@ mod catch_up;
 mod certificates;
 mod classes;
 mod clocks;
+mod coherence;
 mod costs;
 mod crowds;
 mod delegations;
@@ -166,6 +167,7 @@ impl ScriptedScenario {
             races::all(),
             names::all(),
             mounts::all(),
+            coherence::all(),
             mount_panics::all(),
             budgets::all(),
             costs::all(),

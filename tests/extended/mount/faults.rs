@@ -69,6 +69,29 @@ fn without_a_quorum_programs_wait_and_can_be_interrupted() {
 }
 
 #[test]
+fn a_retried_write_is_saved_locally_instead_of_overwriting_a_newer_one() {
+    needs!();
+    let other = Mounted::new(Cluster::start(1, 1), &[]);
+    let mount = other.mount_again(&["--timeout", "2s"]);
+    let process = mount.process.id();
+    other.run("echo old >f");
+    let writer = mount.writer("f", b"late");
+
+    other.cluster.launcher(&["kill", "metadata-1"]);
+    wait_for_exit(writer).fails(1, "Input/output error");
+
+    // Hold back the retry until the other mount has written.
+    let script = format!(
+        r#"cd $LOCAL; trap 'kill -CONT {process}' EXIT; kill -STOP {process}
+        $DFS cluster restart metadata-1 --dir $DFS_CLUSTER; echo new >$OTHER/f; kill -CONT {process}
+        soon eval 'grep -qs late rescued/*/files/f.partial'; is new cat $OTHER/f
+        soon eval '$DFS events | grep "another client has changed"'
+        fails 'files are saved in' $DFS umount $ROOT"#
+    );
+    mount.run_with(&other, &script);
+}
+
+#[test]
 fn a_killed_mount_loses_nothing_that_was_synced_and_can_be_started_again() {
     needs!();
     let mut mount = Mounted::shared();

@@ -65,6 +65,13 @@ fn only_one_mount_at_a_time_uses_an_sqlite_database_in_wal_mode() {
 }
 
 #[test]
+fn sqlite_in_wal_mode_gets_an_error_after_its_session_has_ended() {
+    needs!("python3", "flock");
+    let first = Mounted::new(Cluster::start(1, 1), &[]);
+    first.run_python(&first.mount_again(&[]), "extended/mount/locks/lost_wal.py");
+}
+
+#[test]
 fn mapped_pages_reach_the_next_holder_if_a_file_only_looks_like_a_wal_index() {
     needs!("python3");
     let first = Mounted::new(Cluster::start(1, 1), &[]);

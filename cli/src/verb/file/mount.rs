@@ -107,7 +107,7 @@ pub struct MountArgs {
     /// Queue bursts of changes, like a local disk. Only fsync waits until they are durable
     #[arg(long)]
     write_back: bool,
-    /// Where --write-back saves files that the cluster refuses [default:
+    /// Where to save written data that cannot be stored [default:
     /// ~/.local/state/dfs/rescued]
     #[arg(long, value_name = "DIR")]
     rescue_dir: Option<PathBuf>,
@@ -464,8 +464,6 @@ impl MountArgs {
         } else {
             Some(DelegationMode::NewFiles)
         };
-        let rescue_directory =
-            if self.write_back { Some(absolute(&self.rescue_directory())?) } else { None };
 
         Ok(MountSettings {
             source,
@@ -475,7 +473,7 @@ impl MountArgs {
             is_personal,
             label: format!("{}:{}", host.trim(), absolute(&self.directory)?.display()),
             delegations,
-            rescue_directory,
+            rescue_directory: Some(absolute(&self.rescue_directory())?),
             is_synchronous: self.sync,
             refuses_programs: self.noexec,
             reserves_snapshots_name: self.reserve_snapshots_name,
@@ -495,7 +493,7 @@ impl MountArgs {
         })
     }
 
-    /// Returns where the files of a stopped queue are saved. The default survives a reboot.
+    /// Returns where dropped changes are saved. The default survives a reboot.
     fn rescue_directory(&self) -> PathBuf {
         self.rescue_dir.clone().unwrap_or_else(|| {
             let state = BaseDirectory::State.path();

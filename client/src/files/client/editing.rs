@@ -125,6 +125,25 @@ impl Client {
         file.find(&self.context, span, kind).await
     }
 
+    /// Returns true if it is certain that nobody has written to `spans` of a file since `earlier`.
+    ///
+    /// `spans` must be sorted. `earlier` is `None` if the file was empty. A merge of these spans
+    /// counts as a write, and so does any change once the cluster has forgotten `earlier`.
+    ///
+    /// # Errors
+    /// The extents cannot be listed.
+    pub async fn is_untouched(
+        &self,
+        file: &FileRevision,
+        earlier: Option<&FileRevision>,
+        spans: &[FileSpan],
+    ) -> Result<bool, ClientError> {
+        match file.keeps_extents(&self.context, earlier, spans).await {
+            Err(ClientError::NotFound { .. }) => Ok(false),
+            outcome => outcome,
+        }
+    }
+
     /// Merges a file's extents, so that it reads faster and uses less space.
     ///
     /// The file's bytes, revision and times do not change. While the file is being written, the

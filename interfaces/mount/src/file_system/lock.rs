@@ -28,6 +28,7 @@ impl FileSystem {
         let file = self.volume.kernel.file(handle)?;
         let locker = locker(self.caller.process, handle, &file, &request)?;
         let LockRequest { mode, range, waits, .. } = request;
+        self.volume.names.expire_after_pause().await;
 
         // A request without a mode is an unlock.
         let Some(mode) = mode else {

@@ -5,7 +5,7 @@ use super::startup::Startup;
 use super::tasks::KernelRequests;
 use crate::fuse::mount_point;
 use crate::writing::rescue;
-use crate::{FileSystem, InodeNumber, KernelCache, MountError, MountSettings};
+use crate::{DelegationMode, FileSystem, InodeNumber, KernelCache, MountError, MountSettings};
 use dfs_client::mount_point::{MountPoint, MountStatus};
 use dfs_client::{Client, World};
 use dfs_core::types::range::FileSpan;
@@ -45,15 +45,21 @@ impl Mount {
         world: &World,
         client: Client,
         path: &Path,
-        settings: MountSettings,
+        mut settings: MountSettings,
     ) -> Result<Mount, MountError> {
         let path = mount_point::prepare(path)?;
         let config = fuse_config(&settings);
         if !settings.is_read_only {
             check_temporary_directory(&settings.temporary_directory, &path)?;
         }
-        if let Some(directory) = &settings.rescue_directory {
-            rescue::prepare_directory(directory, &path).map_err(MountError::RescueDirectory)?;
+
+        // Only write-back relies on the rescue directory. Other mounts create it when they need it.
+        if let Some(directory) = &mut settings.rescue_directory {
+            if settings.delegations == Some(DelegationMode::WriteBack) {
+                rescue::prepare_directory(directory, &path).map_err(MountError::RescueDirectory)?;
+            } else if rescue::is_hidden(directory, &path) {
+                directory.clone_from(&settings.temporary_directory);
+            }
         }
 
         let scope = &world.scope;
@@ -129,7 +135,7 @@ impl Mount {
 
     /// Returns a future that drops the changes that are not stored yet, once it is awaited.
     ///
-    /// With write-back, it saves their files on the local disk. Keep a running [`Mount::stop`]
+    /// It saves their files on the local disk. Keep a running [`Mount::stop`]
     /// alive meanwhile, because it may be saving some of them.
     pub fn abandonment(&self) -> impl Future<Output = ()> + use<> {
         let startup = Arc::clone(&self.startup);

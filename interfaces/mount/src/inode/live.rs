@@ -2,7 +2,8 @@
 
 use super::Inode;
 use crate::entry_name::EntryName;
-use crate::inode::name_table::{NameTable, Walk};
+use crate::inode::cached_names::CachedNames;
+use crate::inode::name_table::{KernelEntry, NameTable};
 use crate::inode::page_records::PageRecords;
 use crate::inode::past_id::PastIds;
 use crate::inode::small_numbers::SmallNumbers;
@@ -31,6 +32,8 @@ pub struct LiveInodes {
     inodes: Mutex<BTreeMap<InodeId, Weak<Inode>>>,
     /// Covers only files that are not in `inodes`.
     pages: Mutex<PageRecords>,
+    /// Take no other lock while holding this one.
+    pub cached_names: Mutex<CachedNames>,
     numbering: Numbering,
     /// Present if inode numbers must fit in 32 bits.
     small_numbers: Option<Mutex<SmallNumbers>>,
@@ -79,6 +82,7 @@ impl LiveInodes {
             names: Mutex::default(),
             inodes: Mutex::default(),
             pages: Mutex::new(PageRecords::new(page_record_bytes)),
+            cached_names: Mutex::default(),
             numbering,
             small_numbers: (width == NumberWidth::Bits32).then(Mutex::default),
         })
@@ -181,6 +185,11 @@ impl LiveInodes {
         self.pages.lock().take(id);
     }
 
+    /// Returns all inodes in memory.
+    pub fn all(&self) -> Vec<Arc<Inode>> {
+        self.inodes.lock().values().filter_map(Weak::upgrade).collect()
+    }
+
     pub fn get(&self, id: InodeId) -> Option<Arc<Inode>> {
         self.inodes.lock().get(&id)?.upgrade()
     }
@@ -255,9 +264,14 @@ impl LiveInodes {
         self.named(name).filter(|inode| inode.is_local())
     }
 
-    /// Returns true if the kernel has an entry for this name, as far as the mount remembers.
-    pub fn is_known_to_kernel(&self, name: &EntryName) -> bool {
-        self.names.lock().contains(name)
+    /// Returns whether the kernel has an entry for this name.
+    pub fn kernel_entry(&self, name: &EntryName) -> KernelEntry {
+        self.names.lock().kernel_entry(name)
+    }
+
+    /// Records that the kernel may keep an inode's names, which the mount is about to forget.
+    pub(super) fn handle_evicted(&self, id: InodeId) {
+        self.names.lock().handle_evicted(id);
     }
 
     /// Records that the kernel has dropped its entry for a former name.
@@ -324,6 +338,19 @@ impl LiveInodes {
         let inode = self.enter(name, reply.entry.as_ref(), asked_at)?;
         inode.state.lock().adopt_access(reply);
         Some(inode)
+    }
+
+    /// Returns true if [`LiveInodes::enter`] would overrule the result of a lookup.
+    pub fn contradicts(
+        &self,
+        name: &EntryName,
+        entry: Option<&ListEntry>,
+        asked_at: Instant,
+    ) -> bool {
+        match self.named(name).filter(|_| self.is_newer(name, asked_at)) {
+            Some(inode) => entry.map(|entry| self.id_of(entry)) != Some(inode.id),
+            None => entry.is_some_and(|entry| self.is_obsolete(name, entry, asked_at)),
+        }
     }
 
     /// Returns true if the entry's inode was unlinked or moved after `asked_at`.
@@ -412,25 +439,5 @@ impl LiveInodes {
     /// Forgets all names of an inode.
     pub fn remove_names(&self, id: InodeId) {
         self.names.lock().remove_all(id);
-    }
-
-    /// Records that a directory scan listed a name, so that the listing can answer its next lookup.
-    pub fn handle_listed(&self, name: &EntryName, walk: &Arc<Walk>) {
-        self.names.lock().handle_listed(name, walk);
-    }
-
-    /// Answers a lookup from this thread's recent directory listing, if that is safe.
-    ///
-    /// `is_unchecked` is true if the thread's previous lookup of this name was answered that way
-    /// and not verified since. Only then is the listing used a second time.
-    pub fn guess(
-        &self,
-        name: &EntryName,
-        thread: u32,
-        is_unchecked: bool,
-        now: Instant,
-    ) -> Option<Arc<Inode>> {
-        let id = self.names.lock().take_listed(name, thread, is_unchecked, now)?;
-        self.get(id).filter(|inode| inode.state.lock().shown().can_be_guessed(now))
     }
 }

@@ -15,7 +15,7 @@ impl Kernel {
         for inode in inodes {
             let mut state = inode.state.lock();
             state.freshness.doubt(now);
-            if state.kernel.revoke_attributes(now) {
+            if state.kernel.revoke_attributes() {
                 cached_numbers.push(inode.number());
             }
         }
@@ -29,6 +29,22 @@ impl Kernel {
                 }
             };
             let _ = self.context.world.scope.blocking(drop_attributes).await;
+        }
+    }
+
+    /// Voids other threads' outdated replies, which the kernel could prefer to the one for `thread`.
+    ///
+    /// That voids the reply for `thread` too, so its `stat` asks again.
+    pub async fn fence_old_replies(&self, inode: &Inode, thread: u32) {
+        let is_needed = || inode.state.lock().kernel.begin_fence(thread, Instant::now());
+        let Some(kernel) = self.cache.get().filter(|_| is_needed()).cloned() else { return };
+
+        // Concurrent lookups share one invalidation. A second could void their next requests.
+        let _turn = self.fence_turn.lock().await;
+        if is_needed() {
+            let number = inode.number();
+            let _ = self.context.world.scope.blocking(move || kernel.drop_attributes(number)).await;
+            inode.state.lock().kernel.finish_fence();
         }
     }
 

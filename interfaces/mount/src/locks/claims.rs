@@ -228,6 +228,11 @@ impl Claims {
         self.table.lock().holding(id, owner).is_some_and(Holding::is_lost)
     }
 
+    /// Returns true if any program has lost a lock on a file, and has not closed it yet.
+    pub fn has_lost_locks(&self, id: InodeId) -> bool {
+        self.table.lock().of_file(id).any(Holding::is_lost)
+    }
+
     /// Returns the strongest mode of an owner's locks in a range, and the program that took them.
     pub fn strongest(
         &self,

@@ -99,6 +99,7 @@ impl Locks {
         if let Some((holder, _)) = self.claims.local_conflict(id, locker.owner, lock) {
             return Ok(Some(Blocker::Local(holder)));
         }
+        self.check_wal_index(claimed_file)?;
 
         if self.lock_from_cache(file, id, locker, lock).await? {
             return Ok(None);
@@ -166,6 +167,7 @@ impl Locks {
                         self.store_locked(&inode).await?;
                     }
 
+                    self.check_wal_index(claimed_file)?;
                     self.catch_up_locked(file, file_info, asked_at).await?;
                     self.reading.expire_open_files(&file.inode).await;
                     if self.context.session.is_current(&session) {
@@ -221,8 +223,11 @@ impl Locks {
         });
         self.claims.file(inode).is_wal_index.store(is_wal_index, Ordering::Relaxed);
 
-        let entry = file_info.map(|info| ListEntry::File(*info));
+        if !self.claims.has_lost_locks(inode.cluster_id()) {
+            inode.state.lock().forget_lost_lock();
+        }
 
+        let entry = file_info.map(|info| ListEntry::File(*info));
         let validity = inode.state.lock().handle_locked(entry.as_ref(), asked_at, Instant::now());
         match validity {
             Validity::Current => {}

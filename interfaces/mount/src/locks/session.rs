@@ -62,6 +62,7 @@ impl Locks {
                     session = %session.id(),
                     "the session ended and its locks were lost"
                 );
+                self.fence_readers(&file);
                 file.wake_waiters();
             }
 

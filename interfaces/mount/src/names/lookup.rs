@@ -1,20 +1,21 @@
 //! Resolves names and inode numbers to inodes.
 //!
 //! The first of these answers a lookup: a new file of this mount, the directory's lease, the lease
-//! on a subdirectory's name, the thread's recent listing, and the cluster.
-//! [`super::thread_table`] explains when a listing answers a lookup, and when the mount refuses one.
+//! on a subdirectory's name, a recent reply about a snapshot, and the cluster.
+//! [`super::thread_table`] explains when the mount refuses a lookup.
 
 use super::Names;
 use super::thread_table::ThreadState;
 use crate::entry_name::EntryName;
 use crate::error::errno;
-use crate::inode::Inode;
+use crate::inode::{Inode, KernelEntry};
 use crate::interface::{Caller, InodeNumber};
 use crate::limit::RENAME_LOOKUP_DELAY_MAX;
 use crate::state::Validity;
 use dfs_client::{InodeId, Right, Rights};
-use dfs_core::limit::KERNEL_LEASE_MAX;
+use dfs_core::limit::{KERNEL_LEASE_MAX, KERNEL_NAME_TIME};
 use dfs_core::wire::metadata::{FoundEntry, ListEntry, OpenedEntry};
+use futures_util::future::join_all;
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use rustix::io::Errno;
 use std::ffi::OsStr;
@@ -24,35 +25,13 @@ use tokio::time::Instant;
 impl Names {
     /// Returns the inode with this number, for a request from `caller`.
     ///
-    /// Fails with `ESTALE` if the inode is gone, or if the thread found it in an outdated listing.
-    /// The kernel then looks up the name again.
+    /// Fails with `ESTALE` if the inode is gone. The kernel then looks up its name again.
     pub async fn inode(&self, number: InodeNumber, caller: Caller) -> Result<Arc<Inode>, Errno> {
-        let id = self.live.id(number)?;
-
-        // If a listing answered this thread's lookup, verify the name now.
-        let guessed_name = self.thread(caller.thread).take_guess(id);
-        if let Some(name) = guessed_name {
-            let asked_at = Instant::now();
-            let reply = self.find(&name).await?;
-            return match self.live.enter_found(&name, &reply, asked_at) {
-                Some(inode) if inode.id == id => Ok(inode),
-                _ => Err(self.restart_call(caller.thread)),
-            };
-        }
-
-        self.unverified_inode(number, caller).await
-    }
-
-    /// Like [`Names::inode`], but leaves a guessed name for the thread's next request to verify.
-    pub async fn unverified_inode(
-        &self,
-        number: InodeNumber,
-        caller: Caller,
-    ) -> Result<Arc<Inode>, Errno> {
         if let Some(kernel_lease) = self.thread(caller.thread).kernel_lease.take() {
             self.context.leases.confirm_kernel_lease(kernel_lease);
         }
 
+        self.expire_after_pause().await;
         self.follow(self.load(self.live.id(number)?).await?, caller).await
     }
 
@@ -119,8 +98,10 @@ impl Names {
     }
 
     /// Returns what a thread has asked recently.
-    fn thread(&self, thread: u32) -> MappedMutexGuard<'_, ThreadState> {
-        MutexGuard::map(self.threads.lock(), |threads| threads.get(thread, Instant::now()))
+    pub(super) fn thread(&self, thread: u32) -> MappedMutexGuard<'_, ThreadState> {
+        let keep_name = |id, name, time| self.live.cached_names.lock().insert(id, name, time);
+        let now = Instant::now();
+        MutexGuard::map(self.threads.lock(), |threads| threads.get(thread, now, keep_name))
     }
 
     /// Returns the error that makes the kernel restart a thread's system call, and records that.
@@ -145,22 +126,19 @@ impl Names {
     /// `sendfile` and mappings rely on that size. Whichever reply the kernel takes in the second
     /// attempt was requested after the first. A shared mount gets that second request anyway, when
     /// the kernel checks permissions.
-    pub fn check_size_shown(&self, inode: &Inode, flags: i32, thread: u32) -> Result<(), Errno> {
-        let can_restart = self.thread(thread).handle_open(inode.id) && thread != 0;
-        let reads_content = flags & libc::O_ACCMODE != libc::O_WRONLY && flags & libc::O_TRUNC == 0;
-
-        let needs_restart = self.context.settings.is_personal
-            && reads_content
-            && inode.state.lock().kernel.is_contended(Instant::now());
-        if needs_restart && can_restart { Err(self.restart_call(thread)) } else { Ok(()) }
-    }
-
-    /// Discards this thread's guess: a name that it resolved from a cached listing, and that would
-    /// otherwise be verified.
     ///
-    /// The caller's next request makes the cluster check the inode instead.
-    pub fn drop_guess(&self, thread: u32) {
-        self.thread(thread).drop_guess();
+    /// Returns false if the size is in doubt, but the call of an unknown thread cannot be restarted.
+    pub fn check_size_shown(&self, inode: &Inode, flags: i32, thread: u32) -> Result<bool, Errno> {
+        let can_restart = self.thread(thread).handle_open(inode.id);
+        let is_in_doubt = self.context.settings.is_personal
+            && flags & libc::O_TRUNC == 0
+            && inode.state.lock().kernel.is_contended(Instant::now());
+
+        match thread {
+            0 => Ok(!is_in_doubt),
+            _ if is_in_doubt && can_restart => Err(self.restart_call(thread)),
+            _ => Ok(true),
+        }
     }
 
     /// Drops `lookups` of the kernel's references to an inode.
@@ -185,7 +163,7 @@ impl Names {
         Some(state.kernel.begin_request())
     }
 
-    /// Looks up a name among the new files, under a lease, in a recent listing, or in the cluster.
+    /// Looks up a name among the new files, under a lease, or in the cluster.
     ///
     /// `prefetch` runs beside the request to the cluster, if there is one.
     pub async fn look_up(
@@ -200,21 +178,23 @@ impl Names {
             return Ok(inode);
         }
 
-        let asked_at = Instant::now();
-        let is_revalidation = self.is_revalidation(&name, thread);
+        let mut asked_at = Instant::now();
+        let kernel_entry = self.revalidated_entry(&name, thread);
         let cached_since = self.oldest_name_in_use(thread, asked_at);
         let was_gone = parent.is_vanished_directory();
-        let reply =
-            if let Some(reply) = self.context.leases.cached_name(parent.id, &name.path()?.name) {
-                Ok(reply)
-            } else if let Some(inode) =
-                self.leased_directory(&name, thread).or_else(|| self.guess(&name, thread))
-            {
-                return Ok(inode);
-            } else {
-                let (reply, ()) = tokio::join!(biased; self.find(&name), prefetch);
-                reply
-            };
+        let reply = if let Some(reply) =
+            self.context.leases.cached_name(parent.id, &name.path()?.name)
+        {
+            Ok(reply)
+        } else if let Some(inode) =
+            self.leased_directory(&name, thread, cached_since).or_else(|| self.in_snapshot(&name))
+        {
+            return Ok(inode);
+        } else {
+            let (reply, ()) =
+                tokio::join!(biased; self.find_current(&name, &mut asked_at), prefetch);
+            reply
+        };
         let reply = match reply {
             // An implied directory that disappeared with its last file counts as empty.
             Err(Errno::STALE) if parent.state.lock().handle_missing(asked_at) && was_gone => {
@@ -234,19 +214,21 @@ impl Names {
         }
 
         // The thread may be making a rename that another machine has just made too.
-        if let Some((id, old_name)) = self.find_old_name(&name, &reply, thread, cached_since).await
+        let id = reply.entry.as_ref().map(|entry| self.live.id_of(entry));
+        let old_names = self.other_names(&name, id, thread, cached_since);
+        if let Some(id) = id.filter(|_| !old_names.is_empty())
+            && Box::pin(self.has_lost_name(&reply, &old_names)).await
         {
-            // The kernel drops its entry for a name whose lookup fails.
-            self.live.enter(&name, None, asked_at);
-            if is_revalidation {
-                self.thread(thread).failed_revalidation = Some(name);
-                return Err(Errno::STALE);
+            // Unlike a revalidation, this lookup holds the directory's lock. So no other thread is
+            // in a rename to this name.
+            if kernel_entry == KernelEntry::Absent {
+                self.live.cached_names.lock().handle_safe_target(id, &name);
             }
 
-            if let Some(inode) = self.live.get(id) {
-                inode.state.lock().kernel.forget_cached_name(&old_name);
+            if Box::pin(self.kernel.may_be_renaming(thread)).await {
+                return Err(self.refuse_lookup(name, kernel_entry, thread, asked_at));
             }
-            return Err(self.restart_call(thread));
+            self.thread(thread).forget_previous_lookup();
         }
 
         // The reply's rights are also the parent's, unless the entry is a directory, which can have
@@ -255,85 +237,121 @@ impl Names {
             parent.state.lock().adopt_access(&reply);
         }
         let Some(inode) = self.live.enter_found(&name, &reply, asked_at) else {
-            if is_revalidation {
-                self.thread(thread).failed_revalidation = Some(name);
+            if kernel_entry == KernelEntry::Likely {
+                self.thread(thread).handle_failed_revalidation(name, Errno::NOENT);
             }
             return Err(Errno::NOENT);
         };
 
         // Unknown threads cannot be told apart, so treat their names as ones that need no lookup.
         if thread == 0 {
-            inode.state.lock().kernel.handle_kernel_lease(name, Instant::now());
+            self.live.cached_names.lock().insert(inode.id, name, Instant::now());
         }
         Ok(inode)
     }
 
     /// Answers a lookup under the lease on a directory's name, while its attributes are fresh.
-    fn leased_directory(&self, name: &EntryName, thread: u32) -> Option<Arc<Inode>> {
+    fn leased_directory(
+        &self,
+        name: &EntryName,
+        thread: u32,
+        cached_since: Option<Instant>,
+    ) -> Option<Arc<Inode>> {
         let id = self.context.leases.subdirectory(name.directory, &name.path().ok()?.name)?;
         let inode = self.live.named(name).filter(|inode| inode.id == id)?;
 
         // A directory that may have had another name needs the checks of a full lookup.
-        let previous_name = self.thread(thread).handle_lookup(name, Some(id));
-        let state = inode.state.lock();
-        let is_moved = previous_name.is_some() || state.kernel.cached_name(None) != Some(name);
-        (!is_moved && !state.needs_refresh(Instant::now())).then(|| Arc::clone(&inode))
+        let is_moved = !self.other_names(name, Some(id), thread, cached_since).is_empty();
+        let is_old = inode.state.lock().needs_refresh(Instant::now());
+        (!is_moved && !is_old).then_some(inode)
     }
 
-    /// Returns true if a lookup probably revalidates one of the kernel's entries.
+    /// Answers a lookup of a file in a snapshot, which never changes, from a recent reply.
+    ///
+    /// Snapshots have no leases, so `ls -l` would otherwise ask the cluster twice for each file.
+    fn in_snapshot(&self, name: &EntryName) -> Option<Arc<Inode>> {
+        name.directory.is_in_snapshots().then_some(())?;
+        self.live.named(name).filter(|inode| {
+            let state = inode.state.lock();
+            !state.is_directory() && !state.needs_refresh(Instant::now())
+        })
+    }
+
+    /// Returns whether a lookup revalidates one of the kernel's entries.
     ///
     /// Other threads can still find an entry after its revalidation has failed. Only the second
     /// lookup shows that it is gone.
-    fn is_revalidation(&self, name: &EntryName, thread: u32) -> bool {
-        // The lookups of other unknown threads can come in between.
-        let failed_name =
-            self.thread(thread).failed_revalidation.take_if(|other| thread != 0 || other == name);
-        if failed_name.as_ref() == Some(name) {
+    fn revalidated_entry(&self, name: &EntryName, thread: u32) -> KernelEntry {
+        if self.thread(thread).is_second_lookup(name, thread == 0, Instant::now()) {
             self.live.forget_former_name(name);
-            return false;
+            return KernelEntry::Absent;
         }
-        self.live.is_known_to_kernel(name)
+        self.live.kernel_entry(name)
     }
 
-    /// Returns the time after which a cached name must expire for a thread's call to be using it.
+    /// Returns the time after which the kernel got any cached name that a thread's call is using.
     ///
     /// Returns `None` if the call may be using any name.
     fn oldest_name_in_use(&self, thread: u32, now: Instant) -> Option<Instant> {
         // A lapsed lease suggests that the mount was stopped, with this request already waiting.
         let is_lapsed =
             self.context.settings.uses_leases && self.context.leases.valid_epoch().is_none();
-        let oldest = now.checked_sub(RENAME_LOOKUP_DELAY_MAX).filter(|_| !is_lapsed);
+        let oldest =
+            now.checked_sub(RENAME_LOOKUP_DELAY_MAX + KERNEL_LEASE_MAX).filter(|_| !is_lapsed);
 
         // A restarted call uses no cached names, and would report a second refusal to its program.
+        // The thread's next call can use only those that had not expired by then.
         let restarted_at = self.thread(thread).restarted_at().filter(|_| thread != 0);
-        oldest.max(restarted_at.map(|time| time + KERNEL_LEASE_MAX))
+        oldest.max(restarted_at.and_then(|time| time.checked_sub(KERNEL_NAME_TIME)))
     }
 
-    /// Records a lookup. Returns its inode and a name that it has lost, if the call may be using that.
+    /// Records a lookup that found `id`. Returns the inode's other names that the call may be using.
     ///
-    /// That name is from the thread's previous lookup, or was in the kernel's cache after
-    /// `cached_since`.
-    async fn find_old_name(
+    /// They are from the thread's previous lookup, or the kernel got them after `cached_since`.
+    fn other_names(
         &self,
         name: &EntryName,
-        reply: &FoundEntry,
+        id: Option<InodeId>,
         thread: u32,
         cached_since: Option<Instant>,
-    ) -> Option<(InodeId, EntryName)> {
-        let id = reply.entry.as_ref().map(|entry| self.live.id_of(entry));
+    ) -> Vec<EntryName> {
         let previous_name = self.thread(thread).handle_lookup(name, id);
-        let id = id.filter(|id| !id.is_in_snapshots())?;
+        let Some(id) = id.filter(|id| !id.is_in_snapshots()) else { return Vec::new() };
 
-        let cached_name =
-            || self.live.get(id)?.state.lock().kernel.cached_name(cached_since).cloned();
-        let old_name = previous_name.or_else(cached_name).filter(|old_name| old_name != name)?;
+        let mut names = self.live.cached_names.lock().sources(id, name, cached_since);
+        names.extend(previous_name.filter(|previous_name| !names.contains(previous_name)));
+        names
+    }
 
-        // Only the cluster knows whether a file with hard links has both names.
-        if matches!(&reply.entry, Some(ListEntry::File(file)) if file.links > 1) {
-            let entry = Box::pin(self.find(&old_name)).await.ok().and_then(|reply| reply.entry);
-            return entry.is_none_or(|entry| entry.inode() != id).then_some((id, old_name));
+    /// Returns true if the inode in `reply` no longer has one of `old_names`.
+    async fn has_lost_name(&self, reply: &FoundEntry, old_names: &[EntryName]) -> bool {
+        let Some(ListEntry::File(file)) = &reply.entry else { return true };
+        if file.links <= 1 {
+            return true;
         }
-        Some((id, old_name))
+
+        // Only the cluster knows whether a file with hard links has all those names.
+        let replies = join_all(old_names.iter().map(|name| self.find(name))).await;
+        let mut entries = replies.into_iter().map(|reply| reply.ok()?.entry);
+        entries.any(|entry| entry.is_none_or(|entry| entry.inode() != file.inode))
+    }
+
+    /// Returns the error for a lookup that could make a rename succeed in the kernel alone.
+    fn refuse_lookup(
+        &self,
+        name: EntryName,
+        kernel_entry: KernelEntry,
+        thread: u32,
+        asked_at: Instant,
+    ) -> Errno {
+        // The kernel drops its entry for a name whose lookup fails.
+        self.live.enter(&name, None, asked_at);
+        if kernel_entry == KernelEntry::Absent {
+            return self.restart_call(thread);
+        }
+
+        self.thread(thread).handle_failed_revalidation(name, Errno::STALE);
+        Errno::STALE
     }
 
     /// Checks that the mount's user has these rights on an inode.
@@ -355,16 +373,23 @@ impl Names {
         inode.state.lock().check_rights(rights)
     }
 
-    /// Answers a lookup from this thread's recent directory listing, without asking the cluster.
+    /// Looks up a name in the cluster, again if the cache has meanwhile learned something else.
     ///
-    /// Records the answer as a guess, which is verified before the thread uses the inode.
-    fn guess(&self, name: &EntryName, thread: u32) -> Option<Arc<Inode>> {
-        let now = Instant::now();
-        let is_unchecked = self.thread(thread).has_guess(name);
-        let inode = self.live.guess(name, thread, is_unchecked, now)?;
+    /// The mount records its own change when the reply arrives, although the change may be much
+    /// older than this lookup. Sets `asked_at` to the time of the last request.
+    async fn find_current(
+        &self,
+        name: &EntryName,
+        asked_at: &mut Instant,
+    ) -> Result<FoundEntry, Errno> {
+        let mut reply = self.find(name).await?;
 
-        self.thread(thread).handle_guess(name, inode.id);
-        Some(inode)
+        // After a second conflict the cache wins, because that change began during this call.
+        if self.live.contradicts(name, reply.entry.as_ref(), *asked_at) {
+            *asked_at = Instant::now();
+            reply = Box::pin(self.find(name)).await?;
+        }
+        Ok(reply)
     }
 
     /// Looks up a name in the cluster.

@@ -67,11 +67,8 @@ impl Reading {
         self.combine_changes(inode).await?;
         self.kernel.drop_unnoticed_stale_pages(inode).await;
 
-        // The kernel may keep another thread's older attributes, so wait until they have expired.
-        let expiry = inode.state.lock().kernel.handle_asked(thread, Instant::now());
-        if let Some(expiry) = expiry {
-            tokio::time::sleep_until(expiry).await;
-        }
+        self.kernel.fence_old_replies(inode, thread).await;
+        inode.state.lock().kernel.handle_asked(thread, Instant::now());
         Ok(())
     }
 
@@ -96,7 +93,11 @@ impl Reading {
         if inode.state.lock().outgrown_kernel_size(size).is_none() {
             return Ok(());
         }
+        self.raise_kernel_size(inode, size).await
+    }
 
+    /// Raises the kernel's size of a file to `size`, which must not be zero.
+    pub async fn raise_kernel_size(&self, inode: &Arc<Inode>, size: u64) -> Result<(), Errno> {
         // This also writes back that byte if a mapping has changed it.
         self.kernel.drop_cache(inode).await;
         let file = OpenFile::new(inode, O_RDONLY, SubqueueId(0), self.context.client.history());
@@ -195,6 +196,7 @@ impl Reading {
             let deadline = Instant::now() + CACHE_TIME;
             sleep(self.kernel.round_pause()).await;
             let _ = timeout_at(deadline, recalls.changed()).await;
+            self.names.expire_after_pause().await;
 
             let mut files = self.kernel.shared_open_files(|_| true);
             files.retain(|inode| {

@@ -12,6 +12,15 @@ pub struct HandleCounts {
     has_direct_reader: bool,
     /// While the file is open: a size that the kernel has for sure, in bytes.
     kernel_size: u64,
+    /// Present from the loss of a lock until a grant finds it closed, or the file is closed.
+    lost_lock: Option<LostLock>,
+}
+
+/// A lock that a program may still rely on.
+#[derive(Clone, Copy, Debug)]
+struct LostLock {
+    /// For a WAL index, its size at that time in bytes. SQLite has mapped all of it.
+    mapped_size: Option<u64>,
 }
 
 impl HandleCounts {
@@ -43,6 +52,18 @@ impl HandleCounts {
         !std::mem::replace(&mut self.has_direct_reader, true)
     }
 
+    /// Returns true if each read must ask for the attributes, so that it can be refused.
+    pub(super) fn has_lost_lock(&self) -> bool {
+        self.lost_lock.is_some()
+    }
+
+    /// Returns the size up to which a WAL index must seem readable, if its locks were lost.
+    ///
+    /// A page that is beyond the end or fails to load would kill SQLite with `SIGBUS`.
+    pub fn lost_index_size(&self) -> Option<u64> {
+        self.lost_lock?.mapped_size
+    }
+
     /// Records that the kernel has raised its cached size to at least `size`.
     pub fn handle_kernel_size(&mut self, size: u64) {
         self.kernel_size = self.kernel_size.max(size);
@@ -71,6 +92,20 @@ impl InodeState {
         self.end_unused_draft(now);
         if !self.handles.is_open() {
             self.handles.has_direct_reader = false;
+            self.forget_lost_lock();
+        }
+    }
+
+    /// Records that the locks on this open file have ended with their session.
+    pub fn handle_lost_lock(&mut self, is_wal_index: bool) {
+        let mapped_size = is_wal_index.then(|| self.handles.kernel_size.max(self.size()));
+        self.handles.lost_lock = self.handles.is_open().then_some(LostLock { mapped_size });
+    }
+
+    /// Records that no program has a lost lock on this file any more.
+    pub fn forget_lost_lock(&mut self) {
+        if self.handles.lost_lock.take().is_some_and(|lock| lock.mapped_size.is_some()) {
+            self.kernel.outdate_pages();
         }
     }
 

@@ -6,13 +6,16 @@
 //!
 //! That matters for a *contended* file: one that several threads use while another machine changes
 //! it. The kernel may not cache its attributes, so `stat` asks for them, and shows the reply itself.
-//! Invalidating them is no remedy: a concurrent `read` would lose its reply, and end at an old size.
+//!
+//! A thread may handle a cacheable reply from before that change at any later time, and so start
+//! the kernel's timer. The first lookup after the change therefore *fences* such replies, with one
+//! invalidation. That also voids the replies in flight, so it must not happen at each change: a
+//! concurrent `read` would end at an old size.
 
 use super::view::Shown;
 use super::{InodeState, Lifecycle};
-use crate::entry_name::EntryName;
 use crate::job::JobFlag;
-use crate::limit::{CACHE_TIME, CONTENTION_TIME, KERNEL_ATTRIBUTES_MAX};
+use crate::limit::{CACHE_TIME, CONTENTION_TIME};
 use dfs_client::Revision;
 use dfs_core::limit::KERNEL_LEASE_MAX;
 use dfs_core::types::time::FileTime;
@@ -40,8 +43,10 @@ pub struct KernelView {
     attributes_valid_until: Option<Instant>,
     /// The last attributes that the kernel was allowed to cache.
     cacheable: Option<CacheableAttributes>,
-    /// When the attributes from before another machine's last change expire in the kernel.
-    outdated_until: Option<Instant>,
+    /// The cacheable replies that the kernel may not have handled yet.
+    unconfirmed: Option<UnconfirmedReplies>,
+    /// The thread that gets the next reply, if it is known.
+    recipient: Option<u32>,
     /// When the mount last found a change by another machine.
     remote_change_at: Option<Instant>,
     /// The thread that last asked for the attributes.
@@ -53,14 +58,8 @@ pub struct KernelView {
     requests: Arc<()>,
     /// Set while a job makes the kernel drop its cache.
     drop_job: JobFlag,
-    cached_name: Option<CachedName>,
-}
-
-/// A name under which the kernel may find a file without a lookup.
-#[derive(Debug)]
-struct CachedName {
-    name: EntryName,
-    until: Instant,
+    /// Until when the kernel may find the file without a lookup.
+    name_cached_until: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +67,14 @@ struct ShownAttributes {
     size: u64,
     modified: FileTime,
     changed: FileTime,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct UnconfirmedReplies {
+    /// The thread that got the only such reply. Its next request confirms it.
+    thread: Option<u32>,
+    /// True if another machine has changed the file since.
+    are_outdated: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -97,36 +104,50 @@ impl KernelView {
         (self.cached_generation < self.content_generation).then_some(self.content_generation)
     }
 
-    /// Returns the name that the kernel may use without a lookup after `time`, or ever could.
-    pub fn cached_name(&self, time: Option<Instant>) -> Option<&EntryName> {
-        self.cached_name
-            .as_ref()
-            .filter(|kernel_lease| time < Some(kernel_lease.until))
-            .map(|kernel_lease| &kernel_lease.name)
-    }
-
-    /// Records that the kernel no longer uses `name` without a lookup.
-    pub fn forget_cached_name(&mut self, name: &EntryName) {
-        self.cached_name.take_if(|kernel_lease| kernel_lease.name == *name);
+    /// Returns true if the kernel may find this file without a lookup.
+    pub(super) fn has_cached_name(&self, now: Instant) -> bool {
+        Some(now) < self.name_cached_until
     }
 
     /// Records that a reply showed a change to this file that the mount did not know.
-    pub(super) fn handle_remote_change(&mut self, now: Instant) {
+    pub fn handle_remote_change(&mut self, now: Instant) {
         self.remote_change_at = self.shown.map(|_| now);
-        self.outdated_until = self.cacheable.map(|last| last.shown_at + KERNEL_ATTRIBUTES_MAX);
+        if let Some(replies) = &mut self.unconfirmed {
+            replies.are_outdated = true;
+        }
     }
 
     /// Records that a thread is about to get the attributes. Thread 0 is another one each time.
-    ///
-    /// Returns until when the kernel may keep outdated attributes instead, if it may at all.
-    pub fn handle_asked(&mut self, thread: u32, now: Instant) -> Option<Instant> {
+    pub fn handle_asked(&mut self, thread: u32, now: Instant) {
         if thread != self.thread || thread == 0 {
             self.other_asked_at = self.asked_at;
         }
         self.thread = thread;
         self.asked_at = Some(now);
 
-        self.outdated_until.filter(|until| now < *until && self.is_contended(now))
+        self.recipient = Some(thread).filter(|thread| *thread != 0);
+        self.unconfirmed.take_if(|replies| replies.thread == Some(thread));
+    }
+
+    /// Returns true if the kernel may prefer outdated attributes to those in a reply to `thread`.
+    ///
+    /// The caller must then invalidate them. The file counts as contended, so that no further reply
+    /// is cacheable.
+    pub fn begin_fence(&mut self, thread: u32, now: Instant) -> bool {
+        let is_needed = self
+            .unconfirmed
+            .is_some_and(|replies| replies.are_outdated && replies.thread != Some(thread));
+        if is_needed {
+            self.remote_change_at = Some(now);
+            self.asked_at = Some(now);
+            self.other_asked_at = Some(now);
+        }
+        is_needed
+    }
+
+    /// Records that the kernel ignores all replies from before [`KernelView::begin_fence`].
+    pub fn finish_fence(&mut self) {
+        self.unconfirmed = None;
     }
 
     /// Returns true if several threads use this file while another machine changes it.
@@ -167,24 +188,18 @@ impl KernelView {
         self.may_have_older_pages = false;
     }
 
-    /// Records that the kernel may briefly find this file under `name` without a lookup.
-    pub fn handle_kernel_lease(&mut self, name: EntryName, now: Instant) {
-        self.cached_name = Some(CachedName { name, until: now + KERNEL_LEASE_MAX });
-    }
-
-    /// Records this mount's rename of the file. The kernel moves a leased name along with it.
-    pub fn move_cached_name(&mut self, name: &EntryName) {
-        if let Some(kernel_lease) = &mut self.cached_name {
-            kernel_lease.name = name.clone();
-        }
+    /// Records that the kernel may briefly find this file without a lookup.
+    pub fn handle_kernel_lease(&mut self, now: Instant) {
+        self.name_cached_until = Some(now + KERNEL_LEASE_MAX);
     }
 
     /// Marks the kernel's attributes as expired.
     ///
-    /// Returns true if they were still valid, or if an outdated reply may be on its way. The caller
-    /// must then make the kernel drop them.
-    pub fn revoke_attributes(&mut self, now: Instant) -> bool {
-        self.attributes_valid_until.take() > Some(now) || self.awaits_reply()
+    /// Returns true if the kernel got any since the last call, or if an outdated reply may be on its
+    /// way. The caller must then make the kernel drop them. Their age does not matter, because the
+    /// kernel's timer starts only when the thread that asked runs again.
+    pub fn revoke_attributes(&mut self) -> bool {
+        self.attributes_valid_until.take().is_some() || self.awaits_reply()
     }
 
     /// Marks the kernel's pages as outdated.
@@ -224,8 +239,13 @@ impl InodeState {
             modified: self.shown().attributes().modified,
             changed,
         });
+        let thread = self.kernel.recipient.take();
         if !cache_time.is_zero() {
             self.kernel.cacheable = Some(CacheableAttributes { shown_at: now, changed });
+            self.kernel.unconfirmed = Some(match self.kernel.unconfirmed {
+                None => UnconfirmedReplies { thread, are_outdated: false },
+                Some(earlier) => UnconfirmedReplies { thread: None, ..earlier },
+            });
         }
 
         // Twice the cache time, because the kernel starts its timer only when it gets the reply.

@@ -13,6 +13,7 @@ use dfs_core::wire::metadata::{AttributeChange, EditedRange};
 use std::fs::File;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// When the mount has too many dirty ranges, it writes back the files with at least this many.
@@ -72,6 +73,8 @@ pub struct PendingChanges {
     pub(super) reservation: Option<SpaceReservation>,
     /// True if another client has changed the stored file. The next commit combines both changes.
     is_behind: bool,
+    /// The date of the first change to the bytes. Unlike an `Instant`, it shows a suspension.
+    began_at: Option<FileTime>,
     replaces: bool,
     has_offsets: bool,
     publishes: bool,
@@ -110,6 +113,11 @@ impl PendingChanges {
     /// Returns true if any change is at a fixed offset, rather than an `O_APPEND` write.
     pub(super) fn has_offsets(&self) -> bool {
         self.has_offsets
+    }
+
+    /// Returns true if the first change to the bytes is at least `age` old, or the clock has jumped.
+    pub(super) fn is_as_old_as(&self, age: Duration, now: FileTime) -> bool {
+        self.began_at.is_some_and(|time| Duration::from_nanos(now.0.abs_diff(time.0)) >= age)
     }
 
     /// Returns true if the next commit makes a file's new version visible under its name.
@@ -206,6 +214,7 @@ impl Editor<'_> {
     /// Records that the file's bytes changed, and sets its modification time.
     fn modify(&mut self, now: FileTime) {
         self.lifecycle.handle_change();
+        self.pending.began_at.get_or_insert(now);
         self.handle_attributes(
             AttributeChange { modified: Some(now), ..AttributeChange::default() },
             now,

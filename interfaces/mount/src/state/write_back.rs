@@ -6,9 +6,11 @@ use super::view::{CommitPlanner, CommitTracker};
 use crate::error::WriteBackError;
 use crate::job::JobFlag;
 use crate::limit::{
-    FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, STORE_BACKOFF, STORE_DELAY, STORE_POSTPONEMENT,
+    FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, LATE_CHANGE_AGE, STORE_BACKOFF, STORE_DELAY,
+    STORE_POSTPONEMENT,
 };
 use dfs_client::{CommitTries, StagedUpload};
+use dfs_core::types::time::FileTime;
 use rustix::io::Errno;
 use tokio::time::Instant;
 
@@ -245,6 +247,33 @@ impl CommitPlanner<'_> {
     /// Returns true if the file's first commit may or may not have taken effect.
     pub fn is_creation_undecided(&self) -> bool {
         self.pending.has_unfinished_commit() && self.lifecycle.is_local()
+    }
+
+    /// Returns true if the changes must not be combined with others' changes to the same bytes.
+    ///
+    /// Those may be much newer if a write-back has failed or was held up. Appends overwrite nothing,
+    /// and the change of a call that is still waiting is as new as any.
+    pub fn is_late(&self, now: FileTime) -> bool {
+        let pending = &self.pending;
+        let is_delayed =
+            pending.store_error().is_some() || pending.is_as_old_as(LATE_CHANGE_AGE, now);
+        is_delayed && pending.has_offsets() && pending.store.on_failure != OnFailure::Undo
+    }
+
+    /// Returns true if a draft may replace only the version that its programs have seen.
+    ///
+    /// That is the case once a write-back has failed, because any other version may be newer.
+    pub fn is_late_publication(&self) -> bool {
+        self.draft_to_publish().is_some() && self.pending.store_error().is_some()
+    }
+
+    /// Returns true if changes that `cause` has prevented should be saved on the local disk.
+    ///
+    /// That is the case if the mount has promised a retry, or cannot report the loss to a writer.
+    pub fn needs_rescue(&self, cause: WriteBackError) -> bool {
+        cause == WriteBackError::Superseded
+            || self.pending.store_error().is_some()
+            || !self.handles.has_writers()
     }
 
     /// Returns true if a program could still read the changes after a retry.

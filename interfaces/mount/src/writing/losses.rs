@@ -196,18 +196,21 @@ impl Losses {
     /// The file's handles fail until they are closed, and so does its next `fsync`.
     pub fn drop_changes_as_lost(&self, inode: &Inode, lock: &mut WriteLock, cause: WriteBackError) {
         let error = Errno::from(cause);
+        let reason = match cause {
+            WriteBackError::Superseded => "another client has changed the file since".to_owned(),
+            _ => std::io::Error::from(error).to_string(),
+        };
 
-        if inode.state.lock().plan().has_accepted_changes(error) {
-            tracing::error!(
-                file = inode.describe(),
-                cause = %std::io::Error::from(error),
-                "changes to a file were lost"
-            );
+        let is_accepted = inode.state.lock().plan().has_accepted_changes(error);
+        if is_accepted {
+            tracing::error!(file = inode.describe(), cause = %reason, "changes to a file were lost");
         }
 
         let subqueue = inode.state.lock().deferral.subqueue();
         if self.check_subqueue(subqueue) == Err(error) {
             self.keep_for_rescue(inode, "the file was closed while the queue was stopped");
+        } else if is_accepted && inode.state.lock().plan().needs_rescue(cause) {
+            self.keep_for_rescue(inode, &reason);
         }
 
         // Cancel the streaming upload, if any, which the lock guards.

@@ -1,4 +1,4 @@
-//! Saves the files of a stopped write-back queue on the local disk.
+//! Saves dropped changes on the local disk: those of a stopped queue, and of failed retries.
 //!
 //! Each rescue gets a new directory that only the mount's user can enter. It contains `files/`,
 //! with the paths that the files last had in the mount, and `changes.txt`, which lists all dropped
@@ -41,10 +41,15 @@ pub struct SavedRescue {
     pub file_count: usize,
 }
 
+/// Returns true if a directory, which need not exist yet, is inside the mount point.
+pub fn is_hidden(directory: &Path, mount_point: &Path) -> bool {
+    let existing_part = directory.ancestors().find_map(|path| path.canonicalize().ok());
+    existing_part.is_some_and(|path| path.starts_with(mount_point))
+}
+
 /// Creates the directory for rescues, and checks that it is writable and outside the mount point.
 pub fn prepare_directory(directory: &Path, mount_point: &Path) -> io::Result<()> {
-    let existing_part = directory.ancestors().find_map(|path| path.canonicalize().ok());
-    if existing_part.is_some_and(|path| path.starts_with(mount_point)) {
+    if is_hidden(directory, mount_point) {
         return Err(io::Error::other("it is inside the mount point"));
     }
 

@@ -198,7 +198,8 @@ impl WriteBack {
             // bytes.
             let upload = progress.written.clone();
             write_back.losses.handle_failed_write_back(&inode, &mut lock, error, progress);
-            if let (WriteBackError::Final(_), Some(upload)) = (error, upload) {
+            if let Some(upload) = upload.filter(|_| !matches!(error, WriteBackError::Temporary(_)))
+            {
                 write_back.context.client.abort(upload).await;
             }
             Err(error.into())

@@ -143,6 +143,23 @@ impl<'s> Stage<'s> {
         self.step(format_args!("{name} has the mode {mode:o}"), check).await;
     }
 
+    /// Requires that stat(2) shows this size, which may come from the kernel's cache.
+    pub async fn expect_size(&self, program: &Program<'s>, name: &str, size: u64) {
+        let check = async {
+            let actual_size = program.size_at(name).await?;
+            require(actual_size == size, || format!("{actual_size} bytes"))
+        };
+
+        self.step(format_args!("{name} has {size} bytes"), check).await;
+    }
+
+    /// Requires that a mount has dropped this many changes, which `umount` would report.
+    pub async fn expect_dropped_changes(&self, program: &Program<'s>, count: u64) {
+        let actual_count = program.files().status().dropped_changes;
+        let check = async { require(actual_count == count, || format!("{actual_count} changes")) };
+        self.step(format_args!("the mount reports {count} dropped changes"), check).await;
+    }
+
     /// Reads the whole tree through every interface, and unmounts it.
     pub async fn unmount(&self, tree: SharedTree<'s>) {
         self.step("read everything, and unmount", tree.finish()).await;

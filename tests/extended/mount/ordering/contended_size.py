@@ -8,8 +8,6 @@ import sys
 from checks import FIRST, SECOND
 
 APPENDS = 60
-# The first change makes the file contended. The manual allows a stalled thread to miss it.
-UNCHECKED_APPENDS = 5
 AT_EMPTY_PATH = 0x1000
 AT_STATX_DONT_SYNC = 0x4000
 STATX_SIZE = 0x200
@@ -34,7 +32,7 @@ def size_after_open():
 def watch(measure):
     while (expected := stored_size.value) < APPENDS:
         size = measure()
-        assert size >= expected or expected <= UNCHECKED_APPENDS, (measure, size, expected)
+        assert size >= expected, (measure, size, expected)
 
 
 (FIRST / "log").touch()

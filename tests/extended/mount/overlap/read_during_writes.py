@@ -33,6 +33,12 @@ def check_open_descriptor():
     size = os.stat(SECOND / "f").st_size
     content = os.pread(reader, 100, 0)
     assert min(size, len(content)) >= minimum, f"{size} and {content} after {minimum} bytes"
+    assert 0 not in content, content
 
 
-during(append, check_new_descriptor, check_open_descriptor)
+def change_mode():
+    """The reply to a change also tells the kernel the size."""
+    os.fchmod(reader, 0o644)
+
+
+during(append, check_new_descriptor, check_open_descriptor, change_mode)

@@ -11,7 +11,7 @@ use crate::files::source::ReaderSource;
 use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision, list_page};
 use crate::files::transfer::upload::{self, StageRequest};
 use crate::files::tree::Tree;
-use dfs_core::limit::{MERGE_PAUSE_FACTOR, MERGE_PAUSE_MAX_MS};
+use dfs_core::limit::{COMMIT_EXTENTS_MAX, MERGE_PAUSE_FACTOR, MERGE_PAUSE_MAX_MS};
 use dfs_core::transfer::merge::{BlobUsage, JoinCost, MergeStep, is_wasteful, plan_join};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::range::FileSpan;
@@ -112,31 +112,72 @@ pub(super) fn make_space<'a>(
             return Ok(Some(merger.file));
         }
 
-        // The commit would remove these bytes anyway, so punch a hole instead of merging them. A
-        // large removal thus proceeds in parts, as on a local disk.
+        // The commit would remove these bytes anyway, so remove a part first instead of merging it.
         let is_expected_revision =
             commit.expect == Expect::Any || commit.expect == Expect::Revision(file.revision());
-        if is_expected_revision {
-            let whole = Commit::whole(
-                CommitTarget::Inode(file.inode),
-                Expect::Revision(file.revision()),
-                file.size,
-            );
-            let ranges = Vec::from_iter(span.overlap((0..file.size).into()).map(EditedRange::hole));
-            let commit = Commit { ranges, mode: CommitMode::InPlace, ..whole };
+        if !is_expected_revision {
+            return Ok(None);
+        }
 
-            let mut punch_hole = Rewrite {
-                client,
-                file: FileRevision::new(file),
-                commit,
-                staged: StagedUpload::default(),
-            };
-            writer.write(&mut punch_hole).await?;
+        // Truncate from the end, so that an interruption leaves no zeros in place of data.
+        let sizes = truncation_steps(client, &file, commit.size).await?;
+        if sizes.is_empty() {
+            let hole = span.overlap((0..file.size).into());
+            remove(writer, file.size, hole, file).await?;
+            return Ok(None);
+        }
+
+        let mut file = file;
+        for size in sizes.into_iter().rev() {
+            file = remove(writer, size, None, file).await?;
         }
         Ok(None)
     };
 
     Box::pin(async move { unless_gone(merge.await).map(Option::flatten) })
+}
+
+/// Returns ascending sizes beyond `size`, between which a file has few enough extents for a commit.
+async fn truncation_steps(
+    client: &ClientContext,
+    file: &FileInfo,
+    size: u64,
+) -> Result<Vec<u64>, ClientError> {
+    let mut sizes = Vec::new();
+    let mut extent_count = 0;
+    let mut position = size;
+
+    while position < file.size {
+        let page = list_page(client, file.revision(), (position..file.size).into()).await?;
+        for extent in &page.extents {
+            extent_count += 1;
+            if extent_count % (COMMIT_EXTENTS_MAX / 2) == 0 {
+                sizes.push(extent.offset);
+            }
+        }
+        position = page.end;
+    }
+    Ok(sizes)
+}
+
+/// Sets a file's size and punches a hole, unless the file has changed. Returns its new state.
+async fn remove(
+    writer: FileWriter<'_>,
+    size: u64,
+    hole: Option<FileSpan>,
+    file: FileInfo,
+) -> Result<FileInfo, ClientError> {
+    let whole =
+        Commit::whole(CommitTarget::Inode(file.inode), Expect::Revision(file.revision()), size);
+    let ranges = Vec::from_iter(hole.map(EditedRange::hole));
+
+    let mut removal = Rewrite {
+        client: writer.client,
+        file: FileRevision::new(file),
+        commit: Commit { ranges, mode: CommitMode::InPlace, ..whole },
+        staged: StagedUpload::default(),
+    };
+    Ok(writer.write(&mut removal).await?.file)
 }
 
 /// Frees a file's mostly unused blobs by rewriting the parts that are still in use.

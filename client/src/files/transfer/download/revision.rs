@@ -125,6 +125,42 @@ impl FileRevision {
         Ok(None)
     }
 
+    /// Returns true if `spans`, which must be sorted, have the same extents as in `earlier`.
+    ///
+    /// Without an earlier revision, they must be holes. This bypasses the cache, which follows only
+    /// one revision of a file.
+    pub(crate) async fn keeps_extents(
+        &self,
+        client: &ClientContext,
+        earlier: Option<&FileRevision>,
+        spans: &[FileSpan],
+    ) -> Result<bool, ClientError> {
+        let end = spans.last().map_or(0, |span| span.end());
+        let list = async |file: Option<&FileRevision>, offset| match file {
+            None => Ok(ExtentList { extents: Vec::new(), end: u64::MAX }),
+            Some(file) => match file.implicit_page() {
+                Some(page) => Ok(page),
+                None => list_page(client, file.info.revision(), (offset..end).into()).await,
+            },
+        };
+
+        let mut position = 0;
+        while let Some(next_span) = spans.iter().find(|span| span.end() > position) {
+            let start = position.max(next_span.offset);
+            let page = list(Some(self), start).await?;
+            let earlier_page = list(earlier, start).await?;
+            position = page.end.min(earlier_page.end);
+
+            let mut parts = spans.iter().filter_map(|span| span.overlap((start..position).into()));
+            if parts
+                .any(|part| segments(&page.extents, part) != segments(&earlier_page.extents, part))
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Returns all extents in file order, without caching them.
     pub(crate) async fn all_extents(
         &self,

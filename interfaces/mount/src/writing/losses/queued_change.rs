@@ -203,12 +203,17 @@ impl Losses {
         files
     }
 
-    /// With write-back, keeps the pending changes of a file for the rescue, before they are lost.
+    /// Keeps the pending changes of a file for the rescue, before they are lost.
     pub(super) fn keep_for_rescue(&self, inode: &Inode, reason: &str) {
-        let subqueue = inode.state.lock().deferral.subqueue();
+        // Without write-back, a subqueue stands for a thread, but a rescue names a user.
+        let subqueue = if self.context.writes_back() {
+            inode.state.lock().deferral.subqueue()
+        } else {
+            SubqueueId(self.context.owner().user)
+        };
         let files = self.files_to_rescue(inode);
 
-        if self.context.writes_back() && !files.is_empty() {
+        if !files.is_empty() {
             let change = format!("write {}", inode.describe());
             self.queue_losses.lock().add_dropped(subqueue, change, files, reason.to_owned());
             self.loss_signal.notify_one();
@@ -284,7 +289,9 @@ impl Losses {
             };
             let changes = rescue.changes.len() as u32;
             let reason = rescue.reason.clone();
-            tracing::error!(user, changes, %reason, "a write-back queue stopped and lost changes");
+            if self.check_subqueue(SubqueueId(user)).is_err() {
+                tracing::error!(user, changes, %reason, "a write-back queue stopped and lost changes");
+            }
 
             let saved_files = self.save(rescue, user).await as u32;
             reports.push(ReportStoppedQueue { local_user: user, changes, saved_files, reason });
@@ -295,17 +302,19 @@ impl Losses {
     /// Saves a rescue if the mount has a directory for that. Returns the number of saved files.
     async fn save(&self, rescue: Rescue, user: u32) -> usize {
         let Some(parent) = self.context.settings.rescue_directory.clone() else { return 0 };
-        let outcome = self.context.world.scope.blocking(move || rescue.save(&parent, user)).await;
+        let fallback = self.context.settings.temporary_directory.clone();
+        let save = move || rescue.save(&parent, user).or_else(|_| rescue.save(&fallback, user));
+        let outcome = self.context.world.scope.blocking(save).await;
 
         match outcome.unwrap_or_else(|killed| Err(killed.into())) {
             Ok(saved) => {
                 let directory = saved.directory.display().to_string();
-                tracing::error!(files = saved.file_count, %directory, "saved the queued files");
+                tracing::error!(files = saved.file_count, %directory, "saved the unstored files");
                 self.queue_losses.lock().handle_rescued(directory);
                 saved.file_count
             }
             Err(error) => {
-                tracing::error!(%error, "could not save the files of the stopped queue");
+                tracing::error!(%error, "could not save the unstored files");
                 0
             }
         }

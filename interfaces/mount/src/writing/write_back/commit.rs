@@ -4,7 +4,9 @@ use super::WriteBack;
 use crate::error::WriteBackError;
 use crate::inode::Inode;
 use crate::state::WriteBackProgress;
-use dfs_client::{ClientError, FileChange, FileTarget, Merging, StagedUpload};
+use dfs_client::{
+    ClientError, FileChange, FileInfo, FileRevision, FileTarget, Merging, StagedUpload,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, ListEntry};
 use rustix::io::Errno;
@@ -132,7 +134,9 @@ impl PendingCommit<'_> {
                         .admit_substitute(self.inode, &file)
                         .map_err(WriteBackError::Final)?;
                 }
+                self.check_late_changes(&file).await?;
                 self.inode.state.lock().commits().handle_conflict(file);
+                self.inode.state.lock().kernel.handle_remote_change(Instant::now());
                 Ok(())
             }
             Some(ListEntry::Directory(_)) => Err(Errno::ISDIR),
@@ -145,18 +149,48 @@ impl PendingCommit<'_> {
         outcome.map_err(WriteBackError::Final)
     }
 
+    /// Fails if the pending changes are late, and would undo a write or a truncation in `current`.
+    async fn check_late_changes(&self, current: &FileInfo) -> Result<(), WriteBackError> {
+        let context = &self.write_back.context;
+        let (base, ranges) = {
+            let state = self.inode.state.lock();
+            if !state.plan().is_late(context.now()) {
+                return Ok(());
+            }
+            (state.base().cloned(), state.plan().edited_ranges())
+        };
+
+        let spans: Vec<_> = ranges.iter().map(|range| range.span).collect();
+        let is_truncated = base.as_ref().is_some_and(|base| current.size < base.info.size);
+        let current = FileRevision::new(current.clone());
+        let comparison = Box::pin(context.client.is_untouched(&current, base.as_deref(), &spans));
+        if !is_truncated && comparison.await? { Ok(()) } else { Err(WriteBackError::Superseded) }
+    }
+
     /// Makes a file's new version inherit the mode and the owner of the version that it replaces.
     ///
     /// Fetches that version again, because another machine may have changed or replaced it. The
     /// commit then replaces only the version that was checked here.
     async fn inherit(&self, commit: &mut Commit<()>) -> Result<(), WriteBackError> {
         let path = match &commit.target {
-            CommitTarget::Path(path, _) if commit.expect != Expect::Absent => path.clone(),
+            CommitTarget::Path(path, _) if commit.expect == Expect::Any => path.clone(),
             _ => return Ok(()),
         };
+        let is_late = self.inode.state.lock().plan().is_late_publication();
+        let known_version = self.inode.state.lock().substitution.checked_version();
+
         let old_version =
             match self.write_back.context.client.tree().find(FileTarget::Path(path)).await? {
+                // An earlier try may have stored that version. The cluster then repeats its reply,
+                // and refuses the commit otherwise.
+                Some(ListEntry::File(file)) if is_late && Some(file.inode) != known_version => {
+                    commit.expect = Expect::Absent;
+                    return Ok(());
+                }
                 Some(ListEntry::File(file)) => file,
+                None if is_late && known_version.is_some() => {
+                    return Err(WriteBackError::Superseded);
+                }
                 Some(ListEntry::Directory(_)) => return Err(WriteBackError::Final(Errno::ISDIR)),
                 None => {
                     commit.expect = Expect::Absent;
@@ -217,6 +251,10 @@ impl FileChange for PendingCommit<'_> {
 
     /// Prepares a retry after the commit conflicted with another client's change.
     async fn rebase(&mut self, _: ClientError) -> Result<(), CommitError> {
+        if self.inode.state.lock().plan().is_late_publication() {
+            return Err(WriteBackError::Superseded.into());
+        }
+
         let must_catch_up = self
             .inode
             .state

@@ -855,9 +855,11 @@ fn is_expected(user: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
         // To a stranger, an id must look as if it did not exist.
         ("stranger", ..) => {
             matches!(refusal, Some(Refusal::NotFound | Refusal::DirectoryGone))
-                || answer
-                    .as_ref()
-                    .is_ok_and(|reply| reply == "[]" || reply.contains("entry: None, rights: {}"))
+                || answer.as_ref().is_ok_and(|reply| {
+                    reply == "[]"
+                        || reply.contains("entry: None, rights: {}")
+                        || reply.contains("lost: [], doubtful: []")
+                })
         }
         ("reader", Requirement::Write, _) | (_, Requirement::Manage, _) => is_denied,
         // Mirror requests may be refused, because the directory is not part of a mirror.

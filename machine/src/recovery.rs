@@ -315,7 +315,10 @@ impl Recovery {
     ) -> Result<RecoveredState, NotRecovered> {
         let mut request = self.request.clone();
         request.admin = admin.map(|admin| admin.record.clone());
-        request.wrapping_key = self.root.as_ref().and_then(RecoveryKey::wrapping_key);
+        let local_root = RecoveryKey::next_to(&settings.ca);
+        let root = self.root.as_ref().or(local_root.as_ref());
+        request.wrapping_key = root.and_then(RecoveryKey::wrapping_key);
+        request.root_key = root.and_then(RecoveryKey::private_key);
         if let Some(file) = machine {
             request.cluster = Some(file.cluster);
             request.storage.extend(file.nodes_of(Role::Storage).map(|node| Destination {

@@ -9,6 +9,7 @@ use crate::Notes;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, local_file};
+use dfs_core::model::PrivateKey;
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
@@ -59,6 +60,15 @@ impl RecoveryKey {
         })
     }
 
+    /// Returns the recovery key in `ca.key` next to the root certificate `ca`, if there is one.
+    ///
+    /// A local cluster keeps it there.
+    pub(crate) fn next_to(ca: &Path) -> Option<RecoveryKey> {
+        let key = IdentityPart::Key.read(&ca.with_file_name("ca.key")).ok()?;
+        let certificate = std::fs::read_to_string(ca).ok()?;
+        Authority::from_recovery_pem(&(key + &certificate)).ok().map(RecoveryKey)
+    }
+
     /// Writes the key durably, with mode 0600.
     pub fn write(&self, path: &Path) -> Result<(), Failure> {
         local_file::replace(path, format!("{HEADING}{}", self.0.recovery_pem()).as_bytes(), 0o600)
@@ -72,6 +82,11 @@ impl RecoveryKey {
     /// Derives the key that wraps the data keys and seals the backups of an encrypted cluster.
     pub fn wrapping_key(&self) -> Option<EncryptionKey> {
         self.0.wrapping_key()
+    }
+
+    /// Returns the private key, which decrypts the secret of the access keys in a backup.
+    pub(crate) fn private_key(&self) -> Option<PrivateKey> {
+        self.0.private_key()
     }
 
     /// Fails unless this recovery key belongs to the root certificate `root`, given in DER.

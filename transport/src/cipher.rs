@@ -6,6 +6,10 @@
 //!
 //! To *seal* is to encrypt and authenticate, and to *open* is to verify and decrypt (RFC 5116).
 
+mod root;
+
+pub use root::{open_with_root, seal_for_root};
+
 use crate::world::Entropy;
 use dfs_core::model::encryption::{EncryptionKey, Salt, Seal, SealedValue, Tag, WrappedKey};
 use dfs_core::types::id::{ClusterId, NodeId, StoreId};
@@ -25,6 +29,8 @@ pub enum Purpose {
     TemporaryFile,
     /// A page of the revocation list, under the wrapping key.
     Revocations,
+    /// A secret, under a key that is agreed with the root key.
+    RootSecret,
 }
 
 impl Purpose {
@@ -36,6 +42,7 @@ impl Purpose {
             Purpose::Record => b"dfs record\0",
             Purpose::TemporaryFile => b"dfs temporary file\0",
             Purpose::Revocations => b"dfs revocations\0",
+            Purpose::RootSecret => b"dfs root secret\0",
         }
     }
 }

@@ -146,9 +146,12 @@ impl PeerValidator {
                     Revoked::IssuersBefore(history) => list.histories.insert(*history),
                     // These entries do not concern certificates. `false` only matches `insert`'s
                     // type.
-                    Revoked::AccessKey(..) | Revoked::Rights { .. } | Revoked::Privilege { .. } => {
-                        false
-                    }
+                    Revoked::AccessKey(..)
+                    | Revoked::Rights { .. }
+                    | Revoked::Privilege { .. }
+                    | Revoked::Retention { .. }
+                    | Revoked::Locking { .. }
+                    | Revoked::Unlisted { .. } => false,
                 };
             }
         }

@@ -446,6 +446,9 @@ impl KeyGate {
             let verdict = meta::judge_key(view, &candidate)?;
             if lists == RevocationLists::Required && verdict != KeyVerdict::Unknown {
                 meta::check_lists_returned(view, Some(key))?;
+                if matches!(candidate.holder.role, Role::Client | Role::Gateway) {
+                    meta::check_rights_confirmed(view)?;
+                }
             }
             let revocation = match verdict {
                 KeyVerdict::New => meta::plan_superseded_key(view, &candidate)?,

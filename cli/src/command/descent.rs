@@ -73,9 +73,7 @@ pub async fn finish(client: &Client, prepared: PreparedDescent) -> Result<(), Fa
     report(&descendants.map_err(add_hint)?, "revoked");
 
     if !untraced.is_empty() {
-        note(
-            "others have given these rights since then; a thief can act under another name, so check them:",
-        );
+        note("others who are entitled to do so have given these rights since then; check them:");
         for info in &untraced {
             note(format_args!("  kept: {}", describe(info)));
         }

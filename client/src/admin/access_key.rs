@@ -123,7 +123,7 @@ impl AccessKeys<'_> {
 
     /// Returns the cluster secret, from which each key's secret is derived.
     ///
-    /// Backups do not contain it. Needs an administrator.
+    /// Backups contain it only encrypted for the recovery key. Needs an administrator.
     pub async fn export_secret(self) -> Result<KeySecret, ClientError> {
         self.0.leader.ask(&ExportKeySecret {}, Subject::Cluster).await
     }

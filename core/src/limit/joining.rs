@@ -45,6 +45,12 @@ pub const RESERVED_REVOCATIONS_MAX: u64 = 1000;
 ///
 /// The rest of the list stays free for revoked keys and removed users.
 pub const ADMIN_REVOCATIONS_MAX: u64 = super::REVOCATIONS_MAX / 4 * 3;
+/// Length at which the revocation list stops recording the locks of versions, which can be many.
+pub const LOCK_REVOCATIONS_MAX: u64 = super::REVOCATIONS_MAX / 4;
+/// How long one entry of the revocation list stands for the withdrawals that do not fit.
+pub const UNLISTED_PERIOD_MS: u64 = super::DAY_MS;
+/// Length from which such an entry stands for all later ones, so that these entries are bounded.
+pub const UNLISTED_FOR_GOOD_FROM: u64 = super::REVOCATIONS_MAX / 10 * 9;
 /// Maximum number of nodes that one request adds to a host, and of ports that one request probes.
 pub const JOINED_NODES_MAX: usize = 128;
 /// Maximum difference between the clocks of a joining machine and the leader, in milliseconds.

@@ -37,12 +37,20 @@ const BASE_BYTES_PER_MS_MIN: u64 = 10_000;
 const LAG_ENTRIES_MAX: u64 = 1_000;
 /// The maximum age of such a backup, in milliseconds.
 const LAGGING_AGE_MS: u64 = 15_000;
+/// The maximum age of a backup that lacks an entry which protects data, in milliseconds.
+const URGENT_AGE_MS: u64 = 2_000;
 
 /// Returns how old a backup may get before the Raft log moves too far ahead, in milliseconds.
 #[must_use]
 pub fn age_limit_for_lag_ms(last_index: Option<u64>, applied_index: u64) -> u64 {
     let lag = last_index.map_or(0, |index| applied_index.saturating_sub(index));
     if lag >= LAG_ENTRIES_MAX { LAGGING_AGE_MS } else { u64::MAX }
+}
+
+/// Returns how old a backup may get if it must reach the log index `urgent`, in milliseconds.
+#[must_use]
+pub fn age_limit_for_urgent_ms(last_index: Option<u64>, urgent: Option<u64>) -> u64 {
+    if last_index < urgent { URGENT_AGE_MS } else { u64::MAX }
 }
 
 /// What the leader knows about a registered storage node, apart from its backups.

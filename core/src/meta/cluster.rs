@@ -18,4 +18,5 @@ pub mod request;
 pub mod returned_lists;
 pub mod revocation;
 pub mod storage_nodes;
+pub mod unlisted;
 pub mod upgrade;

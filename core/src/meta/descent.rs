@@ -8,8 +8,8 @@
 //! invitations and access keys of a revoked key or removed user, and the keys of a removed host.
 //! This module predicts those, and decides which other credentials to revoke.
 
-use crate::model::{ADMINISTRATORS, Maker, Principal};
-use crate::types::id::{KeyId, NodeName, Role};
+use crate::model::{ADMINISTRATORS, EVERYONE, Maker, Principal, Privilege, Revoked, Right};
+use crate::types::id::{InodeId, KeyId, NodeName, Role};
 use crate::types::time::WallTime;
 use crate::wire::metadata::{Credential, CredentialInfo, Grant};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +71,8 @@ pub struct Descent {
     pub ancestor: Ancestor,
     /// Descendants that were created at or after this time are revoked too.
     ///
-    /// If the ancestor is an administrator, so is all that anybody has made in the console since.
+    /// If the ancestor is or was an administrator, so is all that anybody has made in the console
+    /// since. So are the grants since then whose makers are left without the right to make them.
     pub made_since: Option<WallTime>,
     /// The key of the operator.
     pub caller: KeyId,
@@ -79,6 +80,22 @@ pub struct Descent {
     ///
     /// Gateways always count as running, because the cluster does not know their state.
     pub running: BTreeSet<NodeName>,
+    /// The users who have left the group `administrators`. A thief may have removed them.
+    pub former_administrators: BTreeSet<String>,
+    /// The owner of each bucket.
+    pub bucket_owners: BTreeMap<InodeId, String>,
+}
+
+/// Returns the users who have left the group `administrators`, according to the revocation list.
+#[must_use]
+pub fn former_administrators(list: Vec<Revoked>) -> BTreeSet<String> {
+    let users = list.into_iter().filter_map(|entry| match entry {
+        Revoked::Privilege { privilege: Privilege::Membership(membership), limit: 0, .. } => {
+            (membership.group == ADMINISTRATORS).then_some(membership.user)
+        }
+        _ => None,
+    });
+    users.collect()
 }
 
 impl Descent {
@@ -106,7 +123,9 @@ impl Descent {
 
         // An administrator can sign in as anybody, and then erase the trace: only the latest maker
         // of a password is known. So after such a theft, no sign-in can be trusted.
-        let has_administrator = all.iter().any(|info| is_administrator_among(info, &makers));
+        let mut former_keys = self.former_administrators.iter().map(|user| KeyId::of_sign_in(user));
+        let has_administrator = former_keys.any(|key| makers.contains(&key))
+            || all.iter().any(|info| is_administrator_among(info, &makers));
         let is_suspect = |info: &CredentialInfo| {
             has_administrator
                 && self.is_recent(info)
@@ -124,8 +143,11 @@ impl Descent {
                 || is_suspect(info)
                 || info.maker.key().is_some_and(|maker| makers.contains(&maker))
         };
-        let mut descendants: Vec<Descendant> = (all.iter().filter(descends))
-            .map(|info| Descendant { fate: self.fate(info, &roots), info: info.clone() })
+        let ends = |info: &CredentialInfo| descends(&info) && self.fate(info, &roots).ends();
+        let unfounded = self.unfounded_grants(all, ends);
+        let mut descendants: Vec<Descendant> = (all.iter().enumerate())
+            .filter(|(position, info)| descends(info) || unfounded.contains(position))
+            .map(|(_, info)| Descendant { fate: self.fate(info, &roots), info: info.clone() })
             .collect();
 
         // Revoking a key because of `made_since` also revokes the invitations and access keys that
@@ -145,11 +167,60 @@ impl Descent {
         descendants
     }
 
+    /// Returns the positions in `all` of the recent grants whose makers are left without `manage`.
+    ///
+    /// A thief can pass `manage` on, use it under another name, and withdraw it. No record then
+    /// leads to the ancestor, so a recent grant must rest on rights that stay.
+    fn unfounded_grants(
+        &self,
+        all: &[CredentialInfo],
+        ends: impl Fn(&CredentialInfo) -> bool,
+    ) -> BTreeSet<usize> {
+        let mut authority = Authority::default();
+        let mut doubtful = BTreeMap::new();
+        for (position, info) in all.iter().enumerate() {
+            match (&info.credential, &info.maker) {
+                (Credential::UserKey(key, holder), _) if holder.role == Role::Client => {
+                    authority.client_keys.insert(*key);
+                }
+                _ if ends(info) => {}
+                (Credential::Membership(membership), _) => {
+                    authority.memberships.insert((&*membership.user, &*membership.group));
+                }
+                (Credential::Grant(grant), Maker::Key { key, name }) if self.is_recent(info) => {
+                    // The owner of a bucket has its rights without anybody's grant.
+                    let is_owner = self.bucket_owners.get(&grant.directory) == Some(name);
+                    if is_owner {
+                        authority.add(grant);
+                    } else {
+                        doubtful.insert(position, (grant, *key, name));
+                    }
+                }
+                (Credential::Grant(grant), _) => authority.add(grant),
+                _ => {}
+            }
+        }
+
+        // Each grant that is found to be justified can justify others.
+        loop {
+            let doubtful_before = doubtful.len();
+            doubtful.retain(|_, (grant, key, name)| {
+                let is_justified = authority.allows(*key, name, grant);
+                if is_justified {
+                    authority.add(grant);
+                }
+                !is_justified
+            });
+            if doubtful.len() == doubtful_before {
+                return doubtful.into_keys().collect();
+            }
+        }
+    }
+
     /// Lists the rights and ways to sign in that were given since [`Self::made_since`], and that
     /// [`Self::plan`] omits.
     ///
-    /// A thief can pass a right on, use it under another name, and withdraw it. No record then
-    /// leads to the ancestor, so only the operator can judge these.
+    /// Their makers were entitled to them, but the operator may know of further stolen credentials.
     #[must_use]
     pub fn untraced(&self, all: &[CredentialInfo]) -> Vec<CredentialInfo> {
         let planned: BTreeSet<_> =
@@ -232,6 +303,46 @@ impl Descent {
         } else {
             Fate::Stays
         }
+    }
+}
+
+/// Who may make grants, according to the credentials that can be trusted.
+#[derive(Default)]
+struct Authority<'a> {
+    /// The keys whose role does not pass every check.
+    client_keys: BTreeSet<KeyId>,
+    /// Pairs of a user and a group.
+    memberships: BTreeSet<(&'a str, &'a str)>,
+    /// The holders of `manage`, by the path of the directory without a final slash.
+    managers: BTreeMap<&'a [u8], Vec<&'a Principal>>,
+}
+
+impl<'a> Authority<'a> {
+    fn add(&mut self, grant: &'a Grant) {
+        if grant.rights.has(Right::Manage) {
+            let path = grant.name.strip_suffix(b"/").unwrap_or(&grant.name);
+            self.managers.entry(path).or_default().push(&grant.principal);
+        }
+    }
+
+    /// Returns true if `user`, who acted with `key`, may make `grant`.
+    fn allows(&self, key: KeyId, user: &str, grant: &Grant) -> bool {
+        let is_member = |group: &str| self.memberships.contains(&(user, group));
+        let is_admin = if key == KeyId::of_sign_in(user) {
+            is_member(ADMINISTRATORS)
+        } else {
+            !self.client_keys.contains(&key)
+        };
+
+        let path: &[u8] = &grant.name;
+        let ends = (0..=path.len()).filter(|end| path.get(*end).is_none_or(|byte| *byte == b'/'));
+        let mut managers =
+            ends.chain([0]).filter_map(|end| self.managers.get(&path[..end])).flatten();
+        is_admin
+            || managers.any(|principal| match principal {
+                Principal::User(name) => name == user,
+                Principal::Group(group) => group == EVERYONE || is_member(group),
+            })
     }
 }
 

@@ -13,9 +13,11 @@ use crate::meta::state::BUCKETS;
 use crate::meta::table::{StateError, StateReader};
 use crate::model::refusal::Refusal;
 use crate::model::{
-    BucketAcl, BucketChange, ChangeBucket, ChangeGrant, CreateBucket, Right, Rights,
+    BucketAcl, BucketChange, ChangeBucket, ChangeGrant, CreateBucket, Privilege, Revoked, Right,
+    Rights,
 };
 use crate::policy;
+use crate::types::time::ClusterTime;
 
 /// A request that can give broad rights where its author has named narrow ones.
 pub trait GrantingRequest: Sized {
@@ -112,4 +114,16 @@ pub fn refusal_for(sender: FormatLevel, mut refusal: Refusal) -> Refusal {
         *right = right.main();
     }
     refusal
+}
+
+/// Returns a page of the revocation list that a build with the newest level `sender` can decode.
+///
+/// Clients count the entries, so each newer one is replaced by one that they do not show.
+#[must_use]
+pub fn revocations_for(sender: FormatLevel, mut entries: Vec<Revoked>) -> Vec<Revoked> {
+    for entry in entries.iter_mut().filter(|entry| entry.level() > sender) {
+        let privilege = Privilege::Login(String::new());
+        *entry = Revoked::Privilege { privilege, limit: 1, time: ClusterTime(0) };
+    }
+    entries
 }

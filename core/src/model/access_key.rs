@@ -230,7 +230,7 @@ pub struct RevokeAccessKey {
 
 /// The master secret from which the secrets of all access keys are derived.
 ///
-/// Only metadata nodes have it, and backups do not contain it.
+/// Only metadata nodes have it. Backups contain it only encrypted for the recovery key.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeySecret(pub [u8; 32]);
 

@@ -2,7 +2,7 @@
 //!
 //! See ADR 0054.
 
-use super::{AccessKeyId, KeyHolder, Principal, Rights};
+use super::{AccessKeyId, KeyHolder, Principal, Rights, WithdrawalKind};
 use crate::types::id::{InodeId, KeyId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -96,6 +96,15 @@ pub struct AdmitKey {
 pub struct SkipRevocationLists {
     /// The nodes.
     pub nodes: Vec<NodeId>,
+}
+
+/// Accepts the recovered rights or locks, although the recovery may have lost withdrawals.
+///
+/// Returns false if the cluster was not waiting for that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfirmRecovery {
+    /// What the administrator has checked.
+    pub kind: WithdrawalKind,
 }
 
 /// Records the host on which the sender's key was generated.

@@ -85,6 +85,15 @@ impl SealedValue {
     }
 }
 
+/// A secret that is encrypted for the cluster's root key, of which the cluster has the public half.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealedForRoot {
+    /// The public half of the one-time X25519 key.
+    pub sender: [u8; 32],
+    /// The secret.
+    pub value: SealedValue,
+}
+
 /// A store's data key, encrypted with the cluster's wrapping key.
 ///
 /// It is bound to the cluster's id, the node's number and the store's id.

@@ -284,7 +284,7 @@ pub struct Digests {
 }
 
 /// The S3 retention mode, which decides whether a retention can end early.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RetentionMode {
     /// A caller with the `manage` right can explicitly bypass the retention.
     Governance,
@@ -296,7 +296,7 @@ pub enum RetentionMode {
 ///
 /// The retention ends only when the wall clock has reached that time and its full duration has also
 /// passed in cluster time. So a wrong clock cannot end it early.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ObjectRetention {
     /// Whether the retention can be bypassed.
     pub mode: RetentionMode,

@@ -1,7 +1,8 @@
 //! The entries of the revocation list.
 
-use super::{AccessKeyId, GroupMembership, Principal, Rights};
-use crate::types::id::{History, InodeId, KeyId, NodeId, NodeName};
+use super::{AccessKeyId, GroupMembership, Locking, ObjectRetention, Principal, Rights};
+use crate::format::FormatLevel;
+use crate::types::id::{CommitNumber, History, InodeId, KeyId, NodeId, NodeName};
 use crate::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -49,9 +50,82 @@ pub enum Revoked {
         /// When the privilege changed.
         time: ClusterTime,
     },
+    /// A retention that an existing version got. A recovery never leaves it with a weaker one.
+    Retention {
+        /// The version.
+        version: LockedVersion,
+        /// The retention.
+        retention: ObjectRetention,
+        /// Its minimum length in milliseconds of cluster time.
+        length_ms: u64,
+    },
+    /// A bucket's object lock configuration. Only the latest entry of each bucket counts.
+    Locking {
+        /// The bucket's directory.
+        bucket: InodeId,
+        /// The configuration.
+        locking: Locking,
+        /// The longest retention that the bucket allows, if it has a limit.
+        days_max: Option<u64>,
+        /// When the configuration changed.
+        time: ClusterTime,
+    },
+    /// Stands for withdrawals that did not fit in the list.
+    Unlisted {
+        /// What was withdrawn.
+        kind: WithdrawalKind,
+        /// The entry covers all such withdrawals up to this time.
+        until: ClusterTime,
+    },
+}
+
+/// Identifies an object version, which keeps its inode when a newer one replaces it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LockedVersion {
+    /// The file.
+    pub inode: InodeId,
+    /// The commit that created the version.
+    pub created: CommitNumber,
+}
+
+/// The kinds of withdrawals that a recovery can lose if the revocation list lacks them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum WithdrawalKind {
+    /// Revoked access keys, withdrawn rights and privileges, and the lock settings of buckets.
+    Rights,
+    /// The retentions and legal holds of existing versions.
+    Locks,
+}
+
+impl WithdrawalKind {
+    /// All kinds.
+    pub const ALL: [WithdrawalKind; 2] = [WithdrawalKind::Rights, WithdrawalKind::Locks];
+}
+
+impl fmt::Display for WithdrawalKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            WithdrawalKind::Rights => "rights",
+            WithdrawalKind::Locks => "locks",
+        })
+    }
 }
 
 impl Revoked {
+    /// Returns the lowest format level whose builds can decode the entry.
+    #[must_use]
+    pub fn level(&self) -> FormatLevel {
+        match self {
+            Revoked::Retention { .. }
+            | Revoked::Locking { .. }
+            | Revoked::Unlisted { .. }
+            | Revoked::Privilege {
+                privilege: Privilege::Deletion(_) | Privilege::Local(_), ..
+            } => FormatLevel::RELEASE_0_5,
+            _ => FormatLevel::BASE,
+        }
+    }
+
     /// Returns true if the entry can contain a name that somebody chose.
     #[must_use]
     pub fn has_name(&self) -> bool {
@@ -88,6 +162,10 @@ pub enum Privilege {
     Password(String),
     /// The person whose issuer and subject have this hash may sign in, under any name.
     SignIn(String),
+    /// This version has no legal hold.
+    Deletion(LockedVersion),
+    /// This user is bound to no provider, and so never pauses.
+    Local(String),
 }
 
 impl fmt::Display for Privilege {
@@ -105,6 +183,8 @@ impl fmt::Display for Privilege {
             Privilege::SignIn(hash) => write!(f, "sign-in of the person with the hash {hash}"),
             Privilege::Binding(user) => write!(f, "{user}'s binding to a provider"),
             Privilege::PublicAccess(bucket) => write!(f, "public access to #{bucket}"),
+            Privilege::Deletion(version) => write!(f, "deletion of #{}", version.inode),
+            Privilege::Local(user) => write!(f, "{user} as a local user"),
         }
     }
 }
@@ -124,6 +204,9 @@ impl fmt::Display for Revoked {
             }
             Revoked::Privilege { privilege, limit: 0, .. } => privilege.fmt(f),
             Revoked::Privilege { privilege, limit, .. } => write!(f, "{privilege} above {limit}"),
+            Revoked::Retention { version, .. } => write!(f, "retention of #{}", version.inode),
+            Revoked::Locking { bucket, .. } => write!(f, "object lock of #{bucket}"),
+            Revoked::Unlisted { kind, .. } => write!(f, "{kind} that did not fit in the list"),
         }
     }
 }

@@ -142,6 +142,7 @@ impl Cost {
                 "s3 bucket",
                 "s3 presign",
                 "s3 secret",
+                "meta confirm",
                 "df",
                 "nodes",
                 "nodes activate",

@@ -9,6 +9,7 @@ mod kind;
 pub use kind::{Finder, Impact, ProblemKind, Severity};
 
 use crate::format::FormatLevel;
+use crate::model::WithdrawalKind;
 use crate::model::refusal::Refusal;
 use crate::model::{BucketName, WaitReason};
 use crate::placement::erasure::CodingObstacle;
@@ -187,6 +188,8 @@ pub enum Problem {
     ///
     /// Only administrators get the names of the first ones.
     BucketModesOpen(u64, Vec<BucketName>),
+    /// A recovery may have lost withdrawals of this kind, and waits for an administrator.
+    RecoveryUnconfirmed(WithdrawalKind),
 }
 
 impl Problem {
@@ -224,6 +227,8 @@ impl Problem {
             Problem::IssuerLost => ProblemKind::IssuerLost,
             Problem::KeysUnknown(_) => ProblemKind::KeysUnknown,
             Problem::RevocationsAwaited(_) => ProblemKind::RevocationsAwaited,
+            Problem::RecoveryUnconfirmed(WithdrawalKind::Rights) => ProblemKind::RightsUnconfirmed,
+            Problem::RecoveryUnconfirmed(WithdrawalKind::Locks) => ProblemKind::LocksUnconfirmed,
             Problem::KeysWaiting(_) => ProblemKind::KeysWaiting,
             Problem::KeysExpire(_) => ProblemKind::KeysExpire,
             Problem::BucketModesOpen(..) => ProblemKind::BucketModesOpen,

@@ -146,7 +146,8 @@ pub struct StateTables {
     /// The directories whose purgeable trash exceeds their quota.
     pub excess_trash: BTreeSet<InodeId>,
     /// The first item that each directory's quota does not spare, and the total of those before it.
-    pub spared_trash: BTreeMap<InodeId, dfs_core::meta::inspect::SparedTrash>,
+    pub sorted_trash: BTreeMap<InodeId, dfs_core::meta::inspect::SortedTrash>,
+    pub trash_queues: BTreeMap<(InodeId, String, u64), TrashKey>,
     /// The trash beyond each directory's bound.
     pub overdrafts: BTreeMap<InodeId, Overdraft>,
     /// The disk space of each blob that only the trash refers to.
@@ -430,10 +431,17 @@ impl StateTables {
             Some(StateRecord::TrashBelow(key, row)) => {
                 set_row(&mut self.trash_below, key, row, exists)
             }
-            Some(StateRecord::SparedTrash(key, row)) => {
-                set_row(&mut self.spared_trash, key, row, exists)
+            Some(StateRecord::SortedTrash(key, row)) => {
+                set_row(&mut self.sorted_trash, key, row, exists)
             }
-            Some(StateRecord::ReservedRevocations(..)) => {}
+            Some(StateRecord::TrashQueue(key, row)) => {
+                set_row(&mut self.trash_queues, key, row, exists)
+            }
+            Some(
+                StateRecord::ReservedRevocations(..)
+                | StateRecord::SealedSecret(..)
+                | StateRecord::UnconfirmedRecovery(..),
+            ) => {}
             Some(StateRecord::ExcessTrash(key, ())) => set_key(&mut self.excess_trash, key, exists),
             Some(StateRecord::Overdraft(key, row)) => {
                 set_row(&mut self.overdrafts, key, row, exists)

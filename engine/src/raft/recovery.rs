@@ -24,14 +24,15 @@ use dfs_core::format::LevelRange;
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
 use dfs_core::meta;
 use dfs_core::meta::survey::{Candidate, Doubt, Survey};
-use dfs_core::model::RecoveryAdmin;
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::token::TokenSecret;
+use dfs_core::model::{KeySecret, PrivateKey, RecoveryAdmin};
 use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::{ClusterId, History, NodeId, NodeName};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{ListedBackup, Roster};
 use dfs_transport::address::HostAddress;
+use dfs_transport::cipher;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
 use dfs_transport::peers::{Destination, Peers};
@@ -91,6 +92,10 @@ pub struct RecoveryRequest {
     pub may_restore: bool,
     /// The wrapping key that the recovery key yields. Only an encrypted cluster's backup needs it.
     pub wrapping_key: Option<EncryptionKey>,
+    /// The recovery key, which decrypts the secret of the access keys in a backup.
+    pub root_key: Option<PrivateKey>,
+    /// True if that secret is to be replaced, which ends all access keys.
+    pub replaces_key_secret: bool,
     /// Storage nodes to ask, in addition to those that the recovery finds.
     pub storage: Vec<Destination>,
     /// The other metadata nodes that are known to have lost their disks for good.
@@ -112,6 +117,8 @@ impl RecoveryRequest {
             allows_older: false,
             may_restore: true,
             wrapping_key: None,
+            root_key: None,
+            replaces_key_secret: false,
             storage: Vec::new(),
             lost: BTreeSet::new(),
             cluster: None,
@@ -152,6 +159,8 @@ pub(super) struct NewHistory {
     pub last_entry: u64,
     /// The wrapping key, for an encrypted cluster whose state came from a backup.
     pub wrapping_key: Option<EncryptionKey>,
+    /// The secret of the access keys, unless the state keeps its own or cannot get it back.
+    pub key_secret: Option<KeySecret>,
 }
 
 /// The open state of the data directory. Dropping it closes the state.
@@ -203,6 +212,8 @@ pub struct RecoveredState {
     pub issuer: Option<Vec<u8>>,
     /// The names of the hosts that have joined.
     pub hosts: Vec<String>,
+    /// True if access keys or providers were made with a secret that the cluster no longer has.
+    pub lacks_key_secret: bool,
 }
 
 /// Why the metadata cannot be recovered.
@@ -312,6 +323,9 @@ impl RecoverRaft<'_> {
         let issuer = meta::issuer_certificate(&view).map_err(io::Error::other)?;
         let hosts = meta::host_names(&view).map_err(io::Error::other)?;
         let mut ancestry = meta::ancestry(&view).map_err(io::Error::other)?;
+        let key_secret = self.key_secret(&view)?;
+        let lacks_key_secret =
+            meta::recovery::loses_key_secret(&view, key_secret).map_err(io::Error::other)?;
         drop(view);
 
         // Each recovery starts a new history (generation) of the metadata. It must be later than
@@ -324,7 +338,8 @@ impl RecoverRaft<'_> {
         let last_entry = survey.last_recovered_entry(BackupId::new(cluster.history, last.index));
         let mut others = addresses(&position.membership);
         others.retain(|other| other.node != self.node);
-        let new = NewHistory { history, last_entry, wrapping_key: self.request.wrapping_key };
+        let wrapping_key = self.request.wrapping_key;
+        let new = NewHistory { history, last_entry, wrapping_key, key_secret };
         self.begin_history(machine, new, last, &others).await?;
 
         ancestry.add(BackupId::new(cluster.history, last_entry));
@@ -344,7 +359,19 @@ impl RecoverRaft<'_> {
             unrestored,
             issuer,
             hosts,
+            lacks_key_secret,
         })
+    }
+
+    /// Returns the secret of the access keys that the recovered state should get, if any.
+    fn key_secret(&self, view: &dyn meta::StateReader) -> io::Result<Option<KeySecret>> {
+        if self.request.replaces_key_secret {
+            return Ok(Some(KeySecret(self.world.entropy.bytes())));
+        }
+
+        let sealed = meta::recovery::sealed_key_secret(view).map_err(io::Error::other)?;
+        let keys = self.request.root_key.zip(sealed);
+        Ok(keys.and_then(|(root, sealed)| cipher::open_with_root(root, sealed)).map(KeySecret))
     }
 
     async fn open_state(&self) -> Result<LoadedState, RecoveryError> {

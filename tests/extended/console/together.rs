@@ -46,7 +46,6 @@ fn all_features_work_together_before_and_after_a_recovery() {
     let options = "--client-id dfs --anyone --home --console --client-secret-file secret";
     site.admin(&format!("sign-on add --issuer {issuer} --ca {} {options}", authority.display()))
         .succeeds();
-    site.admin("s3 secret export s3.secret").succeeds();
 
     let console = format!("http://{console}");
     browser.sign_in_at(&console, &provider, "1001");
@@ -94,7 +93,6 @@ fn all_features_work_together_before_and_after_a_recovery() {
         site.run(machine, &format!("disks replace metadata-{machine}")).succeeds();
     }
     site.until_nodes_healthy(3, 9);
-    site.admin("s3 secret import s3.secret").succeeds();
     site.admin("mirror confirm home/alice").succeeds();
 
     browser.open("files");

@@ -248,3 +248,15 @@ fn a_disk_image_from_before_a_discard_keeps_the_files_of_its_backup() {
     site.run(1, &format!("{line} --from storage-1:{newest}")).succeeds();
     site.check_test_file(1);
 }
+
+#[test]
+fn a_change_that_protects_data_is_backed_up_at_once() {
+    let site = Site::with_disks("a1");
+    wait_until("there is a backup", || newest_backup(&site, 1).is_some());
+
+    let entry = site.json("status")["leader"]["applied_index"].as_u64();
+    site.admin("settings set delete_grace_ms=48h").succeeds();
+    wait_until("the backup has the change", || {
+        newest_backup(&site, 1).map(|backup| backup.entry) > entry
+    });
+}

@@ -226,7 +226,7 @@ fn the_access_key_of_a_thief_ends_with_the_stolen_client_file() {
 
 /// Tests guarantee A155 (`docs/reference/guarantees.md`).
 #[test]
-fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
+fn access_keys_work_after_a_recovery_that_gets_the_secret() {
     let cluster = Cluster::with_gateways(1, 1, 1);
     let scratch = cluster.scratch();
     let secret = scratch.path().join("secret").display().to_string();
@@ -242,20 +242,28 @@ fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
     assert_eq!(get(&cluster, "notes/a").0, 200);
     run(&cluster, &format!("meta backup {backup}")).succeeds();
 
-    // Recover from the backup. It lacks the cluster's S3 secret, so access keys fail until that is
-    // imported.
-    cluster.launcher(&["kill", "metadata-1"]).succeeds();
-    std::fs::remove_dir_all(cluster.data("metadata-1")).unwrap();
-    let config = cluster.settings_file("metadata-1");
-    let recovery = run(
-        &cluster,
-        &format!("meta recover --config {} --allow-older --from {backup}", config.display()),
-    )
-    .succeeds();
-    assert!(recovery.stderr.contains("s3 secret import"), "{}", recovery.stderr);
-    for node in ["metadata-1", "gateway-1"] {
-        cluster.launcher(&["restart", node]).succeeds();
-    }
+    let secret_text = std::fs::read_to_string(&secret).unwrap();
+    let secret_bytes = dfs_client::secret_file::decode(secret_text.trim()).unwrap().0;
+    assert!(!std::fs::read(&backup).unwrap().windows(32).any(|part| part == secret_bytes));
+
+    let recover = |options: &str| {
+        cluster.launcher(&["kill", "metadata-1"]).succeeds();
+        std::fs::remove_dir_all(cluster.data("metadata-1")).unwrap();
+        let config = cluster.settings_file("metadata-1");
+        let line = format!("meta recover --config {} {options} {backup}", config.display());
+        let recovery = run(&cluster, &line).succeeds();
+        for node in ["metadata-1", "gateway-1"] {
+            cluster.launcher(&["restart", node]).succeeds();
+        }
+        recovery.stderr
+    };
+
+    // The cluster's root key decrypts the secret in the backup.
+    assert!(!recover("--allow-older --from").contains("S3"));
+    wait_until("the key works", || get(&cluster, "notes/a") == (200, "text".to_owned()));
+
+    // With a new secret, access keys fail until the old one is imported.
+    assert!(recover("--new-s3-secret --allow-older --from").contains("replace all S3 access keys"));
     wait_until("the gateway is served, and the key is refused", || {
         get(&cluster, "notes/a").0 == 403
     });

@@ -15,7 +15,7 @@ use crate::world::World;
 use dfs_core::format::encoding;
 use dfs_core::limit::{CERTIFICATE_VALIDITY_MS, CONSOLE_SESSION_LIFETIME};
 use dfs_core::model::encryption::EncryptionKey;
-use dfs_core::model::{KeyHolder, PublicKey, SetIssuer};
+use dfs_core::model::{KeyHolder, PrivateKey, PublicKey, SetIssuer};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{History, Role};
 use dfs_core::types::time::WallTime;
@@ -70,15 +70,19 @@ impl Authority {
     }
 
     /// Derives the wrapping key of an encrypted cluster from this root's private key.
-    ///
-    /// Returns `None` unless that is an Ed25519 key, as in every root that dfs creates.
     #[must_use]
     pub fn wrapping_key(&self) -> Option<EncryptionKey> {
+        self.private_key().map(|key| cipher::wrapping_key(&key.0))
+    }
+
+    /// Returns the private key if it is an Ed25519 key, as in every root that dfs creates.
+    #[must_use]
+    pub fn private_key(&self) -> Option<PrivateKey> {
         // Use only the key's 32 bytes, because a tool may convert it to the other version of
         // PKCS #8. The two prefixes differ in their first five bytes: the length and the version.
         let der = self.issuer.key().serialized_der();
         let private_key = der.get(5..)?.strip_prefix(&key::PREFIX[5..])?.first_chunk()?;
-        Some(cipher::wrapping_key(private_key))
+        Some(PrivateKey(*private_key))
     }
 
     /// Creates an intermediate certificate authority (an issuer) with a new key.

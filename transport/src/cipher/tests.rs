@@ -68,3 +68,17 @@ fn a_data_key_is_unwrapped_only_for_its_cluster_node_and_store() {
         assert_eq!(other.unwrap_key(&KEY, wrapped), None);
     }
 }
+
+#[tokio::test]
+async fn only_the_recovery_key_opens_what_is_sealed_for_it() {
+    use crate::authority::Authority;
+    let world = crate::world::World::production("test");
+    let [root, other] = [(); 2].map(|()| Authority::create_root(&world).unwrap());
+    let seal = |root: &Authority| seal_for_root(&root.certificate_der(), [9; 32], &world.entropy);
+
+    let sealed = seal(&root).unwrap();
+    assert_ne!(sealed.value.ciphertext, [9; 32]);
+    assert_eq!(open_with_root(root.private_key().unwrap(), sealed), Some([9; 32]));
+    assert_eq!(open_with_root(other.private_key().unwrap(), sealed), None);
+    assert_eq!(seal(&Authority::create(&world).unwrap()), None);
+}

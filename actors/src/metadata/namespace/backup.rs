@@ -3,9 +3,11 @@
 //! A backup contains all file names, so only admins and the chosen backup nodes may read it.
 
 use super::NamespaceServer;
+use dfs_core::meta::{self, RecordSealedSecret};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
-use dfs_core::wire::metadata::{BackupPage, NodeMode, ReadBackup};
+use dfs_core::wire::metadata::{BackupPage, BackupPosition, NodeMode, ReadBackup};
+use dfs_transport::cipher;
 use dfs_transport::identity::PeerIdentity;
 
 impl NamespaceServer {
@@ -34,6 +36,23 @@ impl NamespaceServer {
             }
         }
 
+        if request.position.is_none_or(BackupPosition::is_increment) {
+            self.seal_key_secret().await?;
+        }
         self.raft.read_backup(reader, request.position).await
+    }
+
+    /// Encrypts the secret of the access keys for the recovery key, unless the state has it so.
+    async fn seal_key_secret(&self) -> Result<(), Refusal> {
+        let Some(secret) = self.raft.read_local(|view| meta::unsealed_secret(view)).await? else {
+            return Ok(());
+        };
+
+        // A cluster with the operator's own certificate authority has no recovery key.
+        let root = self.endpoint.credentials().root();
+        match cipher::seal_for_root(root, secret.0, &self.entropy) {
+            Some(sealed) => self.raft.write(RecordSealedSecret::new(secret, sealed)).await,
+            None => Ok(()),
+        }
     }
 }

@@ -1,12 +1,23 @@
 //! Serves the requests that read or add to the revocation list.
 
 use super::NamespaceServer;
+use dfs_core::format::FormatLevel;
 use dfs_core::meta::{self, Caller, CheckedRevokeKey, RecordRevocations};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{KeyId, NodeId, Role};
-use dfs_core::wire::metadata::{Once, RevokeKey, Revoked};
+use dfs_core::wire::metadata::{ListRevocations, Once, RevokeKey, Revoked};
 
 impl NamespaceServer {
+    /// Returns a page of the revocation list to a build with the newest format level `sender`.
+    pub(super) async fn list_revocations(
+        &self,
+        ListRevocations { first }: ListRevocations,
+        sender: FormatLevel,
+    ) -> Result<Vec<Revoked>, Refusal> {
+        let entries = self.raft.read(move |view| meta::revocations(view, first)).await?;
+        Ok(meta::level_4::revocations_for(sender, entries))
+    }
+
     /// Revokes a key. Returns false if it was already revoked.
     ///
     /// `sender` is the client's own key, which it may not revoke.

@@ -12,7 +12,7 @@ use dfs_core::limit::{
     CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, HELD_BACKUPS_MAX,
     INVENTORY_PAGE_MAX, ORDER_CHUNKS_MAX, REPORTS_PER_HEARTBEAT_MAX,
 };
-use dfs_core::meta::backup::age_limit_for_lag_ms;
+use dfs_core::meta::backup::{age_limit_for_lag_ms, age_limit_for_urgent_ms};
 use dfs_core::meta::{
     self, NodeRecord, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies,
 };
@@ -484,11 +484,12 @@ impl WatcherArguments {
         let cluster_time = state.cluster_time;
         let members = state.members;
 
-        // Ask for a backup sooner while erasure coding is waiting for one, or if the log is far
-        // ahead.
+        // Ask for a backup sooner while erasure coding is waiting for one, if the log is far
+        // ahead, or if an entry protects data.
         let coding_limit_ms =
             if self.repair.awaits_backup() { CODING_BACKUP_AGE_MS } else { u64::MAX };
-        let lag_limit_ms = age_limit_for_lag_ms(backup, state.applied);
+        let lag_limit_ms = age_limit_for_lag_ms(backup, state.applied)
+            .min(age_limit_for_urgent_ms(backup, self.raft.urgent_at()));
         let backup_age_max_ms = keeps_backups.then(|| {
             self.freed.backup_age_max_ms(&settings, backup).min(coding_limit_ms).min(lag_limit_ms)
         });

@@ -4,11 +4,11 @@
 //! module also refuses storage nodes that were removed.
 
 use super::WatcherArguments;
-use dfs_core::format::encoding;
+use dfs_core::format::{FormatLevel, encoding};
 use dfs_core::limit::REVOCATIONS_PAGE_MAX;
 use dfs_core::meta::{self, NodeRecord, RecordListReport, RecordRevocations, StateError};
-use dfs_core::model::Revoked;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::model::{Revoked, WithdrawalKind};
 use dfs_core::types::id::{ClusterId, NodeId, Role};
 use dfs_core::wire::membership::{
     CertifiedSignature, FetchRevocations, ReportRevocations, ReturnRevocations, RevocationPage,
@@ -86,7 +86,13 @@ impl WatcherArguments {
         }
         self.raft.check_leadership()?;
         let message = SignedRevocations::message(self.cluster()?, &page.entries, &page.sealed);
-        let signer = self.check_signature(&message, &page.signature).await?;
+        let signer = match self.check_signature(&message, &page.signature).await {
+            Err(Refusal::NotPermitted) => {
+                self.note_lost_page(node).await?;
+                return Err(Refusal::NotPermitted);
+            }
+            result => result?,
+        };
         let entries = self.open_revocations(&page).await?;
 
         let read = self.raft.read(move |view| {
@@ -107,6 +113,19 @@ impl WatcherArguments {
         let added_count = self.raft.write(RecordRevocations { entries: missing_entries }).await?;
         if added_count > 0 {
             self.events.add(Decision::RevocationsReturned { node, entries: added_count });
+        }
+        Ok(())
+    }
+
+    /// Asks for a confirmation of the recovery, because a node's page cannot be verified.
+    ///
+    /// Only an awaited node can cause that, as it can make clients wait in any case.
+    async fn note_lost_page(&self, node: NodeId) -> Result<(), Refusal> {
+        let waits = self.raft.read(|view| meta::admission_waits(view)).await?;
+        if waits.lists.contains(&node) && self.raft.state().level >= FormatLevel::RELEASE_0_5 {
+            let until = self.raft.cluster_time();
+            let entries = WithdrawalKind::ALL.map(|kind| Revoked::Unlisted { kind, until }).into();
+            self.raft.write(RecordRevocations { entries }).await?;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! `meta`: adds and removes metadata nodes, and backs up and recovers the metadata.
 
 pub mod backup;
+mod confirm;
 mod discard;
 mod recover;
 
@@ -70,6 +71,8 @@ enum MetaVerb {
     Backup(backup::BackupArgs),
     /// Recover the metadata after a majority of metadata nodes have lost their disks
     Recover(recover::RecoverArgs),
+    /// Accept recovered rights or object locks that the cluster cannot vouch for
+    Confirm(confirm::ConfirmArgs),
     /// Delete the chunks of files that were lost in a recovery
     DiscardUnknown(discard::DiscardArgs),
 }
@@ -79,6 +82,7 @@ impl MetaArgs {
         match self.verb {
             MetaVerb::Backup(arguments) => arguments.run(),
             MetaVerb::Recover(arguments) => arguments.run(),
+            MetaVerb::Confirm(arguments) => arguments.run(),
             MetaVerb::DiscardUnknown(arguments) => arguments.run(),
             MetaVerb::Add { node, address, cluster } => add_node(&cluster, node, address),
             MetaVerb::Remove { node, cluster } => remove_node(&cluster, node),

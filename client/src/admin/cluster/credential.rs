@@ -9,15 +9,16 @@ use crate::admin::joining::Joining;
 use crate::admin::sign_on::SignOn;
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::listing::all_pages;
-use dfs_core::meta::descent::{Ancestor, Descendant, Descent, Fate};
+use dfs_core::meta::descent::{self, Ancestor, Descendant, Descent, Fate};
 use dfs_core::model::refusal::Refusal;
+use dfs_core::model::{ConfirmRecovery, WithdrawalKind};
 use dfs_core::types::id::{KeyId, NodeId, NodeName};
 use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::SignOnRefusal;
 use dfs_core::wire::metadata::{
-    AdmissionWaits, AdmitKey, BucketRefusal, Credential, CredentialId, CredentialInfo, FileTarget,
-    Health, JoinRefusal, KeyHolder, ListCredentials, SetKeyHost, ShowAdmission,
-    SkipRevocationLists,
+    AdmissionWaits, AdmitKey, BucketInfo, BucketRefusal, Credential, CredentialId, CredentialInfo,
+    FileTarget, Health, JoinRefusal, KeyHolder, ListBuckets, ListCredentials, SetKeyHost,
+    ShowAdmission, SkipRevocationLists,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,7 +90,20 @@ impl Admin<'_> {
         let storage = nodes.storage.iter().filter(|node| node.health != Health::Dead);
         running.extend(storage.map(|node| NodeName::storage(node.address.node)));
 
-        let descent = Descent { ancestor, made_since, caller: self.0.endpoint.key_id(), running };
+        let mut former_administrators = BTreeSet::new();
+        let mut bucket_owners = BTreeMap::new();
+        if made_since.is_some() {
+            former_administrators = descent::former_administrators(self.revocations().await?);
+            let next_request = |all: &[BucketInfo]| ListBuckets {
+                after: all.last().map(|last| last.name.to_string()),
+            };
+            let buckets = all_pages(self.0, Subject::Cluster, next_request).await?;
+            bucket_owners.extend(buckets.into_iter().map(|info| (info.directory, info.owner)));
+        }
+
+        let caller = self.0.endpoint.key_id();
+        let descent =
+            Descent { ancestor, made_since, caller, running, former_administrators, bucket_owners };
         Ok(PreparedDescent { descent, credentials })
     }
 
@@ -211,6 +225,13 @@ impl Admin<'_> {
     /// If only these nodes know that a key was revoked, that key is valid again until they return.
     pub async fn skip_revocation_lists(self, nodes: Vec<NodeId>) -> Result<(), ClientError> {
         self.0.leader.ask(&SkipRevocationLists { nodes }, Subject::Cluster).await
+    }
+
+    /// Accepts the recovered rights or locks, although the recovery may have lost withdrawals.
+    ///
+    /// Returns false if the cluster was not waiting for that.
+    pub async fn confirm_recovery(self, kind: WithdrawalKind) -> Result<bool, ClientError> {
+        self.0.leader.ask(&ConfirmRecovery { kind }, Subject::Cluster).await
     }
 
     /// Binds this client's key to a host, so that removing the host revokes the key.

@@ -205,7 +205,9 @@ fn set_locking(
         retention::permit(tx, bucket)?;
     }
     retention::check_days(tx, bucket, default_days.unwrap_or(0))?;
-    bucket.locking = Some(locking);
+    if bucket.locking.replace(locking) != Some(locking) {
+        retention::list_locking(tx, bucket.directory, locking)?;
+    }
     Ok(())
 }
 

@@ -1,10 +1,12 @@
 //! Lists all credentials, and applies the revocations that storage nodes return after a recovery.
 
-use super::{Access, grant, sign_on, user, withdrawal};
+use super::{Access, grant, lost_lock, sign_on, user, withdrawal};
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::cluster::revocation::{self, RecordRevocations};
-use crate::meta::cluster::{access_key, admission, expiry, invitation, issuer, privilege};
-use crate::meta::inode::{description, grants, inodes};
+use crate::meta::cluster::{
+    access_key, admission, expiry, invitation, issuer, privilege, unlisted,
+};
+use crate::meta::inode::{description, grants, inodes, retention};
 use crate::meta::record::OriginRecord;
 use crate::meta::state::{
     ACCESS_KEYS, GRANTS, HOLDERS, ORIGINS, Transaction, USED_KEYS, USERS, WAITING_KEYS,
@@ -44,6 +46,8 @@ pub fn record_revocations(
     }
 
     let added_count = revocation::record(tx, command)?;
+    // A version's lock needs its bucket's configuration, of which only the latest entry counts.
+    new_entries.sort_by_key(|entry| !matches!(entry, Revoked::Locking { .. }));
     for entry in new_entries {
         delete_revoked(tx, entry)?;
     }
@@ -71,6 +75,21 @@ fn delete_revoked(tx: &mut Transaction<'_>, entry: &Revoked) -> Result<(), Metad
                 return Ok(());
             }
             withdrawal::reduce(tx, privilege, *limit)
+        }
+        &Revoked::Retention { version, retention, length_ms } => {
+            lost_lock::change_version(tx, version, |tx, object| {
+                retention::restore(tx, object, retention, length_ms);
+            })
+        }
+        &Revoked::Locking { bucket, locking, days_max, time } => {
+            if retention::locking_listed_at(&tx.state, bucket)? > Some(time) {
+                return Ok(());
+            }
+            lost_lock::set_locking(tx, bucket, locking, days_max)
+        }
+        &Revoked::Unlisted { kind, .. } => {
+            unlisted::await_confirmation(tx, kind);
+            Ok(())
         }
         Revoked::Rights { directory, principal, rights, time } => {
             // Keep the rights that were granted again after the recovery.

@@ -29,6 +29,8 @@ use std::time::Duration;
 
 /// Names that would mislead the readers of events and of the audit log.
 const RESERVED_NAMES: [&str; 4] = [ANONYMOUS, EVERYONE, "admin", "root"];
+/// The issuer of a binding that a recovery has lost. No provider can have it, as it is no URL.
+const LOST_ISSUER: &str = "lost-in-recovery";
 
 /// Records a sign-in with a token that the leader has verified. The first one adds the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,6 +176,11 @@ pub fn bind(tx: &mut Transaction<'_>, request: &BindUser) -> Result<(), Metadata
         origin::set_to_caller(tx, CredentialId::Binding(name.clone()))?;
     }
 
+    match identity {
+        Some(_) => privilege::withdraw(tx, Privilege::Local(name.clone()))?,
+        None => privilege::give(tx, Privilege::Local(name.clone()))?,
+    }
+
     let (by, user) = (tx.request.user.clone(), name.clone());
     let identity = identity.as_ref().map(ToString::to_string);
     add_event(tx, Decision::UserBound { by, user, identity })
@@ -219,6 +226,19 @@ fn add_binding(
     };
     tx.put(IDENTITIES, key_of(identity), &user.to_owned());
     store_binding(tx, user, Some(binding))
+}
+
+/// Keeps a user whose binding a recovery has lost from becoming a local user, who never pauses.
+///
+/// The binding itself is not restored, because the revocation list must never give access.
+pub(super) fn bind_to_nobody(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
+    if USERS.get(&tx.state, user.to_owned())?.is_some_and(|record| record.binding.is_none()) {
+        let identity =
+            ExternalIdentity { issuer: LOST_ISSUER.to_owned(), subject: user.to_owned() };
+        add_binding(tx, user, &identity)?;
+        origin::set_to_caller(tx, CredentialId::Binding(user.to_owned()))?;
+    }
+    Ok(())
 }
 
 /// Removes a user's binding, if it has one.

@@ -1,6 +1,7 @@
 //! Adds, removes and lists users, and changes their groups.
 
 use super::{Access, console, reserved_name, sign_on};
+use crate::format::FormatLevel;
 use crate::limit::{CHANGED_MEMBERS_MAX, LIST_PAGE_MAX, RETENTION_DAYS_MAX, USER_GROUPS_MAX};
 use crate::meta::cluster::{access_key, origin, privilege, revocation};
 use crate::meta::inode::{account, grants};
@@ -170,6 +171,13 @@ pub fn remove(
     check_name(name)?;
     revocation::revoke(tx, &Revoked::User(name.clone()))?;
     sign_on::block_for_good(tx, name)?;
+
+    // After a theft, only the revocation list shows that the user was an administrator.
+    let groups = tx.get(USERS, name.clone())?.unwrap_or_default().groups;
+    if tx.state.level >= FormatLevel::RELEASE_0_5 && groups.contains(ADMINISTRATORS) {
+        let membership = GroupMembership { user: name.clone(), group: ADMINISTRATORS.to_owned() };
+        privilege::withdraw(tx, Privilege::Membership(membership))?;
+    }
     delete(tx, name)
 }
 

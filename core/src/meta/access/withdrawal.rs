@@ -3,7 +3,7 @@
 //! A user, bucket or node that the restored state lacks is no error: a refusal would keep a storage
 //! node from returning its revocation list, and clients wait for that.
 
-use super::{bucket_setting, console, sign_on, user};
+use super::{bucket_setting, console, lost_lock, sign_on, user};
 use crate::meta::cluster::{membership, origin, revocation};
 use crate::meta::record::UserRecord;
 use crate::meta::state::{BUCKETS, Transaction, USERS};
@@ -68,6 +68,12 @@ pub(super) fn reduce(
         Privilege::Provider(issuer) => sign_on::delete_provider(tx, issuer),
         Privilege::Password(user) => console::store_password(tx, user, None)?,
         Privilege::Binding(user) => sign_on::unbind(tx, user)?,
+        Privilege::Local(user) => sign_on::bind_to_nobody(tx, user)?,
+        Privilege::Deletion(version) => {
+            lost_lock::change_version(tx, *version, |_, object| {
+                object.lock.legal_hold = Some(true);
+            })?;
+        }
         Privilege::StorageNode(node) => {
             if let Some(record) = tx.node(*node)? {
                 membership::store_mode(tx, record, NodeMode::Removed)?;

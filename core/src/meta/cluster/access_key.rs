@@ -2,17 +2,19 @@
 //!
 //! Each secret is an HMAC-SHA-256 (RFC 2104) of the key's id, user and salt. An imported secret is
 //! encrypted with these HMAC values as the key stream, as in counter mode. So neither the log nor a
-//! backup reveals a secret.
+//! backup reveals a secret. Backups contain the cluster's secret only encrypted for the recovery key.
 
-use super::origin;
+use super::{origin, upgrade};
+use crate::format::FormatLevel;
 use crate::limit::{
     ACCESS_KEYS_PER_USER_MAX, EXPIRED_KEY_KEPT, LINKS_PER_USER_MAX, LIST_PAGE_MAX, PROVIDERS_MAX,
 };
-use crate::meta::record::{AccessKeyRecord, SecretRecord};
+use crate::meta::record::{AccessKeyRecord, SealedSecretRecord, SecretRecord};
 use crate::meta::state::{
-    ACCESS_KEYS, KEY_DEADLINES, PROVIDERS, SECRETS, Transaction, USER_KEYS, USERS,
+    ACCESS_KEYS, KEY_DEADLINES, PROVIDERS, SEALED_SECRET, SECRETS, Transaction, USER_KEYS, USERS,
 };
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::encryption::SealedForRoot;
 use crate::model::refusal::Refusal;
 use crate::model::token::{self, TokenSecret};
 use crate::model::{
@@ -31,6 +33,22 @@ const CLIENT_SECRET_TAG: &str = "the tag of a client secret";
 pub struct AddAccessKey {
     /// The key. Its creation time is set to the time of the request.
     pub record: AccessKeyRecord,
+}
+
+/// Stores the cluster's secret, which the leader has encrypted for the recovery key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordSealedSecret {
+    /// The encrypted secret.
+    pub record: SealedSecretRecord,
+}
+
+impl RecordSealedSecret {
+    /// Returns the command for `secret`, whose encrypted form is `sealed`.
+    #[must_use]
+    pub fn new(secret: KeySecret, sealed: SealedForRoot) -> RecordSealedSecret {
+        let fingerprint = secret.fingerprint();
+        RecordSealedSecret { record: SealedSecretRecord { fingerprint, sealed } }
+    }
 }
 
 impl KeySecret {
@@ -106,6 +124,29 @@ pub fn cluster_secret(view: &dyn StateReader) -> Result<KeySecret, MetadataError
     Ok(SECRETS.get(view, ())?.ok_or(Refusal::Unavailable)?.keys)
 }
 
+/// Returns the cluster's secret if a backup could contain it encrypted, but would not.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn unsealed_secret(view: &dyn StateReader) -> Result<Option<KeySecret>, StateError> {
+    if upgrade::format_level(view)? < FormatLevel::RELEASE_0_5 {
+        return Ok(None);
+    }
+
+    let sealed = SEALED_SECRET.get(view, ())?.map(|record| record.fingerprint);
+    let secret = SECRETS.get(view, ())?.map(|secrets| secrets.keys);
+    Ok(secret.filter(|secret| sealed != Some(secret.fingerprint())))
+}
+
+/// Executes [`RecordSealedSecret`].
+pub fn record_sealed(
+    tx: &mut Transaction<'_>,
+    command: &RecordSealedSecret,
+) -> Result<(), MetadataError> {
+    tx.put(SEALED_SECRET, (), &command.record);
+    Ok(())
+}
+
 /// Encrypts a provider's client secret. Its HMAC is both the tag and the IV, as in SIV (RFC 5297).
 ///
 /// # Errors
@@ -140,7 +181,7 @@ impl KeySecret {
 
     /// Returns for each provider's client secret, and for each key of the first page, whether it
     /// was made with this secret. That page is a random sample, unless the keys were imported.
-    fn matches(self, view: &dyn StateReader) -> Result<Vec<bool>, StateError> {
+    pub(in crate::meta) fn matches(self, view: &dyn StateReader) -> Result<Vec<bool>, StateError> {
         let fingerprint = self.fingerprint();
         let keys = ACCESS_KEYS.range(..).rows(view, LIST_PAGE_MAX)?;
         let providers = PROVIDERS.range(..).rows(view, PROVIDERS_MAX)?;

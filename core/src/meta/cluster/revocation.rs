@@ -1,21 +1,21 @@
 //! The revocation list: the users, keys and metadata nodes that the cluster refuses.
 //!
 //! It also has the revoked access keys, and the withdrawn rights and privileges, so that a recovery
-//! does not bring them back.
+//! does not bring them back. Object locks are withdrawals too: they take away the right to delete.
 //!
 //! The list only grows. So a node with a prefix of the list needs only the rest, and two lists can
 //! be merged in any order.
 
-use super::{issuer, origin};
+use super::{issuer, origin, unlisted};
 use crate::format::FormatLevel;
 use crate::limit::{
-    ADMIN_REVOCATIONS_MAX, RESERVED_REVOCATIONS_MAX, REVOCATION_RESERVE_END, REVOCATIONS_MAX,
-    REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX,
+    ADMIN_REVOCATIONS_MAX, LOCK_REVOCATIONS_MAX, RESERVED_REVOCATIONS_MAX, REVOCATION_RESERVE_END,
+    REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX,
 };
 use crate::meta::state::{RESERVED_REVOCATIONS, REVOCATIONS, REVOKED, Transaction, WAITING_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
-use crate::model::{CredentialId, JoinRefusal, Revoked};
+use crate::model::{CredentialId, JoinRefusal, Privilege, Revoked, WithdrawalKind};
 use crate::types::id::KeyId;
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +48,7 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
     }
 
     let number = tx.counters.revocations;
-    if number >= REVOCATIONS_MAX {
+    if number >= REVOCATIONS_MAX && !matches!(revoked, Revoked::Unlisted { .. }) {
         return Err(Refusal::TooManyRevocations.into());
     }
     tx.put(REVOCATIONS, number, revoked);
@@ -66,20 +66,40 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
     Ok(true)
 }
 
-/// Lists a deleted access key, right or privilege, so that a recovery cannot restore it.
+/// Lists a withdrawal, so that a recovery cannot undo it.
 ///
 /// Once the list has [`USER_REVOCATIONS_MAX`] entries, a user can add only a share of its reserve.
-/// An administrator can continue up to [`ADMIN_REVOCATIONS_MAX`]. Beyond that, it does nothing.
+/// An administrator can continue up to [`ADMIN_REVOCATIONS_MAX`]. The withdrawals that do not fit
+/// are [`unlisted`].
 pub fn remember_deleted(tx: &mut Transaction<'_>, deleted: &Revoked) -> Result<(), MetadataError> {
+    if deleted.level() > tx.state.level {
+        return Ok(());
+    }
+
     // The cluster itself is privileged too, but has no key.
     let is_administrator =
         tx.request.is_privileged && matches!(tx.request.credential, Some(CredentialId::Key(_)));
-    let entries_max = if is_administrator { ADMIN_REVOCATIONS_MAX } else { USER_REVOCATIONS_MAX };
+    let entries = tx.counters.revocations;
 
-    if tx.counters.revocations < entries_max || take_from_reserve(tx)? {
-        revoke(tx, deleted)?;
-    }
-    Ok(())
+    let (kind, fits) = match deleted {
+        Revoked::Retention { .. }
+        | Revoked::Privilege { privilege: Privilege::Deletion(_), .. } => {
+            (WithdrawalKind::Locks, entries < LOCK_REVOCATIONS_MAX)
+        }
+        // Administrators and nodes do not wait for a confirmation, so these must be listed.
+        Revoked::Privilege {
+            privilege: Privilege::Login(_) | Privilege::StorageNode(_), ..
+        } if tx.state.level >= FormatLevel::RELEASE_0_5 => {
+            (WithdrawalKind::Rights, entries < REVOCATIONS_MAX)
+        }
+        _ => {
+            let entries_max =
+                if is_administrator { ADMIN_REVOCATIONS_MAX } else { USER_REVOCATIONS_MAX };
+            (WithdrawalKind::Rights, entries < entries_max || take_from_reserve(tx)?)
+        }
+    };
+
+    if fits { revoke(tx, deleted).map(drop) } else { unlisted::record(tx, kind) }
 }
 
 /// Counts one entry towards the caller's share of the reserve. Returns false if none is left.

@@ -1,13 +1,14 @@
 //! The cluster's format level. No code in `meta` depends on the levels its own build supports.
 
-use super::query;
+use super::{query, unlisted};
 use crate::format::FormatLevel;
 use crate::format::build::Build;
+use crate::limit::USER_REVOCATIONS_MAX;
 use crate::meta::record::ClusterRecord;
 use crate::meta::state::{CLUSTER, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
-use crate::model::{NodeMode, RaiseLevel};
+use crate::model::{NodeMode, RaiseLevel, WithdrawalKind};
 use crate::types::id::NodeName;
 
 /// Returns the cluster's format level, or the oldest level before initialisation.
@@ -43,7 +44,14 @@ pub fn raise(tx: &mut Transaction<'_>, command: &RaiseLevel) -> Result<bool, Met
         check_build(NodeName::storage(node.node), node.build, level)?;
     }
 
+    let may_have_overflowed =
+        cluster.level < FormatLevel::RELEASE_0_5 && tx.counters.revocations >= USER_REVOCATIONS_MAX;
     tx.state.level = level;
     tx.put(CLUSTER, (), &ClusterRecord { level, ..cluster });
+
+    // Level 4 left no trace of the withdrawals that did not fit in the revocation list.
+    if may_have_overflowed {
+        unlisted::record(tx, WithdrawalKind::Rights)?;
+    }
     Ok(true)
 }

@@ -2,15 +2,23 @@
 //!
 //! A retention ends only when the wall clocks have reached the end date, and the retention's full
 //! length has passed in cluster time.
+//!
+//! The revocation list has the locks that existing versions get, and the lock settings of buckets,
+//! so that a recovery does not lose them.
 
+use super::{bucket, mark};
+use crate::format::FormatLevel;
 use crate::limit::{DAY_MS, RETENTION_DAYS_MAX};
-use crate::meta::record::{InodeRecord, ObjectRecord};
-use crate::meta::state::{LOCK_LIMITS, Transaction, USERS};
-use crate::meta::table::MetadataError;
+use crate::meta::cluster::{privilege, returned_lists, revocation, unlisted};
+use crate::meta::record::{InodePlace, InodeRecord, ObjectRecord};
+use crate::meta::state::{LOCK_LIMITS, REVOKED, Transaction, USERS};
+use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
-    BucketInfo, BucketRefusal, Governance, ObjectLock, ObjectRetention, RetentionMode,
+    BucketInfo, BucketRefusal, Governance, LockedVersion, Locking, ObjectLock, ObjectRetention,
+    Privilege, RetentionMode, Revoked, WithdrawalKind,
 };
-use crate::types::time::{WallTime, whole_milliseconds};
+use crate::types::id::InodeId;
+use crate::types::time::{ClusterTime, WallTime, whole_milliseconds};
 
 /// Returns the time that both the caller and most metadata nodes have reached.
 fn now(tx: &Transaction<'_>) -> WallTime {
@@ -50,12 +58,113 @@ pub fn check_unlocked(
     file: &InodeRecord,
     governance: Governance,
 ) -> Result<(), MetadataError> {
-    let Some(object) = file.version().and_then(|version| version.object.as_deref()) else {
-        return Ok(());
+    let object = file.version().and_then(|version| version.object.as_deref());
+    let is_locked = object.is_some_and(|object| {
+        object.lock.legal_hold == Some(true) || in_force(tx, object, governance).is_some()
+    });
+    if is_locked || may_lack_lock(tx, file)? { Err(BucketRefusal::Locked.into()) } else { Ok(()) }
+}
+
+/// Returns true if a recovery may have lost a lock of this file.
+fn may_lack_lock(tx: &Transaction<'_>, file: &InodeRecord) -> Result<bool, MetadataError> {
+    let Some(version) = file.version() else { return Ok(false) };
+    if tx.state.level < FormatLevel::RELEASE_0_5 || tx.counters.versioned_buckets == 0 {
+        return Ok(false);
+    }
+
+    // Lifecycle rules run before the lists have returned, and these may yet enable object lock.
+    let awaits_lists = !returned_lists::awaited(&tx.state)?.is_empty();
+    if !awaits_lists && !unlisted::is_unconfirmed(&tx.state, WithdrawalKind::Locks)? {
+        return Ok(false);
+    }
+
+    let is_recovered = Some(version.stored_at) < tx.cluster()?.recovered_at;
+    let bucket = bucket_of(&tx.state, file)?;
+    Ok(is_recovered && bucket.is_some_and(|bucket| awaits_lists || bucket.locking.is_some()))
+}
+
+/// Returns the bucket with versioning of which a file is a current or an older version.
+pub fn bucket_of(
+    view: &dyn StateReader,
+    file: &InodeRecord,
+) -> Result<Option<BucketInfo>, StateError> {
+    match &file.place {
+        InodePlace::Linked { first, .. } => {
+            bucket::versioned_among(view, &mark::above(view, first.directory)?)
+        }
+        InodePlace::Kept(marked) => bucket::versioned_among(view, marked),
+        _ => Ok(None),
+    }
+}
+
+/// Lists the change of an existing version's lock from `before` to that of `object`.
+pub fn list_change(
+    tx: &mut Transaction<'_>,
+    version: LockedVersion,
+    before: ObjectLock,
+    object: &ObjectRecord,
+) -> Result<(), MetadataError> {
+    tx.request.needs_backup = true;
+
+    let is_free = |lock: ObjectLock| lock.legal_hold != Some(true);
+    if is_free(before) != is_free(object.lock) {
+        let privilege = Privilege::Deletion(version);
+        privilege::record_change(tx, privilege, is_free(before), is_free(object.lock))?;
+    }
+
+    match object.lock.retention {
+        Some(retention) if before.retention != Some(retention) => {
+            let (_, length_ms) = object.retained;
+            revocation::remember_deleted(tx, &Revoked::Retention { version, retention, length_ms })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Gives a version a retention that a recovery has lost, unless it has a stronger one.
+pub fn restore(
+    tx: &Transaction<'_>,
+    object: &mut ObjectRecord,
+    retention: ObjectRetention,
+    length_ms: u64,
+) {
+    // Compliance mode sorts after governance mode, and then the end date decides.
+    if in_force(tx, object, Governance::Enforce) < Some(retention) {
+        object.lock.retention = Some(retention);
+        object.retained = (tx.counters.time, length_ms.max(remaining_ms(tx, object)));
+    }
+}
+
+/// Lists a bucket's new object lock configuration.
+pub fn list_locking(
+    tx: &mut Transaction<'_>,
+    bucket: InodeId,
+    locking: Locking,
+) -> Result<(), MetadataError> {
+    // Keep the order of changes within one millisecond.
+    let time_min = locking_listed_at(&tx.state, bucket)?.map_or(0, |time| time.0.saturating_add(1));
+    let time = tx.counters.time.max(ClusterTime(time_min));
+    let days_max = tx.get(LOCK_LIMITS, bucket)?;
+    revocation::remember_deleted(tx, &Revoked::Locking { bucket, locking, days_max, time })
+}
+
+/// Returns the time of the latest object lock configuration that is listed for a bucket.
+pub fn locking_listed_at(
+    view: &dyn StateReader,
+    bucket: InodeId,
+) -> Result<Option<ClusterTime>, StateError> {
+    // The table sorts the entries of a bucket by descending time.
+    let entry = |time| Revoked::Locking {
+        bucket,
+        locking: Locking::default(),
+        days_max: Some(0),
+        time: ClusterTime(time),
     };
-    let is_locked =
-        object.lock.legal_hold == Some(true) || in_force(tx, object, governance).is_some();
-    if is_locked { Err(BucketRefusal::Locked.into()) } else { Ok(()) }
+
+    Ok(match REVOKED.range(entry(u64::MAX)..=entry(0)).keys(view, 1)?.pop() {
+        Some(Revoked::Locking { time, .. }) => Some(time),
+        _ => None,
+    })
 }
 
 /// Sets or removes a version's retention. A retention in force can only be extended.
@@ -134,7 +243,7 @@ pub fn permit(tx: &mut Transaction<'_>, bucket: &BucketInfo) -> Result<(), Metad
 
 /// Gives a new version the requested lock. The retention defaults to the bucket's.
 pub fn start(
-    tx: &Transaction<'_>,
+    tx: &mut Transaction<'_>,
     object: &mut ObjectRecord,
     bucket: Option<&BucketInfo>,
     requested_lock: ObjectLock,
@@ -160,5 +269,7 @@ pub fn start(
     };
 
     object.lock.legal_hold = requested_lock.legal_hold;
-    set(tx, object, requested_lock.retention.or(default_retention), Governance::Enforce)
+    set(tx, object, requested_lock.retention.or(default_retention), Governance::Enforce)?;
+    tx.request.needs_backup |= object.lock != ObjectLock::default();
+    Ok(())
 }

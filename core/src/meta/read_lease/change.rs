@@ -341,6 +341,9 @@ impl Comparison<'_> {
             Revoked::Member(_)
             | Revoked::AccessKey(..)
             | Revoked::Rights { .. }
+            | Revoked::Retention { .. }
+            | Revoked::Locking { .. }
+            | Revoked::Unlisted { .. }
             | Revoked::Privilege { .. } => {}
         }
         Ok(())

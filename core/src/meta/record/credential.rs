@@ -1,6 +1,7 @@
 //! The records of credential origins, and of the revocation lists that the cluster waits for.
 
 use crate::meta::table::Key;
+use crate::model::encryption::SealedForRoot;
 use crate::model::{CredentialId, GroupMembership, Maker, Principal, Rights};
 use crate::types::id::{InodeId, KeyId, NodeId};
 use crate::types::time::{ClusterTime, WallTime};
@@ -31,6 +32,15 @@ pub struct RecoveryRecord {
     pub admin: Option<KeyId>,
     /// The storage nodes that have not returned their revocation lists.
     pub awaited: BTreeSet<NodeId>,
+}
+
+/// The secret of the access keys, in the form in which backups contain it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealedSecretRecord {
+    /// Identifies the secret.
+    pub fingerprint: u64,
+    /// The secret, which only the recovery key decrypts.
+    pub sealed: SealedForRoot,
 }
 
 /// Lost metadata node keys whose signatures on the revocation list are still accepted.

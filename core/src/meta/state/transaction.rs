@@ -73,6 +73,8 @@ pub struct RequestOrigin {
     pub fence: Option<DelegationId>,
     /// The reserved id for the directory that a change in a batch makes.
     pub directory_id: Option<InodeId>,
+    /// True if the request protects data or withdraws access in a way that only a backup keeps.
+    pub needs_backup: bool,
 }
 
 impl<'v> Transaction<'v> {

@@ -1,13 +1,16 @@
 //! The encoding of table keys. Encoded keys sort in the same order as the values that they encode.
 
-use crate::model::{GroupMembership, MultipartId, Principal, Privilege, Revoked, withdrawal};
+use crate::model::{
+    GroupMembership, LockedVersion, Locking, MultipartId, ObjectRetention, Principal, Privilege,
+    RetentionMode, RetentionPeriod, Revoked, WithdrawalKind, withdrawal,
+};
 use crate::types::id::{
     BlobNumber, CommitNumber, DelegationId, GroupIndex, History, HolderId, InodeId, KeyId, NodeId,
     RequestId, SessionId, UploadNonce,
 };
 use crate::types::name::NameBytes;
 use crate::types::position::LeadershipId;
-use crate::types::time::ClusterTime;
+use crate::types::time::{ClusterTime, WallTime};
 use std::cmp::Reverse;
 
 /// A table's key, or a part of one.
@@ -98,6 +101,13 @@ impl Key for Revoked {
             Revoked::Privilege { privilege, limit, time } => {
                 (6_u64, privilege.clone(), !time.0, *limit).write(key);
             }
+            &Revoked::Retention { version, retention, length_ms } => {
+                (7_u64, version, retention, length_ms).write(key);
+            }
+            &Revoked::Locking { bucket, locking, days_max, time } => {
+                (8_u64, bucket, !time.0, (locking, days_max.unwrap_or(u64::MAX))).write(key);
+            }
+            &Revoked::Unlisted { kind, until } => (9_u64, kind, !until.0).write(key),
         }
     }
 
@@ -123,6 +133,20 @@ impl Key for Revoked {
                 let (privilege, inverted_time, limit) = <(Privilege, u64, u32)>::read(key)?;
                 Some(Revoked::Privilege { privilege, limit, time: ClusterTime(!inverted_time) })
             }
+            7 => {
+                let (version, retention, length_ms) = Key::read(key)?;
+                Some(Revoked::Retention { version, retention, length_ms })
+            }
+            8 => {
+                let (bucket, inverted_time, locking, days) = <(_, u64, _, u64)>::read(key)?;
+                let days_max = (days < u64::MAX).then_some(days);
+                let time = ClusterTime(!inverted_time);
+                Some(Revoked::Locking { bucket, locking, days_max, time })
+            }
+            9 => {
+                let (kind, inverted_time) = <(_, u64)>::read(key)?;
+                Some(Revoked::Unlisted { kind, until: ClusterTime(!inverted_time) })
+            }
             _ => None,
         }
     }
@@ -143,6 +167,8 @@ impl Key for Privilege {
             Privilege::PublicAccess(bucket) => (9_u64, bucket).write(key),
             Privilege::Password(user) => (10_u64, user).write(key),
             Privilege::SignIn(hash) => (11_u64, hash).write(key),
+            Privilege::Deletion(version) => (12_u64, version).write(key),
+            Privilege::Local(user) => (13_u64, user).write(key),
         }
     }
 
@@ -160,8 +186,30 @@ impl Key for Privilege {
             9 => InodeId::read(key).map(Privilege::PublicAccess),
             10 => String::read(key).map(Privilege::Password),
             11 => String::read(key).map(Privilege::SignIn),
+            12 => LockedVersion::read(key).map(Privilege::Deletion),
+            13 => String::read(key).map(Privilege::Local),
             _ => None,
         }
+    }
+}
+
+impl Key for Locking {
+    fn write(&self, key: &mut Vec<u8>) {
+        match self.default {
+            None => 0_u64.write(key),
+            Some((mode, RetentionPeriod::Days(days))) => (1_u64, mode, days).write(key),
+            Some((mode, RetentionPeriod::Years(years))) => (2_u64, mode, years).write(key),
+        }
+    }
+
+    fn read(key: &mut &[u8]) -> Option<Locking> {
+        let period = match u64::read(key)? {
+            0 => return Some(Locking::default()),
+            1 => RetentionPeriod::Days,
+            2 => RetentionPeriod::Years,
+            _ => return None,
+        };
+        Some(Locking { default: Some((RetentionMode::read(key)?, period(u32::read(key)?))) })
     }
 }
 
@@ -217,6 +265,14 @@ stored_as! {
     u32: u64, |number| (*number).into(), |number| number.try_into().ok();
     String: NameBytes, |text| text.into(), |bytes| String::from_utf8(bytes.to_vec()).ok();
     bool: u64, |flag| (*flag).into(), |number| (number <= 1).then_some(number == 1);
+    RetentionMode: bool, |mode| *mode == RetentionMode::Compliance,
+        |is_compliance| Some(if is_compliance { RetentionMode::Compliance } else { RetentionMode::Governance });
+    ObjectRetention: (RetentionMode, u64), |retention| (retention.mode, retention.until.0),
+        |(mode, until)| Some(ObjectRetention { mode, until: WallTime(until) });
+    LockedVersion: (InodeId, CommitNumber), |version| (version.inode, version.created),
+        |(inode, created)| Some(LockedVersion { inode, created });
+    WithdrawalKind: u64, |kind| *kind as u64,
+        |number| WithdrawalKind::ALL.into_iter().find(|kind| *kind as u64 == number);
     Reverse<u64>: u64, |number| !number.0, |number| Some(Reverse(!number));
     Reverse<InodeId>: u64, |inode| !inode.0.0, |number| Some(Reverse(InodeId(!number)));
     Reverse<BlobNumber>: u64, |blob| !blob.0.0, |number| Some(Reverse(BlobNumber(!number)));

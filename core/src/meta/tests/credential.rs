@@ -9,7 +9,7 @@ mod sign_on;
 
 use super::joining::{enrolment, issuer};
 use super::*;
-use crate::meta::descent::{Ancestor, Descent, Fate};
+use crate::meta::descent::{Ancestor, Descent, Fate, former_administrators};
 use crate::types::id::{KeyId, NodeName, Role};
 
 /// The key of the first administrator.
@@ -174,6 +174,8 @@ impl Machine {
     ) -> BTreeMap<String, Fate> {
         let running = [1, 3, 5].map(|node| NodeName::storage(NodeId(node))).into();
         let descent = Descent {
+            former_administrators: former_administrators(revocations(&self.state, 0).unwrap()),
+            bucket_owners: Default::default(),
             ancestor,
             made_since: made_since.map(|since| WallTime(START.0 + since)),
             caller: key(caller),
@@ -491,19 +493,21 @@ fn users_cannot_fill_the_revocation_list() {
         machine.revoke_with(ROOT, number);
     }
 
-    // At the end of the reserve, revoked access keys are no longer listed, but other keys can still
-    // be revoked.
+    // At the end of the reserve, one entry stands for all revoked access keys, but other keys can
+    // still be revoked.
     let half_full = super::super::record::Counters {
         revocations: crate::limit::REVOCATION_RESERVE_END,
         ..counters(&machine.state).unwrap()
     };
     machine.tamper(|state| COUNTERS.put(state, (), &half_full));
-    assert_eq!(revoke_new_key(&mut machine), half_full.revocations);
+    for _ in 0..2 {
+        assert_eq!(revoke_new_key(&mut machine), half_full.revocations + 1);
+    }
 
     // What an administrator's key withdraws is still listed.
     machine.change_rights(ROOT, "read", "");
     machine.change_rights(ROOT, "", "read");
-    assert_eq!(counters(&machine.state).unwrap().revocations, half_full.revocations + 1);
+    assert_eq!(counters(&machine.state).unwrap().revocations, half_full.revocations + 2);
     machine.revoke_with(ROOT, 9);
 }
 
@@ -531,7 +535,8 @@ fn one_user_cannot_leave_the_withdrawals_of_others_unrecorded() {
         });
         counters(&machine.state).unwrap().revocations - revocations
     };
-    assert_eq!(["mallory", "mallory", "alice"].map(&mut withdraw), [1, 1, 2]);
+    // The second entry stands for all withdrawals that do not fit.
+    assert_eq!(["mallory", "mallory", "mallory", "alice"].map(&mut withdraw), [1, 2, 2, 3]);
 }
 
 /// The stolen key 2 granted `read`. Revoking it leaves the rights that root added to the same
@@ -543,6 +548,8 @@ fn each_right_of_a_grant_descends_from_the_key_that_has_added_it() {
     machine.change_rights(ROOT, "list,write", "");
 
     let descent = Descent {
+        former_administrators: Default::default(),
+        bucket_owners: Default::default(),
         ancestor: Ancestor::Key(key(2)),
         made_since: Some(START),
         caller: key(ROOT),
@@ -602,4 +609,68 @@ fn a_rotation_ends_a_forged_key_with_its_access_keys_and_invitations() {
         Err(JoinRefusal::Revoked.into())
     );
     assert_eq!(machine.state_of(5), Some(CredentialState::Revoked));
+}
+
+#[test]
+fn a_grant_made_with_a_right_that_a_thief_lent_is_revoked() {
+    for has_own_right in [false, true] {
+        let mut machine = founded();
+        machine.invite_and_enrol(ROOT, 2, InvitedRole::User("bob".into()), &[]);
+        machine.invite_and_enrol(ROOT, 3, InvitedRole::User("dave".into()), &[]);
+        machine.make_directory(901, "a/b").unwrap();
+        let change = |machine: &mut Machine, sender, path, user: &str, added: &str| {
+            let added: Rights = added.parse().unwrap_or_default();
+            let removed = if added.is_empty() { Rights::ALL } else { Rights::NONE };
+            let principal = Principal::User(user.into());
+            let request = ChangeGrant { directory: by_name(path), principal, added, removed };
+            machine.once_with_key(sender, request).unwrap();
+        };
+        change(&mut machine, ROOT, "a", "bob", "all");
+
+        // Bob's stolen key lends `manage` to Dave, who keeps access below that directory.
+        machine.wait(1000);
+        change(&mut machine, 2, "a", "dave", "all");
+        change(&mut machine, 3, "a/b", "dave", "all");
+        change(&mut machine, 2, "a", "dave", "");
+        if has_own_right {
+            change(&mut machine, ROOT, "a", "dave", "all");
+        }
+
+        let plan = machine.plan(Ancestor::Key(key(2)), Some(1000), ROOT);
+        assert_eq!(plan.get("grant"), (!has_own_right).then_some(&Fate::EndsByTime));
+    }
+}
+
+#[test]
+fn a_thief_who_removes_the_victim_from_the_administrators_hides_nothing() {
+    for removes_user in [false, true] {
+        let mut machine = founded();
+        let membership = |is_member| SetMembership {
+            group: ADMINISTRATORS.into(),
+            users: vec!["alice".into()],
+            is_member,
+        };
+        machine.once_with_key(ROOT, membership(true)).unwrap();
+        machine.once_with_key(ROOT, AddUser { name: "bob".into(), ..AddUser::default() }).unwrap();
+
+        // The thief has signed in as another administrator.
+        machine.wait(1000);
+        let maker = Maker::Key { key: KeyId::of_sign_in("carol"), name: "carol".into() };
+        let joining = SetMembership { users: vec!["bob".into()], ..alice_in_team(true) };
+        machine.once_with_key(ROOT, joining).unwrap();
+        let id =
+            CredentialId::Membership(GroupMembership { user: "bob".into(), group: "team".into() });
+        let origins = crate::meta::state::ORIGINS;
+        let mut origin = origins.referred(&machine.state, id.clone()).unwrap();
+        origin.maker = maker;
+        machine.tamper(|state| origins.put(state, id, &origin));
+
+        if removes_user {
+            machine.once_with_key(ROOT, RemoveUser { name: "alice".into() }).unwrap();
+        } else {
+            machine.once_with_key(ROOT, membership(false)).unwrap();
+        }
+        let plan = machine.plan(Ancestor::SignIns("alice".into()), Some(1000), ROOT);
+        assert_eq!(plan.get("membership"), Some(&Fate::EndsByTime));
+    }
 }

@@ -26,7 +26,7 @@ proptest! {
     ) {
         let base = Memory { pairs: base, ..Memory::default() };
         let mut overlay = StateOverlay::new(&base);
-        overlay.add(AppliedEntry { changes: changes.clone(), outcome: Ok(Outcome::Tick(())) }).unwrap();
+        overlay.add(AppliedEntry { changes: changes.clone(), outcome: Ok(Outcome::Tick(())), needs_backup: false }).unwrap();
 
         let mut flat = base.clone();
         flat.write(changes.clone());

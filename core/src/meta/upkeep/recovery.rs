@@ -10,7 +10,7 @@
 use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use crate::meta::blob::freed;
 use crate::meta::cluster::event::RecordEvents;
-use crate::meta::cluster::{admission, event, host, lease_holder, query, returned_lists};
+use crate::meta::cluster::{admission, event, host, lease_holder, query, returned_lists, unlisted};
 use crate::meta::commit::upload;
 use crate::meta::commit::upload::UploadRecords;
 use crate::meta::delegation;
@@ -19,12 +19,14 @@ use crate::meta::record::{BlobRecord, BlobState, NodeRecord, SecretRecord, Uploa
 use crate::meta::replica::census;
 use crate::meta::session::lifetime;
 use crate::meta::snapshot::role;
-use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, SECRETS, Transaction, UPLOADS};
+use crate::meta::state::{
+    ABANDONED, BLOBS, CLUSTER, FREED, NODES, SEALED_SECRET, SECRETS, Transaction, UPLOADS,
+};
 use crate::meta::table::{Changes, MetadataError, StateError, StateReader};
-use crate::model::encryption::EncryptionKey;
+use crate::model::encryption::{EncryptionKey, SealedForRoot};
 use crate::model::refusal::Refusal;
 use crate::model::token::TokenSecret;
-use crate::model::{Decision, Event, NodeMode, RecoveryAdmin};
+use crate::model::{Decision, Event, KeySecret, NodeMode, RecoveryAdmin};
 use crate::types::backup::BackupId;
 use crate::types::id::{
     BlobNumber, BootId, CommitNumber, History, Incarnation, InodeId, NodeId, SessionId,
@@ -78,6 +80,7 @@ pub fn begin_history(
     role::mark_all_unconfirmed(&mut tx)?;
     host::forget_recent(&mut tx)?;
     returned_lists::await_all(&mut tx, now)?;
+    unlisted::check_restored(&mut tx)?;
 
     // Skip all ids that the lost changes may have used.
     let counters = &mut tx.counters;
@@ -153,6 +156,41 @@ pub fn restore_wrapping_key(
     if tx.cluster()?.settings.is_encrypted && secrets.wrapping_key.is_none() {
         tx.put(SECRETS, (), &SecretRecord { wrapping_key: Some(key), ..secrets });
     }
+    Ok(tx.into_changes())
+}
+
+/// Returns the encrypted secret of the access keys, if the state has it only in that form.
+///
+/// Call this before [`begin_history`], which gives such a state a new secret.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn sealed_key_secret(view: &dyn StateReader) -> Result<Option<SealedForRoot>, StateError> {
+    let is_from_backup = SecretRecord::read(view)?.tokens == TokenSecret::HIDDEN;
+    Ok(SEALED_SECRET.get(view, ())?.filter(|_| is_from_backup).map(|record| record.sealed))
+}
+
+/// Returns true if a recovery leaves access keys or providers without their secret.
+///
+/// `new_secret` is the one that the state is to get, if any. Call this before [`begin_history`].
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn loses_key_secret(
+    view: &dyn StateReader,
+    new_secret: Option<KeySecret>,
+) -> Result<bool, StateError> {
+    let secret = new_secret.unwrap_or(SecretRecord::read(view)?.keys);
+    Ok(secret.matches(view)?.contains(&false))
+}
+
+/// Returns the changes that set the secret of the access keys. Call this after [`begin_history`].
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn set_key_secret(view: &dyn StateReader, keys: KeySecret) -> Result<Changes, StateError> {
+    let mut tx = Transaction::open(view)?;
+    tx.put(SECRETS, (), &SecretRecord { keys, ..SecretRecord::read(view)? });
     Ok(tx.into_changes())
 }
 

@@ -40,6 +40,7 @@ problem_kinds! {
     MetadataOutdated       "metadata_outdated"         Unavailable Leader;
     UploadsRefused         "uploads_refused"           Unavailable Leader;
     RevocationsAwaited     "revocations_awaited"       Unavailable Leader;
+    RightsUnconfirmed      "rights_unconfirmed"        Unavailable Leader;
     ChunksUnavailable      "chunks_unavailable"        DataAtRisk  Leader;
     ChunksWithLastCopy     "chunks_with_last_copy"     DataAtRisk  Leader;
     HistoryRefused         "history_refused"           DataAtRisk  Leader;
@@ -76,6 +77,7 @@ problem_kinds! {
     KeysUnknown            "keys_unknown"              Degraded    Leader;
     KeysWaiting            "keys_waiting"              Degraded    Leader;
     RevocationsFull        "revocations_full"          Degraded    Leader;
+    LocksUnconfirmed       "locks_unconfirmed"         Degraded    Leader;
     AccessSecretLost       "access_secret_lost"        Degraded    Leader;
     ClocksDisagree         "clocks_disagree"           Degraded    Leader;
     SnapshotsLate          "snapshots_late"            Degraded    Leader;

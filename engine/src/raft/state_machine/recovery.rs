@@ -85,7 +85,7 @@ impl StateMachine {
     /// records `entry` as its last applied log entry.
     pub(in crate::raft) async fn begin_history(
         &self,
-        NewHistory { history, last_entry, wrapping_key }: NewHistory,
+        NewHistory { history, last_entry, wrapping_key, key_secret }: NewHistory,
         secret: TokenSecret,
         now: WallTime,
         admin: Option<RecoveryAdmin>,
@@ -112,6 +112,10 @@ impl StateMachine {
 
             if let Some(key) = wrapping_key {
                 let changes = recovery::restore_wrapping_key(&StoreView(store), key);
+                write(store, changes.map_err(io::Error::other)?)?;
+            }
+            if let Some(secret) = key_secret {
+                let changes = recovery::set_key_secret(&StoreView(store), secret);
                 write(store, changes.map_err(io::Error::other)?)?;
             }
             if let Some(admin) = admin {

@@ -50,14 +50,13 @@ The recovered cluster initially serves only one administrator: a new one with --
 the one given with --admin. Other clients wait until all storage nodes have returned their \
 revocation lists. Keys that the recovered metadata does not know need `dfs-cli certs admit`.
 
-A backup does not contain the master secret for S3 access keys. After a restore, they \
-work again once you run `dfs-cli s3 secret import`.";
+With --recovery-key, S3 access keys keep working.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct RecoverArgs {
     /// The root key written by `dfs-cli init`, used to give the cluster a new signing key, and to
-    /// decrypt an encrypted backup
+    /// decrypt an encrypted backup and the secret of the S3 access keys
     #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,
     #[command(flatten)]
@@ -99,6 +98,9 @@ pub struct RecoverArgs {
     /// host name and a number]
     #[arg(long, value_name = "NAME", requires = "lost", conflicts_with = "config", value_parser = domain_name)]
     name: Option<String>,
+    /// Replace the master secret of the S3 access keys after a theft, which ends all of them
+    #[arg(long, conflicts_with = "dry_run")]
+    new_s3_secret: bool,
     /// Only list the candidates; with --from PATH, check those backups and list their restore points
     #[arg(long)]
     dry_run: bool,
@@ -121,6 +123,7 @@ impl RecoverArgs {
         let storage_node = |&address| Destination { address, role: Role::Storage, node: None };
         let request = RecoveryRequest {
             allows_older: self.allow_older,
+            replaces_key_secret: self.new_s3_secret,
             may_restore: recovery_key.is_some() || self.config.is_some(),
             storage: self.storage.iter().map(storage_node).collect(),
             lost: self.lost.iter().map(|node| node.id).collect(),
@@ -164,7 +167,14 @@ impl RecoverArgs {
         report_recovery(&outcome.state);
         report_administrator(&outcome);
         report_next_steps(&outcome, self.config.is_none());
-        note("if `dfs-cli status` asks for the S3 secret, run `dfs-cli s3 secret import FILE`");
+        if outcome.state.lacks_key_secret && self.new_s3_secret {
+            note("replace all S3 access keys, and add the sign-on providers again");
+        } else if outcome.state.lacks_key_secret {
+            note(
+                "warning: the secret of the S3 access keys was not restored; run `dfs-cli s3 \
+                 secret import FILE`, or replace the keys",
+            );
+        }
 
         // The metadata is recovered. `unfinished` is the error of a later step, such as writing the
         // client file.

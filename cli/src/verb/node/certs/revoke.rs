@@ -156,8 +156,12 @@ impl RevokedArgs {
             {
                 format!("{entry} of {}\n", owner(certificate))
             }
-            // Do not list rights and privileges: they may have been granted again.
-            Revoked::Rights { .. } | Revoked::Privilege { .. } => String::new(),
+            // Do not list rights, privileges and locks: they may have changed again.
+            Revoked::Rights { .. }
+            | Revoked::Privilege { .. }
+            | Revoked::Retention { .. }
+            | Revoked::Locking { .. }
+            | Revoked::Unlisted { .. } => String::new(),
             _ => format!("{entry}\n"),
         };
 

@@ -1,6 +1,6 @@
 //! Tests which keys a recovered cluster accepts, and how it gets its lost revocations back.
 
-use super::super::recovery::recover;
+use super::super::recovery::{recover, recovered};
 use super::*;
 use crate::meta::recovery::admit_administrator;
 
@@ -280,4 +280,38 @@ fn a_key_of_a_metadata_node_that_its_host_does_not_list_is_shown_as_replaced() {
 
     let states = Vec::from_iter(machine.credentials().into_iter().map(|info| info.state));
     assert_eq!(states, [CredentialState::Replaced]);
+}
+
+#[test]
+fn a_withdrawal_that_does_not_fit_in_the_list_makes_a_recovery_wait_for_an_administrator() {
+    use crate::limit::{ADMIN_REVOCATIONS_MAX, REVOCATIONS_MAX, UNLISTED_PERIOD_MS};
+    use crate::model::WithdrawalKind;
+    let waits = |machine: &Machine| query(check_rights_confirmed(&machine.state)).is_err();
+
+    for revocations in [ADMIN_REVOCATIONS_MAX, REVOCATIONS_MAX] {
+        let mut machine = founded();
+        machine.change_rights(ROOT, "list,read", "");
+        let before_overflow = machine.clone();
+        assert!(!waits(&recovered(before_overflow.clone(), &machine)));
+
+        let mut full = counters(&machine.state).unwrap();
+        full.revocations = revocations;
+        machine.tamper(|state| COUNTERS.put(state, (), &full));
+        machine.change_rights(ROOT, "", "read");
+        let between_withdrawals = machine.clone();
+        machine.change_rights(ROOT, "", "list");
+        assert_eq!(counters(&machine.state).unwrap().revocations, revocations + 1);
+
+        for backup in [before_overflow, between_withdrawals] {
+            let mut restored = recovered(backup, &machine);
+            assert!(waits(&restored));
+            assert_eq!(restored.apply(ConfirmRecovery { kind: WithdrawalKind::Rights }), Ok(true));
+            assert!(!waits(&restored));
+        }
+
+        // A later backup has all of them, unless the list has no space left to show that.
+        machine.wait(UNLISTED_PERIOD_MS + 1);
+        machine.change_rights(ROOT, "read", "");
+        assert_eq!(waits(&recovered(machine.clone(), &machine)), revocations == REVOCATIONS_MAX);
+    }
 }

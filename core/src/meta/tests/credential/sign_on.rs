@@ -286,3 +286,24 @@ fn a_new_leader_ends_the_groups_of_every_user_whose_map_is_gone() {
     machine.end_unmapped_memberships(None);
     assert!(names.iter().all(|name| machine.groups_of(name).is_empty()));
 }
+
+#[test]
+fn a_user_who_was_bound_after_the_backup_still_pauses_after_a_recovery() {
+    let cases = [(None, Some("2")), (Some("1"), Some("2")), (Some("1"), None)];
+    for (before, after) in cases {
+        let mut machine = with_provider();
+        machine.once(bind("alice", before)).unwrap();
+        let key = machine.access_key_with(ROOT, "lasting");
+        let backup = machine.clone();
+        machine.once(bind("alice", after)).unwrap();
+
+        let mut restored = recovered(backup, &machine);
+        assert!(restored.sign_in("2", "alice", &[]).is_err(), "the list gives no access");
+        restored.wait(31 * DAY_MS);
+        restored.apply(ExpireCredentials).unwrap();
+        assert_eq!(restored.user_of(&key).is_ok(), after.is_none());
+
+        restored.once(bind("alice", Some("2"))).unwrap();
+        assert!(restored.user_of(&key).is_ok());
+    }
+}

@@ -1,7 +1,9 @@
 //! Retentions and legal holds.
 
+use super::super::recovery::{recover, recovered};
 use super::*;
-use crate::model::Governance;
+use crate::limit::LOCK_REVOCATIONS_MAX;
+use crate::model::{ConfirmRecovery, Governance, SkipRevocationLists, WithdrawalKind};
 use crate::types::id::History;
 
 impl Bucket {
@@ -15,6 +17,19 @@ impl Bucket {
     /// Changes the retention or legal hold of the object `a`.
     fn lock(&mut self, change: ObjectChange) -> Result<(), Refusal> {
         self.machine.once(ChangeObject { key: self.key("a"), version: None, change }).map(drop)
+    }
+
+    /// Returns the bucket after a recovery from `backup`, once the revocation lists have returned.
+    fn recovered_from(&self, backup: &Machine) -> Bucket {
+        let backup = Machine { signer: None, ..backup.clone() };
+        let mut bucket = Bucket { machine: recovered(backup, &self.machine), id: self.id };
+        bucket.end_wait_for_lists();
+        bucket
+    }
+
+    fn end_wait_for_lists(&mut self) {
+        let nodes = admission_waits(&self.machine.state).unwrap().lists;
+        self.machine.apply(SkipRevocationLists { nodes }).unwrap();
     }
 }
 
@@ -80,6 +95,7 @@ fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
     );
     bucket.machine.state.write(changes.unwrap());
     bucket.machine.now = time(&bucket.machine.state).unwrap().0 + 2 * DAY_MS - 1;
+    bucket.end_wait_for_lists();
 
     // The version survives a lifecycle rule, a shortage of space and explicit deletions.
     let rule =
@@ -215,4 +231,105 @@ fn a_bucket_allows_the_retentions_that_its_owner_is_allowed() {
     bucket.machine.signer = bob;
     assert_eq!(bucket.lock(compliance(3)), refused(BucketRefusal::LockNotAllowed { days: 2 }));
     bucket.lock(compliance(2)).unwrap();
+}
+
+#[test]
+fn locks_from_after_a_backup_survive_a_recovery() {
+    let compliance = |days| retention(RetentionMode::Compliance, days, Governance::Enforce);
+    let (hold, release) = (ObjectChange::LegalHold(true), ObjectChange::LegalHold(false));
+    let cases = [
+        (vec![compliance(2)], true),
+        (vec![compliance(2), compliance(5)], true),
+        (vec![hold.clone()], true),
+        (vec![hold.clone(), release.clone(), hold.clone()], true),
+        (vec![hold, release], false),
+    ];
+
+    for (changes, is_locked) in cases {
+        // The backup predates even the bucket's versioning.
+        let mut bucket = Bucket::new();
+        bucket.put("a", 1);
+        bucket.put("other", 1);
+        let backup = bucket.machine.clone();
+
+        let default = Some((RetentionMode::Governance, RetentionPeriod::Years(1)));
+        bucket.change(BucketChange::Versioning(Versioning::Enabled)).unwrap();
+        bucket.change(BucketChange::Locking(Locking { default })).unwrap();
+        for change in changes {
+            bucket.lock(change).unwrap();
+        }
+        bucket.change(BucketChange::Locking(Locking::default())).unwrap();
+        let retention = bucket.open("a", None).unwrap().lock.retention;
+
+        let mut restored = bucket.recovered_from(&backup);
+        let locking = |bucket: &Bucket| {
+            let state = &bucket.machine.state;
+            let info = crate::meta::state::BUCKETS.referred(state, bucket.id).unwrap();
+            (info.locking, crate::meta::state::LOCK_LIMITS.get(state, bucket.id).unwrap())
+        };
+        assert_eq!(locking(&restored), locking(&bucket));
+        assert_eq!(restored.open("a", None).unwrap().lock.retention, retention);
+
+        let version = Some(ObjectVersion::Null);
+        assert_eq!(restored.delete("a", version).err(), is_locked.then_some(BucketRefusal::Locked));
+        assert_eq!(restored.delete("other", version), Ok(None));
+    }
+}
+
+#[test]
+fn no_version_expires_before_the_revocation_lists_have_returned() {
+    let mut bucket = Bucket::locked(Locking::default());
+    bucket.put("a", 1);
+    bucket.put("a", 2);
+    let rule =
+        LifecycleRule { is_enabled: true, older_version_days: Some(1), ..LifecycleRule::default() };
+    bucket.change(BucketChange::Lifecycle(vec![rule])).unwrap();
+    bucket.machine.signer = None;
+    recover(&mut bucket.machine, 1_800_000_000);
+    bucket.machine.wait(3 * DAY_MS);
+
+    bucket.expire();
+    assert_eq!(bucket.versions().len(), 2);
+    bucket.end_wait_for_lists();
+    bucket.expire();
+    assert_eq!(bucket.versions().len(), 1);
+}
+
+#[test]
+fn locks_that_do_not_fit_in_the_revocation_list_protect_all_recovered_versions() {
+    let mut bucket = Bucket::locked(Locking::default());
+    let version = bucket.put("a", 1);
+    let backup = bucket.machine.clone();
+
+    let mut full = counters(&bucket.machine.state).unwrap();
+    full.revocations = LOCK_REVOCATIONS_MAX;
+    bucket.machine.tamper(|state| COUNTERS.put(state, (), &full));
+    bucket.lock(ObjectChange::LegalHold(true)).unwrap();
+
+    let mut restored = bucket.recovered_from(&backup);
+    assert_eq!(restored.delete("a", version), Err(BucketRefusal::Locked));
+    restored.machine.wait(1);
+    let new_version = restored.put("b", 1);
+    assert_eq!(restored.delete("b", new_version), Ok(None));
+
+    assert_eq!(restored.machine.apply(ConfirmRecovery { kind: WithdrawalKind::Locks }), Ok(true));
+    assert_eq!(restored.delete("a", version), Ok(None));
+}
+
+#[test]
+fn only_entries_that_protect_data_ask_for_a_backup() {
+    let default = Some((RetentionMode::Compliance, RetentionPeriod::Days(1)));
+    for (default, expected) in [(None, false), (default, true)] {
+        let mut bucket = Bucket::locked(Locking { default });
+        let mut replay = bucket.machine.clone();
+        bucket.put("a", 1);
+
+        let mut needs_backup = false;
+        for entry in &bucket.machine.log[replay.log.len()..] {
+            let applied = crate::meta::apply(&replay.state, entry).unwrap();
+            needs_backup |= applied.needs_backup;
+            replay.state.write(applied.changes);
+        }
+        assert_eq!(needs_backup, expected);
+    }
 }

@@ -59,8 +59,6 @@ pub const STOP_REASON_CHARS_MAX: usize = 256;
 pub const WRITE_BACK_DELAY: Duration = Duration::from_millis(20);
 /// How long the creation of a file otherwise waits for its `close`.
 pub const CREATION_DELAY: Duration = Duration::from_millis(100);
-/// By default, a thread's exclusive create is deferred only after it has copied this many files.
-pub const BULK_COPY_FILES: usize = 16;
 /// Maximum number of deferred changes in one mount, after folding.
 pub const DEFERRED_CHANGES_MAX: usize = 512;
 /// Maximum size of the content of one mount's deferred changes, in bytes.

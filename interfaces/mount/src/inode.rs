@@ -2,6 +2,8 @@
 //!
 //! An inode exists while the cache, a handle or a running request refers to it.
 
+mod cached_names;
+mod forgotten_names;
 mod live;
 mod name_table;
 mod page_records;
@@ -10,7 +12,7 @@ mod small_numbers;
 mod write_lock;
 
 pub use live::LiveInodes;
-pub use name_table::Walk;
+pub use name_table::KernelEntry;
 pub use write_lock::{UploadStream, WriteLock};
 
 use crate::interface::InodeNumber;
@@ -62,6 +64,11 @@ impl Inode {
         INODE_OVERHEAD_BYTES
             + name_count * (NAME_OVERHEAD_BYTES + 4 * name_bytes)
             + state.attributes.extended_memory_bytes()
+    }
+
+    /// Records that the mount drops this inode, although the kernel may keep it.
+    pub fn handle_evicted(&self) {
+        self.live.handle_evicted(self.id);
     }
 
     /// Returns a path below the mount point, for messages.

@@ -15,7 +15,6 @@
 //! its [`WriteLock`](crate::inode::WriteLock) adds to them or stores them.
 
 mod attribute;
-mod bulk_copies;
 mod copy;
 mod deferral;
 mod draft;

@@ -25,7 +25,7 @@ mod workload;
 
 pub use call::{Access, Call, Descriptor, Interface, Reply};
 pub use interface::{mount, mount_settings, mount_with};
-pub use kernel::{Kernel, LockCall, Program, Thread};
+pub use kernel::{Kernel, LockCall, Preemption, Program, Thread};
 pub use locking::{LOCKS_END, LockHabit, LockedCounters, ONE_HOLDER_COMMITS, OPEN_FILES_STAY};
 pub use ordering::change_one_file;
 pub use relocking::{ONLY_HELD_LOCKS_CONFLICT, lock_in_streaks};

@@ -5,9 +5,7 @@
 //! can also end a lease, so a budget has to be met only once in several attempts. The simulator
 //! checks tighter budgets on a virtual clock.
 
-use dfs_core::limit::{
-    BULK_COPY_FILES, BURST_CHANGES, BURST_REST, CREATION_DELAY, WRITE_BACK_DELAY,
-};
+use dfs_core::limit::{BURST_CHANGES, BURST_REST, CREATION_DELAY, WRITE_BACK_DELAY};
 use dfs_tests::cluster::{Cluster, wait_until};
 use dfs_tests::metrics::{metrics, value};
 use dfs_tests::mount::{MIB, Mounted};
@@ -187,10 +185,12 @@ fn check_costs_of_small_files(first: &Mounted, options: &[&str]) -> Result<(), S
     });
     reading.check("requests to read", reading.requests, 2 * FILES)?;
 
-    // `ls -l` looks up each name twice. That needs requests only after the listing has expired.
+    // `ls -l` looks up each name twice. Without a lease, each lookup needs a request.
     let listing = cost(&second, || second.run("ls -l"));
-    let late_lookups = 2 * FILES * listing.expiries(CACHE_TIME);
-    listing.check("requests to list", listing.requests, 4 + late_lookups)?;
+    let has_leases = !options.contains(&"--no-leases");
+    let lookups = 2 * FILES * if has_leases { listing.expiries(CACHE_TIME) } else { 1 };
+    let refreshes = if has_leases { 0 } else { 2 * (1 + listing.expiries(CACHE_TIME)) };
+    listing.check("requests to list", listing.requests, 4 + lookups + refreshes)?;
 
     let removal = cost(&second, || {
         for name in &names {
@@ -200,13 +200,13 @@ fn check_costs_of_small_files(first: &Mounted, options: &[&str]) -> Result<(), S
             std::thread::sleep(Duration::from_millis(2));
         }
     });
-    let lookups = if options.contains(&"--no-leases") { FILES } else { 0 };
+    let lookups = if has_leases { 0 } else { FILES };
     removal.check("requests to remove", removal.requests, FILES + lookups)?;
     removal.check("entries to remove", removal.entries, FILES)
 }
 
 #[test]
-fn tar_needs_about_one_entry_per_file_and_far_fewer_with_write_back() {
+fn tar_needs_about_two_entries_per_file_and_far_fewer_with_write_back() {
     const FILES: u64 = 120;
     /// A file that is not deferred costs a creation, a commit and three changes of attributes.
     const CHANGES_PER_FILE: u64 = 5;
@@ -224,36 +224,14 @@ fn tar_needs_about_one_entry_per_file_and_far_fewer_with_write_back() {
             let bursts = 1 + cost.expiries(BURST_REST);
             let direct_entries = 2 * u64::from(BURST_CHANGES) * bursts;
             let deferred_entries = if options.is_empty() {
-                // The first creates wait for the cluster.
-                let awaited_creates = BULK_COPY_FILES as u64 * bursts;
-                FILES + awaited_creates + CHANGES_PER_FILE * cost.expiries(CREATION_DELAY)
+                // One entry takes the name, and one stores the data with the attributes.
+                2 * FILES + CHANGES_PER_FILE * cost.expiries(CREATION_DELAY)
             } else {
                 1 + cost.expiries(WRITE_BACK_DELAY)
             };
             cost.check("entries", cost.entries, direct_entries + deferred_entries)
         });
     }
-}
-
-/// With an empty file in every ten, `tar` does not count as a program that copies in bulk.
-#[test]
-fn a_file_whose_exclusive_create_waits_costs_one_more_entry() {
-    const FILES: u64 = 100;
-    needs!("tar");
-
-    meet_budgets(&[], |mount| {
-        mount.run(&format!(
-            "cd; mkdir tree; seq {FILES} | split -d -a 3 -l 1 - tree/; truncate -s 0 tree/*0
-            tar cf t.tar --sort=name tree"
-        ));
-        let cost = cost(mount, || mount.run("tar xf $LOCAL/t.tar"));
-        mount.run_with(&mount.mount_again(&[]), "tar df $LOCAL/t.tar -C $OTHER");
-        assert!(cost.entries >= 2 * FILES, "{cost:?}");
-
-        let direct_entries = 2 * u64::from(BURST_CHANGES) * (1 + cost.expiries(BURST_REST));
-        let late_changes = 3 * cost.expiries(CREATION_DELAY);
-        cost.check("entries", cost.entries, 2 * FILES + direct_entries + late_changes)
-    });
 }
 
 #[test]

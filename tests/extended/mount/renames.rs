@@ -38,6 +38,23 @@ fn stat_and_open_agree_about_a_file_that_was_replaced_after_a_listing() {
     assert_eq!(fs::read_to_string(second.path("d/v")).unwrap(), "open");
 }
 
+/// Without a lease, as in a busy directory, a recent listing must not answer lookups.
+#[test]
+fn a_thread_that_walks_a_directory_sees_the_changes_of_another_mount() {
+    needs!();
+    let first = Mounted::shared();
+    let second = first.mount_again(&["--no-leases"]);
+    first.run("touch removed rewritten taken");
+
+    let mut listing = fs::read_dir(&second.root).unwrap();
+    assert_eq!(listing.by_ref().count(), 3);
+    first.run("rm removed taken; echo data >rewritten");
+
+    assert!(!second.path("removed").exists());
+    assert_eq!(fs::metadata(second.path("rewritten")).unwrap().len(), 5);
+    File::create_new(second.path("taken")).unwrap();
+}
+
 /// Two workers claim each job at the same time. The loser's lookups can straddle the other rename.
 #[test]
 fn only_one_of_two_mounts_makes_the_same_rename() {

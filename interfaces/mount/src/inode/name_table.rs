@@ -6,21 +6,22 @@
 //! The table also keeps *former* names, which another client has taken from their inodes. The kernel
 //! has an entry for such a name until a lookup of it fails.
 
+use super::forgotten_names::ForgottenNames;
 use crate::entry_name::EntryName;
-use crate::limit::CACHE_TIME;
 use dfs_client::{FileName, InodeId, NameBytes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
-use std::sync::{Arc, Weak};
 use tokio::time::Instant;
 
-/// How many lookups of a name one cached directory listing may answer.
-const GUESSES_PER_NAME: u8 = 2;
-
-/// A thread that has a directory open, like `ls -l`. Its listing can answer its lookups.
-pub struct Walk {
-    pub thread: u32,
+/// Whether the kernel has an entry for a name, which may have expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KernelEntry {
+    /// It is a known or a former name. The kernel drops entries only under memory pressure.
+    Likely,
+    /// The mount may have forgotten the name to save memory.
+    Possible,
+    Absent,
 }
 
 /// Maps names to inodes, and inodes to their names.
@@ -28,16 +29,13 @@ pub struct Walk {
 pub struct NameTable {
     inodes: BTreeMap<EntryName, NamedInode>,
     names: BTreeMap<InodeId, BTreeSet<EntryName>>,
+    forgotten: ForgottenNames,
 }
 
 struct NamedInode {
     id: InodeId,
     /// When the inode was last known to have the name, or `None` for a former name.
     seen_at: Option<Instant>,
-    /// The directory scan that listed this name. The reference expires when the scan ends.
-    walk: Weak<Walk>,
-    /// The number of lookups that the listing may still answer.
-    guesses: u8,
 }
 
 impl NameTable {
@@ -45,47 +43,15 @@ impl NameTable {
         self.inodes.get(name).filter(|inode| inode.seen_at.is_some()).map(|inode| inode.id)
     }
 
-    /// Returns true if this is a known or a former name.
-    pub fn contains(&self, name: &EntryName) -> bool {
-        self.inodes.contains_key(name)
-    }
-
-    /// Records that the directory scan `walk` listed a name.
-    ///
-    /// The cached listing may then answer a limited number of lookups of that name (`guesses`).
-    pub fn handle_listed(&mut self, name: &EntryName, walk: &Arc<Walk>) {
-        if let Some(inode) = self.inodes.get_mut(name) {
-            inode.walk = Arc::downgrade(walk);
-            inode.guesses = GUESSES_PER_NAME;
+    /// Returns whether the kernel has an entry for a name.
+    pub fn kernel_entry(&self, name: &EntryName) -> KernelEntry {
+        if self.inodes.contains_key(name) {
+            KernelEntry::Likely
+        } else if self.forgotten.may_contain(name) {
+            KernelEntry::Possible
+        } else {
+            KernelEntry::Absent
         }
-    }
-
-    /// Answers a lookup from the cache, if this thread's running directory scan just listed the
-    /// name.
-    ///
-    /// A listing normally answers one lookup per name. It answers a second one if no request has
-    /// verified the first answer (`is_unchecked`), because `ls -l` looks up each name for its
-    /// attributes, and again for its access control list.
-    pub fn take_listed(
-        &mut self,
-        name: &EntryName,
-        thread: u32,
-        is_unchecked: bool,
-        now: Instant,
-    ) -> Option<InodeId> {
-        let inode = self.inodes.get_mut(name)?;
-
-        // `guesses` counts the lookups that the listing may still answer. The last one requires
-        // `is_unchecked`.
-        let remaining_guesses = inode.guesses.checked_sub(1)?;
-        if remaining_guesses == 0 && !is_unchecked {
-            return None;
-        }
-        inode.guesses = remaining_guesses;
-
-        let is_own_walk = inode.walk.upgrade()?.thread == thread;
-        let is_fresh = now < inode.seen_at? + CACHE_TIME;
-        (is_own_walk && is_fresh).then_some(inode.id)
     }
 
     /// Returns true if the name was found or created after this time.
@@ -117,7 +83,7 @@ impl NameTable {
         self.remove(&name);
         self.names.entry(inode).or_default().insert(name.clone());
         let seen_at = Some(seen_at);
-        self.inodes.insert(name, NamedInode { id: inode, seen_at, walk: Weak::new(), guesses: 0 });
+        self.inodes.insert(name, NamedInode { id: inode, seen_at });
     }
 
     pub fn remove(&mut self, name: &EntryName) {
@@ -144,7 +110,19 @@ impl NameTable {
             self.with_former(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
 
         for (index, name) in old_names.iter().enumerate() {
-            if index < former_max { self.retire(name) } else { self.remove(name) }
+            if index < former_max {
+                self.retire(name);
+            } else {
+                self.remove(name);
+                self.forgotten.insert(name);
+            }
+        }
+    }
+
+    /// Records that an inode's names are about to be removed, although the kernel may keep them.
+    pub fn handle_evicted(&mut self, inode: InodeId) {
+        for name in self.names.get(&inode).into_iter().flatten() {
+            self.forgotten.insert(name);
         }
     }
 
@@ -208,11 +186,15 @@ mod tests {
         // A former name leads to no inode.
         let name = EntryName::new(InodeId(1), "a");
         table.remove_old(InodeId(6), Instant::now(), 1);
-        assert!(table.contains(&name) && table.get(&name).is_none());
+        assert_eq!((table.kernel_entry(&name), table.get(&name)), (KernelEntry::Likely, None));
 
         table.remove_all(InodeId(5));
         table.remove_old(InodeId(6), Instant::now(), 0);
         assert!(table.inodes.is_empty() && table.names.is_empty());
+
+        // The kernel may keep a name that no longer fits into the table.
+        assert_eq!(table.kernel_entry(&name), KernelEntry::Possible);
+        assert_eq!(table.kernel_entry(&EntryName::new(InodeId(2), "b")), KernelEntry::Absent);
     }
 
     #[test]

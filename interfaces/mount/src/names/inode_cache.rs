@@ -112,6 +112,7 @@ impl InodeCache {
         for cached in idle_inodes {
             idle_bytes += cached.bytes;
             if idle_bytes > target_bytes {
+                cached.inode.handle_evicted();
                 victims.push(cached.inode.id);
             }
         }

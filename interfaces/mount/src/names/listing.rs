@@ -7,7 +7,7 @@ use super::position::{AFTER_DOT, AFTER_DOT_DOT, RecentPositions};
 use super::{Names, position};
 use crate::context::Context;
 use crate::entry_name::EntryName;
-use crate::inode::{Inode, Walk};
+use crate::inode::Inode;
 use crate::interface::{Caller, Entry, FileKind, HandleNumber, InodeNumber};
 use crate::kernel::{HandleTable, Kernel};
 use crate::limit::LISTED_ENTRIES_MAX;
@@ -40,7 +40,6 @@ pub struct OpenDirectory {
     /// The number that the kernel opened. `inode` has another one if it is a successor.
     number: InodeNumber,
     inode: Arc<Inode>,
-    walk: Option<Arc<Walk>>,
     /// The sorted names of the files that were not yet committed when the listing began.
     new_files: Vec<OsString>,
     page: Vec<ListedName>,
@@ -162,8 +161,6 @@ impl Listings {
         let directory = OpenDirectory {
             number,
             inode,
-            // Thread 0 stands for all unknown threads.
-            walk: (caller.thread != 0).then(|| Arc::new(Walk { thread: caller.thread })),
             new_files: Vec::new(),
             page: Vec::new(),
             start: None,
@@ -416,7 +413,8 @@ impl Listings {
                 {
                     kernel_lease = Some(granted);
                     name_valid = granted.validity;
-                    state.kernel.handle_kernel_lease(entry_name.clone(), now);
+                    state.kernel.handle_kernel_lease(now);
+                    self.names.live.cached_names.lock().insert(inode.id, entry_name, now);
                 }
             }
 
@@ -430,13 +428,7 @@ impl Listings {
                 break;
             }
 
-            // Without a lease, let this listing answer the thread's next lookup of the name. Count
-            // the kernel's new reference to the inode.
-            if leased_file.is_none()
-                && let Some(walk) = &directory.walk
-            {
-                self.names.live.handle_listed(&entry_name, walk);
-            }
+            // Count the kernel's new reference to the inode.
             if !matches!(name.as_bytes(), b"." | b"..") {
                 self.names.remember(&inode);
             }
@@ -444,7 +436,7 @@ impl Listings {
 
         if let Some(KernelLease { id, .. }) = kernel_lease {
             directory.kernel_lease = Some(id);
-            self.names.handle_kernel_lease(thread, id, now);
+            self.names.handle_kernel_lease(thread, id);
         }
     }
 

@@ -1,23 +1,22 @@
 //! Remembers the last lookups of each thread, because one system call takes several requests.
 //!
-//! **Renames.** Linux looks up the old name and then the new one. If both have the same inode, it
+//! Linux looks up the old name and then the new one. If both have the same inode, it
 //! reports success without sending the rename (`vfs_rename` in `fs/namei.c`). That happens if
 //! another machine makes the same rename in between. The mount therefore refuses the second lookup
 //! with `ESTALE`, and Linux restarts the call. It does so only once. See ADR 0115.
 //!
 //! If the kernel has an entry for a name, even an expired one, its first lookup only *revalidates*
 //! that. It ignores an error, drops the entry, and sends a second lookup (`fuse_dentry_revalidate`
-//! in `fs/fuse/dir.c`). The mount must then refuse both.
+//! in `fs/fuse/dir.c`). The mount must then refuse both. It also refuses both if it is not sure.
 //!
-//! **Guesses.** Without a read lease, `ls -l` would ask the cluster twice for each file. So a thread
-//! that has a directory open gets the inode from its listing: a *guess*. Only stat(2) and reads of
-//! extended attributes trust a guess. Removals and renames make the cluster verify the inode, and
-//! all other requests verify the name first.
+//! A request does not say which call it belongs to. Other calls escape these refusals only if
+//! `/proc` shows that they are no renames.
 
 use crate::entry_name::EntryName;
 use crate::limit::THREADS_MAX;
 use dfs_client::InodeId;
 use dfs_core::lease::read_lease::KernelLeaseId;
+use rustix::io::Errno;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
@@ -31,6 +30,12 @@ struct Lookup {
     inode: Option<InodeId>,
 }
 
+/// A lookup that has failed, and that the mount took for a revalidation.
+struct FailedRevalidation {
+    name: EntryName,
+    error: Errno,
+}
+
 /// What one thread has asked recently.
 #[derive(Default)]
 pub struct ThreadState {
@@ -38,9 +43,7 @@ pub struct ThreadState {
     /// The lookup before `last`, not counting repeated ones of the same name.
     previous: Option<Lookup>,
     /// A name whose revalidation has failed, until the kernel sends its second lookup.
-    pub failed_revalidation: Option<EntryName>,
-    /// The last lookup that a listing answered, until a request verifies it.
-    guess: Option<Lookup>,
+    failed_revalidation: Option<FailedRevalidation>,
     /// When the mount restarted a system call that may still be running.
     restarted_at: Option<Instant>,
     /// The kernel lease in the last reply, until the next request shows that it has arrived.
@@ -50,12 +53,25 @@ pub struct ThreadState {
 
 impl ThreadTable {
     /// Returns a thread's state. A new thread evicts the least recent one from a full table.
-    pub fn get(&mut self, thread: u32, now: Instant) -> &mut ThreadState {
+    ///
+    /// That one may be in the middle of a rename, so `keep_name` gets its last lookups, with their
+    /// time.
+    pub fn get(
+        &mut self,
+        thread: u32,
+        now: Instant,
+        mut keep_name: impl FnMut(InodeId, EntryName, Instant),
+    ) -> &mut ThreadState {
         if self.0.len() >= THREADS_MAX
             && !self.0.contains_key(&thread)
             && let Some((&oldest, _)) = self.0.iter().min_by_key(|(_, state)| state.used_at)
+            && let Some(evicted) = self.0.remove(&oldest)
         {
-            self.0.remove(&oldest);
+            for Lookup { name, inode } in evicted.previous.into_iter().chain(evicted.last) {
+                if let Some((inode, used_at)) = inode.zip(evicted.used_at) {
+                    keep_name(inode, name, used_at);
+                }
+            }
         }
 
         let state = self.0.entry(thread).or_default();
@@ -75,8 +91,6 @@ impl ThreadTable {
 impl ThreadState {
     /// Records a lookup. Returns the other name under which the thread has just found `inode`.
     pub fn handle_lookup(&mut self, name: &EntryName, inode: Option<InodeId>) -> Option<EntryName> {
-        self.guess.take_if(|guess| guess.name == *name);
-
         let last = self.last.replace(Lookup { name: name.clone(), inode });
         if last.as_ref().is_none_or(|last| last.name != *name) {
             self.previous = last;
@@ -90,11 +104,15 @@ impl ThreadState {
         self.previous.as_ref().filter(|other| other.inode == inode).map(|other| other.name.clone())
     }
 
+    /// Forgets the lookup before the last one, which belongs to no rename that is in progress.
+    pub fn forget_previous_lookup(&mut self) {
+        self.previous = None;
+    }
+
     /// Records that the kernel restarts the thread's system call, and looks up all its names again.
     pub fn handle_restart(&mut self, now: Instant) {
         self.last = None;
         self.previous = None;
-        self.guess = None;
         self.restarted_at = Some(now);
     }
 
@@ -109,25 +127,23 @@ impl ThreadState {
         self.restarted_at.take().is_none() && follows_lookup
     }
 
-    /// Records that a listing answered a lookup.
-    pub fn handle_guess(&mut self, name: &EntryName, inode: InodeId) {
-        self.handle_lookup(name, Some(inode));
-        self.guess = Some(Lookup { name: name.clone(), inode: Some(inode) });
+    /// Records that a lookup has failed, after which the kernel should send a second one.
+    pub fn handle_failed_revalidation(&mut self, name: EntryName, error: Errno) {
+        self.failed_revalidation = Some(FailedRevalidation { name, error });
     }
 
-    /// Returns true if a listing answered the lookup of `name`, which is still unverified.
-    pub fn has_guess(&self, name: &EntryName) -> bool {
-        self.guess.as_ref().is_some_and(|guess| guess.name == *name)
-    }
+    /// Returns true if a lookup is the second one after a failed revalidation.
+    ///
+    /// `is_shared` says that the requests of other threads can come in between.
+    pub fn is_second_lookup(&mut self, name: &EntryName, is_shared: bool, now: Instant) -> bool {
+        let failed = self.failed_revalidation.take_if(|failed| !is_shared || failed.name == *name);
+        let Some(failed) = failed else { return false };
 
-    /// Takes the name that must be verified, if the thread found `inode` in a listing.
-    pub fn take_guess(&mut self, inode: InodeId) -> Option<EntryName> {
-        self.guess.take_if(|guess| guess.inode == Some(inode)).map(|guess| guess.name)
-    }
-
-    /// Forgets the guess, because the cluster checks the inode in the thread's next request.
-    pub fn drop_guess(&mut self) {
-        self.guess = None;
+        // Without a second lookup, the kernel had no entry, and has restarted the call instead.
+        if failed.name != *name && failed.error == Errno::STALE {
+            self.handle_restart(now);
+        }
+        failed.name == *name
     }
 }
 
@@ -144,7 +160,7 @@ mod tests {
     #[test]
     fn a_call_is_restarted_once_if_two_names_in_a_row_have_one_inode() {
         let mut thread = ThreadState::default();
-        thread.handle_guess(&name("old"), MOVED);
+        thread.handle_lookup(&name("old"), Some(MOVED));
 
         // The kernel can look up the new name several times.
         let old_names =
@@ -152,7 +168,6 @@ mod tests {
         assert_eq!(old_names, [None, Some(name("old")), Some(name("old"))]);
 
         thread.handle_restart(Instant::now());
-        assert!(!thread.has_guess(&name("old")));
         assert_eq!(thread.handle_lookup(&name("new"), Some(MOVED)), None);
     }
 
@@ -161,10 +176,27 @@ mod tests {
         let mut table = ThreadTable::default();
         let now = Instant::now();
 
-        table.get(7, now).handle_lookup(&name("old"), Some(MOVED));
-        assert_eq!(table.get(8, now).handle_lookup(&name("new"), Some(MOVED)), None);
+        let look_up = |table: &mut ThreadTable, thread, text| {
+            table.get(thread, now, |_, _, _| {}).handle_lookup(&name(text), Some(MOVED))
+        };
+
+        look_up(&mut table, 7, "old");
+        assert_eq!(look_up(&mut table, 8, "new"), None);
         table.handle_relinked(MOVED);
-        assert_eq!(table.get(7, now).handle_lookup(&name("new"), Some(MOVED)), None);
+        assert_eq!(look_up(&mut table, 7, "new"), None);
+    }
+
+    #[test]
+    fn an_evicted_thread_leaves_its_last_name() {
+        let mut table = ThreadTable::default();
+        let now = Instant::now();
+        table.get(1, now, |_, _, _| {}).handle_lookup(&name("old"), Some(MOVED));
+
+        let mut kept_names = Vec::new();
+        for thread in 0..THREADS_MAX as u32 {
+            table.get(2 + thread, now, |inode, name, _| kept_names.push((inode, name)));
+        }
+        assert_eq!(kept_names, [(MOVED, name("old"))]);
     }
 
     #[test]

@@ -122,7 +122,8 @@ impl<'a> CommitPlanner<'a> {
         let (target, expect) = match self.draft_to_publish() {
             Some(Draft { path, origin, .. }) => {
                 let expect = match origin {
-                    DraftOrigin::Created | DraftOrigin::CreatedExclusively => Expect::Absent,
+                    DraftOrigin::Created => Expect::Absent,
+                    DraftOrigin::CreatedExclusively(placeholder) => Expect::Revision(*placeholder),
                     DraftOrigin::CreatedAndAdjusted | DraftOrigin::Changed => Expect::Any,
                 };
                 (CommitTarget::Path(path.clone(), new_inode), expect)
@@ -140,9 +141,9 @@ impl<'a> CommitPlanner<'a> {
         };
         let mut commit = Commit { target, expect, base, ..template.clone() };
 
-        // Keep what the program has set, even if another client has taken the name since.
+        // Keep what the program has set, instead of inheriting it from the file that has the name.
         let origin = self.draft_to_publish().map(|draft| draft.origin);
-        if origin == Some(DraftOrigin::CreatedAndAdjusted) {
+        if let Some(DraftOrigin::CreatedAndAdjusted | DraftOrigin::CreatedExclusively(_)) = origin {
             commit.attributes.mode = new_inode.attributes.mode;
             commit.attributes.owner = new_inode.attributes.owner;
         }

@@ -14,8 +14,7 @@
 //! No `match` in this file has a wildcard, so the compiler finds every place that a new state
 //! affects.
 
-use dfs_client::{FilePath, FileRevision};
-use libc::O_EXCL;
+use dfs_client::{FilePath, FileRevision, InodeId, Revision};
 use std::sync::Arc;
 
 /// Whether and how an inode is stored in the cluster. This decides where its next commit goes.
@@ -59,8 +58,9 @@ pub enum DraftOrigin {
     Created,
     /// A program created the file and then set a mode or an owner, which the new version keeps.
     CreatedAndAdjusted,
-    /// A program created the file with `O_EXCL`, so the name must be free.
-    CreatedExclusively,
+    /// A program created the file with `O_EXCL`. This empty, unfinished file holds the name, and
+    /// the draft may replace no other.
+    CreatedExclusively(Revision),
     /// A program changed an existing version.
     Changed,
 }
@@ -106,18 +106,9 @@ impl DraftBase {
 }
 
 impl Lifecycle {
-    /// Returns the initial state of a file that open(2) creates with `flags`.
-    ///
-    /// In a versioned bucket (`is_sealed`), the file begins as a draft: an unpublished version.
-    pub fn created(path: FilePath, flags: i32, is_sealed: bool) -> Lifecycle {
-        let is_exclusive = flags & O_EXCL != 0;
-        if is_sealed {
-            let origin =
-                if is_exclusive { DraftOrigin::CreatedExclusively } else { DraftOrigin::Created };
-            Lifecycle::Draft(Draft { path, origin, base: DraftBase::Empty })
-        } else {
-            Lifecycle::New(NewFile { path, is_exclusive })
-        }
+    /// Returns the initial state of a file that open(2) creates in a versioned bucket.
+    pub fn new_draft(path: FilePath, origin: DraftOrigin) -> Lifecycle {
+        Lifecycle::Draft(Draft { path, origin, base: DraftBase::Empty })
     }
 
     /// Returns the stored content of a file.
@@ -204,6 +195,13 @@ impl Lifecycle {
             | Lifecycle::Published(..)
             | Lifecycle::Abandoned(_) => None,
         }
+    }
+
+    /// Returns the empty file that holds the name of an exclusively created draft.
+    pub fn placeholder(&self) -> Option<InodeId> {
+        let Lifecycle::Draft(draft) = self else { return None };
+        let DraftOrigin::CreatedExclusively(placeholder) = draft.origin else { return None };
+        Some(placeholder.inode)
     }
 
     /// Sets a draft's origin, which decides whether its commit may replace a version.

@@ -6,7 +6,7 @@
 //! | | by default | with write-back |
 //! |---|---|---|
 //! | may be deferred | the content and attributes of a new file that is open | any change |
-//! | an exclusive create waits | unless its thread copies in bulk | never |
+//! | an exclusive create waits | always | never |
 //! | a subqueue belongs to | a thread, and the files that it creates | a user |
 //! | `close` waits for | its file | nothing |
 //! | `fsync` waits for | its file or directory | also the user's subqueue; at the root, all subqueues |
@@ -15,7 +15,6 @@
 //! Waits that span several subqueues ignore losses, which each subqueue or handle reports by
 //! itself.
 
-use super::bulk_copies::BulkCopies;
 use super::losses::{Losses, QueueObserver};
 use super::space::Space;
 use crate::context::Context;
@@ -28,10 +27,7 @@ use bytes::Bytes;
 use dfs_client::{ClientError, DeferredChange, InodeId, QueueSlot, SessionId, SubqueueId, Tree};
 use dfs_core::types::id::OperationId;
 use dfs_core::types::time::FileTime;
-use dfs_core::wire::metadata::{
-    Change, ChangeResult, DirectoryInfo, FilePath, ListEntry, MakeDirectory, QuotaAmount,
-};
-use parking_lot::Mutex;
+use dfs_core::wire::metadata::{Change, ChangeResult, DirectoryInfo, MakeDirectory, QuotaAmount};
 use rustix::io::Errno;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -79,7 +75,6 @@ pub struct DeferredChanges {
     names: Arc<Names>,
     space: Arc<Space>,
     losses: Arc<Losses>,
-    bulk_copies: Mutex<BulkCopies<(FilePath, InodeId)>>,
 }
 
 impl DeferredChanges {
@@ -94,39 +89,12 @@ impl DeferredChanges {
             names: Arc::clone(names),
             space: Arc::clone(space),
             losses: Arc::clone(losses),
-            bulk_copies: Mutex::new(BulkCopies::new()),
         })
     }
 
-    /// Returns what `close` guarantees. Calls that create a file without a handle do the same.
+    /// Returns what `close` guarantees. Exclusive creates of any kind do the same.
     pub fn close_durability(&self) -> Durability {
         if self.context.writes_back() { Durability::Queued } else { Durability::Stored }
-    }
-
-    /// Records that a thread creates a file with `O_EXCL`, and returns what that call guarantees.
-    pub fn exclusive_durability(&self, thread: u32, inode: &Inode) -> Durability {
-        if self.context.writes_back() {
-            return Durability::Queued;
-        }
-
-        let path = inode.state.lock().plan().committed_path().cloned();
-        let file = (path.expect("a file that was just created has a pending name"), inode.id);
-        let is_copy = |(path, id): &(FilePath, InodeId)| self.is_finished_copy(path, *id);
-        if self.bulk_copies.lock().handle_create(thread, file, Instant::now(), is_copy) {
-            Durability::Queued
-        } else {
-            Durability::Stored
-        }
-    }
-
-    /// Returns true if a file is closed, and a lease shows that it has data and this name.
-    fn is_finished_copy(&self, path: &FilePath, id: InodeId) -> bool {
-        let reply = self.context.leases.cached_name(path.start, &path.name);
-        let Some(ListEntry::File(file)) = reply.and_then(|reply| reply.entry) else { return false };
-
-        let inode = self.names.live.get(id);
-        let is_open = inode.is_some_and(|inode| inode.state.lock().handles.has_writers());
-        file.inode == id && file.size > 0 && !is_open
     }
 
     /// Returns true if changes of the names in a directory may be deferred.

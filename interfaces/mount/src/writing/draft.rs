@@ -1,16 +1,62 @@
-//! Opens and unlinks files in a bucket with versioning. [`Lifecycle`](crate::state::Lifecycle)
-//! has their states.
+//! Creates, opens and unlinks files in a bucket with versioning.
+//! [`Lifecycle`](crate::state::Lifecycle) has their states.
 
-use super::Writing;
+use super::{Requester, Writing};
 use crate::entry_name::EntryName;
-use crate::error::stale_errno;
+use crate::error::{errno, stale_errno};
 use crate::inode::{Inode, WriteLock};
-use dfs_client::{ClientError, Tree};
+use dfs_client::{ClientError, FileChange, FileInfo, FilePath, StagedUpload, Tree};
+use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, FileAttributes};
 use libc::{O_ACCMODE, O_RDONLY, O_TRUNC};
 use rustix::io::Errno;
 use tokio::time::Instant;
 
+/// The commit of an empty file that holds a name for a draft.
+struct Placeholder(Commit<()>);
+
+impl FileChange for Placeholder {
+    type Error = ClientError;
+
+    fn error(error: ClientError) -> ClientError {
+        error
+    }
+
+    async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
+        Ok(self.0.clone())
+    }
+
+    async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
+        Ok(StagedUpload::default())
+    }
+
+    fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
+        Err(cause)
+    }
+}
+
 impl Writing {
+    /// Takes a free name in a versioned bucket for an exclusive create, or fails with `EEXIST`.
+    ///
+    /// Returns the empty file that holds the name. It is unfinished, so it is no S3 version.
+    pub(super) async fn create_placeholder(
+        &self,
+        path: &FilePath,
+        attributes: FileAttributes,
+        requester: Requester,
+    ) -> Result<FileInfo, Errno> {
+        let target = CommitTarget::Path(path.clone(), attributes.into());
+        let commit = Commit { is_unfinished: true, ..Commit::whole(target, Expect::Absent, 0) };
+        let writer = self.context.client.writer();
+        let writer = writer.in_session(requester.session).in_subqueue(requester.subqueue);
+
+        match Box::pin(writer.write(&mut Placeholder(commit))).await.map_err(errno) {
+            Ok(committed) => Ok(committed.file),
+            // Another machine has given the name to a directory.
+            Err(Errno::NOTDIR) => Err(Errno::EXIST),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Prepares a file in a versioned bucket for an `open` that writes its next version.
     ///
     /// The `open` must truncate the file, unless a new version (a *draft*) is already being
@@ -36,7 +82,7 @@ impl Writing {
         Ok(truncates.then_some(lock))
     }
 
-    /// Unlinks an unpublished draft, and deletes the version that it would have replaced.
+    /// Unlinks an unpublished draft, and deletes the file that it would have replaced.
     pub(super) async fn remove_draft(
         &self,
         inode: &Inode,
@@ -48,9 +94,10 @@ impl Writing {
         let is_sticky = self.names.is_sticky(parent);
         let expected = inode.state.lock().substitution.checked_version().filter(|_| is_sticky);
         let has_version = inode.state.lock().lifecycle().replaced_path().is_some();
+        let placeholder = inode.state.lock().lifecycle().placeholder();
 
-        if has_version && (expected.is_some() || !is_sticky) {
-            match tree.delete(name.path()?, expected).await {
+        if placeholder.is_some() || (has_version && (expected.is_some() || !is_sticky)) {
+            match tree.delete(name.path()?, placeholder.or(expected)).await {
                 Ok(_) | Err(ClientError::NotFound { .. }) => {}
                 Err(error) => return Err(stale_errno(error)),
             }

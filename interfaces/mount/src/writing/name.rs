@@ -162,7 +162,7 @@ impl Writing {
         };
 
         self.names.handle_relinked(inode);
-        inode.state.lock().kernel.forget_cached_name(&name);
+        self.names.live.cached_names.lock().handle_removed(inode.id, &name);
         let time = inode.state.lock().handle_deleted(file, Instant::now());
         self.names.live.record_name(name, None, Some(time));
         Ok(())
@@ -265,9 +265,9 @@ impl Writing {
             self.names.handle_relinked(replaced_inode);
         }
 
+        self.names.live.cached_names.lock().handle_renamed(inode.id, &old, &new);
         {
             let mut state = inode.state.lock();
-            state.kernel.move_cached_name(&new);
             state.space.expire(now);
             match reply {
                 MovedName::File(file) => _ = state.handle_changed(&ListEntry::File(file), now),
@@ -315,11 +315,13 @@ impl Writing {
         let entries =
             self.deferred.tree_for(requester)?.exchange(request).await.map_err(stale_errno)?;
 
+        self.names.live.cached_names.lock().handle_renamed(first.id, &first_name, &second_name);
+        self.names.live.cached_names.lock().handle_renamed(second.id, &second_name, &first_name);
+
         let new_names = [(first_name, second), (second_name, first)];
         for ((name, inode), entry) in new_names.into_iter().zip(entries) {
             inode.state.lock().handle_changed(&entry, Instant::now());
             self.names.handle_relinked(&inode);
-            inode.state.lock().kernel.move_cached_name(&name);
             inode.state.lock().space.expire(Instant::now());
             self.names.live.record_name(name, Some(&inode), None);
         }

@@ -16,9 +16,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("budget-lone-writer", 1, 1, lone_writer)
             .shows("A mount that unpacks and removes a tree alone pays nothing for its leases."),
         scripted("budget-small-writes", 1, 1, small_writes)
-            .shows("Programs write a small tree with about one log entry for each file."),
+            .shows("Programs write a small tree with about two log entries for each file."),
         scripted("budget-full-writes", 1, 1, full_writes)
-            .shows("Programs write 2,000 files with about one log entry for each."),
+            .shows("Programs write 2,000 files with about two log entries for each."),
         scripted("budget-small-write-back", 1, 1, small_write_back)
             .shows("With write-back, the files of a small tree share log entries."),
         scripted("budget-full-write-back", 1, 1, full_write_back)

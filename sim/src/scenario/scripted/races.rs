@@ -3,7 +3,10 @@
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::Unplug;
 use crate::scenario::stage::{Nodes, return_time};
-use crate::workload::mount::Call::{List, MakeDirectory, Rename};
+use crate::workload::mount::Call::{
+    ChangeDirectory, Identify, List, MakeDirectory, Rename, WriteFile,
+};
+use crate::workload::mount::Preemption;
 use crate::workload::mount::race::{Habit, MountOptions};
 use dfs_mount::Errno;
 
@@ -30,7 +33,13 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     let in_containers = scripted("one-rename-wins-in-containers", 1, 3, renames_in_containers)
         .shows("Only one of two equal renames succeeds, even if the mounts know no thread ids.");
 
-    groups.into_iter().flatten().chain([in_containers]).collect()
+    let after_eviction = scripted("one-rename-wins-after-eviction", 1, 3, renames_after_eviction)
+        .shows("Only one of two equal renames succeeds, even if a mount has evicted their names.");
+
+    let after_late_reply = scripted("old-path-is-gone-after-late-reply", 1, 3, late_mkdir_reply)
+        .shows("The late reply to a mkdir does not bring back a path that was renamed since.");
+
+    groups.into_iter().flatten().chain([in_containers, after_eviction, after_late_reply]).collect()
 }
 
 /// Creates a scenario for each of [`MountOptions::ALL`].
@@ -63,6 +72,42 @@ async fn old_path_is_gone(stage: &Stage<'_>, options: MountOptions) {
     stage.expect_error(&mut races.victim, [list()], Errno::NOENT).await;
 }
 
+/// The victim gets the reply to its `mkdir` while a lookup from after the rename is in flight.
+async fn late_mkdir_reply(stage: &Stage<'_>) {
+    for round in 1..=6 {
+        let mut races = stage.start_races(MountOptions::NoLeases).await;
+        let path = format!("/d-{round}");
+        let mut maker = races.victim.spawn();
+
+        // An earlier change saves the next one its request for the cluster's time.
+        stage.execute(&mut maker, [MakeDirectory(format!("{path}-earlier"))]).await;
+
+        // Pause between the lookup and the creation.
+        maker.set_preemption(Some(Preemption { points_before: 1, time: milliseconds(200) }));
+        let rename_and_check = async {
+            stage.wait(milliseconds(150)).await;
+            stage.lose_replies(Nodes::AllMetadata).await;
+            stage.wait(milliseconds(150)).await;
+            let rename = Rename(path.clone(), format!("{path}-moved"));
+
+            // Now and then, the mkdir needs the reply to another request first.
+            if races.rival.call(rename).await.is_err() {
+                stage.deliver_replies(Nodes::AllMetadata).await;
+                return;
+            }
+
+            let deliver = async {
+                stage.wait(milliseconds(10 * round)).await;
+                stage.deliver_replies(Nodes::AllMetadata).await;
+            };
+            let walk = [ChangeDirectory(path.clone())];
+            tokio::join!(biased; stage.expect_error(&mut races.victim, walk, Errno::NOENT), deliver);
+        };
+        tokio::join!(biased; stage.execute(&mut maker, [MakeDirectory(path.clone())]), rename_and_check);
+        races.unmount().await;
+    }
+}
+
 async fn one_rename_wins(stage: &Stage<'_>, options: MountOptions) {
     let mut races = stage.start_races(options).await;
     stage.race_renames(&mut races, 80).await;
@@ -73,6 +118,36 @@ async fn renames_in_containers(stage: &Stage<'_>) {
     races.victim = races.victim.spawn_in_container();
     races.rival = races.rival.spawn_in_container();
     stage.race_renames(&mut races, 80).await;
+}
+
+/// The victim's kernel has an entry for one of the names, and its mount has evicted the inode.
+async fn renames_after_eviction(stage: &Stage<'_>) {
+    stage.store_directory("").await;
+    let mut victim = stage.mount_with_cache(128 * 1024).await;
+    let mut rival = stage.by_user(2).mount_in_mode(None).await;
+    let create = |path: &str| WriteFile(path.into(), "".into());
+    let files = (0..80).map(|number| create(&format!("/d-many/{number}")));
+    stage.execute(&mut rival, [MakeDirectory("/d-many".into())].into_iter().chain(files)).await;
+    stage.execute(&mut rival, ["/first", "/second", "/taken"].map(create)).await;
+
+    // A listing lets the rename use the old name without a lookup.
+    let cases = [
+        ("/first", "/free", List("/".into()), 0),
+        ("/second", "/taken", Identify("/taken".into()), 2),
+    ];
+    for (old_path, new_path, discovery, points_before) in cases {
+        let rename = || [Rename(old_path.into(), new_path.into())];
+        let evict = List("/d-many".into());
+        stage.wait(seconds(11)).await;
+        stage.execute(&mut victim, [evict.clone(), discovery, evict]).await;
+
+        victim.set_preemption(Some(Preemption { points_before, time: seconds(2) }));
+        let rival_rename = async {
+            stage.wait(milliseconds(200)).await;
+            stage.execute(&mut rival, rename()).await;
+        };
+        tokio::join!(biased; stage.expect_error(&mut victim, rename(), Errno::NOENT), rival_rename);
+    }
 }
 
 /// The victim stays cut off until it has lost its delegation, and the rival has the lock.

@@ -69,11 +69,21 @@ impl<'s> Stage<'s> {
 
     /// Mounts the directory as the stage's user, and returns the first program on that mount.
     pub async fn mount_in_mode(&self, delegations: Option<DelegationMode>) -> Program<'s> {
-        let settings = MountSettings {
-            delegations,
-            inode_cache_bytes: CACHE_BYTES,
-            ..mount_settings(&full_name(""))
-        };
+        self.mount_root(delegations, CACHE_BYTES).await
+    }
+
+    /// Mounts the same directory without delegations, and with this much memory for metadata.
+    pub async fn mount_with_cache(&self, bytes: usize) -> Program<'s> {
+        self.mount_root(None, bytes).await
+    }
+
+    async fn mount_root(
+        &self,
+        delegations: Option<DelegationMode>,
+        inode_cache_bytes: usize,
+    ) -> Program<'s> {
+        let settings =
+            MountSettings { delegations, inode_cache_bytes, ..mount_settings(&full_name("")) };
         let mount =
             async { Ok(Program::first_on(self.user, mount_with(self.user.user, settings).await?)) };
 

@@ -51,13 +51,13 @@ impl Writer {
         let changed_files = files / git::FILES_PER_CHANGE;
 
         let budget = match (self, mode) {
-            (Writer::Untar, NewFiles) => Budget::writing(files, 1.7, 1.6),
+            (Writer::Untar, NewFiles) => Budget::writing(files, 2.7, 2.6),
             (Writer::Untar, WriteBack) => Budget::writing(files, 0.2, 0.15),
-            (Writer::Copy | Writer::GitClone, NewFiles) => Budget::writing(files, 1.4, 1.2),
+            (Writer::Copy | Writer::GitClone, NewFiles) => Budget::writing(files, 2.4, 2.2),
             (Writer::Copy | Writer::GitClone, WriteBack) => Budget::writing(files, 0.25, 0.15),
             (Writer::Remove, NewFiles) => Budget::writing(files, 1.2, 1.1),
             (Writer::Remove, WriteBack) => Budget::writing(files, 0.25, 0.2),
-            (Writer::GitCheckout, NewFiles) => Budget::writing(changed_files, 3.0, 2.7),
+            (Writer::GitCheckout, NewFiles) => Budget::writing(changed_files, 4.0, 3.7),
             (Writer::GitCheckout, WriteBack) => Budget::writing(changed_files, 1.5, 1.2),
             (Writer::SqliteJournal, _) => Budget::writing(transactions(files), 6.0, 5.0),
             // Only the `fsync` of the log needs an entry, once the locks are cached.

@@ -48,6 +48,12 @@ os.stat("file")
 in_other_thread(os.rename, "file", "own")
 assert_fails(errno.EEXIST, os.mkdir, "own")
 
+# Nor does another mount's rename, if the mount may inspect this thread, as root may.
+if os.geteuid() == 0:
+    os.stat("own")
+    in_other_thread(os.rename, SECOND / "own", SECOND / "foreign")
+    assert_fails(errno.EEXIST, os.mkdir, "foreign")
+
 
 def is_stale(call, path):
     try:

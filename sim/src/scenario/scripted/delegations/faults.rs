@@ -8,7 +8,7 @@ use crate::scenario::scripted::{ScriptedScenario, Stage, mib, milliseconds, scri
 use crate::scenario::stage::Nodes::AllStorage;
 use crate::scenario::stage::{HOLDER_USER, Losses, return_time};
 use crate::workload::mount::{Access, Call, LockCall, Program};
-use dfs_core::limit::{BULK_COPY_FILES, BURST_REST, READ_LEASE_TERM, STOP_AFTER_REPORT};
+use dfs_core::limit::{BURST_REST, READ_LEASE_TERM, STOP_AFTER_REPORT};
 use dfs_core::wire::metadata::DelegationMode::{self, WriteBack};
 use dfs_core::wire::metadata::Quota;
 use dfs_mount::Errno;
@@ -68,7 +68,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             ["delegation-lock-file", "write-back-lock-file"],
             1,
             lock_file,
-            "A thread that copies in bulk learns that its lock file went to another mount.",
+            "Of two mounts that create and sync one lock file, only one succeeds.",
         ),
         in_both_modes(
             ["delegation-lock-directory", "write-back-lock-directory"],
@@ -276,27 +276,36 @@ async fn right_withdrawn(stage: &Stage<'_>, mode: DelegationMode) {
     stage.within(PROMPTLY).expect_stored("/d1/later", None).await;
 }
 
-/// Both mounts win the same `O_EXCL`. The holder's `close` fails, or with write-back its `fsync`.
+/// By default the holder's `open` fails, even after it has copied files. With write-back, its
+/// `fsync` does.
 async fn lock_file(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, mut peer] = start(stage, mode).await;
+    let lock = || [create(1, "/d1/lock")];
     let copy = |number| {
         [create(1, &format!("/d2/{number}")), Call::Write(1, 0, NEW.into()), Call::Close(1)]
     };
     stage.delegate(&mut holder, &["/d1", "/d2"]).await;
-    stage.execute_durably(&mut holder, (0..BULK_COPY_FILES).flat_map(copy).collect()).await;
-    stage.execute(&mut holder, [create(1, "/d1/lock")]).await;
+    stage.execute_durably(&mut holder, (0..20).flat_map(copy).collect()).await;
     stage.inject(Unplug, HOLDER).await;
-    stage.expect_queued(&holder, 1..).await;
 
-    until_revoked(stage, mode).execute(&mut peer, [create(1, "/d1/lock")]).await;
-    stage.execute_durably(&mut peer, vec![Call::Write(1, 0, "peer".into()), Call::Close(1)]).await;
-
-    stage.recover(HOLDER).await;
-    stage.expect_not_durable(&mut holder, vec![Call::Close(1)]).await;
+    let rival = async {
+        until_revoked(stage, mode).execute(&mut peer, lock()).await;
+        let calls = vec![Call::Write(1, 0, "peer".into()), Call::Close(1)];
+        stage.execute_durably(&mut peer, calls).await;
+        stage.recover(HOLDER).await;
+    };
+    if mode == WriteBack {
+        stage.execute(&mut holder, lock()).await;
+        stage.expect_queued(&holder, 1..).await;
+        rival.await;
+        stage.expect_not_durable(&mut holder, vec![Call::Close(1)]).await;
+    } else {
+        tokio::join!(biased; stage.expect_error(&mut holder, lock(), Errno::EXIST), rival);
+    }
     stage.expect_stored("/d1/lock", Some("peer")).await;
 }
 
-/// The holder's thread does not copy in bulk, so its create waits until the mount times out.
+/// The holder's create waits until the mount times out.
 async fn lock_file_fails(stage: &Stage<'_>) {
     let [mut holder, _peer] = start(stage, DelegationMode::NewFiles).await;
     stage.delegate(&mut holder, &["/d1"]).await;

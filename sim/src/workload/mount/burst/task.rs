@@ -28,11 +28,11 @@ impl LocalUser<'_, '_> {
         // A lock that expires takes deferred changes along.
         let may_lock = self.burst.plan.faults != BurstFaults::Neighbour;
 
-        // By default, a mount defers only the creations of a thread that copies in bulk.
+        // By default, a mount defers only the changes of new files that are still open.
         let is_first_task = self.history.borrow().latest() == 0;
-        let needs_bulk_copy = self.burst.plan.mode == DelegationMode::NewFiles;
-        if needs_bulk_copy && (is_first_task || self.random.chance(150_000)) {
-            return Box::pin(self.copy_in_bulk()).await;
+        let needs_new_files = self.burst.plan.mode == DelegationMode::NewFiles;
+        if needs_new_files && (is_first_task || self.random.chance(150_000)) {
+            return Box::pin(self.copy_files()).await;
         }
 
         match self.random.index(100) {
@@ -62,23 +62,27 @@ impl LocalUser<'_, '_> {
         }
     }
 
-    /// Copies so many files that the mount may defer the last ones. Only those count as changes.
-    async fn copy_in_bulk(&mut self) -> Result<(), Setback> {
+    /// Copies so many files that the mount may defer the contents of the last ones. Only those count.
+    async fn copy_files(&mut self) -> Result<(), Setback> {
         let directory = self.new_name();
         self.make_directory(&directory).await?;
 
-        let uncounted_files = u64::from(BURST_CHANGES);
+        let uncounted_files = u64::from(BURST_CHANGES / 2);
         for number in 0..uncounted_files + self.random.within(3..=8) {
             self.counts_changes = number >= uncounted_files;
             let path = format!("{directory}/{number}");
             Box::pin(self.open(&path, EXCLUSIVE)).await?;
+            Box::pin(self.write(&path, 1 + number)).await?;
 
-            // Let a fault or a visitor meet the deferred creation.
+            let began_at = Instant::now();
+            Box::pin(self.set_mode(&path, 0o755)).await?;
+            self.count_change(began_at);
+
+            // Let a fault or a visitor meet the deferred commit.
             if self.counts_changes {
                 let pause_ms = self.random.within(0..=self.burst.plan.pause_ms_max / 4);
                 sleep(Duration::from_millis(pause_ms)).await;
             }
-            Box::pin(self.write(&path, 1 + number)).await?;
             self.close(&path).await?;
         }
         Ok(())

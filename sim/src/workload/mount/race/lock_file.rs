@@ -11,10 +11,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 const FILE: Descriptor = 1;
-/// Enough files for a delegation, and for a thread to count as one that copies in bulk.
+/// Enough files for a delegation.
 const FILES: u32 = BURST_CHANGES + 8;
 
-/// What the victim does before it takes the lock. None of it makes the locker a bulk copier.
+/// What the victim does before it takes the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Habit {
     /// The locker writes files without `O_EXCL`.
@@ -23,9 +23,9 @@ pub enum Habit {
     KeepsEmptyLocks,
     /// The locker writes its process id into other lock files, and removes them.
     ReleasesLocks,
-    /// Another thread copies in bulk.
-    NeighbourCopies,
-    /// The locker copies in bulk, but the mount cannot tell it from other threads.
+    /// The locker copies files as `tar` does.
+    Copies,
+    /// The same, but the mount cannot tell the locker from other threads.
     CopiesInContainer,
 }
 
@@ -34,7 +34,7 @@ impl Habit {
         Habit::WritesFiles,
         Habit::KeepsEmptyLocks,
         Habit::ReleasesLocks,
-        Habit::NeighbourCopies,
+        Habit::Copies,
         Habit::CopiesInContainer,
     ];
 
@@ -48,7 +48,7 @@ impl Habit {
             Habit::WritesFiles => vec![Call::WriteFile(path, "data".into())],
             Habit::KeepsEmptyLocks => vec![create, close],
             Habit::ReleasesLocks => vec![create, write, close, Call::Unlink(path)],
-            Habit::NeighbourCopies | Habit::CopiesInContainer => vec![create, write, close],
+            Habit::Copies | Habit::CopiesInContainer => vec![create, write, close],
         }
     }
 }
@@ -76,9 +76,6 @@ impl<'w> Races<'w> {
             }
         }
 
-        if habit == Habit::NeighbourCopies {
-            program = self.victim.spawn();
-        }
         Ok(Locker { program, habit, path: format!("{directory}/lock") })
     }
 

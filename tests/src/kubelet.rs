@@ -144,6 +144,12 @@ impl Kubelet {
         }
     }
 
+    /// Returns true if a part of the driver answers `Probe` with "ready".
+    pub fn is_ready(&self, part: &str) -> bool {
+        let result = self.runtime.block_on(grpc::call(&self.socket(part), &Probe {})).unwrap();
+        result.ready.is_none_or(|ready| ready.value)
+    }
+
     /// Kills one of the driver's processes (`controller`, `mounter` or `node`), if it is running.
     pub fn kill(&self, part: &str) {
         if let Some(mut child) = self.parts.borrow_mut().remove(part) {

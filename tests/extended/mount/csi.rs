@@ -341,8 +341,12 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
     wait_until("the file is open", || path.metadata().is_ok_and(|file| file.len() == 1));
 
     // Suspend the only metadata node, so that the mount cannot write the file back.
+    wait_until("the driver is ready", || {
+        kubelet.is_ready("controller") && kubelet.is_ready("node")
+    });
     suspend(leader);
     input.write_all(b"ne").unwrap();
+    assert!(!kubelet.is_ready("controller") && !kubelet.is_ready("node"));
     wait_until("a further pod is told why it cannot start", || {
         let outcome = kubelet.try_call(&kubelet.publish_request(&idle_volume, "further"));
         kubelet.unpublish(&idle_volume, "further");

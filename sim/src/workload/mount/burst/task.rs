@@ -74,7 +74,11 @@ impl LocalUser<'_, '_> {
             Box::pin(self.open(&path, EXCLUSIVE)).await?;
             Box::pin(self.write(&path, 1 + number)).await?;
 
+            // Setting the time submits the written bytes, which a chmod alone would overtake.
             let began_at = Instant::now();
+            let modified = Some(NewTime::At(FileTime(7)));
+            let times = AttributeRequest { modified, ..Default::default() };
+            self.program.set_attributes(FILE, times).await?;
             Box::pin(self.set_mode(&path, 0o755)).await?;
             self.count_change(began_at);
 

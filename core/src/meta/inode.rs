@@ -5,6 +5,7 @@ pub mod acceptance;
 pub mod account;
 pub mod arrival;
 pub mod bucket;
+pub mod checkpoint_view;
 pub mod content;
 pub mod description;
 pub mod excess_trash;

@@ -26,9 +26,9 @@ pub struct RecordOriginals {
     pub root: InodeId,
     /// At most [`DIRECTORY_PAIRS_MAX`](crate::limit::DIRECTORY_PAIRS_MAX) pairs.
     pub pairs: Vec<DirectoryPair>,
-    /// True if the copies are buckets with versioning that had other originals until now.
+    /// True if the copies may have had other originals until now, and so lose their grants.
     ///
-    /// Such a bucket cannot be replaced, so it loses its grants and its policy instead.
+    /// A bucket also loses its policy. Format level 4 accepts only buckets.
     pub reuses_buckets: bool,
 }
 

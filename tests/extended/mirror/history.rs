@@ -2,7 +2,7 @@
 
 use super::*;
 use dfs_client::Promotion;
-use dfs_core::model::{IfExists, IfNotEmpty};
+use dfs_core::model::{IfExists, IfNotEmpty, Principal, Right};
 
 impl Site {
     async fn rename(&self, from: &str, to: &str) {
@@ -81,6 +81,30 @@ impl Site {
         }
         versions
     }
+}
+
+#[tokio::test]
+async fn a_resync_by_path_leaves_no_grant_on_another_directory() {
+    let (mut first, mut second) = Site::pair().await;
+    first.put("open/f", bytes(10, 1)).await.unwrap();
+    first.put("secret/g", bytes(20, 2)).await.unwrap();
+    let staff = Principal::Group("staff".to_owned());
+    first.admin.grants().grant(name("open"), staff.clone(), Right::Read.broad()).await.unwrap();
+
+    first.mirror().change(MirrorChange::Demote).await.unwrap();
+    second.mirror_and_check(&first, LIMITS).await;
+    second.mirror().change(MirrorChange::Promote { is_forced: false }).await.unwrap();
+    first.add(&mut second, None).await.unwrap();
+
+    // No round has told the old source which directories are the originals of its own.
+    second.rename("open", "moved").await;
+    second.rename("secret", "open").await;
+    first.mirror().change(MirrorChange::Resync(first.role().await.source)).await.unwrap();
+    first.mirror_and_verify(&second).await;
+
+    assert!(first.admin.grants().of(&staff).await.unwrap().is_empty());
+    let offers = first.mirror().deleted_settings().await.unwrap();
+    assert!(offers[0].grants.contains_key(&staff));
 }
 
 #[tokio::test]

@@ -10,8 +10,8 @@ use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::Snapshots;
 use dfs_core::limit::DIRECTORY_PAIRS_MAX;
-use dfs_core::model::IfExists;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::model::{BucketRefusal, IfExists};
 use dfs_core::types::id::{InodeId, Revision};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::time::FileTime;
@@ -36,6 +36,8 @@ pub(super) struct Originals {
     marked_copies: BTreeMap<InodeId, InodeId>,
     /// The values of `marked_copies`.
     reserved_copies: BTreeSet<InodeId>,
+    /// In a resync, the marked directories without a recorded original.
+    unknown_copies: BTreeSet<InodeId>,
     /// The pairs that wait for a full request. A later run finds them again.
     pending: Mutex<Vec<DirectoryPair>>,
 }
@@ -60,6 +62,7 @@ impl Originals {
             coverage: Coverage::Unknown,
             marked_copies: BTreeMap::new(),
             reserved_copies: BTreeSet::new(),
+            unknown_copies: BTreeSet::new(),
             pending: Mutex::default(),
         }
     }
@@ -74,11 +77,13 @@ impl Originals {
         loop {
             for MarkedCopy { inode, original, path } in page.copies {
                 let is_deleted = !candidates_above(&path).is_empty();
-                if let Some(original) = original
-                    && !is_deleted
-                {
-                    self.marked_copies.insert(original, inode);
-                    self.reserved_copies.insert(inode);
+                match original {
+                    _ if is_deleted => {}
+                    Some(original) => {
+                        self.marked_copies.insert(original, inode);
+                        self.reserved_copies.insert(inode);
+                    }
+                    None => _ = self.unknown_copies.insert(inode),
                 }
             }
 
@@ -117,13 +122,23 @@ impl Originals {
         self.send(pairs).await
     }
 
-    /// Makes a bucket with versioning the copy of another directory, which ends its grants.
-    pub async fn reuse_bucket(
-        &self,
-        original: InodeId,
-        bucket: InodeId,
-    ) -> Result<(), ClientError> {
-        let pairs = vec![DirectoryPair { original: original.original(), copy: bucket }];
+    /// Ends the grants of `copy` if nothing but its path ties it to `original`.
+    ///
+    /// They may be meant for other files. `mirror prepare` gives it those of its original.
+    pub async fn pair_by_path(&self, pair: DirectoryPair) -> Result<(), ClientError> {
+        if !self.unknown_copies.contains(&pair.copy) {
+            return Ok(());
+        }
+        match self.reuse(pair.original, pair.copy).await {
+            // Format level 4 ends only the grants of buckets.
+            Err(ClientError::Refused(Refusal::Bucket(BucketRefusal::NoSuchBucket))) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Makes `copy` the copy of another directory, which ends its grants.
+    pub async fn reuse(&self, original: InodeId, copy: InodeId) -> Result<(), ClientError> {
+        let pairs = vec![DirectoryPair { original: original.original(), copy }];
         let request = RecordOriginals { root: self.root, pairs, reuses_buckets: true };
         self.target.ask_once(request, Subject::Cluster).await
     }

@@ -467,7 +467,7 @@ impl<'p> Walk<'p> {
                 if !is_directory(&goal_entry) {
                     return Err(MirrorError::KeptBucket);
                 }
-                self.originals.reuse_bucket(goal_entry.inode(), entry.inode()).await?;
+                self.originals.reuse(goal_entry.inode(), entry.inode()).await?;
                 known_entry = None;
             } else if !is_copy {
                 self.make_way(region, &path, entry, &goal_entry).await?;
@@ -527,7 +527,11 @@ impl<'p> Walk<'p> {
         // Keep an entry of the right type that is newer than the previous round: an interrupted
         // attempt at this round created it.
         let has_same_type = is_directory(live_entry) == is_directory(goal_entry);
-        Ok(has_same_type && !self.is_in_checkpoint(live_entry).await?)
+        if !has_same_type || self.is_in_checkpoint(live_entry).await? {
+            return Ok(false);
+        }
+        self.originals.pair_by_path(pair).await?;
+        Ok(true)
     }
 
     /// Puts the copy of a directory at `path`, and returns the steps that compare its entries.

@@ -50,8 +50,8 @@ pub struct MirrorReport {
     pub error: Option<String>,
     /// How to fix the error.
     pub advice: Option<String>,
-    /// Number of changes that `mirror prepare` would make or refuse. Only `mirror status` reports
-    /// it, and only to administrators.
+    /// Number of changes that `mirror prepare --keep-own` would make or refuse. Only
+    /// `mirror status` reports it, and only to administrators.
     pub setup_differences: Option<u64>,
     /// For a target: `encrypted`; `none` if neither site is encrypted at rest; `dropped` if only
     /// the source is; or `unknown` if the source could not be asked. Only `mirror status` reports

@@ -3,20 +3,22 @@
 //! The mirror's user has no `manage`, so it cannot set a grant or a quota. See ADR 0101.
 
 use super::{Access, bucket, bucket_setting};
-use crate::format::encoding;
+use crate::format::{FormatLevel, encoding};
 use crate::limit::{DIRECTORY_PAIRS_MAX, LIST_PAGE_MAX};
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::past_view::Snapshot;
 use crate::meta::inode::{account, fence, grants, mark};
 use crate::meta::record::{EntryTarget, OriginalRecord};
-use crate::meta::state::{ACCOUNTS, BUCKETS, GRANTS, ORIGINALS, QUOTAS, ROOTS, Transaction};
+use crate::meta::state::{
+    ACCOUNTS, BUCKET_SETTINGS, BUCKETS, GRANTS, ORIGINALS, QUOTAS, ROOTS, Transaction,
+};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
-use crate::meta::tree::deleted_settings;
 use crate::meta::tree::path::{self, NameLookup};
+use crate::meta::tree::{deleted_settings, policy};
 use crate::model::refusal::Refusal;
 use crate::model::{
     BucketChange, ChangeBucket, DeletedSettings, DirectoryPair, FilePath, FileTarget, MakeLink,
-    MirrorRefusal, RecordOriginals, RemoveBucket, Right, Rights, TargetRole,
+    MirrorRefusal, RecordOriginals, RemoveBucket, Right, TargetRole,
 };
 use crate::types::id::InodeId;
 use crate::types::name::NameBytes;
@@ -54,24 +56,42 @@ pub fn record_originals(
     Ok(())
 }
 
-/// Ends the policy and the grants of a bucket below the target `root`, as its deletion would.
+/// Ends the grants of a directory below the target `root`, and a bucket's policy, as its deletion
+/// would. Format level 4 refuses a directory that is no bucket.
 fn withdraw_grants(
     tx: &mut Transaction<'_>,
     root: InodeId,
-    bucket: InodeId,
+    directory: InodeId,
 ) -> Result<(), MetadataError> {
-    if bucket == root {
+    if directory == root {
         return Err(Refusal::Malformed.into());
     }
-    bucket_setting::change(tx, &ChangeBucket { bucket, change: BucketChange::Policy(None) })?;
+
+    // The policy of a bucket further up names paths, so its rights are meant for any directory.
+    let mut settings = None;
+    if tx.state.level < FormatLevel::RELEASE_0_5 || BUCKETS.contains(&tx.state, directory)? {
+        let change = BucketChange::Policy(None);
+        bucket_setting::change(tx, &ChangeBucket { bucket: directory, change })?;
+    } else if let Some(bucket) = policy::bucket_above(&tx.state, directory)? {
+        settings = tx.get(BUCKET_SETTINGS, bucket)?;
+    }
+    let old_grants = grants::on(&tx.state, directory)?.0;
+    let withdrawn = match &settings {
+        Some(record) => bucket_setting::acl(&tx.state, directory, record)?,
+        None => old_grants.clone(),
+    };
 
     // A resumed round repeats the request, which must not overwrite the record.
-    let old_grants = grants::on(&tx.state, bucket)?.0;
-    if !old_grants.is_empty() {
-        deleted_settings::record(tx, bucket)?;
+    if !withdrawn.is_empty() {
+        deleted_settings::record(tx, directory)?;
+        if withdrawn != old_grants {
+            deleted_settings::supersede(tx, directory, |record| {
+                record.grants.retain(|principal, _| withdrawn.contains_key(principal));
+            })?;
+        }
     }
-    for principal in old_grants.keys() {
-        grants::set(tx, bucket, principal, Rights::NONE)?;
+    for (principal, rights) in &withdrawn {
+        grants::set(tx, directory, principal, old_grants[principal].without(*rights))?;
     }
     Ok(())
 }

@@ -5,16 +5,18 @@
 
 use super::Access;
 use crate::meta::cluster::query;
+use crate::meta::inode::checkpoint_view::CheckpointView;
 use crate::meta::inode::past_view::{PastView, Snapshot};
-use crate::meta::inode::{fence, inodes, version};
+use crate::meta::inode::{bucket, fence, inodes, version};
 use crate::meta::record::InodeBody;
 use crate::meta::state::BUCKETS;
-use crate::meta::table::{MetadataError, StateError};
+use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::object::{self, FoundObject};
 use crate::meta::tree::path;
 use crate::model::refusal::Refusal;
 use crate::model::{BucketInfo, FileTarget, ObjectKey, Right};
 use crate::types::id::{InodeId, Revision};
+use crate::wire::metadata::KeySelection;
 
 impl Access<'_> {
     /// Returns the checkpoint that answers for a key or prefix, if the caller has `right` there.
@@ -57,6 +59,30 @@ impl Access<'_> {
             }
         }
         Ok(rights.has(right).then_some(snapshot))
+    }
+
+    /// Checks `right` on the selected keys, and runs `list` on a view that shows no open round.
+    pub(super) fn list_complete_rounds<T>(
+        &self,
+        keys: &KeySelection,
+        right: Right,
+        list: impl FnOnce(&dyn StateReader, &BucketInfo) -> Result<T, MetadataError>,
+    ) -> Result<T, MetadataError> {
+        let prefix = keys.prefix.as_bytes();
+        if let Some(checkpoint) = self.serving_checkpoint(keys.bucket, prefix, right)? {
+            let bucket = bucket::existing(self.view, keys.bucket)?;
+            return list(&PastView::for_listing(self.view, checkpoint), &bucket);
+        }
+
+        let bucket = self.require_keys(keys, right)?;
+        if query::counters(self.view)?.mirrors > 0 {
+            // A right from above a target covers all of its checkpoint.
+            let directory = path::directories_on(self.view, keys.bucket, prefix)?.pop();
+            if fence::target_above(self.view, directory.unwrap_or(keys.bucket))?.is_none() {
+                return list(&CheckpointView::new(self.view), &bucket);
+            }
+        }
+        list(self.view, &bucket)
     }
 
     /// Returns the latest version of a key in a checkpoint, or the delete marker that hides it.

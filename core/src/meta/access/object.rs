@@ -5,12 +5,11 @@
 use super::{Access, Permit};
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::commit::multipart;
-use crate::meta::inode::past_view::PastView;
 use crate::meta::inode::requester::Rules;
 use crate::meta::inode::{bucket, description};
 use crate::meta::object::listing;
 use crate::meta::object::version_scope::VersionScope;
-use crate::meta::state::{MULTIPARTS, PARTS, VERSION_PARTS};
+use crate::meta::state::{BUCKETS, MULTIPARTS, PARTS, VERSION_PARTS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::object;
 use crate::meta::tree::path::{self, NameLookup};
@@ -18,7 +17,7 @@ use crate::model::refusal::Refusal;
 use crate::model::{
     BucketInfo, BucketRefusal, ChangeObject, CompleteMultipart, DeleteObjects, EtagPattern,
     ExtendedAttributes, Multipart, ObjectChange, ObjectCondition, ObjectKey, ObjectLock,
-    PutDirectory, Right, Rights,
+    PutDirectory, Right, Rights, Versioning,
 };
 use crate::types::id::InodeId;
 use crate::wire::metadata::{
@@ -33,7 +32,11 @@ impl Access<'_> {
     }
 
     /// Checks that the caller has `right` on the selected keys, and returns the bucket.
-    fn require_keys(&self, keys: &KeySelection, right: Right) -> Result<BucketInfo, MetadataError> {
+    pub(super) fn require_keys(
+        &self,
+        keys: &KeySelection,
+        right: Right,
+    ) -> Result<BucketInfo, MetadataError> {
         self.require_in_bucket(keys.bucket, keys.prefix.as_bytes(), right)
     }
 
@@ -279,18 +282,9 @@ impl Access<'_> {
         &self,
         ListObjects { keys }: &ListObjects,
     ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
-        if let Some(checkpoint) =
-            self.serving_checkpoint(keys.bucket, keys.prefix.as_bytes(), Right::List)?
-        {
-            let bucket = bucket::existing(self.view, keys.bucket)?;
-            return Ok(listing::objects(
-                &PastView::for_listing(self.view, checkpoint),
-                &bucket,
-                keys,
-            )?);
-        }
-
-        Ok(listing::objects(self.view, &self.require_keys(keys, Right::List)?, keys)?)
+        self.list_complete_rounds(keys, Right::List, |view, bucket| {
+            Ok(listing::objects(view, bucket, keys)?)
+        })
     }
 
     /// Returns one page of all versions and delete markers.
@@ -301,7 +295,16 @@ impl Access<'_> {
         &self,
         request: &ListVersions,
     ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
-        let bucket = self.require_keys(&request.keys, Right::ListHistory)?;
+        // With versioning, all that a mirror's round stores is a finished version that stays.
+        let keys = &request.keys;
+        let versioning = BUCKETS.get(self.view, keys.bucket)?.map(|bucket| bucket.versioning);
+        if versioning == Some(Versioning::Off) {
+            return self.list_complete_rounds(keys, Right::ListHistory, |view, bucket| {
+                listing::versions(view, bucket, &VersionScope::default(), request)
+            });
+        }
+
+        let bucket = self.require_keys(keys, Right::ListHistory)?;
         let prefix = request.keys.prefix.as_bytes();
         let scope = VersionScope::of(
             self.view,

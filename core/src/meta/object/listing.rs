@@ -13,13 +13,15 @@ use crate::meta::tree::kept_root;
 use crate::meta::tree::listing::TreeWalk;
 use crate::meta::tree::object::{self, FoundObject};
 use crate::model::{
-    BucketInfo, KEPT_ROOTS_DIRECTORY, MultipartId, ObjectKey, ObjectVersion, WORK_DIRECTORY_PREFIX,
+    BucketInfo, BucketRefusal, KEPT_ROOTS_DIRECTORY, MultipartId, ObjectKey, ObjectVersion,
+    WORK_DIRECTORY_PREFIX,
 };
 use crate::types::id::{CommitNumber, InodeId};
 use crate::types::name::NameBytes;
 use crate::wire::metadata::{
     KeyItem, KeyPage, KeySelection, ListMultiparts, ListVersions, MultipartInfo, ObjectSummary,
 };
+use std::cell::Cell;
 use std::cmp::Reverse;
 
 /// A byte that sorts after every byte of valid UTF-8.
@@ -241,15 +243,24 @@ pub fn versions(
         let older_than = older_than.take().unwrap_or(CommitNumber(0));
         VersionWalk::start(view, keys.bucket, keys.prefix.as_bytes(), after, Some(older_than))
     };
+    let is_last_hidden = Cell::new(false);
     let next = |walk: &mut VersionWalk<'_, '_>| {
+        is_last_hidden.set(false);
         Ok(walk.next_for_page()?.map(|visited_name| match visited_name {
             VisitedName::Present(name, Some(version)) if !scope.covers(&version) => {
+                is_last_hidden.set(true);
                 VisitedName::Absent(name)
             }
             other => other,
         }))
     };
-    Ok(page(bucket, keys, start, next, |key, version| version.summary(bucket, key))?)
+    let page = page(bucket, keys, start, next, |key, version| version.summary(bucket, key))?;
+
+    // The page has used up its work among hidden versions, so its cursor is the key of one.
+    if page.passed.is_some() && is_last_hidden.get() && scope.sees_cursors {
+        return Err(BucketRefusal::Denied.into());
+    }
+    Ok(page)
 }
 
 /// Returns one page of the open multipart uploads.

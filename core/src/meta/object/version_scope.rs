@@ -20,6 +20,8 @@ pub struct VersionScope {
     ///
     /// It is empty if the right does not depend on any move.
     moved_grants: BTreeMap<InodeId, CommitNumber>,
+    /// True if the requester itself reads a page's cursor. An S3 gateway keeps it from its clients.
+    pub sees_cursors: bool,
 }
 
 impl VersionScope {
@@ -31,7 +33,8 @@ impl VersionScope {
         key: &[u8],
         right: Right,
     ) -> Result<VersionScope, MetadataError> {
-        let mut scope = VersionScope::default();
+        let mut scope =
+            VersionScope { sees_cursors: !requester.is_signed(), ..VersionScope::default() };
         if requester.in_directory(view, bucket)?.has(right) {
             return Ok(scope);
         }

@@ -60,11 +60,23 @@ pub fn all(view: &dyn StateReader, root: InodeId) -> Result<Vec<DeletedSettings>
         if !account::is_linked(view, record.directory)?
             || bucket.is_some_and(|bucket| bucket.versioning != Versioning::Off)
             || kept_root::is_kept(view, record.directory)?
+            || is_reused(view, root, &record)?
         {
             records.push(record);
         }
     }
     Ok(records)
+}
+
+/// Returns true if a round took the record's grants, and left their directory at its path.
+fn is_reused(
+    view: &dyn StateReader,
+    root: InodeId,
+    record: &DeletedSettings,
+) -> Result<bool, StateError> {
+    let live_grants = grants::on(view, record.directory)?.0;
+    Ok(record.grants.keys().any(|principal| !live_grants.contains_key(principal))
+        && path_below(view, root, record.directory)? == record.path)
 }
 
 /// Lets `clear` drop a setting from the records of `directory`, and of the path that it has now.

@@ -2,8 +2,8 @@
 //!
 //! The plan compares three sets of items: what the source has, what the target has, and what
 //! earlier preparations made. The source may be hostile, so `identity` decides which of its users
-//! and groups are accepted. No step removes a user. What the target made itself is withdrawn only
-//! on request.
+//! and groups are accepted. No step removes a user. By default, nobody keeps more access than the
+//! source gives: in a failback, the target's own grants include those that the source revoked.
 
 mod identity;
 #[cfg(test)]
@@ -13,8 +13,8 @@ mod warning;
 pub use warning::SetupWarning;
 
 use crate::model::{
-    BucketChange, BucketName, BucketPolicy, DeletedSettings, Principal, Quota, Rights, SetupItem,
-    SetupKey,
+    BucketChange, BucketName, BucketPolicy, DeletedSettings, EVERYONE, Principal, Quota, Rights,
+    SetupItem, SetupKey,
 };
 use crate::types::id::InodeId;
 use crate::types::name::NameBytes;
@@ -72,10 +72,12 @@ pub struct PreparationOptions {
 /// What a plan does with the items that the source lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MissingItems {
-    /// Withdraws those that a preparation made.
+    /// Withdraws those that a preparation made, and the target's own that give access.
     #[default]
     Withdraw,
-    /// Also withdraws the target's own.
+    /// Withdraws only those that a preparation made.
+    KeepOwn,
+    /// Also withdraws the target's own items that give no access, such as quotas.
     Prune,
     /// Withdraws none, and restores those of deleted directories whose paths exist again.
     Restore,
@@ -162,6 +164,8 @@ struct Planner<'f> {
     source: &'f Items,
     target: &'f Items,
     prepared: &'f Items,
+    /// The groups that have rights in the tree at the source.
+    granted_groups: BTreeSet<String>,
     identities: Identities<'f>,
     plan: PreparationPlan,
 }
@@ -222,7 +226,18 @@ pub fn plan_preparation(
 
     let identities = Identities::new(facts, source, prepared);
     let plan = PreparationPlan::default();
-    let mut planner = Planner { root, facts, options, source, target, prepared, identities, plan };
+    let granted_groups = granted_groups(source);
+    let mut planner = Planner {
+        root,
+        facts,
+        options,
+        source,
+        target,
+        prepared,
+        granted_groups,
+        identities,
+        plan,
+    };
 
     // Withdraw first, which makes space below the limits on grants and groups.
     if facts.is_complete && options.missing_items != MissingItems::Restore {
@@ -295,6 +310,15 @@ fn source_items(root: InodeId, items: &[SetupItem]) -> Items {
         }
     }
     source
+}
+
+fn granted_groups(items: &Items) -> BTreeSet<String> {
+    let directory_items = items.values().filter(|item| item.directory().is_some());
+    let group = |principal| match principal {
+        Principal::Group(group) => Some(group),
+        Principal::User(_) => None,
+    };
+    directory_items.flat_map(SetupItem::principals).filter_map(group).collect()
 }
 
 fn rights_in(items: &Items, key: &SetupKey) -> Rights {
@@ -460,10 +484,24 @@ impl Planner<'_> {
         }
     }
 
+    /// Returns true if an item of the target would give access to the prepared tree.
+    fn gives_access(&self, item: &SetupItem) -> bool {
+        match item.key() {
+            SetupKey::Grant(..) | SetupKey::Policy(_) => true,
+            SetupKey::Membership { group, .. } => self.granted_groups.contains(&group),
+            SetupKey::User(_) => self.granted_groups.contains(EVERYONE),
+            _ => false,
+        }
+    }
+
     /// Lists or prunes an item of the target, if the source lacks it and no preparation made it.
     fn handle_own_item(&mut self, item: &SetupItem) {
         let key = item.key();
-        let prunes = self.options.missing_items == MissingItems::Prune;
+        let prunes = match self.options.missing_items {
+            MissingItems::Withdraw => self.gives_access(item),
+            MissingItems::Prune => true,
+            MissingItems::KeepOwn | MissingItems::Restore => false,
+        };
 
         match key {
             SetupKey::Grant(..) => {
@@ -476,9 +514,16 @@ impl Planner<'_> {
                     grant => self.plan.only_here.extend(grant),
                 }
             }
+            // A grant above the tree also covers other directories, so no plan changes it.
+            SetupKey::InheritedGrant(ref principal) => {
+                let root_key = SetupKey::Grant(self.root, principal.clone());
+                if !item.rights().without(rights_in(self.source, &root_key)).is_empty() {
+                    self.plan.only_here.push(item.clone());
+                }
+            }
             _ if self.source.contains_key(&key) => {}
             _ if self.prepared.get(&key).is_some_and(|prepared| is_same(prepared, item)) => {}
-            SetupKey::AccessKeys(_) | SetupKey::InheritedGrant(_) => {}
+            SetupKey::AccessKeys(_) => {}
             SetupKey::User(_) if !prunes => {}
             // The quota of a user that the source lacks is no setting of this tree.
             SetupKey::UserQuota(ref user)
@@ -498,11 +543,13 @@ impl Planner<'_> {
         let no_items = Items::new();
         let excluded = match self.options.missing_items {
             MissingItems::Restore => &no_items,
-            MissingItems::Withdraw | MissingItems::Prune => self.prepared,
+            MissingItems::Withdraw | MissingItems::KeepOwn | MissingItems::Prune => self.prepared,
         };
+        let keeps_own_access =
+            matches!(self.options.missing_items, MissingItems::KeepOwn | MissingItems::Restore);
         let mut items = Vec::new();
 
-        for (principal, rights) in &deleted.grants {
+        for (principal, rights) in deleted.grants.iter().filter(|_| keeps_own_access) {
             let key = SetupKey::Grant(directory, principal.clone());
             let old_key = SetupKey::Grant(deleted.directory, principal.clone());
             let other_rights = rights_in(excluded, &old_key) | rights_in(self.target, &key);

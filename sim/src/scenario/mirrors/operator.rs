@@ -201,6 +201,7 @@ impl MirrorOperator<'_> {
     /// option `keep` saves them in a snapshot. Such a refusal is an error unless `sites` is
     /// `MayDiffer`.
     async fn fail_back(&mut self, sites: Sites) -> Verdict {
+        self.confirmed_rights.may_lack_grants = true;
         let new_source = self.direction.target;
         let new_target = self.direction.source;
         let old_contents = Contents::of(new_target, None).await?;
@@ -341,6 +342,7 @@ impl MirrorOperator<'_> {
         {
             self.serve_until_problem(ProblemKind::MirrorFails).await?;
             target.mirrors().change(MirrorChange::Resync(role.source)).await?;
+            self.confirmed_rights.may_lack_grants = true;
 
             // The resync must keep the old checkpoint as a held snapshot.
             snapshot(target, |info| info.id == checkpoint.goal.id && info.is_held).await?;
@@ -434,6 +436,7 @@ impl MirrorOperator<'_> {
         self.serve_until_problem(ProblemKind::MirrorDiffers).await?;
 
         target.mirrors().change(MirrorChange::Resync(target.role().await?.source)).await?;
+        self.confirmed_rights.may_lack_grants = true;
         self.catch_up().await
     }
 

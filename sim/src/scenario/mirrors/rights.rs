@@ -8,6 +8,7 @@ use super::{MirrorOperator, tree};
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::workload::common_files::COLLEAGUE;
 use dfs_client::InodeId;
+use dfs_core::transfer::mirror::preparation::{MissingItems, PreparationOptions};
 use dfs_core::wire::metadata::Principal;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +24,8 @@ pub struct TreeRights {
     paths: BTreeMap<InodeId, String>,
     /// A description of each setting, by its directory. Users count as settings of the top one.
     settings: BTreeMap<InodeId, BTreeSet<String>>,
+    /// True once a round may have matched directories by path, which ends their grants.
+    pub(super) may_lack_grants: bool,
 }
 
 impl TreeRights {
@@ -71,6 +74,17 @@ impl TreeRights {
         }
     }
 
+    /// Returns true if `actual` differs from a directory's settings only by grants that may end.
+    fn allows_loss(&self, directory: InodeId, actual: Option<&BTreeSet<String>>) -> bool {
+        let none = BTreeSet::new();
+        let expected = self.settings.get(&directory).unwrap_or(&none);
+        let actual = actual.unwrap_or(&none);
+
+        self.may_lack_grants
+            && actual.is_subset(expected)
+            && expected.difference(actual).all(|setting| setting.contains(" for the "))
+    }
+
     /// Describes each setting with its path, so that two sites can be compared.
     fn lines(&self) -> BTreeSet<String> {
         let mut lines = BTreeSet::new();
@@ -82,12 +96,13 @@ impl TreeRights {
     }
 }
 
-/// Does what `mirror prepare --yes` does. A second plan must then be empty.
+/// Does what `mirror prepare --keep-own --yes` does. A second plan must then be empty.
 pub async fn prepare(target: &Site) -> Verdict {
     let client = target.admin();
+    let options =
+        PreparationOptions { missing_items: MissingItems::KeepOwn, skips_warnings: false };
     let plan = async || {
-        let preparation =
-            client.plan_preparation(Some(target.directory.clone()), Default::default()).await?;
+        let preparation = client.plan_preparation(Some(target.directory.clone()), options).await?;
         Ok::<_, AnyError>(preparation.ok_or("the mirror has recorded no setup")?)
     };
 
@@ -132,7 +147,7 @@ impl MirrorOperator<'_> {
         for (directory, path) in &rights.paths {
             let actual = rights.settings.get(directory);
             let expected = self.confirmed_rights.settings.get(directory);
-            if actual != expected {
+            if actual != expected && !self.confirmed_rights.allows_loss(*directory, actual) {
                 let detail = format!("/{path} has {actual:?} instead of {expected:?}");
                 return Err(Failure::correctness(ROUNDS_KEEP_RIGHTS, detail).into());
             }

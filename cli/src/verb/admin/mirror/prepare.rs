@@ -36,8 +36,10 @@ pub struct PrepareArgs {
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
-    /// Also withdraw access that was granted at this site but not at the source, for example after
-    /// a failback
+    /// Keep the access that was granted at this site but not at the source
+    #[arg(long, conflicts_with_all = ["prune", "restored"])]
+    keep_own: bool,
+    /// Also remove this site's own quotas, homes and bucket settings, and disable its own users
     #[arg(long)]
     prune: bool,
     /// After `snapshot restore`: bring back the grants and quotas of deleted directories, without
@@ -70,6 +72,7 @@ impl PrepareArgs {
         let missing_items = match (self.prune, self.restored) {
             (true, _) => MissingItems::Prune,
             (_, true) => MissingItems::Restore,
+            _ if self.keep_own => MissingItems::KeepOwn,
             _ => MissingItems::Withdraw,
         };
         let options = PreparationOptions { missing_items, skips_warnings: self.skip_warnings };
@@ -188,10 +191,13 @@ fn lines(report: &PreparationReport) -> Vec<String> {
     }
     if !report.only_here.is_empty() {
         lines.push(
-            "settings that exist only here are kept; --prune offers to withdraw the access \
-             they give"
+            "settings that exist only here are kept; --prune offers to remove them, except for \
+             grants above the directory"
                 .to_owned(),
         );
+    }
+    if report.changes.iter().any(|change| ["withdraw", "disable"].contains(&change.action)) {
+        lines.push("--keep-own keeps any access that was granted only at this site".to_owned());
     }
     if !report.is_complete {
         lines.push(
@@ -222,7 +228,10 @@ impl SetupSummary {
             return None;
         }
 
-        let outcome = client.plan_preparation(directory, PreparationOptions::default()).await;
+        // Count this site's own access separately: a deliberate grant would hide all later drift.
+        let options =
+            PreparationOptions { missing_items: MissingItems::KeepOwn, skips_warnings: false };
+        let outcome = client.plan_preparation(directory, options).await;
         let Preparation { facts, plan, .. } = match outcome {
             Ok(Some(preparation)) => preparation,
             Err(error) => return unknown(format!("unknown: {error}")),
@@ -238,7 +247,7 @@ impl SetupSummary {
             0 if plan.only_here.is_empty() => "same as at the source".to_owned(),
             0 => {
                 let settings = count(plan.only_here.len() as u64, "setting", "settings");
-                format!("same as at the source, plus {settings} only here; see {command}")
+                format!("{settings} only here may give more access than the source; see {command}")
             }
             _ => format!(
                 "the sites differ in users, grants, quotas or buckets ({}); run {command}",

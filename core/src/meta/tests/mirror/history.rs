@@ -78,6 +78,34 @@ fn s3_shows_the_checkpoint_until_the_round_is_complete() {
 }
 
 #[test]
+fn no_listing_of_a_bucket_without_versioning_shows_an_open_round() {
+    for is_above_target in [false, true] {
+        let mut machine = with_target();
+        let session = machine.begin(goal(2)).unwrap();
+        machine.in_session(session, |machine| {
+            machine.rename(21, "r/d", "r/e").unwrap();
+            machine.send(new_file("r/e/a", Expect::Any, 5)).unwrap();
+        });
+
+        let mut expected = vec!["d/a 30"];
+        if is_above_target {
+            machine.rename(22, "r", "copy").unwrap();
+            for name in ["r/before", "r/later/file"] {
+                machine.send(new_file(name, Expect::Absent, 1)).unwrap();
+            }
+            machine.rename(23, "copy", "r/copy").unwrap();
+            expected = vec!["before 1", "copy/d/a 30", "later/file 1"];
+        }
+        let keys = machine.serve_target();
+
+        let objects = machine.access().list_objects(&ListObjects { keys: keys.clone() });
+        assert_eq!(files_of(objects.unwrap()), expected);
+        let versions = machine.access().list_versions(&ListVersions { keys, after: None });
+        assert_eq!(files_of(versions.unwrap()), expected);
+    }
+}
+
+#[test]
 fn a_round_adds_versions_but_none_for_its_work_files() {
     let (mut machine, session, keys) = with_versioning(Versioning::Enabled);
     let list = ListVersions { keys, after: None };
@@ -248,6 +276,29 @@ fn a_bucket_loses_its_grants_when_a_round_reuses_it() {
     assert!(offers[0].grants.contains_key(&user("bob")));
 }
 
+#[test]
+fn a_directory_that_a_round_reuses_keeps_only_the_grants_of_a_policy() {
+    let mut machine = with_target();
+    machine.grant("r/d", user("bob"), "read").unwrap();
+    let session = machine.begin(goal(2)).unwrap();
+    let root = machine.serve_target().bucket;
+    open_prefix(&mut machine, root, "d");
+
+    let copy = machine.inode("pics/d");
+    for _ in 0..2 {
+        let pairs = vec![DirectoryPair { original: InodeId(9), copy }];
+        let request = RecordOriginals { root, pairs, reuses_buckets: true };
+        machine.in_session(session, |machine| machine.once(request)).unwrap();
+    }
+
+    let grants = crate::meta::inode::grants::on(&machine.state, copy).unwrap();
+    let everyone = Principal::Group(crate::model::EVERYONE.to_owned());
+    assert_eq!(Vec::from_iter(grants.0.into_keys()), [everyone]);
+    let request = ListDeletedSettings { root, after: None };
+    let offer = machine.access().list_deleted_settings(&request).unwrap().remove(0);
+    assert_eq!(Vec::from_iter(offer.grants.into_keys()), [user("bob")]);
+}
+
 /// Returns true if `reader` has any access to the file at `path`.
 fn can_see(machine: &mut Machine, reader: &'static str, path: &str) -> bool {
     machine.as_user(reader, |machine| machine.access().stat(&by_name(path)).is_ok())
@@ -408,6 +459,26 @@ fn a_grant_moved_to_a_prefix_covers_none_of_its_older_versions() {
         assert!(machine.access().open_object(&open).is_err());
         assert_eq!(files_of(machine.access().list_versions(&list).unwrap()), ["d/a 6", "d/a 5"]);
     });
+}
+
+#[test]
+fn a_long_listing_names_no_hidden_version_in_its_cursor() {
+    use crate::meta::state::KEPT_VERSIONS;
+    use crate::meta::table::Record;
+
+    // Copy the rows of `d/a`'s hidden versions: real ones would take a log entry each.
+    let (mut machine, keys) = with_moved_grant();
+    let rows = KEPT_VERSIONS.range(..).rows(&machine.state, 10).unwrap();
+    let ((bucket, _, number), row) = rows.last().unwrap();
+    for index in 0..=crate::limit::PASSED_KEYS_MAX {
+        let key = (*bucket, format!("d/secret-{index}").as_bytes().into(), *number);
+        let value = row.to_bytes(crate::format::FormatLevel::NEWEST);
+        machine.state.write([(KEPT_VERSIONS.encode(&key), Some(value))].into());
+    }
+
+    let list = ListVersions { keys: KeySelection { prefix: "d/".to_owned(), ..keys }, after: None };
+    let page = machine.as_user("eve", |machine| machine.access().list_versions(&list));
+    assert!(matches!(page, Err(crate::meta::table::MetadataError::Refused(_))), "{page:?}");
 }
 
 #[test]

@@ -58,6 +58,11 @@ fn plan(facts: &PreparationFacts) -> PreparationPlan {
     plan_preparation(ROOT, facts, PreparationOptions::default())
 }
 
+fn plan_keeping_own(facts: &PreparationFacts) -> PreparationPlan {
+    let missing_items = MissingItems::KeepOwn;
+    plan_preparation(ROOT, facts, PreparationOptions { missing_items, skips_warnings: false })
+}
+
 fn actions(plan: PreparationPlan) -> Vec<(SetupAction, SetupItem)> {
     plan.steps.into_iter().map(|step| (step.action, step.item)).collect()
 }
@@ -105,12 +110,13 @@ fn a_source_changes_no_right_outside_the_tree() {
 }
 
 #[test]
-fn only_prepared_rights_are_withdrawn_and_only_after_a_complete_record() {
+fn own_rights_stay_on_request_and_none_are_withdrawn_before_a_complete_record() {
     let mut facts = facts(&[]);
     facts.target = vec![grant("bob", "list,read")];
     facts.prepared = vec![grant("bob", "read")];
-    assert_eq!(steps(&facts), [(Withdraw, grant("bob", "read"))]);
-    assert_eq!(plan(&facts).only_here, [grant("bob", "list")]);
+    assert_eq!(actions(plan_keeping_own(&facts)), [(Withdraw, grant("bob", "read"))]);
+    assert_eq!(plan_keeping_own(&facts).only_here, [grant("bob", "list")]);
+    assert_eq!(steps(&facts), [(Withdraw, grant("bob", "read")), (Withdraw, grant("bob", "list"))]);
 
     facts.is_complete = false;
     assert_eq!(steps(&facts), []);
@@ -165,7 +171,8 @@ fn the_targets_own_grants_on_a_deleted_directory_are_offered_again() {
     facts.deleted.insert(ROOT, deleted);
     facts.prepared =
         vec![SetupItem::Grant { directory, principal, rights: "read".parse().unwrap() }];
-    assert_eq!(steps(&facts), [(Restore, grant("bob", "list"))]);
+    assert_eq!(actions(plan_keeping_own(&facts)), [(Restore, grant("bob", "list"))]);
+    assert_eq!(steps(&facts), [], "the source does not give that right");
 }
 
 #[test]
@@ -236,7 +243,7 @@ fn a_source_disables_nobody_who_can_create_buckets_or_use_the_rights_of_everyone
     facts.source = vec![robot, disabled("robot")];
     facts.target = vec![grant("robot", "read")];
     facts.outside.insert(Principal::Group("everyone".to_owned()));
-    assert_eq!(steps(&facts), []);
+    assert_eq!(actions(plan_keeping_own(&facts)), []);
 }
 
 #[test]
@@ -262,7 +269,7 @@ fn pruning_withdraws_the_targets_own_rights_in_the_tree_but_not_its_quota() {
     let options = PreparationOptions { missing_items: MissingItems::Prune, skips_warnings: false };
     let mut facts = facts(&[]);
     facts.target = vec![user("bob", 1001), member("bob", "hr"), grant("bob", "read"), quota(10)];
-    assert_eq!(steps(&facts), []);
+    assert_eq!(actions(plan_keeping_own(&facts)), []);
 
     let mut expected = vec![(Withdraw, grant("bob", "read"))];
     assert_eq!(actions(plan_preparation(ROOT, &facts, options)), expected);
@@ -270,6 +277,33 @@ fn pruning_withdraws_the_targets_own_rights_in_the_tree_but_not_its_quota() {
     facts.outside.clear();
     expected.extend([(Withdraw, member("bob", "hr")), (Add, disabled("bob"))]);
     assert_eq!(actions(plan_preparation(ROOT, &facts, options)), expected);
+}
+
+#[test]
+fn a_failback_withdraws_the_access_that_the_other_site_revoked() {
+    let read: Rights = "read".parse().unwrap();
+    let group = |name: &str| Principal::Group(name.to_owned());
+    let to_group =
+        |name| SetupItem::Grant { directory: ROOT, principal: group(name), rights: read };
+    let policy = BucketPolicy { text: "{}".to_owned(), grants: Vec::new() };
+    let policy = setting(BucketChange::Policy(Some(policy)));
+    let lifecycle = setting(BucketChange::Lifecycle(vec![LifecycleRule::default()]));
+    let inherited =
+        SetupItem::InheritedGrant { directory: ROOT, principal: group("lab"), rights: read };
+
+    // This site made all its items itself, while it was the source.
+    let mut facts = facts(&[to_group("hr")]);
+    facts.outside.clear();
+    facts.target =
+        vec![user("bob", 1001), member("bob", "hr"), grant("bob", "all"), to_group("hr")];
+    facts.target.extend([policy.clone(), lifecycle.clone(), inherited.clone()]);
+
+    let withdrawn = [policy, grant("bob", "all"), member("bob", "hr")];
+    assert_eq!(steps(&facts), withdrawn.map(|item| (Withdraw, item)));
+    assert_eq!(plan(&facts).only_here, [lifecycle, inherited]);
+
+    facts.source.push(to_group(EVERYONE));
+    assert!(steps(&facts).contains(&(Add, disabled("bob"))));
 }
 
 #[test]

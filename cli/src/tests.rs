@@ -1,10 +1,29 @@
 //! Tests that concern all commands.
 
+mod command_manual;
 mod json_manual;
 
 use crate::verb::command_line::CommandLine;
 use clap::{Command, CommandFactory, Parser};
 use dfs_core::types::job::Cost;
+use std::{env, fs};
+
+/// Checks that the page `name` in `docs/reference` has this text, which is generated from `source`.
+///
+/// Writes the page first if `DFS_UPDATE_DOCS` is set.
+fn check_generated(name: &str, source: &str, text: &str) {
+    let update_command = "DFS_UPDATE_DOCS=1 cargo test -p dfs-cli --lib manual";
+    let page = format!("<!-- Generated from {source}: {update_command} -->\n\n{text}");
+    let path = format!("{}/../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
+
+    if env::var_os("DFS_UPDATE_DOCS").is_some() {
+        fs::write(&path, &page).unwrap();
+    }
+    assert!(
+        fs::read_to_string(&path).unwrap() == page,
+        "docs/reference/{name} is out of date; to write it, run: {update_command}"
+    );
+}
 
 #[test]
 fn every_command_that_the_dashboard_suggests_is_valid() {

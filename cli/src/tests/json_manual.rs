@@ -38,12 +38,7 @@ use dfs_machine::disks::DiskReport;
 use dfs_machine::doctor::Finding;
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::{env, fs};
 use tables::Tables;
-
-const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/json.md");
-/// If this environment variable is set, the test writes the page.
-const UPDATE_VARIABLE: &str = "DFS_UPDATE_DOCS";
 
 const INTRODUCTION: &str = r"# JSON output
 
@@ -259,20 +254,9 @@ fn commands_with_json(parent: &Command) -> Vec<String> {
 
 #[test]
 fn the_page_is_up_to_date() {
-    let update_command = format!("{UPDATE_VARIABLE}=1 cargo test -p dfs-cli --lib json_manual");
     let sections: String = sections().into_iter().map(|section| section.text).collect();
-    let page = format!(
-        "<!-- Generated from the types and their doc comments: {update_command} \
-         -->\n\n{INTRODUCTION}{sections}"
-    );
-
-    if env::var_os(UPDATE_VARIABLE).is_some() {
-        fs::write(PATH, &page).unwrap();
-    }
-    assert!(
-        fs::read_to_string(PATH).unwrap() == page,
-        "docs/reference/json.md is out of date; to write it, run: {update_command}"
-    );
+    let page = format!("{INTRODUCTION}{sections}");
+    super::check_generated("json.md", "the types and their doc comments", &page);
 }
 
 #[test]

@@ -585,7 +585,7 @@ events! {
         place: EventPlace [rename = "directory"],
     } => format!("{user}'s mount did not return its delegation for {place} in time and lost it");
 
-    /// A mount with `--write-back` could not store changes that it had acknowledged.
+    /// A mount could not store changes that it had acknowledged.
     QueueStopped(session) {
         /// The mount's user.
         user: String,

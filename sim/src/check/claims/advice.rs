@@ -56,6 +56,8 @@ impl Action {
             ["meta", "confirm", _] => Action::Nothing,
             // This changes no data, and the workloads predict the modes of their directories.
             ["s3", "bucket", "chmod", ..] => Action::Nothing,
+            // This changes no data, and the workloads predict the modes of their directories.
+            ["s3", "bucket", "chmod", ..] => Action::Nothing,
             ["meta", "backup", _] => Action::BackUp,
             ["meta", "discard-unknown"] => Action::DiscardUnknown,
             ["drain", node] => Action::Drain(node.parse().ok()?),

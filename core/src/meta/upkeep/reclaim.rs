@@ -10,7 +10,7 @@
 //!
 //! If storage nodes have little free space, the oldest items are purged ([`early_freeing`]), and
 //! uploads without progress expire after [`UPLOAD_EXPIRY_MIN_MS`]. A directory that has more in the
-//! trash than its quota also loses its oldest items as if a user had purged them.
+//! trash than its quota also loses items as if a user had purged them.
 //!
 //! Each log entry does a limited part of this work. Before the leader sends a freed blob to the
 //! storage nodes, it waits for a metadata backup that lists the blob as freed. Otherwise, a

@@ -30,7 +30,7 @@
 //! a type of your own.
 //!
 //! The crate has three layers, each in its own folder. A layer imports only those before it in this
-//! list (ADR 0070).
+//! list (docs/internals/code.md).
 //!
 //! 1. `files` is the library for files: [`Client`], [`Tree`], sessions, snapshots and objects.
 //! 2. `admin` has administration and long jobs: [`Admin`], [`Users`], [`Mirrors`], restores and

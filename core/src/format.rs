@@ -1,4 +1,4 @@
-//! Format levels, which let two releases run in one cluster. See ADR 0047.
+//! Format levels, which let two releases run in one cluster. See docs/internals/formats.md.
 //!
 //! A cluster runs at one level, and writes and sends only that level's formats. A build supports a
 //! range of levels. An operator raises the level once all nodes support it, and it never decreases.

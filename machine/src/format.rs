@@ -1,6 +1,7 @@
 //! Refuses the directories and backups that this build does not support, before anything changes.
 //!
-//! A refusal is a usage error, so that systemd does not restart the service. See ADR 0110.
+//! A refusal is a usage error, so that systemd does not restart the service. See
+//! docs/internals/formats.md.
 
 use crate::directory::FILE;
 use crate::system::System;

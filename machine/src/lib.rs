@@ -1,7 +1,7 @@
 //! A machine of a cluster: its directory, its disks, its ports, and the processes of its nodes.
 //!
 //! [`init`], [`join`], [`disks`], [`replace`] and [`leave`] change a machine, [`serve`] runs what
-//! they describe, and [`doctor`] checks it. See ADR 0049.
+//! they describe, and [`doctor`] checks it. See docs/internals/machines.md.
 //!
 //! Deliberately absent: arguments, output and exit codes. Remarks for the user go to the [`Notes`]
 //! of the caller.

@@ -1,5 +1,5 @@
 //! The mirrors that a machine runs. It has two client files for each, and no other state. See
-//! ADR 0064.
+//! docs/internals/mirrors.md.
 //!
 //! ```text
 //! mirror-INODE.source.toml   for the cluster of the source

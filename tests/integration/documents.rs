@@ -1,6 +1,5 @@
 //! Tests that the documents are true: their links resolve, and their commands and examples run.
 
-mod decisions;
 mod examples;
 mod links;
 mod readme;

@@ -1,4 +1,5 @@
-//! The cipher of encryption at rest: AES-256-GCM under one-time keys. See ADR 0138.
+//! The cipher of encryption at rest: AES-256-GCM under one-time keys. See
+//! docs/internals/storage.md.
 //!
 //! Long-lived keys never encrypt anything. Each [`Sealer`] draws a random salt, derives its own key
 //! from it, and uses the numbers 0, 1, 2, … as nonces. Callers choose neither a salt nor a nonce,

@@ -1,13 +1,14 @@
-//! Records each key on first use, and blocks unknown keys after a recovery. See ADR 0054.
+//! Records each key on first use, and blocks unknown keys after a recovery. See
+//! docs/internals/identity.md.
 //!
 //! The leader checks every request against the revocation list first, and then at this gate. The
 //! state machine decides whether to accept a key. The gate caches accepted keys. This is safe
 //! because only a recovery can reverse the decision, and a recovery restarts the process.
 //!
 //! The gate also checks metadata nodes that send Raft requests, forward a client's request, or
-//! signed returned revocations. See ADR 0081.
+//! signed returned revocations. See docs/internals/identity.md.
 //!
-//! It records when the certificates of accepted keys expire. See ADR 0108.
+//! It records when the certificates of accepted keys expire. See docs/internals/mirrors.md.
 
 use dfs_core::meta::{self, KeyVerdict, MetadataError, PresentedKey, RecordExpiry, RecordKeyUse};
 use dfs_core::model::KeyHolder;

@@ -1,4 +1,5 @@
-//! Fetches and caches what identity providers publish, and verifies their tokens. See ADR 0140.
+//! Fetches and caches what identity providers publish, and verifies their tokens. See
+//! docs/internals/identity.md.
 //!
 //! The leader fetches only from an issuer that an administrator has added, and from the URLs that
 //! this issuer's discovery document names (OpenID Connect Discovery 1.0, section 4). It fetches keys at

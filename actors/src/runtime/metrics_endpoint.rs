@@ -7,7 +7,8 @@
 //!
 //! The endpoint supports only `GET /metrics` and `GET /targets` of HTTP/1.1 (RFC 9112). It has no
 //! TLS and no authentication. By default, only programs on the same machine can connect.
-//! The cluster setting `remote_metrics` opens a second socket, with the same limits (ADR 0109).
+//! The cluster setting `remote_metrics` opens a second socket, with the same limits
+//! (docs/internals/machines.md).
 
 use axum::Router;
 use axum::extract::State;

@@ -1,9 +1,10 @@
-//! `BackupActor`: keeps backups of the metadata on a storage node. See ADR 0096.
+//! `BackupActor`: keeps backups of the metadata on a storage node. See docs/internals/recovery.md.
 //!
 //! The metadata leader chooses a few storage nodes for this, and says in its replies to heartbeats
 //! how old their backups may get. The actor fetches a base once, and then only newer log entries.
 //! It also checks what it keeps, and replaces a chain that is damaged or has outgrown its base.
-//! It deletes a history's last backup only when the leader calls it obsolete (ADR 0122).
+//! It deletes a history's last backup only when the leader calls it obsolete
+//! (docs/internals/recovery.md).
 //!
 //! All work is divided into short jobs, of which one runs at a time. So increments continue while
 //! a large base is fetched or checked.

@@ -1,4 +1,5 @@
-//! Finds the data that a change of a setting would delete, so that tools can ask first (ADR 0076).
+//! Finds the data that a change of a setting would delete, so that tools can ask first
+//! (docs/internals/namespace.md).
 //!
 //! Nothing here changes the cluster. Each result describes the moment of the call: data keeps
 //! ageing afterwards.

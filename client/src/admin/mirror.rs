@@ -1,4 +1,4 @@
-//! Mirrors, which keep a copy of a directory in another cluster. See ADR 0064.
+//! Mirrors, which keep a copy of a directory in another cluster. See docs/internals/mirrors.md.
 //!
 //! A mirror is a client of both clusters. It keeps all its state in the target's metadata, so any
 //! machine can run the next round.

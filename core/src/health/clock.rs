@@ -1,4 +1,4 @@
-//! Compares the wall clocks of the metadata nodes. See ADR 0126.
+//! Compares the wall clocks of the metadata nodes. See docs/internals/raft.md.
 
 use crate::types::id::NodeId;
 use crate::types::time::WallTime;

@@ -1,11 +1,12 @@
-//! Chooses the storage nodes that keep metadata backups, and tracks what they cover. See ADR 0072.
+//! Chooses the storage nodes that keep metadata backups, and tracks what they cover. See
+//! docs/internals/recovery.md.
 //!
 //! A recovery from a backup that predates a deletion brings back records of chunks that are gone.
 //! So deletions wait for backups. One backup is not enough, because its host can fail together with
 //! the metadata: like a write, a backup must be on W hosts.
 //!
 //! The tracker also knows the backups that are no longer updated. It reports those that go beyond a
-//! recovery, and decides when the others are obsolete. See ADR 0122.
+//! recovery, and decides when the others are obsolete. See docs/internals/recovery.md.
 
 use crate::health::is_backup_recent;
 use crate::limit::BACKUP_NODES;

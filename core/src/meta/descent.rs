@@ -1,4 +1,5 @@
-//! Decides which credentials are revoked along with a key, user or host. See ADR 0054.
+//! Decides which credentials are revoked along with a key, user or host. See
+//! docs/internals/identity.md.
 //!
 //! A credential *descends* from the key that created it, and from that key's ancestors. Everything
 //! descends from the first administrator, so most descendants are only listed for the operator, not

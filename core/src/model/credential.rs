@@ -1,6 +1,6 @@
 //! The origins of credentials, and the commands that admit keys after a recovery.
 //!
-//! See ADR 0054.
+//! See docs/internals/identity.md.
 
 use super::{AccessKeyId, KeyHolder, Principal, Rights, WithdrawalKind};
 use crate::types::id::{InodeId, KeyId, NodeId};

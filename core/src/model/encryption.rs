@@ -1,4 +1,5 @@
-//! The keys and sealed values of encryption at rest. ADR 0138 describes the cryptography.
+//! The keys and sealed values of encryption at rest. docs/internals/storage.md describes the
+//! cryptography.
 //!
 //! These types are only data. The cipher is in the transport crate.
 

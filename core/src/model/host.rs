@@ -1,4 +1,5 @@
-//! The description of a host's nodes and disks, as its service reports it. See ADR 0058.
+//! The description of a host's nodes and disks, as its service reports it. See
+//! docs/internals/machines.md.
 
 use crate::limit::{DESCRIBED_NODES_MAX, DISK_TEXT_BYTES_MAX};
 use crate::types::id::NodeId;

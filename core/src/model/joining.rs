@@ -1,4 +1,5 @@
-//! Invitations, the holders of keys, and the issuer that signs their certificates. See ADR 0048.
+//! Invitations, the holders of keys, and the issuer that signs their certificates. See
+//! docs/internals/identity.md.
 
 use crate::limit::{HOST_NODES_MAX, INVITATIONS_MAX};
 use crate::types::checksum::Digest;

@@ -1,7 +1,8 @@
 //! Mirrors, which copy a directory tree from one cluster to another.
 //!
 //! The *target* directory follows the snapshots of the *source* directory. Each *round* copies one
-//! snapshot, its *goal*. The last complete round is the *checkpoint*. See ADR 0064.
+//! snapshot, its *goal*. The last complete round is the *checkpoint*. See
+//! docs/internals/mirrors.md.
 
 use super::{Digests, ExtendedAttributes, FileAttributes, FileTarget, SnapshotSchedule};
 use crate::limit::MIRROR_USERS_MAX;

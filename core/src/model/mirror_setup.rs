@@ -1,4 +1,5 @@
-//! The *setup* of a mirrored tree: its users, groups, grants, quotas and buckets. See ADR 0106.
+//! The *setup* of a mirrored tree: its users, groups, grants, quotas and buckets. See
+//! docs/internals/mirrors.md.
 //!
 //! A target keeps a record of its source's setup. The record is only data: no permission check
 //! reads it.

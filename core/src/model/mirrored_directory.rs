@@ -1,4 +1,4 @@
-//! What a mirror's target remembers about its directories. See ADR 0101.
+//! What a mirror's target remembers about its directories. See docs/internals/mirrors.md.
 
 use super::{Principal, Quota, Rights};
 use crate::types::id::InodeId;

@@ -1,4 +1,5 @@
-//! References to blobs: everything that prevents a blob from being freed. See ADR 0053.
+//! References to blobs: everything that prevents a blob from being freed. See
+//! docs/internals/namespace.md.
 //!
 //! [`ReferenceKind`] is a closed list. Code that must cover all references matches it without a
 //! wildcard, or walks [`ReferenceKind::ALL`].

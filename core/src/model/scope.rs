@@ -1,4 +1,5 @@
-//! The scope of an access key: the paths at which it has its user's rights. See ADR 0139.
+//! The scope of an access key: the paths at which it has its user's rights. See
+//! docs/internals/identity.md.
 //!
 //! A scope only takes rights away. It names paths, so it never follows a directory that moves.
 

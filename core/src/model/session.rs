@@ -113,7 +113,8 @@ impl SetClaim {
     }
 }
 
-/// Like [`SetClaim`], for a *cached* claim, which may have locks that no program holds (ADR 0092).
+/// Like [`SetClaim`], for a *cached* claim, which may have locks that no program holds
+/// (docs/internals/leases.md).
 ///
 /// The leader recalls it before it reports a conflict with it. The next [`SetClaim`] ends that.
 /// This request itself recalls nothing, so its conflict may be with another cached claim.

@@ -1,4 +1,5 @@
-//! How people sign in: with OpenID Connect providers (ADR 0140), or with passwords (ADR 0142).
+//! How people sign in: with OpenID Connect providers (docs/internals/identity.md), or with
+//! passwords (docs/internals/gateway.md).
 
 use super::refusal::Refusal;
 use super::{Privilege, Quota};

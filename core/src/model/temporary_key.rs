@@ -1,4 +1,5 @@
-//! Temporary access keys. They have no row: a session token carries all details. See ADR 0139.
+//! Temporary access keys. They have no row: a session token carries all details. See
+//! docs/internals/identity.md.
 //!
 //! The token's MAC and the key's secret are HMAC-SHA-256 values (RFC 2104) of these details, under
 //! the cluster's token secret. Only metadata nodes have that secret, and a recovery replaces it.

@@ -1,4 +1,4 @@
-//! Classes of disks: which blobs belong on SSDs, and which on HDDs. See ADR 0137.
+//! Classes of disks: which blobs belong on SSDs, and which on HDDs. See docs/internals/repair.md.
 //!
 //! A class is only a preference. It ranks the disks that are equally good for a chunk's spread over
 //! failure domains, and it never excludes a disk.

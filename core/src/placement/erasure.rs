@@ -1,4 +1,4 @@
-//! Erasure coding: two parity chunks protect four chunks of a blob. See ADR 0065.
+//! Erasure coding: two parity chunks protect four chunks of a blob. See docs/internals/repair.md.
 //!
 //! Four consecutive chunks and their two parity chunks are the *shards* of a *stripe*. Any four
 //! shards can rebuild the others. Shards past the end of the blob are zeros, and need no disk. The

@@ -1,4 +1,5 @@
-//! Decides when storage nodes need the space of the trash, and how much of it. See ADR 0127.
+//! Decides when storage nodes need the space of the trash, and how much of it. See
+//! docs/internals/namespace.md.
 //!
 //! The cluster is short of space if most nodes are low on space, and the others are too few for a
 //! new file. It is also short if a write waits: a few full disks can block writes that need their

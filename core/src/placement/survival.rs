@@ -1,4 +1,5 @@
-//! Says which failures the stored data survives, from where its replicas are. See ADR 0074.
+//! Says which failures the stored data survives, from where its replicas are. See
+//! docs/internals/repair.md.
 //!
 //! A [`Tolerance`] is computed for one chunk. The census counts the chunks of each [`ChunkClass`],
 //! its [`CensusReport`] has the lowest tolerance, and [`NodeDoubts`](crate::health::NodeDoubts)

@@ -1,4 +1,5 @@
-//! Decides when the balancer looks for replicas on the wrong class of disk. See ADR 0137.
+//! Decides when the balancer looks for replicas on the wrong class of disk. See
+//! docs/internals/repair.md.
 //!
 //! A replica is on the wrong class only if a disk of its class could take it without a worse
 //! spread. If all such disks are *closed*, because they are too full or out of service, its blob is

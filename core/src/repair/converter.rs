@@ -1,4 +1,4 @@
-//! Converts groups between replication and erasure coding. See ADR 0065.
+//! Converts groups between replication and erasure coding. See docs/internals/repair.md.
 //!
 //! The converter decides when a group gets parity, when its extra replicas may be deleted, and when
 //! it returns to full replication.

@@ -1,4 +1,4 @@
-//! Lets a node receive replicas while it deletes others. See ADR 0098.
+//! Lets a node receive replicas while it deletes others. See docs/internals/repair.md.
 //!
 //! Each permit to delete surplus replicas raises the node's counter `drops`. A new replica is
 //! recorded only if its order has the current counter, because the node may have deleted it

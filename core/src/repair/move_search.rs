@@ -1,4 +1,4 @@
-//! Decides when the balancer has a reason to read groups. See ADR 0098.
+//! Decides when the balancer has a reason to read groups. See docs/internals/repair.md.
 //!
 //! It reads all groups after a change of the disks or their failure domains. While disk usage is
 //! uneven, it reads them again if the last pass moved replicas, or if the usage has changed since.

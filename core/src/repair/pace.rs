@@ -2,7 +2,7 @@
 //!
 //! Repair, drains, moves and conversions of small chunks are limited by the metadata nodes, not by
 //! bandwidth. While clients are active, they get `repair_share` percent of the leader's time.
-//! See ADR 0098.
+//! See docs/internals/repair.md.
 
 use crate::settings::ClusterSettings;
 use std::time::Duration;

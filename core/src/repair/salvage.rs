@@ -1,4 +1,5 @@
-//! Plans the repair of chunks that only damaged replicas and shards can give. See ADR 0075.
+//! Plans the repair of chunks that only damaged replicas and shards can give. See
+//! docs/internals/copying.md.
 //!
 //! The metadata does not record which blocks are damaged, so only an attempt shows whether such a
 //! chunk is lost. A storage node makes it with a [`Salvage`](crate::placement::erasure::Salvage). A failed

@@ -1,4 +1,5 @@
-//! Tracks which groups the balancer or the converter still has to visit. See ADR 0098.
+//! Tracks which groups the balancer or the converter still has to visit. See
+//! docs/internals/repair.md.
 //!
 //! Blob numbers only grow, so a search is a set of ranges. It begins with all blobs, and later adds
 //! only the new ones. A blob that cannot be handled now is *postponed*, and visited again after a

@@ -7,7 +7,7 @@
 //! full. A chunk with a single replica does not wait.
 //!
 //! The shards of a stripe that cannot lose another disk do not wait either, nor do the replicas of
-//! a dead zone or rack. They may fill three quarters of a disk. See ADR 0073.
+//! a dead zone or rack. They may fill three quarters of a disk. See docs/internals/namespace.md.
 
 use super::fill::Fill;
 use super::order_lease::NodeWorkload;

@@ -6,7 +6,7 @@
 //! once counts once, so a host with more disks still repairs faster.
 //!
 //! Only planning is throttled. No order waits on a node, and so none holds up an urgent one. Chunks
-//! with one replica left are exempt. See ADR 0135.
+//! with one replica left are exempt. See docs/internals/repair.md.
 
 use super::{KnownNodes, NodeFacts, OrderLeases};
 use crate::limit::{

@@ -1,4 +1,5 @@
-//! Decides which conversions to erasure coding the disks have space for. See ADR 0073.
+//! Decides which conversions to erasure coding the disks have space for. See
+//! docs/internals/namespace.md.
 //!
 //! A conversion writes shards before it deletes replicas. So that a full cluster can still convert,
 //! it may use each disk's *working space*, a part of the reserve that uploads cannot take. Only as

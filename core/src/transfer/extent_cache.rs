@@ -1,4 +1,5 @@
-//! A client's cache of extent maps: which bytes of a file are in which blob (ADR 0131).
+//! A client's cache of extent maps: which bytes of a file are in which blob
+//! (docs/internals/data-path.md).
 //!
 //! Listings fill a file's map, and the client's own commits edit it in place. One map therefore
 //! describes a run of consecutive revisions. It remembers which ranges these commits changed, so

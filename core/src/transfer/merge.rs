@@ -100,7 +100,8 @@ impl JoinCost {
 
     /// Returns true if the range is still fragmented, and a join uploads little for each extent.
     ///
-    /// An earlier join would upload several times the bytes that programs write (ADR 0130).
+    /// An earlier join would upload several times the bytes that programs write
+    /// (docs/internals/data-path.md).
     #[must_use]
     pub fn is_worthwhile(&self) -> bool {
         self.is_fragmented() && self.bytes <= self.extents * JOINED_BYTES_PER_EXTENT_MAX

@@ -1,6 +1,6 @@
 //! Names and orders the backups of the metadata, and finds those that a recovery missed.
 //!
-//! See ADR 0122.
+//! See docs/internals/recovery.md.
 
 use super::id::History;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The checksum tree of a chunk.
 //!
 //! A chunk consists of blocks of 64 KiB, and a block of leaves of 4 KiB; the last ones may be
-//! shorter. The tree has three levels (ADR 0129):
+//! shorter. The tree has three levels (docs/internals/storage.md):
 //!
 //! - the digest of a leaf is the SHA-256 of its bytes;
 //! - the digest of a block is the SHA-256 over the digests of its leaves;

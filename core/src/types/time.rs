@@ -9,7 +9,7 @@ pub fn whole_milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The time of the cluster's replicated clock. See ADR 0126.
+/// The time of the cluster's replicated clock. See docs/internals/raft.md.
 ///
 /// The low bits are the *running time* in milliseconds. The leader advances it; without a leader,
 /// it stops. The high bits change only at a recovery, so that the new history's times are later

@@ -1,4 +1,4 @@
-//! Everything that can be wrong with a cluster, as one closed list. See ADR 0055.
+//! Everything that can be wrong with a cluster, as one closed list. See docs/internals/repair.md.
 //!
 //! [`ProblemKind`] is the list, and a [`Problem`] is an entry with its details. `status`, its exit
 //! code, the dashboard, the metrics and the alarms all show this list, so they cannot disagree.

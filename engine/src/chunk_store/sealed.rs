@@ -1,4 +1,4 @@
-//! Encrypts and decrypts records. ADR 0138 describes the cryptography.
+//! Encrypts and decrypts records. docs/internals/storage.md describes the cryptography.
 //!
 //! Each record has its own one-time key. Its messages are the blocks of the payload, numbered from
 //! zero, then the chunk's checksum, and then the checksums of the blocks. Every tag also covers the

@@ -1,4 +1,4 @@
-//! Decides when zeros are written ahead of the tail. See ADR 0133.
+//! Decides when zeros are written ahead of the tail. See docs/internals/storage.md.
 //!
 //! The first write to a preallocated block changes the file system's metadata, so the next sync
 //! also commits its journal: two flushes of the disk instead of one. A record that overwrites zeros

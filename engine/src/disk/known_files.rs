@@ -1,4 +1,5 @@
-//! Notices when another program deletes, replaces or truncates a node's files. See ADR 0124.
+//! Notices when another program deletes, replaces or truncates a node's files. See
+//! docs/internals/storage.md.
 //!
 //! An open file keeps working after it has lost its name, so a node would go on acknowledging
 //! writes that no restart can find. `KnownFiles` remembers each file that the node has opened,

@@ -1,4 +1,4 @@
-//! Backups of the metadata: a snapshot, and the log entries since. See ADR 0096.
+//! Backups of the metadata: a snapshot, and the log entries since. See docs/internals/recovery.md.
 //!
 //! | part of the file | content |
 //! |---|---|

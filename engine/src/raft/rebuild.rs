@@ -1,5 +1,5 @@
 //! Rebuilds the state of this node from the leader's, if it differs from that of a majority. See
-//! ADR 0056.
+//! docs/internals/raft.md.
 //!
 //! Only the state is suspect, so the node keeps its log and its vote. It does not lead until its
 //! state is replaced, even after a restart. Its old state is saved in a file. If the nodes run

@@ -1,4 +1,5 @@
-//! Provides Kubernetes volumes that pods on many nodes can write at once. See ADR 0066.
+//! Provides Kubernetes volumes that pods on many nodes can write at once. See
+//! docs/internals/machines.md.
 //!
 //! A driver of the Container Storage Interface (CSI, version 1.12) has three parts, each a process
 //! of its own:

@@ -1,4 +1,5 @@
-//! The part of the AWS Security Token Service (STS) that issues temporary keys. See ADR 0139.
+//! The part of the AWS Security Token Service (STS) that issues temporary keys. See
+//! docs/internals/identity.md.
 //!
 //! A request is a POST to `/`, with its parameters in a form or in the query. The leader makes the
 //! key. Deliberately absent: roles (their name is ignored), managed policies, tags and MFA.

@@ -1,4 +1,5 @@
-//! Computes parity by its formula (ADR 0065), and shares no code with the production encoder.
+//! Computes parity by its formula (docs/internals/repair.md), and shares no code with the
+//! production encoder.
 
 use dfs_core::types::checksum::{ChunkSums, Digest};
 use dfs_core::types::id::ChunkIndex;

@@ -1,4 +1,5 @@
-//! The `random` scenario: random features on a random cluster, with random faults. See ADR 0078.
+//! The `random` scenario: random features on a random cluster, with random faults. See
+//! docs/internals/code.md.
 //!
 //! A seed draws a subset of the [`Feature`]s. Each has a module here, and takes part in the run as
 //! a [`Participant`]. They meet on the [common files](crate::workload::common_files).

@@ -1,5 +1,5 @@
 //! Checks that the layers of `client` import one way, and that only the top layer names `dfs-cli`.
-//! The modules of `files` have an order too. See ADR 0070 and ADR 0111.
+//! The modules of `files` have an order too. See docs/internals/code.md.
 //!
 //! The check reads the sources as text, and relies on the layout that rustfmt gives them.
 

@@ -1,5 +1,5 @@
 //! Checks that the modules of the mount import one way, and that no type grows too large. See
-//! ADR 0113.
+//! docs/internals/mount.md.
 //!
 //! The checks read the sources as text, and rely on the layout that rustfmt gives them.
 

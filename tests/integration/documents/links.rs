@@ -5,8 +5,7 @@ use super::{lines, root};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The documents whose paths in backticks must exist. Decision records may name files that have
-/// moved since.
+/// The documents whose paths in backticks must exist.
 const GUIDES: [&str; 7] = [
     "README.md",
     "CONTRIBUTING.md",
@@ -18,7 +17,7 @@ const GUIDES: [&str; 7] = [
 ];
 
 /// The directories in `docs/` that are not part of the users' book.
-const FOR_CONTRIBUTORS: [&str; 2] = ["adr", "development"];
+const FOR_CONTRIBUTORS: [&str; 2] = ["development", "internals"];
 
 /// Returns the Markdown files below `directory`. Skips hidden and build directories.
 fn documents(directory: &Path) -> Vec<PathBuf> {

@@ -1,7 +1,7 @@
 //! The two authorities of a cluster that signs its own certificates.
 //!
 //! The *root* signs an intermediate authority, the *issuer*, which signs the certificates of nodes
-//! and clients. See ADR 0048.
+//! and clients. See docs/internals/identity.md.
 
 use super::{
     Authority, AuthorityError, authority_params, certificate_der, peer_params, set_validity,

@@ -1,4 +1,5 @@
-//! Cuts large QUIC packets into datagram-sized pieces, and reassembles them. See [ADR 0062].
+//! Cuts large QUIC packets into datagram-sized pieces, and reassembles them. See
+//! docs/internals/data-path.md.
 //!
 //! Each piece has a header. All numbers are big-endian.
 //!
@@ -12,8 +13,6 @@
 //!
 //! Pieces are not authenticated, but the reassembled packet is. A forged piece can therefore only
 //! cause the loss of one packet.
-//!
-//! [ADR 0062]: ../../../docs/adr/0062-large-packets.md
 
 use quinn::udp::{EcnCodepoint, RecvMeta};
 use std::collections::VecDeque;

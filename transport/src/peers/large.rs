@@ -1,11 +1,10 @@
-//! A second bulk connection to a peer, which saves CPU time with large packets. See [ADR 0062].
+//! A second bulk connection to a peer, which saves CPU time with large packets. See
+//! docs/internals/data-path.md.
 //!
 //! It opens once the ordinary connection has found the path's MTU, and has measured high
 //! throughput, low latency and little loss. Either side closes it if the path gets worse. Its open
 //! transfers then fail with [`CallError::Rerouted`](crate::exchange::CallError::Rerouted), and
 //! their callers retry them.
-//!
-//! [ADR 0062]: ../../../docs/adr/0062-large-packets.md
 
 use super::connect::connect_once;
 use super::{ConnectionClass, Destination, UnreachableReason};

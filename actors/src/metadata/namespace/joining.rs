@@ -1,4 +1,5 @@
-//! Lets machines and users join, renew their certificates and leave. See ADR 0048.
+//! Lets machines and users join, renew their certificates and leave. See
+//! docs/internals/identity.md.
 
 use super::NamespaceServer;
 use dfs_core::limit::{

@@ -1,4 +1,4 @@
-//! Creates and unwraps the data keys of encrypted stores. See ADR 0138.
+//! Creates and unwraps the data keys of encrypted stores. See docs/internals/storage.md.
 //!
 //! The metadata has no row for these keys, because a restored backup may not know a disk.
 

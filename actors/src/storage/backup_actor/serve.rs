@@ -1,4 +1,5 @@
-//! Lists and sends this node's backups to a recovery. This needs no leader. See ADR 0121.
+//! Lists and sends this node's backups to a recovery. This needs no leader. See
+//! docs/internals/recovery.md.
 
 use super::BackupArguments;
 use dfs_core::model::refusal::Refusal;

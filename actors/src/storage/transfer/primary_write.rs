@@ -16,7 +16,7 @@
 //! 4. Once a quorum is safely on disk, the primary waits [`STRAGGLER_WAIT_MS`] for the others. The
 //!    `ReplicatorActor` creates the replicas that are still missing. The client of a small chunk
 //!    waits only about as long again as the quorum took. The primary waits on alone, and reports
-//!    these *late* replicas in a heartbeat (ADR 0134).
+//!    these *late* replicas in a heartbeat (docs/internals/data-path.md).
 //! 5. The next heartbeat reports the chunk, so that drains and repair find it before the client has
 //!    reported it.
 //!

@@ -2,7 +2,7 @@
 //!
 //! An ordinary round recognises a renamed directory by the snapshots that both sites have. A resync
 //! has none, so each round also records the *originals* of the directories that it visits. A
-//! rollback puts the checkpoint's own directories back. See ADR 0101.
+//! rollback puts the checkpoint's own directories back. See docs/internals/mirrors.md.
 
 use super::kept_roots::candidates_above;
 use super::{MirrorError, Mirrors};

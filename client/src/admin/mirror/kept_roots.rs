@@ -1,4 +1,5 @@
-//! Recognises the directory in which a site keeps deleted snapshot roots. See ADR 0105.
+//! Recognises the directory in which a site keeps deleted snapshot roots. See
+//! docs/internals/mirrors.md.
 //!
 //! A mirror skips it at both sites. A user's file or directory of the same name is copied as usual.
 

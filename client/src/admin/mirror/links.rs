@@ -1,4 +1,5 @@
-//! Keeps all names of a hard-linked file up to date if they cannot share one copy. See ADR 0105.
+//! Keeps all names of a hard-linked file up to date if they cannot share one copy. See
+//! docs/internals/mirrors.md.
 //!
 //! Such a file is *split*: it has one copy in each [region](super::region), or with versioning one
 //! for each name. After a switch of the sites, several originals can share one copy instead. In

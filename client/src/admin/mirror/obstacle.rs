@@ -1,4 +1,4 @@
-//! Decides when a mirror abandons a goal that it cannot copy. See ADR 0102.
+//! Decides when a mirror abandons a goal that it cannot copy. See docs/internals/mirrors.md.
 //!
 //! A round never skips a file, so only a newer snapshot gets past one that cannot be copied.
 //! Abandoning a goal discards work. It therefore needs a failure that is not an outage, and a

@@ -1,4 +1,5 @@
-//! Divides a target into *regions*, so that a round preserves its history. See ADR 0105.
+//! Divides a target into *regions*, so that a round preserves its history. See
+//! docs/internals/mirrors.md.
 //!
 //! The target's root, each directory with snapshots, and each bucket with versioning begins a
 //! region. No inode leaves its region, so each has a work directory of its own. In a region with

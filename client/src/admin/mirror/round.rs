@@ -6,7 +6,7 @@
 //! A mirror's newest source snapshot is its fencing token: taking one abandons all older goals. A
 //! run checks its goal only after its session owns the round. So once a run owns a round, earlier
 //! sessions cannot complete an older goal, and later ones refuse to. Only then are the abandoned
-//! snapshots deleted. See ADR 0102.
+//! snapshots deleted. See docs/internals/mirrors.md.
 
 use super::lost_copies::LostCopies;
 use super::walk::{CommonSnapshots, RoundPlan, Walk};

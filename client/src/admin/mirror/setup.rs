@@ -1,4 +1,4 @@
-//! Keeps a target's record of its source's setup up to date. See ADR 0106.
+//! Keeps a target's record of its source's setup up to date. See docs/internals/mirrors.md.
 
 use super::{MirrorError, Mirrors};
 use crate::files::client::Client;

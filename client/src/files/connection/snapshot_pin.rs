@@ -3,7 +3,8 @@
 //! A name can pass to another snapshot: a mirror replaces `latest`, and a user can delete a
 //! snapshot and take it again. A *pin* binds the name to the snapshot's number, which every entry
 //! in a reply carries. A reply without entries counts only if the snapshot still has its name
-//! afterwards. Requests follow a renamed snapshot, and fail once it is gone. See ADR 0104.
+//! afterwards. Requests follow a renamed snapshot, and fail once it is gone. See
+//! docs/internals/mirrors.md.
 
 mod renaming;
 

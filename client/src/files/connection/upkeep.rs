@@ -1,6 +1,7 @@
 //! Renews a client's certificate, and follows the cluster's metadata nodes.
 //!
-//! Every client runs this task, so no program has to save addresses itself. See ADR 0128.
+//! Every client runs this task, so no program has to save addresses itself. See
+//! docs/internals/raft.md.
 
 use super::leader::LeaderClient;
 use crate::files::cluster::ClusterFileStore;

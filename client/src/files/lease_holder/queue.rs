@@ -3,7 +3,7 @@
 //! [`ChangeQueue::defer`] predicts a change's reply, and shows its effects in all reads of the
 //! [`LeaseHolder`]. The state machines in `dfs_core` decide what happens next. `holder_state` joins
 //! them under one lock. Here, `worker` uploads, `batch` sends, `failure` retries or drops, and
-//! `direct` orders the changes that are not deferred (ADR 0093).
+//! `direct` orders the changes that are not deferred (docs/internals/leases.md).
 //!
 //! The queue's lock is taken before the cache's. Observers are called under neither.
 

@@ -1,4 +1,4 @@
-//! Stores passwords, and the sessions of the console. See ADR 0142.
+//! Stores passwords, and the sessions of the console. See docs/internals/gateway.md.
 
 use super::{Access, Permit, sign_on, user};
 use crate::limit::CONSOLE_SESSIONS_PER_USER_MAX;

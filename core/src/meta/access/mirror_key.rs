@@ -1,4 +1,4 @@
-//! The requests that a mirror's key may send. See ADR 0108.
+//! The requests that a mirror's key may send. See docs/internals/mirrors.md.
 //!
 //! The leader checks this list before it serves a request. Grants apply in addition.
 

@@ -1,6 +1,7 @@
 //! Lets a mirror's rounds move and delete marked directories, and find their originals.
 //!
-//! The mirror's user has no `manage`, so it cannot set a grant or a quota. See ADR 0101.
+//! The mirror's user has no `manage`, so it cannot set a grant or a quota. See
+//! docs/internals/mirrors.md.
 
 use super::{Access, bucket, bucket_setting};
 use crate::format::{FormatLevel, encoding};

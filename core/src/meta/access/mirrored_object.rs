@@ -1,4 +1,5 @@
-//! Serves a mirror target's objects from its checkpoint while a round is open. See ADR 0105.
+//! Serves a mirror target's objects from its checkpoint while a round is open. See
+//! docs/internals/mirrors.md.
 //!
 //! A round needs many log entries to change a large file or to swap two directories. S3 clients
 //! see all its changes at once, when it completes.

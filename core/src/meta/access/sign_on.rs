@@ -1,4 +1,4 @@
-//! Stores identity providers, and binds users to them. See ADR 0140.
+//! Stores identity providers, and binds users to them. See docs/internals/identity.md.
 //!
 //! The leader verifies a token before anything here sees it.
 

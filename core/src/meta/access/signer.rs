@@ -1,4 +1,5 @@
-//! Finds the user and the limits of a request's signer, and issues temporary keys. See ADR 0139.
+//! Finds the user and the limits of a request's signer, and issues temporary keys. See
+//! docs/internals/identity.md.
 //!
 //! [`authenticate`] needs the clock and a secret, so the leader calls it when a request arrives.
 //! [`resolve`] needs neither, and runs again in the state that the request reads or changes.

@@ -1,7 +1,7 @@
 //! Tracks when the certificate of each key expires, and finds keys that nobody renews.
 //!
 //! The leader records a key's first certificate, and a renewed one once it is in use. The rows stay
-//! for as long as their keys are listed, even through a recovery. See ADR 0108.
+//! for as long as their keys are listed, even through a recovery. See docs/internals/mirrors.md.
 
 use super::admission;
 use crate::health::EXPIRY_WARNING;

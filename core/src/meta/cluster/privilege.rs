@@ -1,7 +1,7 @@
 //! Records withdrawn privileges in the revocation list, so that they survive a recovery.
 //!
 //! Unlike a key, a privilege can be given back. A later entry then supersedes the withdrawal. See
-//! ADR 0081.
+//! docs/internals/identity.md.
 
 use super::{returned_lists, revocation};
 use crate::meta::state::{REVOKED, Transaction};

@@ -2,7 +2,7 @@
 //!
 //! Each page writes rows of a version that no file has yet. The commit gives that version to its
 //! target at a constant cost, so readers see all of the file or none of it. Until then the rows
-//! keep no blob, and nothing reads them. See ADR 0077.
+//! keep no blob, and nothing reads them. See docs/internals/copying.md.
 
 use crate::limit::{
     COMMIT_RANGES_MAX, EDITED_FILE_BYTES_MAX, FREED_EXTENTS_PER_ENTRY_MAX, HOLES_MAX,

@@ -2,7 +2,7 @@
 //!
 //! A revoked delegation blocks nobody. Its mount may still store a deferred change if nobody else
 //! has used the same [names](WriteSet::names) since. A name that is free again does not qualify:
-//! somebody may have taken it as a lock, done the work, and removed it (ADR 0116).
+//! somebody may have taken it as a lock, done the work, and removed it (docs/internals/leases.md).
 //!
 //! Reads and refused commands are not recorded.
 

@@ -1,4 +1,5 @@
-//! Keeps a mirror's source from exposing the target's history by moving directories. See ADR 0101.
+//! Keeps a mirror's source from exposing the target's history by moving directories. See
+//! docs/internals/mirrors.md.
 //!
 //! Access to snapshots, older versions and the trash depends on where directories are now, which
 //! the source decides. So the target records each directory that a round moves, and the access

@@ -1,4 +1,5 @@
-//! Refuses changes to a mirror's read-only directory, except from its sync round. See ADR 0064.
+//! Refuses changes to a mirror's read-only directory, except from its sync round. See
+//! docs/internals/mirrors.md.
 //!
 //! [`past`] sees every write of an entry or an inode, and notes the affected roots in the
 //! transaction. These roots are checked after the command, so no command can forget the check.

@@ -1,4 +1,5 @@
-//! Bounds the bytes that a directory with a quota keeps on the disks. See ADR 0084.
+//! Bounds the bytes that a directory with a quota keeps on the disks. See
+//! docs/internals/namespace.md.
 //!
 //! Its files and its trash may take [`STORED_QUOTAS_MAX`] times the quota. The quota gives up the
 //! trash beyond one quota's worth, but freeing that takes a minute. A write that exceeds the bound

@@ -1,4 +1,5 @@
-//! Saves entries, inodes, extents and shares for snapshots before they change. See ADR 0061.
+//! Saves entries, inodes, extents and shares for snapshots before they change. See
+//! docs/internals/namespace.md.
 //!
 //! A *root* is a directory with snapshots, and a saved value is a *past row*. The old value is
 //! saved under the key's *home* snapshot, unless the key already has a past row there or later. The

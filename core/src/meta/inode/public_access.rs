@@ -1,4 +1,4 @@
-//! Applies the public access blocks of buckets. See ADR 0141.
+//! Applies the public access blocks of buckets. See docs/internals/gateway.md.
 //!
 //! A grant is *public* if it is for `anonymous` or `everyone`. A block makes the public grants in
 //! its bucket count for nothing, in every interface. Rights never shrink on the way down the tree,

@@ -1,4 +1,5 @@
-//! Sums up the disk space that only the trash keeps, which `df` shows as available. See ADR 0084.
+//! Sums up the disk space that only the trash keeps, which `df` shows as available. See
+//! docs/internals/namespace.md.
 //!
 //! A blob is *reclaimable* if the expiry of the trash would free it: no named file, older S3
 //! version, part, open file or snapshot refers to it. A transaction notes the blobs and versions

@@ -1,4 +1,5 @@
-//! Finds the rights that the scope of a requester's access key leaves it. See ADR 0139.
+//! Finds the rights that the scope of a requester's access key leaves it. See
+//! docs/internals/identity.md.
 //!
 //! Each function returns all rights for a requester without a scope, and then reads nothing.
 

@@ -1,4 +1,5 @@
-//! Advances the modification times of files that a mount is writing. See ADR 0120.
+//! Advances the modification times of files that a mount is writing. See
+//! docs/internals/namespace.md.
 //!
 //! A file is skipped if a commit of the same writes would be refused. One such file must not stop
 //! the times of the mount's other files.

@@ -1,4 +1,5 @@
-//! Decides which older versions under a prefix a user's grants cover. See ADR 0101.
+//! Decides which older versions under a prefix a user's grants cover. See
+//! docs/internals/mirrors.md.
 //!
 //! Versions stay at their keys, whereas a mirror round moves grants with their directories. Such a
 //! grant must not cover the versions that the prefix's previous directory left behind.

@@ -1,4 +1,5 @@
-//! The census: exact counts of all chunks by the failures that they survive. See ADR 0095.
+//! The census: exact counts of all chunks by the failures that they survive. See
+//! docs/internals/repair.md.
 //!
 //! It has three tables: the sums (`CENSUS`), the replicas and failure domains of each store
 //! (`STORE_CENSUS`), and an index of the groups that are weaker than they could be (`WEAK_GROUPS`).

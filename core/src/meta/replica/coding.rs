@@ -1,4 +1,4 @@
-//! Adds parity to chunk groups, and removes it. See ADR 0065.
+//! Adds parity to chunk groups, and removes it. See docs/internals/repair.md.
 //!
 //! ```text
 //! no parity ─Begin→ Building ─Complete→ Coded

@@ -1,4 +1,5 @@
-//! Records parity that storage nodes find on their disks after a recovery. See ADR 0072.
+//! Records parity that storage nodes find on their disks after a recovery. See
+//! docs/internals/recovery.md.
 //!
 //! A backup from before a group's conversion lists replicas that were deleted since, and lacks the
 //! parity that replaced them. That parity is *adopted*: the group enters the stage `Leaving`, in

@@ -185,7 +185,8 @@ fn is_current_find(source: &NodeRecord, receipt: &Receipt) -> bool {
 
 /// Records a damaged replica that `finder` has on its disk, if its chunk has no intact one.
 ///
-/// The replica never counts, but its intact blocks can be salvaged (ADR 0075). Returns false if
+/// The replica never counts, but its intact blocks can be salvaged (docs/internals/copying.md).
+/// Returns false if
 /// nothing changes.
 fn add_damaged_replica(
     tx: &mut Transaction<'_>,

@@ -1,4 +1,4 @@
-//! Finds the cached claims that the leader must recall (ADR 0092).
+//! Finds the cached claims that the leader must recall (docs/internals/leases.md).
 //!
 //! `apply` treats a cached claim like any other, so mutual exclusion never depends on a recall.
 

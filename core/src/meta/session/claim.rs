@@ -5,7 +5,8 @@
 //! change the file until it releases the claim.
 //!
 //! Only one session at a time can have locks on a *WAL index*, the `-shm` file of an SQLite database.
-//! Programs share that file through memory, which works only within one mount (ADR 0118).
+//! Programs share that file through memory, which works only within one mount
+//! (docs/internals/mount.md).
 
 use super::{expired, lifetime};
 use crate::limit::{CHECKED_INODES_MAX, CLAIMED_FILES_MAX, FILE_LOCKS_MAX, USER_LOCKS_MAX};

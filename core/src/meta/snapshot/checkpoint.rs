@@ -1,4 +1,5 @@
-//! Replaces a mirror target's checkpoint, and keeps the old one while it is read. See ADR 0104.
+//! Replaces a mirror target's checkpoint, and keeps the old one while it is read. See
+//! docs/internals/mirrors.md.
 //!
 //! The leader records reads in the log, at most a few per minute and checkpoint. So all members
 //! decide alike, and an election forgets no reader.

@@ -1,4 +1,4 @@
-//! Tracks at a mirror's source how old the copy at each target is. See ADR 0103.
+//! Tracks at a mirror's source how old the copy at each target is. See docs/internals/mirrors.md.
 //!
 //! A target names only the snapshot that it copied. All times come from the source's own clocks.
 

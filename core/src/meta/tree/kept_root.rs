@@ -1,4 +1,4 @@
-//! Keeps a directory with snapshots that a mirror round deletes. See ADR 0105.
+//! Keeps a directory with snapshots that a mirror round deletes. See docs/internals/mirrors.md.
 //!
 //! The source must not be able to delete snapshots at the target, and they cannot exist without
 //! their root. So the emptied directory moves to the [`KEPT_ROOTS_DIRECTORY`] of the nearest root

@@ -1,4 +1,4 @@
-//! Frees deleted files early when storage nodes need their space. See ADR 0127.
+//! Frees deleted files early when storage nodes need their space. See docs/internals/namespace.md.
 //!
 //! The leader chooses the oldest items that make enough space, and a log entry purges them. Items
 //! whose bytes would stay on the disks, or are only on disks with enough space, remain in the trash.

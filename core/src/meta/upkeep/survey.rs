@@ -1,4 +1,5 @@
-//! Decides which metadata a recovery may choose without asking the operator. See ADR 0121.
+//! Decides which metadata a recovery may choose without asking the operator. See
+//! docs/internals/recovery.md.
 //!
 //! A storage node's description of its backups is only a claim. A false one can make the recovery
 //! ask, but cannot make it choose a forged backup: the caller compares the downloaded contents.

@@ -1,4 +1,5 @@
-//! Recovers a data chunk from damaged replicas and shards, block by block. See ADR 0075.
+//! Recovers a data chunk from damaged replicas and shards, block by block. See
+//! docs/internals/copying.md.
 //!
 //! Damage usually affects a single 64 KiB block. Each block is therefore read from any replica of
 //! the chunk that still has it, or decoded from the same block of any four other shards.

@@ -1,4 +1,4 @@
-//! Decides which of a mirror's goals are abandoned. See ADR 0102.
+//! Decides which of a mirror's goals are abandoned. See docs/internals/mirrors.md.
 //!
 //! A mirror's newest snapshot at the source is its fencing token: it abandons all older goals.
 

@@ -1,4 +1,5 @@
-//! Plans `mirror prepare`, which gives a target the setup of its source. See ADR 0106.
+//! Plans `mirror prepare`, which gives a target the setup of its source. See
+//! docs/internals/mirrors.md.
 //!
 //! The plan compares three sets of items: what the source has, what the target has, and what
 //! earlier preparations made. The source may be hostile, so `identity` decides which of its users

@@ -1,4 +1,4 @@
-//! Chooses the process that runs each mirror, its *runner*. See ADR 0108.
+//! Chooses the process that runs each mirror, its *runner*. See docs/internals/mirrors.md.
 //!
 //! The other processes with the mirror's keys are *standbys*. One takes over if the runner is
 //! silent, or keeps failing. All times are read from the leader's monotonic clock.

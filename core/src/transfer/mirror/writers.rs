@@ -1,6 +1,7 @@
 //! Tracks the mounts that write to mirrors' sources, and whom each demotion interrupted.
 //!
-//! The table is in the leader's memory, and its times are from a monotonic clock. See ADR 0108.
+//! The table is in the leader's memory, and its times are from a monotonic clock. See
+//! docs/internals/mirrors.md.
 
 use crate::limit::NAMED_WRITERS_MAX;
 use crate::types::id::InodeId;

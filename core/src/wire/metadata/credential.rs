@@ -1,4 +1,5 @@
-//! The list of all credentials: everything that gives access to the cluster. See ADR 0054.
+//! The list of all credentials: everything that gives access to the cluster. See
+//! docs/internals/identity.md.
 
 use super::Grant;
 use crate::model::{

@@ -1,4 +1,5 @@
-//! Requests with which a recovery finds the storage nodes and their backups. See ADR 0121.
+//! Requests with which a recovery finds the storage nodes and their backups. See
+//! docs/internals/recovery.md.
 
 use crate::types::backup::BackupId;
 use crate::types::id::History;

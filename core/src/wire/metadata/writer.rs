@@ -1,4 +1,4 @@
-//! Requests about the unfinished writes to a mirror's source. See ADR 0108.
+//! Requests about the unfinished writes to a mirror's source. See docs/internals/mirrors.md.
 
 use super::FileTarget;
 use crate::types::id::InodeId;

@@ -1,4 +1,4 @@
-//! The encrypted parts of a backup. See ADR 0138.
+//! The encrypted parts of a backup. See docs/internals/storage.md.
 //!
 //! The leader seals each page of the snapshot and each command before it sends them. Storage nodes
 //! and `meta backup` store and check them without a key, and only a recovery opens them.

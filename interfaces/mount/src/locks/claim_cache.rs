@@ -1,4 +1,4 @@
-//! Decides which claims the mount keeps after their locks were released (ADR 0092).
+//! Decides which claims the mount keeps after their locks were released (docs/internals/leases.md).
 //!
 //! A cached claim is the union of the locks that programs have taken on a file, so it covers those
 //! of the [`LockTable`](crate::locks::lock_table::LockTable). It is valid in one epoch of the read leases.

@@ -1,7 +1,7 @@
 //! Repeats the kernel's permission checks where the mount continues with another inode.
 //!
 //! That happens when a vanished directory returns, and when a new file or a draft finds its name
-//! taken. ADR 0085 has the rules.
+//! taken. docs/internals/mount.md has the rules.
 
 use super::Names;
 use crate::inode::Inode;

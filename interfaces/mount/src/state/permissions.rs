@@ -1,7 +1,7 @@
 //! Checks owners, modes and access control lists where the kernel cannot.
 //!
 //! The kernel checks the inode that it knows. If the mount continues with another one, it must
-//! repeat that check (ADR 0085).
+//! repeat that check (docs/internals/mount.md).
 
 use dfs_core::wire::metadata::{Acl, FileOwner, PosixPermissions};
 

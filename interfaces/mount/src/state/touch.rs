@@ -1,6 +1,7 @@
 //! Decides when the mount advances the stored mtime of a file whose writes are not stored yet.
 //!
-//! Without these *touches*, the file would look finished to other machines. See ADR 0120.
+//! Without these *touches*, the file would look finished to other machines. See
+//! docs/internals/namespace.md.
 
 use super::Lifecycle;
 use super::attributes::StoredTimes;

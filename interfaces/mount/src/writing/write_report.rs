@@ -1,4 +1,5 @@
-//! Reports where programs are writing, so that `mirror demote` can name this mount. See ADR 0108.
+//! Reports where programs are writing, so that `mirror demote` can name this mount. See
+//! docs/internals/mirrors.md.
 //!
 //! No call waits for a report, and writing for less than one interval causes none.
 

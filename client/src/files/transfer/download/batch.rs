@@ -1,4 +1,4 @@
-//! Fetches many ranges of chunks with few requests (ADR 0130).
+//! Fetches many ranges of chunks with few requests (docs/internals/data-path.md).
 //!
 //! Short ranges are located together, and go to each storage node as one request: a *batch*. Long
 //! ranges take the [ordinary path](super::fetch), with a request each.

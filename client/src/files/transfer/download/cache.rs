@@ -1,4 +1,5 @@
-//! A [`ReadCache`] keeps blocks and chunk locations from one read to the next (ADR 0088).
+//! A [`ReadCache`] keeps blocks and chunk locations from one read to the next
+//! (docs/internals/mount.md).
 //!
 //! Short reads and writes leave their blocks here. A [`FileReader`](super::FileReader) shares only
 //! the locations, so a long transfer evicts no block.

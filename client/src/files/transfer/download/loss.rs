@@ -1,4 +1,4 @@
-//! What a download does about bytes that no replica delivers (ADR 0123).
+//! What a download does about bytes that no replica delivers (docs/internals/copying.md).
 
 use super::fetch::fetch_part;
 use super::locations::Locations;

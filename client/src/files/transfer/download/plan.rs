@@ -2,7 +2,8 @@
 //!
 //! An edited file alternates between its blobs every few KiB, so a read for each extent would be
 //! slow. A plan sorts its parts by chunk, and reads neighbouring parts of a chunk together, across
-//! the overwritten bytes between them (ADR 0130). For an unedited file, each plan is one read.
+//! the overwritten bytes between them (docs/internals/data-path.md). For an unedited file, each
+//! plan is one read.
 //!
 //! Deliberately absent: requests. A [`Fetcher`](super::batch::Fetcher) sends them.
 

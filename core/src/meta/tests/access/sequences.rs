@@ -1,6 +1,7 @@
 //! Attacks that would succeed if rights were checked by name only.
 //!
-//! `docs/adr/0041-rights.md` lists these attacks as sequences of requests, with the same numbers.
+//! `docs/internals/identity.md` lists these attacks as sequences of requests, with the same
+//! numbers.
 
 use super::super::small_file::small;
 use super::*;

@@ -587,7 +587,7 @@ impl RepairBacklog {
         for (node, state) in nodes {
             if state.health != Health::Dead {
                 known.live.insert(*node);
-                facts.extend([u64::from(node.0), state.generation.into()]);
+                facts.extend([node.0, state.generation.into()]);
             }
             if state.health == Health::Alive && !state.disk_hangs {
                 known.responding.insert(*node);

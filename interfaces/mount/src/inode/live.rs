@@ -319,7 +319,7 @@ impl LiveInodes {
         // keeps the older ones of a file.
         let mut names = self.names.lock();
         match entry {
-            ListEntry::Directory(_) => names.remove_old(inode.id, asked_at, 0),
+            ListEntry::Directory(_) => names.remove_moved(inode.id, asked_at),
             ListEntry::File(file) if file.links > 1 => {}
             ListEntry::File(_) => names.remove_old(inode.id, asked_at, FORMER_NAMES_MAX),
         }

@@ -106,9 +106,7 @@ impl NameTable {
     ///
     /// Up to `former_max` of them stay as former names.
     pub fn remove_old(&mut self, inode: InodeId, until: Instant, former_max: usize) {
-        let old_names: Vec<EntryName> =
-            self.with_former(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
-
+        let old_names = self.old_names(inode, until);
         for (index, name) in old_names.iter().enumerate() {
             if index < former_max {
                 self.retire(name);
@@ -117,6 +115,20 @@ impl NameTable {
                 self.forgotten.insert(name);
             }
         }
+    }
+
+    /// Takes away the names of a directory, except those that were found after the time `until`.
+    ///
+    /// The kernel moves a directory's entry, so they do not count as forgotten. Otherwise the mount
+    /// would refuse a later lookup of such a name twice, and the program would get `ESTALE`.
+    pub fn remove_moved(&mut self, directory: InodeId, until: Instant) {
+        for name in self.old_names(directory, until) {
+            self.remove(&name);
+        }
+    }
+
+    fn old_names(&self, inode: InodeId, until: Instant) -> Vec<EntryName> {
+        self.with_former(inode).filter(|name| !self.is_newer(name, until)).cloned().collect()
     }
 
     /// Records that an inode's names are about to be removed, although the kernel may keep them.
@@ -195,6 +207,13 @@ mod tests {
         // The kernel may keep a name that no longer fits into the table.
         assert_eq!(table.kernel_entry(&name), KernelEntry::Possible);
         assert_eq!(table.kernel_entry(&EntryName::new(InodeId(2), "b")), KernelEntry::Absent);
+    }
+
+    #[test]
+    fn the_kernel_keeps_no_old_name_of_a_directory() {
+        let mut table = table(&[(1, "a", 5)]);
+        table.remove_moved(InodeId(5), Instant::now());
+        assert_eq!(table.kernel_entry(&EntryName::new(InodeId(1), "a")), KernelEntry::Absent);
     }
 
     #[test]

@@ -46,10 +46,22 @@ fn extract(files: Range<u64>) -> Vec<Call> {
     files.flat_map(extract_file).collect()
 }
 
-/// Extracts enough files for the mount to defer the next creation, and creates `path`.
-async fn begin_copy<'s>(stage: &Stage<'s>, holder: &mut Program<'s>, path: &str) {
+/// Extracts the early files, and creates `path` in a way that the mode defers.
+async fn begin_copy<'s>(
+    stage: &Stage<'s>,
+    holder: &mut Program<'s>,
+    mode: DelegationMode,
+    path: &str,
+) {
     stage.execute_durably(holder, extract(EARLY_FILES)).await;
-    stage.execute(holder, [create(1, path)]).await;
+    match mode {
+        // By default, an exclusive create waits for the cluster.
+        DelegationMode::NewFiles => {
+            stage.delegate(holder, &["/d1"]).await;
+            stage.defer_creation(holder, 1, path).await;
+        }
+        DelegationMode::WriteBack => stage.execute(holder, [create(1, path)]).await,
+    }
 }
 
 /// The fault lasts until the neighbour has got past the holder.
@@ -62,7 +74,7 @@ async fn copy_beside_neighbour(
     let [mut holder, mut peer] = start(stage, mode).await;
     stage.store_text("/d1/removed", "old").await;
     stage.store_text("/d1/renamed", "old").await;
-    begin_copy(stage, &mut holder, &format!("/d1/{}", LATE_FILES.start)).await;
+    begin_copy(stage, &mut holder, mode, &format!("/d1/{}", LATE_FILES.start)).await;
     stage.inject(fault, nodes).await;
     stage.expect_queued(&holder, 1..).await;
 
@@ -93,7 +105,7 @@ async fn copy_beside_neighbour(
 /// The neighbour takes the lock, does its work, and releases it.
 async fn name_was_used(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, mut peer] = start(stage, mode).await;
-    begin_copy(stage, &mut holder, "/d1/x.lock").await;
+    begin_copy(stage, &mut holder, mode, "/d1/x.lock").await;
     stage.inject(Unplug, HOLDER).await;
     stage.expect_queued(&holder, 1..).await;
 

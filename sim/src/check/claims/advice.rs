@@ -50,14 +50,8 @@ impl Action {
             | ["s3", "secret", "import", _] => Action::Nothing,
             // This changes no data, and the workloads predict the modes of their directories.
             ["s3", "bucket", "chmod", ..] => Action::Nothing,
-            // This changes no data, and the workloads predict the modes of their directories.
-            ["s3", "bucket", "chmod", ..] => Action::Nothing,
             // This needs an operator who knows what was withdrawn.
             ["meta", "confirm", _] => Action::Nothing,
-            // This changes no data, and the workloads predict the modes of their directories.
-            ["s3", "bucket", "chmod", ..] => Action::Nothing,
-            // This changes no data, and the workloads predict the modes of their directories.
-            ["s3", "bucket", "chmod", ..] => Action::Nothing,
             ["meta", "backup", _] => Action::BackUp,
             ["meta", "discard-unknown"] => Action::DiscardUnknown,
             ["drain", node] => Action::Drain(node.parse().ok()?),

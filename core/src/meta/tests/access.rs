@@ -109,7 +109,7 @@ impl Machine {
     /// Opens an upload for the name `opened_for`, and attaches it to `commit`.
     ///
     /// The commit may have a different target.
-    fn stage_for(&mut self, opened_for: &str, commit: CheckedCommit) -> CheckedCommit {
+    pub fn stage_for(&mut self, opened_for: &str, commit: CheckedCommit) -> CheckedCommit {
         let nonce = self.log.len() as u128;
         let size = uploaded_bytes(&commit.ranges);
         let blob = self.create(replace_request(nonce, opened_for), &[1, 2, 3]).unwrap().blob;

@@ -108,7 +108,10 @@ fn the_user_who_wrote_most_of_a_full_trash_loses_it() {
         machine.apply(SetOverdraftLimit { bytes: u64::MAX }).unwrap();
 
         churn(&mut machine);
-        machine.as_user("alice", |machine| machine.store("q/report", 50).unwrap());
+        machine.as_user("alice", |machine| {
+            let commit = machine.stage_for("q/report", new_file("q/report", Expect::Absent, 50));
+            machine.once(commit).unwrap();
+        });
         machine.remove("q/report");
         churn(&mut machine);
         assert_eq!(restorable(&machine), ["q/junk-8", "q/junk-9", "q/report"]);

@@ -227,7 +227,7 @@ fn every_command_to_copy_is_valid() {
         .into_iter()
         .filter_map(|problem| Some(problem.command?.to_string()))
         .collect();
-    assert_eq!(commands.len(), 26, "{commands:?}");
+    assert_eq!(commands.len(), 28, "{commands:?}");
     for command in commands {
         // clap also returns `--help` as an error, but prints only real errors to stderr.
         let error = CommandLine::try_parse_from(command.split(' ')).err();

@@ -159,6 +159,11 @@ impl CommitPlanner<'_> {
             && self.size() <= u64::from(SMALL_FILE_BYTES_MAX)
     }
 
+    /// Returns true if the next commit only finishes a file whose bytes are in the queue already.
+    pub fn repeats_queued_bytes(&self) -> bool {
+        self.deferral.provisional_bytes().is_some() && !self.has_new_bytes()
+    }
+
     /// Returns the commit to defer, unless the file has holes, or bytes that are not in memory.
     pub fn whole_commit(&self) -> Option<WholeCommit> {
         if !self.has_small_replacement() {

@@ -246,7 +246,10 @@ impl DeferredChanges {
             self.names.load(self.names.live.first_name(inode.id)?.directory).await.ok()?;
         let amount = QuotaAmount { bytes: inode.size(), files: inode.is_local().into() };
         let reservation = self.space.reserve_deferred(&directory, amount).await?;
-        let slot = self.context.queue.reserve(amount.bytes).await;
+
+        // The shell's `close` after `command >file` must not wait for room that the file has already.
+        let is_repeated = inode.state.lock().plan().repeats_queued_bytes();
+        let slot = self.context.queue.reserve(if is_repeated { 0 } else { amount.bytes }).await;
 
         // Plan only now, because an earlier commit may have been confirmed or lost meanwhile.
         let change_time = inode.state.lock().attributes.recent_change_time(self.context.now());

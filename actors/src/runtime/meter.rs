@@ -173,8 +173,8 @@ mod tests {
     #[tokio::test]
     async fn a_dropped_request_counts_as_failed_and_unknown_methods_share_a_record() {
         let meter = Meter::default();
-        // None of these method numbers exists.
-        for method in [200, 201, 202] {
+        let unknown = (0..=u8::MAX).filter(|&method| NAMESPACE.requirement(method).is_none());
+        for method in unknown.take(3) {
             drop(meter.begin(NAMESPACE, method, Probe::default()));
         }
 

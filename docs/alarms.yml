@@ -1,6 +1,6 @@
 # Prometheus alerting rules. Alerts with the severity `page` need immediate attention, while a
 # `ticket` can wait until the next working day. The `problems` annotation lists the related status
-# problems. See docs/guides/monitoring.md for setup and docs/reference/metrics.md for how to respond.
+# problems. See docs/operating/monitoring.md for setup and docs/reference/metrics.md for how to respond.
 groups:
   - name: dfs
     rules:

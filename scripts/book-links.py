@@ -14,7 +14,7 @@ from pathlib import Path
 
 DOCS = Path("docs")
 APPENDIX = Path("repository")
-FOR_CONTRIBUTORS = ["docs/development", "docs/internals", "CONTRIBUTING.md", "sim", "support"]
+FOR_CONTRIBUTORS = ["docs/internals", "CONTRIBUTING.md", "sim", "support"]
 
 # Code is matched first, so that anything in it that looks like a link is left alone.
 CODE_OR_LINK = re.compile(

@@ -1,4 +1,4 @@
-# The image that contains dfs-cli. docs/guides/kubernetes.md explains how to build it.
+# The image that contains dfs-cli. docs/using/kubernetes.md explains how to build it.
 image: dfs:latest
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []

@@ -4,5 +4,5 @@ use dfs_tests::document::run_commands_of;
 
 #[test]
 fn the_commands_of_the_longer_tour_succeed() {
-    run_commands_of("docs/getting-started/tour.md");
+    run_commands_of("docs/using/command-line.md");
 }

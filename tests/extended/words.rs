@@ -43,9 +43,10 @@ const MANUAL: &[&str] = &[
     "docs/alarms.yml",
     "docs/grafana.json",
     "docs/concepts",
-    "docs/getting-started",
-    "docs/guides",
+    "docs/operating",
     "docs/reference",
+    "docs/start",
+    "docs/using",
 ];
 
 /// Returns all files at or under `path`, except those of tests.

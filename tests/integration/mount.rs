@@ -1,6 +1,6 @@
 //! Tests guarantees 102 to 106 and 111: the cluster as a directory, with the real kernel.
 //!
-//! `docs/reference/mount.md` names the test for each behaviour that it describes.
+//! `docs/reference/posix.md` names the test for each behaviour that it describes.
 
 mod commands;
 mod csi;

@@ -15,7 +15,7 @@ Examples:
   dfs-cli csi setup k8s/prod | kubectl apply -f -
   helm install dfs packaging/helm --set image=IMAGE
 
-The chart runs the other three commands. See docs/guides/kubernetes.md.";
+The chart runs the other three commands. See docs/using/kubernetes.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -15,7 +15,7 @@ Examples:
   dfs-cli s3 presign photos/cat.jpg
 
 A bucket is a top-level directory, and an object is a file. `dfs-cli node gateway` serves them. \
-                        See docs/guides/s3.md.";
+                        See docs/using/s3.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

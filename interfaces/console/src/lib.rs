@@ -1,5 +1,5 @@
 //! The web console: pages for files, buckets, keys, users and the state of the cluster. See
-//! docs/guides/console.md and docs/internals/gateway.md.
+//! docs/using/console.md and docs/internals/gateway.md.
 //!
 //! A gateway serves a [`Console`], to which people sign in. A [`Dashboard`] serves the same pages
 //! on loopback, with the certificate of whoever runs it. Neither has rights of its own.

@@ -1,4 +1,4 @@
-//! Mounts a cluster as a directory with FUSE. `docs/reference/mount.md` says what programs can rely
+//! Mounts a cluster as a directory with FUSE. `docs/reference/posix.md` says what programs can rely
 //! on.
 //!
 //! A request passes these modules from top to bottom. Each imports only those below it.

@@ -1,4 +1,4 @@
-//! Writes a metadata node's audit log to a file, as lines of JSON. See docs/reference/access.md.
+//! Writes a metadata node's audit log to a file, as lines of JSON. See docs/operating/access.md.
 
 use crate::AUDIT_TARGET;
 use dfs_client::failure::{Failure, plain};

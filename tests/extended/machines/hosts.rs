@@ -486,7 +486,7 @@ fn one_setting_opens_and_closes_the_metrics_of_all_nodes() {
     wait_until("the ports are closed", || !addresses.iter().any(is_open));
 }
 
-/// Follows "Write quorum" in `docs/reference/repair.md`.
+/// Follows "Write quorum" in `docs/operating/disks.md`.
 #[test]
 fn one_of_two_hosts_accepts_writes_with_the_setting_that_suits_its_disks() {
     let site = Site::with_disks("a");

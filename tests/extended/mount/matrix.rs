@@ -348,7 +348,7 @@ fn all_interfaces_agree_with_one_model_in_each_kind_of_place() {
     }
 }
 
-/// The table of supported operations in `docs/concepts/interfaces.md` matches the model that the
+/// The table of supported operations in `docs/reference/interfaces.md` matches the model that the
 /// tests check.
 #[test]
 fn the_manual_has_the_table_of_the_matrix() {
@@ -370,7 +370,7 @@ fn the_manual_has_the_table_of_the_matrix() {
     }
 
     // Replace the page's table, which ends at the first empty line, and compare the result.
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/concepts/interfaces.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/interfaces.md");
     let page = fs::read_to_string(path).unwrap();
     let start = page.find("| Interface | Operation |").expect("the table");
     let after_table = page[start..].find("\n\n").map_or("", |length| &page[start + length + 1..]);

@@ -176,12 +176,12 @@ fn postgresql_starts_from_the_restored_snapshot_of_a_running_database() {
     Mounted::new(Cluster::start(1, 1), &["--allow-other"]).run(script);
 }
 
-/// With the Samba share from `docs/guides/nfs-smb.md`, SMB clients see snapshots as "Previous
+/// With the Samba share from `docs/using/nfs-smb.md`, SMB clients see snapshots as "Previous
 /// Versions".
 #[test]
 #[ignore = "needs Samba and root; .ci/nightly runs it"]
 fn samba_shows_previous_versions_with_the_settings_of_the_manual() {
-    let manual = include_str!("../../../docs/guides/nfs-smb.md");
+    let manual = include_str!("../../../docs/using/nfs-smb.md");
     let share = manual[manual.find("[dfs]").unwrap()..]
         .split("```")
         .next()

@@ -283,7 +283,7 @@ impl MixedCluster {
         self.attempt(program, 0, line).succeeds().stdout
     }
 
-    /// Restarts a machine with another program, as `docs/guides/runbooks.md` describes.
+    /// Restarts a machine with another program, as `docs/operating/runbooks.md` describes.
     fn restart(&self, program: &str, machine: u8) {
         self.run(program, &format!("maintenance --host m{machine}"));
         assert_eq!(self.site.stop(machine), Some(0));

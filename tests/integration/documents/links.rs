@@ -1,23 +1,9 @@
-//! Checks the links of all Markdown files, and the source files that the guides name. Links to
-//! other sites are not checked.
+//! Checks the links of all Markdown files, and the source files that they name. Links to other
+//! sites are not checked.
 
 use super::{lines, root};
 use std::fs;
 use std::path::{Path, PathBuf};
-
-/// The documents whose paths in backticks must exist.
-const GUIDES: [&str; 7] = [
-    "README.md",
-    "CONTRIBUTING.md",
-    "docs/concepts/security.md",
-    "docs/development/architecture.md",
-    "docs/development/cache-testing.md",
-    "docs/development/simulator.md",
-    "docs/development/testing.md",
-];
-
-/// The directories in `docs/` that are not part of the users' book.
-const FOR_CONTRIBUTORS: [&str; 2] = ["development", "internals"];
 
 /// Returns the Markdown files below `directory`. Skips hidden and build directories.
 fn documents(directory: &Path) -> Vec<PathBuf> {
@@ -108,9 +94,7 @@ fn the_table_of_contents_lists_exactly_the_pages_for_users() {
     let summary_path = directory.join("SUMMARY.md");
     let summary = fs::read_to_string(&summary_path).unwrap();
     let listed_pages: Vec<_> = targets(&summary).map(|target| directory.join(target)).collect();
-    let is_for_users = |page: &PathBuf| {
-        !FOR_CONTRIBUTORS.iter().any(|name| page.starts_with(directory.join(name)))
-    };
+    let is_for_users = |page: &PathBuf| !page.starts_with(directory.join("internals"));
     assert!(listed_pages.iter().all(is_for_users), "docs/SUMMARY.md lists a page for contributors");
 
     let mut unlisted_pages = documents(&directory);
@@ -121,10 +105,11 @@ fn the_table_of_contents_lists_exactly_the_pages_for_users() {
 }
 
 #[test]
-fn the_source_files_that_the_guides_name_exist() {
+fn the_source_files_that_the_documents_name_exist() {
     let mut missing_paths = Vec::new();
-    for guide in GUIDES {
-        let text = fs::read_to_string(root().join(guide)).unwrap();
+    let root_pages = ["README.md", "CONTRIBUTING.md"].map(|name| root().join(name));
+    for document in documents(&root().join("docs")).into_iter().chain(root_pages) {
+        let text = fs::read_to_string(&document).unwrap();
         // After splitting at backticks, every second piece is inline code.
         let code_spans = prose(&text).flat_map(|line| line.split('`').skip(1).step_by(2));
         let paths = code_spans.filter(|code| !code.contains(' ') && code.contains('/'));
@@ -134,7 +119,7 @@ fn the_source_files_that_the_guides_name_exist() {
         missing_paths.extend(
             source_paths
                 .filter(|path| !root().join(path).exists())
-                .map(|path| format!("{guide}: {path}")),
+                .map(|path| format!("{}: {path}", document.display())),
         );
     }
 

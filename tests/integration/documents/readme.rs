@@ -10,7 +10,7 @@ fn the_commands_of_the_readme_succeed() {
 
 #[test]
 fn the_commands_of_the_quick_start_succeed() {
-    run_commands_of("docs/getting-started/quick-start.md");
+    run_commands_of("docs/start/quick-start.md");
 }
 
 #[test]

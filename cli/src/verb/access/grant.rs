@@ -33,7 +33,7 @@ allows only creating files, and `lock` only setting the retention and legal hold
 `list`, `read` and `write` include history: older versions, the trash and snapshots. `write` also \
 includes `add` and `lock`. For less, use list-current, read-current and write-current, and add \
 list-history, read-history or write-history as needed. The group anonymous gets history and `lock` \
-only if you name them. See docs/guides/access.md.";
+only if you name them. See docs/operating/access.md.";
 
 const REVOKE_EXAMPLES: &str = "\
 Examples:

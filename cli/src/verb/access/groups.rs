@@ -18,7 +18,7 @@ Examples:
   dfs-cli groups list
 
 A group exists as long as it has members. All users are in the `everyone` group. Members of the \
-`observers` group can use status, nodes, events and fsck. See docs/guides/access.md.";
+`observers` group can use status, nodes, events and fsck. See docs/operating/access.md.";
 
 const ADD_EXAMPLES: &str = "\
 Examples:

@@ -24,7 +24,7 @@ Examples:
   dfs-cli sign-on list
 
 People and programs exchange an OpenID Connect token for a temporary S3 key. Their first sign-in \
-creates their user. See docs/guides/sign-on.md.";
+creates their user. See docs/operating/sign-on.md.";
 
 const ADD_EXAMPLES: &str = "\
 Examples:

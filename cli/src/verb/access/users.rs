@@ -35,7 +35,7 @@ Examples:
   dfs-cli users add alice --quota 100GiB
   dfs-cli users list
 
-Only administrators can use these commands. See docs/guides/access.md.";
+Only administrators can use these commands. See docs/operating/access.md.";
 
 const ADD_EXAMPLES: &str = "\
 Examples:

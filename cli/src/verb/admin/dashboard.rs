@@ -21,7 +21,7 @@ Examples:
 
 Prints a single-use link to the dashboard, and a new link whenever one is used. The dashboard \
 is the web console with the rights of your certificate, and listens on 127.0.0.1 only. See \
-docs/guides/console.md.";
+docs/using/console.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -24,7 +24,7 @@ Examples:
   dfs-cli erasure off                convert back to copies
 
 With erasure coding, large files take up 1.5 times their size instead of 3 times. It requires at \
-least 6 disks on 3 hosts. See docs/guides/erasure-coding.md.";
+least 6 disks on 3 hosts. See docs/operating/erasure-coding.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

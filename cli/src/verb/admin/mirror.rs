@@ -39,7 +39,7 @@ buckets
 lost)
 
 The copy is read-only. Its last complete state is in DIRECTORY/.snapshots/latest. See \
-docs/guides/mirror.md for the runbooks.";
+docs/operating/mirror.md for the runbooks.";
 
 const CONFIRM_HELP: &str = "\
 Example:

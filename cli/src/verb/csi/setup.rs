@@ -29,7 +29,7 @@ Examples:
 
 Only administrators can use this command. The output contains private keys. Run it again to get \
 new ones before the certificates expire. After `mirror promote`, it also restores the volume \
-sizes. See docs/guides/kubernetes.md.";
+sizes. See docs/using/kubernetes.md.";
 
 /// How long the invitations are valid. They are used at once.
 const INVITATION_VALIDITY: Duration = Duration::from_secs(600);

@@ -31,7 +31,7 @@ Examples:
   dfs-cli snapshot delete projects before-upgrade
 
 Commands that read files also accept DIRECTORY/.snapshots/NAME/FILE. To snapshot the whole tree, \
-use dfs:/. See docs/guides/snapshots.md.";
+use dfs:/. See docs/using/snapshots.md.";
 
 const SCHEDULE_EXAMPLES: &str = "\
 Examples:

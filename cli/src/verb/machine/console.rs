@@ -16,7 +16,7 @@ Examples:
 
 Run it as root on a machine with a gateway. The service restarts the gateway, whose certificate for \
 HTTPS the console uses too. Then get a password with `dfs-cli users password`. See \
-docs/guides/console.md.";
+docs/using/console.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

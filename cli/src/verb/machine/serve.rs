@@ -28,7 +28,7 @@ All processes log to standard error.
 With --init, the first start prints the console's address and a password that works once, and \
 writes an access key to DIR/s3.env. It reads \
 DFS_USER, DFS_ACCESS_KEY_ID, DFS_SECRET_ACCESS_KEY, DFS_BUCKETS and DFS_ALLOW_HTTP, or the files \
-named by DFS_USER_FILE and so on. DFS_TLS_CERTIFICATE and DFS_TLS_KEY name the files for HTTPS. See docs/getting-started/container.md.";
+named by DFS_USER_FILE and so on. DFS_TLS_CERTIFICATE and DFS_TLS_KEY name the files for HTTPS. See docs/start/container.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -1,6 +1,6 @@
 //! Decides the owner, mode, ACLs and extended attributes of new and changed inodes.
 //!
-//! The command line, mounts and S3 all use these rules. `docs/concepts/interfaces.md` has them as a
+//! The command line, mounts and S3 all use these rules. `docs/reference/interfaces.md` has them as a
 //! table.
 
 use super::{bucket, inodes};

@@ -1,6 +1,6 @@
 //! Scenarios about delegations: `delegation-*` by default, and `write-back-*` with write-back.
 //!
-//! The holder's mount is alone on its machine. `docs/development/cache-testing.md` has an
+//! The holder's mount is alone on its machine. `docs/internals/testing.md` has an
 //! overview.
 
 mod coherence;

@@ -1,6 +1,6 @@
 //! A model of how files behave through the client, a mount and S3, and a random test against it.
 //!
-//! `docs/concepts/interfaces.md` describes the rules. The tests with real processes also include
+//! `docs/reference/interfaces.md` describes the rules. The tests with real processes also include
 //! this file and its siblings, so they use nothing of the simulator.
 
 use super::access::{AccessChecker, CopyKind, Intent};

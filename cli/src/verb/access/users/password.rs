@@ -19,7 +19,7 @@ Examples:
   dfs-cli users password alice --made-since 2d    after a theft
 
 The password is random, and is shown only once. The user's sessions of the console end. Members of \
-the group administrators are administrators there. See docs/guides/console.md.";
+the group administrators are administrators there. See docs/using/console.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -209,7 +209,7 @@ fn first_item_from(
 }
 
 /// Returns an item's contents. Returns `None` for a directory or a further hard link.
-fn version_of(
+pub fn version_of(
     view: &dyn StateReader,
     key: TrashKey,
     item: &TrashRecord,

@@ -5,9 +5,10 @@
 
 use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use crate::meta::cluster::{event, query};
+use crate::meta::inode::excess_trash;
 use crate::meta::inode::trash::{self, RemovalGrace};
-use crate::meta::record::{InodePlace, Retention, TrashItem, TrashKey, VersionLayout};
-use crate::meta::state::{GROUPS, INODES, OLD_VERSIONS, RECLAIMABLE, SHARES, TRASH, Transaction};
+use crate::meta::record::{Retention, TrashKey, VersionLayout};
+use crate::meta::state::{GROUPS, RECLAIMABLE, SHARES, TRASH, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::deleted;
 use crate::model::{Decision, Event, Purged};
@@ -84,17 +85,8 @@ fn gained_bytes(
     key: TrashKey,
     need: &SpaceNeed,
 ) -> Result<u64, StateError> {
-    let version = match TRASH.referred(view, key)?.item {
-        TrashItem::Entry(target) => INODES
-            .get(view, target.inode())?
-            .filter(|file| file.place == InodePlace::Trash(key))
-            .and_then(|file| file.version().cloned()),
-        TrashItem::Version(id) => {
-            Some(OLD_VERSIONS.referred(view, (id.inode, id.created))?.version)
-        }
-        TrashItem::Change(_) => None,
-    };
-    let Some(version) = version else { return Ok(0) };
+    let item = TRASH.referred(view, key)?;
+    let Some(version) = excess_trash::version_of(view, key, &item)? else { return Ok(0) };
 
     let blobs = if let VersionLayout::Whole(blob) = version.layout {
         vec![blob]

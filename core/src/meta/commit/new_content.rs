@@ -272,9 +272,6 @@ impl<'c> NewContent<'c> {
             }
             _ => {
                 let mut editor = ExtentEditor::create(id);
-                if repeat_bytes(&extents) {
-                    editor.count_repetition(tx);
-                }
                 for extent in extents {
                     editor.insert(tx, extent)?;
                 }
@@ -314,9 +311,6 @@ impl<'c> NewContent<'c> {
 
         for extent in &self.added {
             editor.insert(tx, ExtentRecord { span: shift(extent.span), ..*extent })?;
-        }
-        if self.commit.copies_ranges() {
-            editor.count_repetition(tx);
         }
         editor.check_ranges(tx)?;
         let EditedLayout { layout, crowded } = editor.finish(tx, redundancy)?;
@@ -430,14 +424,4 @@ fn differences(first: &[ExtentRecord], second: &[ExtentRecord]) -> RangeSet<u64>
         .filter(|part| source(first, *part) != source(second, *part))
         .map(FileSpan::range)
         .collect()
-}
-
-/// Returns true if two of these extents contain the same byte of a blob.
-fn repeat_bytes(extents: &[ExtentRecord]) -> bool {
-    let mut ranges =
-        Vec::from_iter(extents.iter().map(|extent| (extent.blob, extent.from, extent.span.length)));
-    ranges.sort_unstable();
-    ranges.array_windows().any(|&[(blob, from, length), (next_blob, next_from, _)]| {
-        blob == next_blob && next_from < from + length
-    })
 }

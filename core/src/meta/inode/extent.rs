@@ -19,8 +19,12 @@ use rangemap::RangeSet;
 /// The factor by which each batch of rows in [`overlapping`] is larger than the last.
 const BATCH_GROWTH: usize = 4;
 
-/// Maximum number of extents that [`covers_blob`] reads.
-const COVERING_EXTENTS_MAX: usize = 256;
+/// [`covers_blob`] reads one extent for this many bytes of the blob, within [`COVERING_EXTENTS`].
+/// So it costs little beside the read that follows.
+const COVERING_EXTENT_BYTES: u64 = 4096;
+
+/// The least and the greatest limit on the extents that [`covers_blob`] reads.
+const COVERING_EXTENTS: (usize, usize) = (256, 4096);
 
 /// The first extents of a span, cut to that span.
 pub struct ExtentPage {
@@ -38,34 +42,26 @@ pub fn whole(version: &VersionRecord) -> Option<ExtentRecord> {
 
 /// Returns true if a version's current extents contain every byte of a blob.
 ///
-/// May return false for an edited version with many extents, which would take too long to read.
+/// May return false for a version with many extents, which would take too long to read.
 pub fn covers_blob(
     view: &dyn StateReader,
     version: &VersionRecord,
     blob: BlobNumber,
 ) -> Result<bool, StateError> {
-    let totals = match version.layout {
-        VersionLayout::Whole(own) => return Ok(own == blob),
-        VersionLayout::Extents(totals) => totals,
-    };
+    if let VersionLayout::Whole(own) = version.layout {
+        return Ok(own == blob);
+    }
     let length = BLOBS.referred(view, blob)?.length().ok_or_else(|| BLOBS.damaged(blob))?;
     let used_bytes = SHARES.get(view, (version.created, blob))?.unwrap_or_default().current;
     if used_bytes < length {
         return Ok(false);
     }
 
-    // The share counts a byte twice if a copy of a range has repeated it. That raises `merges`.
-    // A sparse upload's version has its number before its commit, so recognise it by its one blob.
-    let is_unedited =
-        totals.merges == 0 && (version.commit == version.created || totals.stored_bytes == length);
-    let is_multipart = version.object.as_ref().is_some_and(|object| object.upload.is_some());
-    let has_many_extents = totals.count > COVERING_EXTENTS_MAX as u64;
-    if is_unedited && used_bytes == length && (is_multipart || has_many_extents) {
-        return Ok(true);
-    }
-
-    let extents =
-        overlapping(view, version.created, (0..version.size).into(), COVERING_EXTENTS_MAX)?;
+    // The share counts a byte twice if a copy of a range has repeated it, so it proves nothing.
+    let (least, greatest) = COVERING_EXTENTS;
+    let limit = usize::try_from(length / COVERING_EXTENT_BYTES).unwrap_or(greatest);
+    let span = (0..version.size).into();
+    let extents = overlapping(view, version.created, span, limit.clamp(least, greatest))?;
     let ranges: RangeSet<u64> = extents
         .iter()
         .filter(|extent| extent.blob == blob)

@@ -183,16 +183,6 @@ impl ExtentEditor {
         share.displaced = share.displaced.wrapping_add(extent.span.length);
     }
 
-    /// Records that the version may use some bytes of a blob twice.
-    ///
-    /// That counts as a merge, after which [`covers_blob`](super::extent::covers_blob) does not
-    /// conclude from a blob's share that all its bytes are visible.
-    pub fn count_repetition(&mut self, tx: &Transaction<'_>) {
-        if tx.state.level >= FormatLevel::RELEASE_0_5 {
-            self.count_merge();
-        }
-    }
-
     /// Counts the commit as a merge, so that clients notice the new layout.
     pub fn count_merge(&mut self) {
         self.totals.merges = self.totals.merges.saturating_add(1);

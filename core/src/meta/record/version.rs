@@ -63,8 +63,7 @@ pub struct ExtentTotals {
     pub data_bytes: u64,
     /// The total size of the blobs that the extents refer to, in bytes.
     pub stored_bytes: u64,
-    /// The number of merges that have replaced extents of the version, and of commits that may
-    /// have repeated bytes in it.
+    /// The number of merges that have replaced extents of the version.
     pub merges: u32,
 }
 

@@ -232,11 +232,10 @@ fn written_ranges_are_known_without_any_listing_and_copied_ones_are_not() {
     editor.edit(write(&editor.file(), 10..30));
     assert_eq!([0, 10].map(|offset| editor.cached_until(&editor.file(), offset)), [None, Some(30)]);
 
-    // A copied range counts as a merge, which ends the map.
     let file = editor.file();
     editor.edit(copy_range(&file, 50, &file, 20..25));
     let ends = [10, 20, 25].map(|offset| editor.cached_until(&editor.file(), offset));
-    assert_eq!(ends, [None, None, None]);
+    assert_eq!(ends, [Some(20), None, Some(30)]);
 }
 
 #[test]

@@ -155,7 +155,7 @@ fn a_reader_gets_only_the_bytes_that_the_file_still_has() {
     }
 }
 
-/// With this many extents, the leader judges by the number of bytes that a version uses.
+/// The versions use as many bytes as the blob has, in more extents than the leader reads.
 #[test]
 fn repeated_bytes_do_not_make_up_for_hidden_ones_among_many_extents() {
     let (mut machine, _) = with_file();

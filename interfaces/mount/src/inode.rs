@@ -2,8 +2,8 @@
 //!
 //! An inode exists while the cache, a handle or a running request refers to it.
 
+mod bloom_filter;
 mod cached_names;
-mod forgotten_names;
 mod live;
 mod name_table;
 mod page_records;

@@ -6,7 +6,7 @@
 //! The table also keeps *former* names, which another client has taken from their inodes. The kernel
 //! has an entry for such a name until a lookup of it fails.
 
-use super::forgotten_names::ForgottenNames;
+use super::bloom_filter::ForgottenNames;
 use crate::entry_name::EntryName;
 use dfs_client::{FileName, InodeId, NameBytes};
 use std::collections::{BTreeMap, BTreeSet};

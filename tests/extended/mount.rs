@@ -1,6 +1,4 @@
 //! Guarantees 102 to 106 and 111: the cluster mounted through the real kernel.
-//!
-//! `docs/reference/posix.md` names the test for each behaviour that it documents.
 
 mod archives;
 mod buckets;

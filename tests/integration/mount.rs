@@ -1,6 +1,4 @@
 //! Tests guarantees 102 to 106 and 111: the cluster as a directory, with the real kernel.
-//!
-//! `docs/reference/posix.md` names the test for each behaviour that it describes.
 
 mod commands;
 mod csi;

@@ -6,7 +6,7 @@ pub mod command_line;
 pub mod completions;
 mod csi;
 pub mod file;
-mod help;
+pub mod help;
 pub mod lab;
 pub mod machine;
 mod man;

@@ -111,8 +111,8 @@ pub struct MountArgs {
     /// ~/.local/state/dfs/rescued]
     #[arg(long, value_name = "DIR")]
     rescue_dir: Option<PathBuf>,
-    /// Do not request delegations, so that exclusive creates are durable immediately, as NFS
-    /// servers require
+    /// Do not request delegations, so that new files are durable as soon as they are created, as
+    /// NFS servers require
     #[arg(long)]
     dirsync: bool,
     /// Like --dirsync, but each write also waits until it is durable

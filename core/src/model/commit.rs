@@ -236,6 +236,14 @@ impl From<FileAttributes> for NewInode {
     }
 }
 
+impl Commit<()> {
+    /// Returns true if this is [`Commit::finish`] of some file.
+    #[must_use]
+    pub fn only_finishes(&self) -> bool {
+        matches!(self.target, CommitTarget::Inode(inode) if *self == Commit::finish(inode))
+    }
+}
+
 impl<U> Commit<U> {
     /// Returns a commit that replaces the contents of `target` with `size` uploaded bytes.
     ///

@@ -43,7 +43,7 @@ pub use access::Access;
 pub use attributes::AttributeUpdate;
 pub use completion::WriterId;
 pub use copy::CopiedRange;
-pub use deferral::WholeCommit;
+pub use deferral::DeferredCommit;
 pub use draft::DraftName;
 pub use lifecycle::{Draft, DraftBase, DraftOrigin, Lifecycle, Naming, NewFile};
 pub use pending::{AcceptedWrite, Author, Reshaping, WritePosition};
@@ -146,7 +146,7 @@ impl InodeState {
         // Unlike a new file, this inode has no local changes, and the kernel may still cache pages
         // from before the mount last evicted it.
         state.attributes.clear_touch();
-        state.kernel.assume_older_pages();
+        state.kernel.assume_earlier_use();
         state.handle_found(Some(entry), asked_at);
 
         // A file stays in memory while it is queued, so this revision has been replaced since.

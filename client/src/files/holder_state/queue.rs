@@ -36,7 +36,7 @@ pub struct DeferredChange {
     pub subqueue: SubqueueId,
     /// The change.
     pub change: Change<()>,
-    /// The whole content of a commit. Empty for other changes.
+    /// The whole content of a commit. Empty if that only finishes its file, and for other changes.
     pub content: Bytes,
     /// The time of the change, which becomes the ctime.
     pub time: FileTime,
@@ -302,7 +302,7 @@ impl QueueState {
         earlier.session = earlier.session.or(later.session);
         earlier.observers.extend(later.observers);
 
-        if matches!(later.change, Change::Commit(_)) {
+        if matches!(&later.change, Change::Commit(commit) if !commit.only_finishes()) {
             earlier.content = later.content;
             earlier._slot = later._slot;
             self.obsolete_uploads.extend(earlier.take_upload());

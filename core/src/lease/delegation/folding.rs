@@ -9,7 +9,7 @@ use crate::types::id::InodeId;
 /// Returns one change with the effect of `earlier` and then `later`, if there is one.
 ///
 /// `prediction` is that of `later`, and its time becomes the result's. The result has the content
-/// of the last commit among the two. `earlier` must never have been sent.
+/// of the last commit among the two that has any. `earlier` must never have been sent.
 #[must_use]
 pub fn fold(
     earlier: &Change<()>,
@@ -17,6 +17,17 @@ pub fn fold(
     prediction: &Prediction,
 ) -> Option<Change<()>> {
     let id = subject(later).filter(|id| subject(earlier) == Some(*id))?;
+
+    // A commit that only finishes the file has neither content nor attributes.
+    match (earlier, later) {
+        (Change::Commit(commit), _) if commit.only_finishes() => return None,
+        (Change::Commit(commit), Change::Commit(finish)) if finish.only_finishes() => {
+            let finished = Commit { is_unfinished: false, ..(**commit).clone() };
+            return Some(Change::Commit(Box::new(finished)));
+        }
+        _ => {}
+    }
+
     let entry = prediction.inodes.get(&id)?.found.entry.as_ref()?;
     let attributes = entry.attributes();
 

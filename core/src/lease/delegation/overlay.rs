@@ -24,14 +24,16 @@ pub struct Confirmation {
 impl Confirmation {
     /// If `file` has the provisional revision, gives it the stored one and returns true.
     ///
-    /// Its name and attributes stay, because later changes may have set them.
+    /// Its name and attributes stay, and it stays finished, because of possible later changes.
     pub fn resolve(&self, file: &mut FileInfo) -> bool {
         if file.revision() != self.provisional {
             return false;
         }
 
         let FileInfo { name, attributes, changed, links, extended, .. } = file.clone();
-        *file = FileInfo { name, attributes, changed, links, extended, ..self.file.clone() };
+        let is_unfinished = (*file.is_unfinished && *self.file.is_unfinished).into();
+        let stored = self.file.clone();
+        *file = FileInfo { name, attributes, changed, links, is_unfinished, extended, ..stored };
         true
     }
 }

@@ -69,11 +69,11 @@ impl PredictedInode {
 }
 
 impl Prediction {
-    /// Returns the provisional revision of a commit.
+    /// Returns the provisional revision of a commit, unless that only finishes its file.
     #[must_use]
     pub fn revision(&self) -> Option<Revision> {
         let ChangeResult::Commit(committed) = &self.result else { return None };
-        Some(committed.file.revision())
+        Some(committed.file.revision()).filter(|revision| Some(*revision) != committed.previous)
     }
 
     /// Returns the directories in which the change adds or removes names.
@@ -100,8 +100,9 @@ pub(super) fn predict(
         Predictor { overlay, tree, time, names: BTreeMap::new(), inodes: BTreeMap::new() };
 
     match change {
-        Change::Commit(request) if !is_small_and_whole(request) => None,
         Change::Commit(request) => match &request.target {
+            CommitTarget::Inode(id) if request.only_finishes() => predictor.finish_file(*id),
+            _ if !is_small_and_whole(request) => None,
             CommitTarget::Path(path, new) => predictor.create_file(request, path, new, commit),
             CommitTarget::Inode(id) => predictor.replace_content(request, *id, commit),
             CommitTarget::Nameless(..) | CommitTarget::Object(_) | CommitTarget::Part(_) => None,
@@ -202,6 +203,19 @@ impl Predictor<'_> {
         };
 
         let result = commit_result(file.clone(), Some(previous));
+        Some(self.finish_update(id, inode, result))
+    }
+
+    /// Predicts [`Commit::finish`], which keeps the revision and the ctime of an unfinished file.
+    fn finish_file(mut self, id: InodeId) -> Option<Prediction> {
+        let mut inode = self.delegated_inode(id)?;
+        let Some(ListEntry::File(file)) = &mut inode.found.entry else { return None };
+        require(*file.is_unfinished)?;
+
+        file.is_unfinished = false.into();
+        self.time = file.changed;
+
+        let result = commit_result(file.clone(), Some(file.revision()));
         Some(self.finish_update(id, inode, result))
     }
 

@@ -46,6 +46,7 @@ enum Action {
     RemoveDirectory,
     Rename,
     Rewrite,
+    Finish,
     SetMode,
     SetGroup,
     SetAcl(&'static str),
@@ -104,6 +105,7 @@ impl Comparison {
         let owner = argument.is_multiple_of(3).then_some(OWNER);
         let attributes = FileAttributes { mode, owner, ..START.into() };
         let size = (argument % 5) as u64;
+        let is_unfinished = argument % 7 < 4;
         let clearing = AttributeChange { clears_set_id: owner.is_none(), ..Default::default() };
 
         Some(match action {
@@ -112,7 +114,8 @@ impl Comparison {
                 let created = Some(FileTime(1));
                 let new = NewInode { id: Some(self.next_file), created, ..attributes.into() };
                 let target = CommitTarget::Path(path, new);
-                Change::Commit(Box::new(Commit::whole(target, Expect::Absent, size)))
+                let commit = Commit::whole(target, Expect::Absent, size);
+                Change::Commit(Box::new(Commit { is_unfinished, ..commit }))
             }
             Action::MakeDirectory => Change::MakeDirectory {
                 request: MakeDirectory { path, attributes, is_exclusive: true },
@@ -128,8 +131,9 @@ impl Comparison {
             }
             Action::Rewrite => {
                 let commit = Commit::whole(CommitTarget::Inode(inode), Expect::Any, size);
-                Change::Commit(Box::new(Commit { attributes: clearing, ..commit }))
+                Change::Commit(Box::new(Commit { attributes: clearing, is_unfinished, ..commit }))
             }
+            Action::Finish => Change::Commit(Box::new(Commit::finish(inode))),
             Action::SetMode => {
                 let change = AttributeChange { mode, ..Default::default() };
                 Change::SetAttributes(SetAttributes { target, change, owner: None, extended: None })
@@ -321,6 +325,7 @@ fn any_action() -> impl Strategy<Value = Action> {
         1 => Just(Action::RemoveDirectory),
         3 => Just(Action::Rename),
         2 => Just(Action::Rewrite),
+        2 => Just(Action::Finish),
         3 => Just(Action::SetMode),
         2 => Just(Action::SetGroup),
         2 => prop::sample::select(vec![ACCESS_ACL, DEFAULT_ACL]).prop_map(Action::SetAcl),
@@ -357,7 +362,9 @@ proptest! {
 fn unpacking_a_file_is_one_change() {
     let mut comparison = Comparison::new();
 
-    for action in [Action::Create, Action::Rewrite, Action::SetGroup, Action::SetMode] {
+    for action in
+        [Action::Create, Action::Rewrite, Action::SetGroup, Action::SetMode, Action::Finish]
+    {
         let change = comparison.plan(action, 1, 1).unwrap();
         let entries_before = comparison.eager.log.len();
         comparison.defer(change);

@@ -11,7 +11,7 @@ use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedAttributes,
     ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, ListEntry, OwnerChange,
-    depends_on_bytes, posix_mode,
+    posix_mode,
 };
 use rustix::io::Errno;
 use std::time::Duration;
@@ -86,11 +86,6 @@ impl CachedAttributes {
 
     pub fn has_extended(&self, name: &str) -> bool {
         self.extended.0.contains_key(name)
-    }
-
-    /// Returns true if new bytes would remove any of the extended attributes.
-    pub(super) fn depend_on_bytes(&self) -> bool {
-        self.extended.0.keys().any(|name| depends_on_bytes(name) || name == CAPABILITY_ATTRIBUTE)
     }
 
     /// Returns the ctime that `fstat` has shown, which the next commit should store.

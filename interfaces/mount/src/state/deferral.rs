@@ -71,8 +71,8 @@ impl Deferral {
     }
 }
 
-/// A commit that replaces a file's whole content, with that content.
-pub struct WholeCommit {
+/// A commit with a file's whole content, or one without content that only finishes the file.
+pub struct DeferredCommit {
     pub commit: Commit<()>,
     pub content: Bytes,
 }
@@ -147,27 +147,26 @@ impl CommitPlanner<'_> {
             self.deferral.content.as_ref().and_then(|content| content.confirmed.as_ref());
         let is_being_filled = confirmed.is_some_and(|revision| revision.info.size == 0);
         let replaces_all = self.base().is_none() || self.is_being_created() || is_being_filled;
-        // A commit that only finishes the file must keep what was set after the last write.
-        let drops_attributes =
-            self.file().is_some() && !self.has_new_bytes() && self.attributes.depend_on_bytes();
 
         is_plain
             && replaces_all
-            && !drops_attributes
             && self.needs_commit()
             && self.pending.store_error().is_none()
             && self.size() <= u64::from(SMALL_FILE_BYTES_MAX)
     }
 
-    /// Returns true if the next commit only finishes a file whose bytes are in the queue already.
-    pub fn repeats_queued_bytes(&self) -> bool {
-        self.deferral.provisional_bytes().is_some() && !self.has_new_bytes()
+    /// Returns the size of the content that a deferred commit would carry.
+    pub fn deferred_bytes(&self) -> u64 {
+        if self.has_new_bytes() { self.size() } else { 0 }
     }
 
     /// Returns the commit to defer, unless the file has holes, or bytes that are not in memory.
-    pub fn whole_commit(&self) -> Option<WholeCommit> {
+    pub fn deferred_commit(&self) -> Option<DeferredCommit> {
         if !self.has_small_replacement() {
             return None;
+        }
+        if !self.has_new_bytes() {
+            return Some(DeferredCommit { commit: self.commit(), content: Bytes::new() });
         }
 
         // Copy the bytes, so that they no longer count against the memory for dirty bytes.
@@ -189,20 +188,23 @@ impl CommitPlanner<'_> {
             Some(_) if self.pending.replaces() => replacement(Expect::Any),
             Some(file) => replacement(Expect::Revision(file.info.revision())),
         };
-        Some(WholeCommit { commit, content: content.into() })
+        Some(DeferredCommit { commit, content: content.into() })
     }
 }
 
 impl CommitTracker<'_> {
     /// Adopts the predicted result of a deferred commit, and clears the pending changes.
     pub fn handle_deferred_commit(&mut self, committed: Committed, bytes: Bytes, now: Instant) {
-        let confirmed = match self.deferral.content.take() {
-            Some(content) => content.confirmed,
-            None => self.file().cloned(),
-        };
+        // A commit that only finishes the file keeps its revision.
+        if committed.previous != Some(committed.file.revision()) {
+            let confirmed = match self.deferral.content.take() {
+                Some(content) => content.confirmed,
+                None => self.file().cloned(),
+            };
+            self.deferral.content = Some(ProvisionalContent { bytes, confirmed });
+        }
 
         self.handle_stored(committed, now);
-        self.deferral.content = Some(ProvisionalContent { bytes, confirmed });
     }
 
     /// Records that the cluster applied a deferred change. Nothing that programs see changes.

@@ -22,7 +22,7 @@ use crate::error::{errno, stale_errno};
 use crate::inode::Inode;
 use crate::interface::Caller;
 use crate::names::Names;
-use crate::state::{SpaceReservation, WholeCommit};
+use crate::state::{DeferredCommit, SpaceReservation};
 use bytes::Bytes;
 use dfs_client::{ClientError, DeferredChange, InodeId, QueueSlot, SessionId, SubqueueId, Tree};
 use dfs_core::types::id::OperationId;
@@ -244,12 +244,10 @@ impl DeferredChanges {
     pub(super) async fn defer_commit(&self, inode: &Arc<Inode>) -> Option<()> {
         let directory =
             self.names.load(self.names.live.first_name(inode.id)?.directory).await.ok()?;
-        let amount = QuotaAmount { bytes: inode.size(), files: inode.is_local().into() };
+        let bytes = inode.state.lock().plan().deferred_bytes();
+        let amount = QuotaAmount { bytes, files: inode.is_local().into() };
         let reservation = self.space.reserve_deferred(&directory, amount).await?;
-
-        // The shell's `close` after `command >file` must not wait for room that the file has already.
-        let is_repeated = inode.state.lock().plan().repeats_queued_bytes();
-        let slot = self.context.queue.reserve(if is_repeated { 0 } else { amount.bytes }).await;
+        let slot = self.context.queue.reserve(bytes).await;
 
         // Plan only now, because an earlier commit may have been confirmed or lost meanwhile.
         let change_time = inode.state.lock().attributes.recent_change_time(self.context.now());
@@ -257,7 +255,7 @@ impl DeferredChanges {
         if change_time.is_none() {
             state.edit().advance_pending_mtime(self.context.now());
         }
-        let WholeCommit { commit, content } = state.plan().whole_commit()?;
+        let DeferredCommit { commit, content } = state.plan().deferred_commit()?;
         let path = state.plan().committed_path().cloned();
         let requester = Requester {
             subqueue: state.deferral.subqueue(),

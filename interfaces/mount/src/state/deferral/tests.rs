@@ -20,9 +20,11 @@ fn write(state: &mut InodeState, offset: u64, text: &'static str) {
 
 /// Defers the pending changes as the mount's commit number `index`. Returns the predicted file.
 fn defer(state: &mut InodeState, index: u64) -> FileInfo {
-    let WholeCommit { commit, content } = state.plan().whole_commit().unwrap();
+    let DeferredCommit { commit, content } = state.plan().deferred_commit().unwrap();
     let number = CommitNumber::FIRST_PROVISIONAL.0 + index;
-    let file = FileInfo { inode: state.id(), changed: TIME, ..info(number, commit.size) };
+    let is_unfinished = commit.is_unfinished.into();
+    let file =
+        FileInfo { inode: state.id(), changed: TIME, is_unfinished, ..info(number, commit.size) };
     let previous = state.file().map(|file| file.info.revision());
 
     let committed = Committed { file: file.clone(), previous, crowded: Vec::new(), object: None };
@@ -46,18 +48,43 @@ fn an_edit_of_a_queued_file_keeps_its_other_bytes_and_its_holes() {
 
     write(&mut state, 1, "X");
     write(&mut state, 4, "e");
-    assert_eq!(state.plan().whole_commit().unwrap().content, "aXcde");
+    assert_eq!(state.plan().deferred_commit().unwrap().content, "aXcde");
 
     write(&mut state, 9, "f");
-    assert!(state.plan().whole_commit().is_none());
+    assert!(state.plan().deferred_commit().is_none());
     assert_eq!(state.shown().first_part((5..10).into()), ((5..9).into(), Some(DirtyBytes::Zero)));
+}
+
+#[test]
+fn the_commit_that_finishes_a_queued_file_has_no_content() {
+    let mut state = created(Creation::Exclusive);
+    let writer = state.completion.add_writer();
+    state.completion.begin(writer);
+    write(&mut state, 0, "abcd");
+    let unfinished = defer(&mut state, 0);
+
+    state.edit().close_file(writer);
+    let DeferredCommit { commit, content } = state.plan().deferred_commit().unwrap();
+    assert!(commit.only_finishes() && content.is_empty() && state.plan().deferred_bytes() == 0);
+
+    let file = FileInfo { is_unfinished: false.into(), ..unfinished.clone() };
+    let previous = Some(file.revision());
+    let committed = Committed { file, previous, crowded: Vec::new(), object: None };
+    state.deferral.handle_queued();
+    state.commits().handle_deferred_commit(committed, content, Instant::now());
+    assert_eq!(state.deferral.provisional_bytes().unwrap(), "abcd");
+
+    // The confirmation of the bytes does not undo the later commit.
+    confirm(&mut state, &unfinished, 11);
+    assert!(!state.plan().is_unfinished() && !state.plan().needs_commit());
+    assert!(state.deferral.provisional_bytes().is_none());
 }
 
 #[test]
 fn an_edit_of_stored_bytes_is_not_deferred() {
     let (mut state, _) = stored_file();
     write(&mut state, 0, "a");
-    assert!(state.plan().whole_commit().is_none());
+    assert!(state.plan().deferred_commit().is_none());
 }
 
 #[test]

@@ -194,6 +194,8 @@ impl FileSystem {
                 let name = EntryName::new(parent.id, name);
                 let entry =
                     self.volume.names.entry_in(directory, &name, &inode, self.caller.thread);
+                self.volume.kernel.handle_reply(&inode, entry.attributes_valid, self.caller.thread);
+
                 // An unreadable file can still be found.
                 let _ = self.volume.reading.announce_growth(&inode, entry.attributes.size).await;
                 return Ok(entry);
@@ -207,6 +209,8 @@ impl FileSystem {
     /// Returns an entry for a reply, once the kernel can safely take its size.
     async fn announced_entry(&self, inode: &Arc<Inode>) -> Entry {
         let entry = self.volume.names.entry(inode);
+        self.volume.kernel.handle_reply(inode, entry.attributes_valid, self.caller.thread);
+
         // An unreadable file can still be found.
         let _ = Box::pin(self.volume.reading.announce_growth(inode, entry.attributes.size)).await;
         entry
@@ -219,6 +223,7 @@ impl FileSystem {
 
     /// Returns an inode's attributes, after refreshing them and the kernel's page cache if needed.
     pub async fn attributes(&self, inode: InodeNumber) -> Result<Attributes, Errno> {
+        self.volume.names.handle_attribute_request(self.caller.thread);
         let inode = self.volume.names.inode(inode, self.caller).await?;
         let attributes = self.current_attributes(&inode).await?;
 
@@ -229,6 +234,9 @@ impl FileSystem {
 
     async fn current_attributes(&self, inode: &Arc<Inode>) -> Result<Attributes, Errno> {
         let request = inode.state.lock().kernel.begin_request();
+        if self.volume.names.needs_current_attributes(inode) {
+            inode.state.lock().freshness.require_refresh_after(Instant::now());
+        }
         self.root.update(inode).await?;
         self.volume.kernel.drop_unnoticed_stale_pages(inode).await;
 
@@ -238,6 +246,7 @@ impl FileSystem {
         if self.root.is_unconfirmed(attributes.number) {
             attributes.valid = Duration::ZERO;
         }
+        self.volume.kernel.handle_reply(inode, attributes.valid, self.caller.thread);
         Ok(attributes)
     }
 
@@ -358,6 +367,7 @@ impl FileSystem {
         // The reply may show another machine's appends. During a truncation, the kernel holds back
         // the writes that an invalidation would wait for.
         let attributes = volume.names.attributes(&inode);
+        volume.kernel.handle_reply(&inode, attributes.valid, self.caller.thread);
         if request.size.is_none() {
             let _ = Box::pin(volume.reading.announce_growth(&inode, attributes.size)).await;
         }

@@ -11,6 +11,7 @@ mod past_id;
 mod small_numbers;
 mod write_lock;
 
+pub use bloom_filter::BloomFilter;
 pub use live::LiveInodes;
 pub use name_table::KernelEntry;
 pub use write_lock::{UploadStream, WriteLock};

@@ -10,6 +10,7 @@
 mod handle_table;
 mod invalidation;
 mod open_file;
+mod unhandled_replies;
 mod unverified_files;
 
 pub use handle_table::HandleTable;
@@ -28,6 +29,7 @@ use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use unhandled_replies::UnhandledReplies;
 use unverified_files::UnverifiedFiles;
 
 /// The kernel's handles and caches.
@@ -38,6 +40,7 @@ pub struct Kernel {
     processes: OnceLock<Arc<dyn ProcessTree>>,
     files: HandleTable<OpenFile>,
     unverified_files: Mutex<UnverifiedFiles>,
+    unhandled_replies: Mutex<UnhandledReplies>,
     /// Held during [`Kernel::fence_old_replies`].
     fence_turn: tokio::sync::Mutex<()>,
 }
@@ -50,6 +53,7 @@ impl Kernel {
             processes: OnceLock::new(),
             files: HandleTable::new(),
             unverified_files: Mutex::new(UnverifiedFiles::new(context.leases.recalls())),
+            unhandled_replies: Mutex::default(),
             fence_turn: ().into(),
         })
     }

@@ -3,7 +3,7 @@
 //! | memory for | MiB at most |
 //! |---|---:|
 //! | cached metadata, by default | 56 |
-//! | names that the kernel may have | 9 |
+//! | names and replies that the kernel may have | 10 |
 //! | cached blocks and locations | 32 |
 //! | cached extents of edited files | 28 |
 //! | deferred changes | 16 |
@@ -64,7 +64,7 @@ pub const NAME_OVERHEAD_BYTES: usize = 768;
 pub const OPERATIONS_MAX: usize = 1024;
 /// A process's group of removals ends after this idle time, because its id may have been reused.
 pub const OPERATION_IDLE_MAX: Duration = Duration::from_secs(60);
-/// Maximum number of threads in the process cache, and in the table of recent lookups.
+/// Maximum number of threads in the process cache, and in each table of recent requests.
 pub const THREADS_MAX: usize = 1024;
 /// Maximum number of a process's ancestors that are searched for inherited locks.
 pub const ANCESTORS_MAX: usize = 64;
@@ -94,8 +94,8 @@ const _: () =
     assert!(2 * OPEN_FILES_CHECK_INTERVAL.as_secs() * 1000 < dfs_core::limit::PURGE_DELAY_MS);
 /// Maximum number of a file's former names that the mount remembers.
 pub const FORMER_NAMES_MAX: usize = 8;
-/// Memory for the names that the mount has forgotten, and the kernel may still have.
-pub const FORGOTTEN_NAMES_BYTES: usize = MIB;
+/// Memory of each Bloom filter: that of forgotten names, and that of unhandled replies.
+pub const BLOOM_FILTER_BYTES: usize = MIB;
 /// Maximum memory for the names that the kernel may use without a lookup.
 pub const CACHED_NAMES_BYTES_MAX: usize = 8 * MIB;
 /// Estimated memory of such a name, excluding its text.
@@ -103,7 +103,9 @@ pub const CACHED_NAME_OVERHEAD_BYTES: usize = 176;
 /// Maximum number of such names of one inode.
 pub const CACHED_NAMES_PER_INODE: usize = 4;
 /// How long the mount tries to find out which system call a thread is making.
-pub const SYSTEM_CALL_WAIT_MAX: Duration = Duration::from_millis(200);
+///
+/// `/proc` shows that only once the thread sleeps, so a busy machine must first let it run again.
+pub const SYSTEM_CALL_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The pause between two such tries, while the thread is not waiting for its reply yet.
 pub const SYSTEM_CALL_PAUSE: Duration = Duration::from_millis(1);
 /// How long a rename may take from using a cached old name until its lookup of the new one.

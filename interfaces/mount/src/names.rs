@@ -83,7 +83,21 @@ impl Names {
         let mut attributes =
             inode.state.lock().show(inode.number(), self.context.ownership, Instant::now());
         attributes.generation += self.live.first_generation(inode.id);
+        if self.needs_current_attributes(inode) {
+            attributes.valid = Duration::ZERO;
+        }
         attributes
+    }
+
+    /// Returns true if each `stat` of an inode must be answered by its lease or by the leader.
+    ///
+    /// That applies to directories, because the kernel caches their names, and so sends no lookup.
+    /// In a shared mount, the kernel sends the same request to check each component of each path.
+    /// Each busy directory on a path would then cost a request to the leader.
+    pub fn needs_current_attributes(&self, inode: &Inode) -> bool {
+        self.context.settings.is_personal
+            && !inode.id.is_in_snapshots()
+            && inode.state.lock().is_directory()
     }
 
     /// Returns an inode's entry for a reply, and counts the kernel's new reference to it.

@@ -282,6 +282,14 @@ impl LiveInodes {
         }
     }
 
+    /// Records that the kernel gets `name` in a listing, or in a lookup that is no revalidation.
+    pub fn handle_new_entry(&self, name: &EntryName, inode: &Inode) {
+        let is_directory = inode.state.lock().is_directory();
+        if is_directory {
+            self.names.lock().handle_moved_entry(inode.id, name.directory);
+        }
+    }
+
     /// Caches the result of a lookup, sent at `asked_at`, and returns the name's inode.
     ///
     /// `entry` is `None` if the name did not exist. If the cache is newer than the result, the
@@ -315,13 +323,10 @@ impl LiveInodes {
             self.get(name.directory).map_or(Access::NONE, |directory| directory.access());
         inode.state.lock().handle_named(name, entry, directory_access, asked_at);
 
-        // An inode without hard links has only this name. The kernel moves a directory's entry, but
-        // keeps the older ones of a file.
+        // An inode without hard links has only this name. The kernel may still have older ones.
         let mut names = self.names.lock();
-        match entry {
-            ListEntry::Directory(_) => names.remove_moved(inode.id, asked_at),
-            ListEntry::File(file) if file.links > 1 => {}
-            ListEntry::File(_) => names.remove_old(inode.id, asked_at, FORMER_NAMES_MAX),
+        if !matches!(entry, ListEntry::File(file) if file.links > 1) {
+            names.remove_old(inode.id, asked_at, FORMER_NAMES_MAX);
         }
         names.insert(name.clone(), inode.id, asked_at);
 

@@ -6,7 +6,7 @@
 //! The table also keeps *former* names, which another client has taken from their inodes. The kernel
 //! has an entry for such a name until a lookup of it fails.
 
-use super::bloom_filter::ForgottenNames;
+use super::bloom_filter::BloomFilter;
 use crate::entry_name::EntryName;
 use dfs_client::{FileName, InodeId, NameBytes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,8 @@ pub enum KernelEntry {
 pub struct NameTable {
     inodes: BTreeMap<EntryName, NamedInode>,
     names: BTreeMap<InodeId, BTreeSet<EntryName>>,
-    forgotten: ForgottenNames,
+    /// The names that were dropped to save memory, although the kernel may have entries for them.
+    forgotten: BloomFilter,
 }
 
 struct NamedInode {
@@ -106,7 +107,9 @@ impl NameTable {
     ///
     /// Up to `former_max` of them stay as former names.
     pub fn remove_old(&mut self, inode: InodeId, until: Instant, former_max: usize) {
-        let old_names = self.old_names(inode, until);
+        let old_names: Vec<EntryName> =
+            self.with_former(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
+
         for (index, name) in old_names.iter().enumerate() {
             if index < former_max {
                 self.retire(name);
@@ -117,18 +120,18 @@ impl NameTable {
         }
     }
 
-    /// Takes away the names of a directory, except those that were found after the time `until`.
+    /// Forgets a directory's former names in `parent`, where the kernel gets a new entry for it.
     ///
-    /// The kernel moves a directory's entry, so they do not count as forgotten. Otherwise the mount
-    /// would refuse a later lookup of such a name twice, and the program would get `ESTALE`.
-    pub fn remove_moved(&mut self, directory: InodeId, until: Instant) {
-        for name in self.old_names(directory, until) {
-            self.remove(&name);
-        }
-    }
+    /// The kernel has one entry for a directory, and moves it. From another parent, that fails if a
+    /// lock is taken, and the mount does not learn of it (`__d_unalias` in `fs/dcache.c`).
+    pub fn handle_moved_entry(&mut self, directory: InodeId, parent: InodeId) {
+        let is_moved = |name: &&EntryName| name.directory == parent && self.get(name).is_none();
+        let moved_names: Vec<EntryName> =
+            self.with_former(directory).filter(is_moved).cloned().collect();
 
-    fn old_names(&self, inode: InodeId, until: Instant) -> Vec<EntryName> {
-        self.with_former(inode).filter(|name| !self.is_newer(name, until)).cloned().collect()
+        for name in &moved_names {
+            self.remove(name);
+        }
     }
 
     /// Records that an inode's names are about to be removed, although the kernel may keep them.
@@ -210,10 +213,15 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_keeps_no_old_name_of_a_directory() {
-        let mut table = table(&[(1, "a", 5)]);
-        table.remove_moved(InodeId(5), Instant::now());
-        assert_eq!(table.kernel_entry(&EntryName::new(InodeId(1), "a")), KernelEntry::Absent);
+    fn the_kernel_is_only_sure_to_move_a_directory_within_its_parent() {
+        let mut table = table(&[(1, "a", 5), (2, "b", 5)]);
+        table.remove_old(InodeId(5), Instant::now(), 2);
+        table.insert(EntryName::new(InodeId(1), "c"), InodeId(5), Instant::now());
+        table.handle_moved_entry(InodeId(5), InodeId(1));
+
+        let entries = [(1, "a"), (2, "b"), (1, "c")]
+            .map(|(parent, name)| table.kernel_entry(&EntryName::new(InodeId(parent), name)));
+        assert_eq!(entries, [KernelEntry::Absent, KernelEntry::Likely, KernelEntry::Likely]);
     }
 
     #[test]

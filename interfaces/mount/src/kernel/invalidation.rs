@@ -5,6 +5,7 @@ use crate::inode::Inode;
 use crate::job::Jobs;
 use dfs_core::types::range::FileSpan;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 
 impl Kernel {
@@ -32,10 +33,31 @@ impl Kernel {
         }
     }
 
+    /// Records a reply to `thread` with attributes that the kernel may cache for the time `valid`.
+    pub fn handle_reply(&self, inode: &Inode, valid: Duration, thread: u32) {
+        if !valid.is_zero() && !inode.state.lock().is_directory() {
+            self.unhandled_replies.lock().insert(thread, inode.id);
+        }
+    }
+
+    /// Records a request, which shows that its thread has handled all earlier replies.
+    pub fn handle_request(&self, thread: u32) {
+        self.unhandled_replies.lock().confirm(thread);
+    }
+
+    /// Returns true if a stalled thread may still give the kernel outdated attributes of a file.
+    pub fn may_get_old_reply(&self, inode: &Inode) -> bool {
+        let may_be_outdated = inode.state.lock().kernel.may_have_outdated_replies();
+        may_be_outdated && self.unhandled_replies.lock().may_contain(inode.id)
+    }
+
     /// Voids other threads' outdated replies, which the kernel could prefer to the one for `thread`.
     ///
     /// That voids the reply for `thread` too, so its `stat` asks again.
     pub async fn fence_old_replies(&self, inode: &Inode, thread: u32) {
+        let has_old_reply = self.may_get_old_reply(inode);
+        inode.state.lock().kernel.restore_replies(has_old_reply);
+
         let is_needed = || inode.state.lock().kernel.begin_fence(thread, Instant::now());
         let Some(kernel) = self.cache.get().filter(|_| is_needed()).cloned() else { return };
 

@@ -381,8 +381,9 @@ impl Listings {
             let Some(inode) = inode else { continue };
 
             // If the kernel ignores these attributes, only a lookup can correct the ones it keeps.
-            let needs_lookup =
+            let has_old_attributes =
                 inode.state.lock().shown().has_outdated_attributes_since(directory.asked_at);
+            let needs_lookup = has_old_attributes || self.kernel.may_get_old_reply(&inode);
 
             let mut attributes = self.names.attributes(&inode);
             // Leave it to `stat` to raise the size of a file that is being read.
@@ -414,7 +415,7 @@ impl Listings {
                     kernel_lease = Some(granted);
                     name_valid = granted.validity;
                     state.kernel.handle_kernel_lease(now);
-                    self.names.live.cached_names.lock().insert(inode.id, entry_name, now);
+                    self.names.live.cached_names.lock().insert(inode.id, entry_name.clone(), now);
                 }
             }
 
@@ -431,6 +432,7 @@ impl Listings {
             // Count the kernel's new reference to the inode.
             if !matches!(name.as_bytes(), b"." | b"..") {
                 self.names.remember(&inode);
+                self.names.live.handle_new_entry(&entry_name, &inode);
             }
         }
 

@@ -30,6 +30,7 @@ impl Names {
         if let Some(kernel_lease) = self.thread(caller.thread).kernel_lease.take() {
             self.context.leases.confirm_kernel_lease(kernel_lease);
         }
+        self.kernel.handle_request(caller.thread);
 
         self.expire_after_pause().await;
         self.follow(self.load(self.live.id(number)?).await?, caller).await
@@ -110,6 +111,14 @@ impl Names {
         Errno::STALE
     }
 
+    /// Records that a thread asks for attributes, so its next lookup is not a second one.
+    pub fn handle_attribute_request(&self, thread: u32) {
+        // A request of an unknown thread says nothing about an earlier one.
+        if thread != 0 {
+            self.thread(thread).rule_out_second_lookup(Instant::now());
+        }
+    }
+
     /// Returns a guard for a rename, if it is between two directories. Linux runs one at a time.
     pub async fn begin_move(&self, from: InodeNumber, to: InodeNumber) -> Option<impl Send> {
         if from == to { None } else { Some(self.moves.lock().await) }
@@ -168,7 +177,7 @@ impl Names {
     /// `prefetch` runs beside the request to the cluster, if there is one.
     pub async fn look_up(
         &self,
-        parent: &Inode,
+        parent: &Arc<Inode>,
         name: &OsStr,
         thread: u32,
         prefetch: impl Future<Output = ()>,
@@ -226,6 +235,11 @@ impl Names {
             }
 
             if Box::pin(self.kernel.may_be_renaming(thread)).await {
+                // Make a restarted call ask for the parent's attributes, which a second lookup does
+                // not do.
+                if kernel_entry != KernelEntry::Absent && thread != 0 {
+                    Box::pin(self.kernel.expire_attributes(std::slice::from_ref(parent))).await;
+                }
                 return Err(self.refuse_lookup(name, kernel_entry, thread, asked_at));
             }
             self.thread(thread).forget_previous_lookup();
@@ -242,6 +256,10 @@ impl Names {
             }
             return Err(Errno::NOENT);
         };
+
+        if kernel_entry == KernelEntry::Absent {
+            self.live.handle_new_entry(&name, &inode);
+        }
 
         // Unknown threads cannot be told apart, so treat their names as ones that need no lookup.
         if thread == 0 {

@@ -8,6 +8,8 @@
 //! If the kernel has an entry for a name, even an expired one, its first lookup only *revalidates*
 //! that. It ignores an error, drops the entry, and sends a second lookup (`fuse_dentry_revalidate`
 //! in `fs/fuse/dir.c`). The mount must then refuse both. It also refuses both if it is not sure.
+//! If the kernel had no entry after all, the restarted call must not get the second refusal. The
+//! mount recognizes it by any other lookup, or by the permission check of a shared mount.
 //!
 //! A request does not say which call it belongs to. Other calls escape these refusals only if
 //! `/proc` shows that they are no renames.
@@ -136,14 +138,20 @@ impl ThreadState {
     ///
     /// `is_shared` says that the requests of other threads can come in between.
     pub fn is_second_lookup(&mut self, name: &EntryName, is_shared: bool, now: Instant) -> bool {
-        let failed = self.failed_revalidation.take_if(|failed| !is_shared || failed.name == *name);
-        let Some(failed) = failed else { return false };
+        let is_second = self.failed_revalidation.take_if(|failed| failed.name == *name).is_some();
+        if !is_shared {
+            self.rule_out_second_lookup(now);
+        }
+        is_second
+    }
 
-        // Without a second lookup, the kernel had no entry, and has restarted the call instead.
-        if failed.name != *name && failed.error == Errno::STALE {
+    /// Records a request that the kernel never sends between a revalidation and its second lookup.
+    ///
+    /// If a lookup was just refused, the kernel had no entry, and has restarted the call instead.
+    pub fn rule_out_second_lookup(&mut self, now: Instant) {
+        if self.failed_revalidation.take().is_some_and(|failed| failed.error == Errno::STALE) {
             self.handle_restart(now);
         }
-        failed.name == *name
     }
 }
 

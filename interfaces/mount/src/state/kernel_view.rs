@@ -11,6 +11,8 @@
 //! the kernel's timer. The first lookup after the change therefore *fences* such replies, with one
 //! invalidation. That also voids the replies in flight, so it must not happen at each change: a
 //! concurrent `read` would end at an old size.
+//!
+//! An eviction loses this state. Any unhandled reply from before it then counts as outdated.
 
 use super::view::Shown;
 use super::{InodeState, Lifecycle};
@@ -45,6 +47,8 @@ pub struct KernelView {
     cacheable: Option<CacheableAttributes>,
     /// The cacheable replies that the kernel may not have handled yet.
     unconfirmed: Option<UnconfirmedReplies>,
+    /// True if `unconfirmed` may lack replies from before the inode entered the mount's cache.
+    may_lack_replies: bool,
     /// The thread that gets the next reply, if it is known.
     recipient: Option<u32>,
     /// When the mount last found a change by another machine.
@@ -129,6 +133,18 @@ impl KernelView {
         self.unconfirmed.take_if(|replies| replies.thread == Some(thread));
     }
 
+    /// Returns false if all replies that the kernel may still handle have the current attributes.
+    pub fn may_have_outdated_replies(&self) -> bool {
+        self.may_lack_replies || self.unconfirmed.is_some_and(|replies| replies.are_outdated)
+    }
+
+    /// Records whether a reply from before the inode entered the mount's cache may be unhandled.
+    pub fn restore_replies(&mut self, has_old_reply: bool) {
+        if std::mem::take(&mut self.may_lack_replies) && has_old_reply {
+            self.unconfirmed = Some(UnconfirmedReplies { thread: None, are_outdated: true });
+        }
+    }
+
     /// Returns true if the kernel may prefer outdated attributes to those in a reply to `thread`.
     ///
     /// The caller must then invalidate them. The file counts as contended, so that no further reply
@@ -169,8 +185,9 @@ impl KernelView {
     }
 
     /// Records that the kernel may have known the inode before it entered the mount's cache.
-    pub(super) fn assume_older_pages(&mut self) {
+    pub(super) fn assume_earlier_use(&mut self) {
         self.may_have_older_pages = true;
+        self.may_lack_replies = true;
     }
 
     /// Returns true if the kernel has no valid attributes, and is not waiting for any.

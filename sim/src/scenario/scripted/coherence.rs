@@ -7,7 +7,7 @@ use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Pause, Unplug};
 use crate::scenario::stage::Nodes::User;
 use crate::workload::mount::Call::{
-    AppendFile, Close, Open, Read, ReadFile, Sync, Write, WriteFile,
+    AppendFile, Close, List, MakeDirectory, Open, Read, ReadFile, Sync, Write, WriteFile,
 };
 use crate::workload::mount::{Access, Preemption, Program};
 use dfs_mount::Errno;
@@ -109,7 +109,17 @@ async fn stalled_thread(stage: &Stage<'_>) {
     let stalled = observer.spawn();
     let after_reply = |time| Some(Preemption { points_before: 1, time });
 
-    for (stall, is_known) in [(seconds(2), false), (seconds(3), true), (seconds(30), true)] {
+    // A listing of this directory makes the mount evict all other files.
+    let mut lister = observer.spawn();
+    let files = (0..30).map(|number| WriteFile(format!("d-many/{number}"), "".into()));
+    stage.execute(&mut writer, [MakeDirectory("d-many".into())].into_iter().chain(files)).await;
+
+    for (stall, is_known, is_evicted) in [
+        (seconds(2), false, false),
+        (seconds(3), true, false),
+        (seconds(10), true, true),
+        (seconds(30), true, false),
+    ] {
         let name = format!("file-{}", stall.as_secs());
         stage.execute(&mut writer, [WriteFile(name.clone(), "old".into())]).await;
         if is_known {
@@ -120,6 +130,9 @@ async fn stalled_thread(stage: &Stage<'_>) {
         let append_and_stat = async {
             let append = async {
                 sleep(milliseconds(200)).await;
+                if is_evicted {
+                    stage.execute(&mut lister, [List("d-many".into())]).await;
+                }
                 stage.execute(&mut writer, [AppendFile(name.clone(), "er".into())]).await;
             };
             tokio::join!(biased; append, sleep(stall - milliseconds(450)));

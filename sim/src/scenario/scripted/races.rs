@@ -4,11 +4,11 @@ use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::Unplug;
 use crate::scenario::stage::{Nodes, return_time};
 use crate::workload::mount::Call::{
-    ChangeDirectory, Identify, List, MakeDirectory, Rename, WriteFile,
+    ChangeDirectory, Identify, List, MakeDirectory, Rename, Unlink, WriteFile,
 };
-use crate::workload::mount::Preemption;
 use crate::workload::mount::race::{Habit, MountOptions};
-use dfs_mount::Errno;
+use crate::workload::mount::{Preemption, Program};
+use dfs_mount::{Errno, InodeNumber};
 
 const VICTIM: Nodes = Nodes::User(1);
 
@@ -39,7 +39,16 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     let after_late_reply = scripted("old-path-is-gone-after-late-reply", 1, 3, late_mkdir_reply)
         .shows("The late reply to a mkdir does not bring back a path that was renamed since.");
 
-    groups.into_iter().flatten().chain([in_containers, after_eviction, after_late_reply]).collect()
+    let after_move = scripted("one-rename-wins-after-unseen-move", 1, 3, renames_after_unseen_move)
+        .shows(
+            "Only one of two equal renames succeeds, even if the kernel missed a directory's move.",
+        );
+
+    let evicted_name = scripted("evicted-name-is-reused", 1, 3, evicted_name_is_reused)
+        .shows("A program finds a file that was renamed to a name which its mount had evicted.");
+
+    let others = [in_containers, after_eviction, after_late_reply, after_move, evicted_name];
+    groups.into_iter().flatten().chain(others).collect()
 }
 
 /// Creates a scenario for each of [`MountOptions::ALL`].
@@ -148,6 +157,64 @@ async fn renames_after_eviction(stage: &Stage<'_>) {
         };
         tokio::join!(biased; stage.expect_error(&mut victim, rename(), Errno::NOENT), rival_rename);
     }
+}
+
+/// The victim's kernel still has the new name, as that of a directory which its mount saw move.
+async fn renames_after_unseen_move(stage: &Stage<'_>) {
+    stage.store_directory("").await;
+    let mut victim = stage.mount_in_mode(None).await;
+    let mut rival = stage.by_user(2).mount_in_mode(None).await;
+    let calls = [MakeDirectory("/d-old".into()), WriteFile("/job".into(), "".into())];
+    stage.execute(&mut rival, calls).await;
+
+    stage.execute(&mut victim, [List("/d-old".into())]).await;
+    stage.execute(&mut rival, [Rename("/d-old".into(), "/d-new".into())]).await;
+    abandon_listing(&victim, "d-new").await.expect("the cluster is healthy");
+
+    let rename = || [Rename("/job".into(), "/d-old".into())];
+    victim.set_preemption(Some(Preemption { points_before: 2, time: seconds(2) }));
+    let rival_rename = async {
+        stage.wait(milliseconds(200)).await;
+        stage.execute(&mut rival, rename()).await;
+    };
+    tokio::join!(biased; stage.expect_error(&mut victim, rename(), Errno::NOENT), rival_rename);
+}
+
+/// Lists the root until the kernel's buffer has no space for the entry `name`.
+async fn abandon_listing(program: &Program<'_>, name: &str) -> Result<(), Errno> {
+    let files = program.files();
+    let listing = async {
+        let handle = files.open_directory(InodeNumber::ROOT).await?;
+        let mut offset = Some(0);
+        while let Some(start) = offset.take() {
+            files.read_directory(handle, start).await?.fill(|next, listed_name, _| {
+                offset = (listed_name != name).then_some(next);
+                offset.is_none()
+            });
+        }
+
+        files.release_directory(handle);
+        Ok(())
+    };
+    program.machine().user.process().run(Box::pin(listing)).await
+}
+
+/// The mount cannot know that the kernel has no entry for the new name, and refuses its lookup.
+async fn evicted_name_is_reused(stage: &Stage<'_>) {
+    stage.store_directory("").await;
+    let mut follower = stage.mount_with_cache(32 * 1024).await;
+    let mut renamer = stage.by_user(2).mount_in_mode(None).await;
+    let create = |path: &str| WriteFile(path.into(), "text".into());
+    let files = (0..30).map(|number| create(&format!("/d-many/{number}")));
+    stage.execute(&mut renamer, [MakeDirectory("/d-many".into())].into_iter().chain(files)).await;
+    stage.execute(&mut renamer, ["/old", "/new"].map(create)).await;
+
+    let calls = [Identify("/new".into()), List("/d-many".into()), Unlink("/new".into())];
+    stage.execute(&mut follower, calls).await;
+
+    stage.expect_size(&follower, "/old", 4).await;
+    stage.execute(&mut renamer, [Rename("/old".into(), "/new".into())]).await;
+    stage.expect_size(&follower, "/new", 4).await;
 }
 
 /// The victim stays cut off until it has lost its delegation, and the rival has the lock.

@@ -6,6 +6,7 @@ mod mount_point;
 mod polling;
 mod process;
 mod reply;
+mod request_loop;
 mod requests;
 mod session;
 mod set_id;

@@ -1,6 +1,7 @@
 //! Mounts and unmounts a directory.
 
 use super::process::ProcessCache;
+use super::request_loop::{self, ExitReceiver, ExitedLoop};
 use super::startup::Startup;
 use super::tasks::KernelRequests;
 use crate::fuse::mount_point;
@@ -64,7 +65,8 @@ impl Mount {
 
         let scope = &world.scope;
         let startup = Arc::new(Startup::new(client, settings, scope.worker(TaskName::Fuse)));
-        let requests = KernelRequests::new(Arc::clone(&startup), scope);
+        let (exit_sender, exit) = std::sync::mpsc::channel();
+        let requests = KernelRequests::new(Arc::clone(&startup), scope, exit_sender);
         let processes = Arc::clone(&requests.processes);
         let poller = Arc::clone(&requests.poller);
 
@@ -81,7 +83,7 @@ impl Mount {
 
         let unmounted = Arc::new(Notify::new());
         let request_loop =
-            serve(scope.worker(TaskName::Fuse), session, cache.clone(), unmounted.clone());
+            serve(scope.worker(TaskName::Fuse), session, exit, cache.clone(), unmounted.clone());
         let session = scope.spawn_permanent(TaskName::Fuse, request_loop);
         Ok(Mount {
             world: world.clone(),
@@ -221,14 +223,15 @@ fn check_temporary_directory(directory: &Path, mount_point: &Path) -> Result<(),
 async fn serve(
     worker: Worker,
     session: Session<KernelRequests>,
+    exit: ExitReceiver,
     cache: Arc<FuseCache>,
     unmounted: Arc<Notify>,
 ) -> String {
     let run = move || {
-        let outcome = session.run();
+        let exited_loop = request_loop::run(session, &exit);
         // Stop invalidating the kernel's cache, which could hang now that no requests are served.
         cache.is_served.store(false, Ordering::Relaxed);
-        outcome
+        exited_loop.and_then(ExitedLoop::outcome)
     };
 
     if let Err(error) = worker.run(run).await.unwrap_or_else(|killed| Err(killed.into())) {

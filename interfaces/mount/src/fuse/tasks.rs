@@ -8,6 +8,7 @@ use super::interrupt::InterruptTable;
 use super::polling::RequestPoller;
 use super::process::ProcessCache;
 use super::reply::Reply;
+use super::request_loop::ExitSender;
 use super::signal;
 use super::startup::Startup;
 use crate::{Caller, FileSystem, HandleNumber, LockRequest};
@@ -48,10 +49,11 @@ pub struct KernelRequests {
     pub(super) poller: Arc<RequestPoller>,
     /// Ensures that [`UNKNOWN_PROCESS`] is logged only once.
     has_warned: Once,
+    _exit: ExitSender,
 }
 
 impl KernelRequests {
-    pub fn new(startup: Arc<Startup>, scope: &Scope) -> KernelRequests {
+    pub fn new(startup: Arc<Startup>, scope: &Scope, exit: ExitSender) -> KernelRequests {
         KernelRequests {
             startup,
             scope: scope.clone(),
@@ -60,6 +62,7 @@ impl KernelRequests {
             interrupts: InterruptTable::default(),
             poller: Arc::default(),
             has_warned: Once::new(),
+            _exit: exit,
         }
     }
 

@@ -64,6 +64,18 @@ fn a_handle_that_has_lost_bytes_fails_until_it_is_closed() {
     first.run_python(&first.mount_again(&[]), "extended/mount/quotas/lost_write.py");
 }
 
+/// Shells ignore the error of `close`, so the saved file and `umount` must show the loss.
+#[test]
+fn data_that_a_quota_refuses_at_close_is_saved_locally() {
+    needs!("python3");
+    let first = Mounted::shared();
+    first.run_python(&first.mount_again(&[]), "extended/mount/quotas/refused_close.py");
+    first.run(
+        r#"cd; soon eval 'grep -qs accepted rescued/*/files/f.partial'
+        fails 'files are saved in' $DFS umount $ROOT"#,
+    );
+}
+
 /// Each command that puts a directory under a lower quota first lists what its trash would lose.
 #[test]
 fn a_quota_that_would_purge_the_trash_lists_the_files_and_asks() {

@@ -18,8 +18,8 @@ Examples:
 
 Waits until all changes are stored. Also removes a mount whose process has died.
 
-If a mount with --write-back has dropped changes, the command unmounts it, reports where the \
-affected files were saved, and exits with an error.";
+If the mount could not store changes that it had accepted, the command unmounts it, reports where \
+the affected files were saved, and exits with an error.";
 
 /// Interval between checks whether the mount's process has exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -276,6 +276,14 @@ impl CommitPlanner<'_> {
             || !self.handles.has_writers()
     }
 
+    /// Returns true if a refused write-back must save the changes, although a writer gets the error.
+    ///
+    /// It may get the error only from `close`, which shells ignore. That is not so if the changes
+    /// include those of a waiting call. Streamed bytes have no local copy to save.
+    pub fn needs_rescue_if_refused(&self) -> bool {
+        self.pending.store.on_failure == OnFailure::Retry && !self.pending.dirty().is_streamed()
+    }
+
     /// Returns true if a program could still read the changes after a retry.
     ///
     /// `is_kept` is true if the mount keeps the file after its last handle is closed.

@@ -180,7 +180,11 @@ impl Losses {
         };
 
         if !will_retry {
-            self.drop_changes_as_lost(inode, lock, cause);
+            let needs_rescue = {
+                let state = inode.state.lock();
+                state.plan().needs_rescue(cause) || state.plan().needs_rescue_if_refused()
+            };
+            self.drop_changes(inode, lock, cause, needs_rescue);
         } else if !has_failed_before {
             let cause = std::io::Error::from(Errno::from(cause));
             tracing::warn!(
@@ -195,6 +199,18 @@ impl Losses {
     ///
     /// The file's handles fail until they are closed, and so does its next `fsync`.
     pub fn drop_changes_as_lost(&self, inode: &Inode, lock: &mut WriteLock, cause: WriteBackError) {
+        let needs_rescue = inode.state.lock().plan().needs_rescue(cause);
+        self.drop_changes(inode, lock, cause, needs_rescue);
+    }
+
+    /// Implements [`Losses::drop_changes_as_lost`]. With `needs_rescue`, accepted data is saved.
+    fn drop_changes(
+        &self,
+        inode: &Inode,
+        lock: &mut WriteLock,
+        cause: WriteBackError,
+        needs_rescue: bool,
+    ) {
         let error = Errno::from(cause);
         let reason = match cause {
             WriteBackError::Superseded => "another client has changed the file since".to_owned(),
@@ -209,7 +225,7 @@ impl Losses {
         let subqueue = inode.state.lock().deferral.subqueue();
         if self.check_subqueue(subqueue) == Err(error) {
             self.keep_for_rescue(inode, "the file was closed while the queue was stopped");
-        } else if is_accepted && inode.state.lock().plan().needs_rescue(cause) {
+        } else if is_accepted && needs_rescue {
             self.keep_for_rescue(inode, &reason);
         }
 

@@ -327,6 +327,53 @@ async fn a_lost_root_fails_the_run() {
     assert_eq!(user.read("first/new"), "x");
 }
 
+/// Changes a tree after a transfer has copied its first file.
+struct LateDisturbance<F>(RefCell<Option<F>>);
+
+impl<F> SaveObserver for LateDisturbance<F> {}
+
+impl<F: FnOnce()> Observer for LateDisturbance<F> {
+    fn report(&self, event: Event<'_>) {
+        if matches!(event, Event::Done(done) if done.bytes.is_some())
+            && let Some(change) = self.0.take()
+        {
+            change();
+        }
+    }
+
+    fn begin_file(&self) -> Box<dyn FileProgress + '_> {
+        Box::new(())
+    }
+}
+
+#[tokio::test]
+async fn a_moved_implicit_target_fails_the_run() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    let rename = |name: &str| drop(user.run(&format!("mv {name} {name}-moved")).succeeds());
+    cluster.put("implicit-roots/source/new", b"x");
+    cluster.put("implicit-roots/old/file", b"x");
+
+    let change = || rename("implicit-roots/old");
+    let results =
+        disturbed_sync(&user, "dfs:implicit-roots/source", "dfs:implicit-roots/old", change).await;
+    assert_eq!(results, Err(FailureKind::NotFound));
+
+    // This target appears only with the first copied file.
+    let world = &World::production("test");
+    let client = Client::connect(cluster.path()).await.unwrap();
+    let side = |name: &str| Side::cluster(world, client.clone(), name.parse().ok(), String::new());
+    let transfer = Transfer {
+        world,
+        source: &side("implicit-roots/source"),
+        target: &side("implicit-roots/new"),
+        options: &Options::new(Goal::Add),
+        observer: &LateDisturbance(RefCell::new(Some(|| rename("implicit-roots/new")))),
+        kept: &Kept::default(),
+    };
+    assert_eq!(transfer.run().await.unwrap_err().kind, FailureKind::NotFound);
+}
+
 #[test]
 fn a_command_names_its_cluster_while_there_are_two() {
     let cluster = Cluster::shared();

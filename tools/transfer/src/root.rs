@@ -11,6 +11,7 @@ use dfs_client::{ClientError, FileTarget, InodeId};
 use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::ListEntry;
 use dfs_transport::world::World;
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs::{File, Metadata};
 use std::os::unix::ffi::OsStrExt;
@@ -21,7 +22,12 @@ use std::path::Path;
 pub struct RootGuard<'a> {
     side: &'a Side,
     /// Absent if there is nothing to compare, as for the top directory of a cluster.
-    identity: Option<RootIdentity>,
+    identity: Cell<Option<RootIdentity>>,
+    /// True for an implicit or missing target in a cluster, until a file is stored in it.
+    ///
+    /// Such a root disappears when the transfer removes its last entry, and appears as another
+    /// inode with the next one.
+    is_provisional: Cell<bool>,
     /// Keeps a local root open, so that its inode number neither changes nor is reused.
     _directory: Option<File>,
     /// The mount points below a local root that are not excluded, as paths of entries.
@@ -52,51 +58,87 @@ impl<'a> RootGuard<'a> {
             Side::Local(local) => File::open(local.root.join(".")).ok(),
             Side::Cluster(_) => None,
         };
-        let identity = match identify(world, side).await {
-            // A user may be allowed to write into a directory, but not to look at it.
-            Err(failure) if failure.kind != FailureKind::Unavailable => None,
-            result => result?,
-        };
+        let identity = identify_if_visible(world, side).await?.flatten();
 
         let mut mount_points = mount_points(side);
         mount_points.retain(|path| !exclusions.covers(path));
-        Ok(RootGuard { side, identity, _directory: directory, mount_points })
+        Ok(RootGuard {
+            side,
+            identity: Cell::new(identity),
+            is_provisional: Cell::new(false),
+            _directory: directory,
+            mount_points,
+        })
     }
 
     /// Like [`RootGuard::new`], for the tree that a transfer changes.
-    ///
-    /// An implicit root in a cluster is not guarded. It disappears when the transfer removes its
-    /// last entry, and returns as another inode with the next one.
     pub async fn of_target(
         world: &World,
         side: &'a Side,
         exclusions: &Exclusions,
     ) -> Result<RootGuard<'a>, Failure> {
-        let mut guard = RootGuard::new(world, side, exclusions).await?;
+        let guard = RootGuard::new(world, side, exclusions).await?;
+        let Side::Cluster(cluster) = side else { return Ok(guard) };
 
-        if let (Side::Cluster(cluster), Some(RootIdentity::Stored(inode))) = (side, guard.identity)
-            && let Ok(Some(ListEntry::Directory(root))) =
-                cluster.tree.find(FileTarget::Inode(inode)).await
-            && !root.is_kept
-        {
-            guard.identity = None;
-        }
+        let is_provisional = match guard.identity.get() {
+            Some(RootIdentity::Stored(inode)) => matches!(
+                cluster.tree.find(FileTarget::Inode(inode)).await,
+                Ok(Some(ListEntry::Directory(root))) if !root.is_kept
+            ),
+            _ => !cluster.prefix.is_empty(),
+        };
+        guard.is_provisional.set(is_provisional);
         Ok(guard)
+    }
+
+    /// Pins a provisional root to its current inode, because the stored file now keeps it alive.
+    ///
+    /// Fails like [`RootGuard::check`].
+    pub async fn handle_file_stored(&self, world: &World) -> Result<(), Failure> {
+        if !self.is_provisional.replace(false) {
+            return Ok(());
+        }
+        let Some(current) = identify_if_visible(world, self.side).await? else { return Ok(()) };
+
+        let known = self.identity.replace(current);
+        if current.is_some() && (current == known || self.was_emptied(known).await?) {
+            Ok(())
+        } else {
+            Err(self.loss())
+        }
     }
 
     /// Fails if the root's path no longer leads to the same directory.
     pub async fn check(&self, world: &World) -> Result<(), Failure> {
-        let side = self.side;
-        if self.identity.is_none() || identify(world, side).await? == self.identity {
-            return Ok(());
-        }
+        let known = self.identity.get();
+        let is_intact = known.is_none()
+            || identify(world, self.side).await? == known
+            || (self.is_provisional.get() && self.was_emptied(known).await?);
+        if is_intact { Ok(()) } else { Err(self.loss()) }
+    }
 
+    /// Returns true if a former root did not exist, or has disappeared with its last entry.
+    async fn was_emptied(&self, root: Option<RootIdentity>) -> Result<bool, Failure> {
+        let (Side::Cluster(cluster), Some(RootIdentity::Stored(inode))) = (self.side, root) else {
+            return Ok(true);
+        };
+
+        // An emptied directory is in the trash if it had attributes.
+        match cluster.tree.find(FileTarget::Inode(inode)).await {
+            Ok(Some(ListEntry::Directory(root))) => Ok(root.entries == 0 && !root.is_kept),
+            Ok(_) | Err(ClientError::NotFound { .. }) => Ok(true),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn loss(&self) -> Failure {
+        let side = self.side;
         let (kind, cause) = match side {
             Side::Local(_) => (FailureKind::LocalFile, "unmounted, moved or removed"),
             Side::Cluster(_) => (FailureKind::NotFound, "moved or removed"),
         };
-        Err(Failure::new(kind, format_args!("{side} was {cause} during the transfer"))
-            .hint("the copy is incomplete; bring the directory back, and run the command again"))
+        Failure::new(kind, format_args!("{side} was {cause} during the transfer"))
+            .hint("the copy is incomplete; bring the directory back, and run the command again")
     }
 
     /// Fails like [`RootGuard::check`], and also if a file system below the root was unmounted.
@@ -108,6 +150,17 @@ impl<'a> RootGuard<'a> {
         let message = format!("{path} in {} was unmounted during the transfer", self.side);
         Err(Failure::new(FailureKind::LocalFile, message)
             .hint("the copy may be incomplete; mount it or exclude it, and run the command again"))
+    }
+}
+
+/// Like [`identify`], but returns `None` if the user may write into the root without looking at it.
+async fn identify_if_visible(
+    world: &World,
+    side: &Side,
+) -> Result<Option<Option<RootIdentity>>, Failure> {
+    match identify(world, side).await {
+        Err(failure) if failure.kind != FailureKind::Unavailable => Ok(None),
+        result => result.map(Some),
     }
 }
 

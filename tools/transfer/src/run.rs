@@ -235,7 +235,11 @@ impl Run<'_> {
     /// Feeds both scans to the planner, and carries out its plan in batches.
     async fn compare(&self, pass: Pass, roots: Roots) -> Result<(), Failure> {
         let Transfer { world, options, .. } = self.transfer;
-        if matches!(self.transfer.target, Side::Local(local) if local.root.exists()) {
+        let has_target_root = match self.transfer.target {
+            Side::Local(local) => local.root.exists(),
+            Side::Cluster(_) => roots.target.is_some(),
+        };
+        if has_target_root {
             self.guard_target_root().await?;
         }
 
@@ -555,6 +559,13 @@ impl Run<'_> {
         };
         if step.reads_contents() {
             progress.end(step.source.size);
+        }
+
+        let outcome = result.as_ref().map(|update| update.transferred.outcome);
+        if let (Ok(Outcome::Copied | Outcome::Linked), Some(root)) =
+            (outcome, self.target_root.get())
+        {
+            root.handle_file_stored(world).await?;
         }
 
         // Report the file's inode in the source if that is a cluster, and otherwise in the target.

@@ -11,7 +11,6 @@ use dfs_client::report::moment::utc;
 use dfs_client::report::moment::{Moment, parse_moment};
 use dfs_client::{Client, PreparedDescent};
 use dfs_core::meta::descent::{Ancestor, Descendant, Fate};
-use dfs_core::types::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::{Credential, CredentialInfo, Maker};
 
 #[derive(Args, Clone, Copy, Debug)]
@@ -39,13 +38,7 @@ impl DescentArgs {
     ) -> Result<PreparedDescent, Failure> {
         let since = match self.made_since {
             None => None,
-            Some(moment) => {
-                // Ask for the leader's time with an empty probe, because the leader's clock stamped
-                // each credential.
-                let now = client.joining().probe(Vec::new()).await?.time;
-                let age_ms = whole_milliseconds(moment.age(now, "--made-since")?);
-                Some(WallTime(now.0.saturating_sub(age_ms)))
-            }
+            Some(moment) => Some(moment.resolve(client, "--made-since").await?),
         };
 
         Ok(client.admin().prepare_descent(ancestor, since).await?)

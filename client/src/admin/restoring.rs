@@ -7,6 +7,7 @@ mod parents;
 mod trash;
 
 use super::former_access::PinnedName;
+use super::joining::Joining;
 use crate::files::commit::{Preserve, Replace};
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::object::Objects;
@@ -17,10 +18,10 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{IfExists, NameMatch};
 use dfs_core::types::id::OperationId;
 use dfs_core::types::name::{FileName, NameBytes};
-use dfs_core::types::time::WallTime;
+use dfs_core::types::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::{
-    BucketName, BucketRefusal, DeletedFile, DirectoryInfo, FileInfo, FileTarget, KeyItem,
-    KeySelection, ListDeleted, ListEntry, ObjectKey, OpenObject, PartRange, RemovalReason,
+    BucketName, BucketRefusal, DeletedFile, DeletedPage, DirectoryInfo, FileInfo, FileTarget,
+    KeyItem, KeySelection, ListDeleted, ListEntry, ObjectKey, OpenObject, PartRange, RemovalReason,
     Versioning,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -28,27 +29,39 @@ use parents::ParentRestorer;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The page size when the trash is listed for a single name.
 const NAME_PAGE_ITEMS: u32 = 16;
 /// Maximum number of object versions that are searched for one to restore.
 const SEARCHED_VERSIONS_MAX: u32 = 256;
+/// A page of the trash is requested again if its date is less certain than this.
+///
+/// The tolerance doubles each time, so that a slow connection makes progress too.
+const PAGE_DATE_TOLERANCE: Duration = Duration::from_millis(250);
 
 /// Which deletions [`Tree::restore_all`] undoes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreScope {
     /// The deletions of the last operation that deleted something under the prefix.
     LastOperation,
-    /// The deletions that are at most this old, in cluster time.
+    /// The deletions since this time, by the leader's clock.
     ///
     /// If a name was deleted several times, only the last deletion is undone.
-    Since(Duration),
-    /// All deletions, replacements and overwrites that are at most this old.
+    Since(WallTime),
+    /// All deletions, replacements and overwrites since this time, by the leader's clock.
     ///
     /// Each affected name gets its earlier contents back, and its current contents go to the trash.
     /// Names that were created since then stay.
-    AsOf(Duration),
+    AsOf(WallTime),
+}
+
+impl RestoreScope {
+    fn cutoff(self) -> Option<WallTime> {
+        match self {
+            RestoreScope::LastOperation => None,
+            RestoreScope::Since(time) | RestoreScope::AsOf(time) => Some(time),
+        }
+    }
 }
 
 /// The result of [`Tree::restore_all`]: how much was restored, and how much was not.
@@ -228,31 +241,32 @@ impl Tree {
         Box::pin(self.copy_exactly(file, to, replace)).await
     }
 
-    /// Restores `file` in place of the current file, unless that predates the restore point.
+    /// Restores `file` in place of the current file, unless that predates `cutoff`.
     ///
-    /// The restore point is `age` before `start`. A current file from before then was renamed into
-    /// place and may be the only copy, so it stays and the call fails with `NameExists`.
-    /// `latest_item` is the number of the name's last trash item before this call.
+    /// A current file from before then was renamed into place and may be the only copy, so it stays
+    /// and the call fails with `NameExists`. `latest_item` is the number of the name's last trash
+    /// item before this call.
     async fn replace_newer(
         &self,
         file: &FileInfo,
         reason: RemovalReason,
         to: &PinnedName,
         latest_item: u64,
-        start: Instant,
-        age: Duration,
+        cutoff: WallTime,
     ) -> Result<(), ClientError> {
         let name = file.name.clone();
         self.bring_back(file, reason, to, Replace::Any).await?;
 
         // Only the trash reports when a file was written. So check the replaced file there, and
         // undo the replacement if it is too old.
-        let item = TrashListing::new(self, (&name).into(), NameMatch::Whole).next().await?;
+        let mut trash =
+            TrashListing::new(self, (&name).into(), NameMatch::Whole).with_cutoff(Some(cutoff));
+        let item = trash.next().await?;
         if let Some(DeletedFile {
             entry: ListEntry::File(replaced_file), number, written_ms, ..
         }) = item
             && number > latest_item
-            && written_ms.is_some_and(|ms| Duration::from_millis(ms) > age + start.elapsed())
+            && written_ms.zip(trash.cutoff_ms).is_some_and(|(ms, cutoff_ms)| ms > cutoff_ms)
         {
             self.bring_back(&replaced_file, RemovalReason::Replaced, to, Replace::Any).await?;
             return Err(ClientError::NameExists { name });
@@ -323,8 +337,10 @@ pub(super) struct TrashListing<'a> {
     /// The request for the next page; absent after the last one.
     request: Option<ListDeleted>,
     page: VecDeque<DeletedFile>,
-    /// When the page was requested. The ages in the page are relative to about that time.
-    requested_at: Instant,
+    /// A time by the leader's clock that the caller compares the items with.
+    cutoff: Option<WallTime>,
+    /// The age of `cutoff` when the leader wrote the current page, to compare with the ages in it.
+    cutoff_ms: Option<u64>,
 }
 
 impl<'a> TrashListing<'a> {
@@ -349,15 +365,36 @@ impl<'a> TrashListing<'a> {
                 limit,
             }),
             page: VecDeque::new(),
-            requested_at: Instant::now(),
+            cutoff: None,
+            cutoff_ms: None,
         }
     }
 
-    /// Returns the time from `start` until the current page was requested.
+    fn with_cutoff(self, cutoff: Option<WallTime>) -> TrashListing<'a> {
+        TrashListing { cutoff, ..self }
+    }
+
+    /// Requests a page, and updates `cutoff_ms`.
     ///
-    /// The items in the page are this much older than they were at `start`.
-    fn aging_since(&self, start: Instant) -> Duration {
-        self.requested_at.saturating_duration_since(start)
+    /// A page has only ages, so the leader's clock is read before and after it. A stall or an
+    /// election in between leaves its date uncertain.
+    async fn fetch(&mut self, request: &ListDeleted) -> Result<DeletedPage, ClientError> {
+        let Some(cutoff) = self.cutoff else { return self.tree.list_deleted_page(request).await };
+        let joining = Joining(&self.tree.client);
+        let mut before = joining.probe(Vec::new()).await?.time;
+        let mut tolerance = PAGE_DATE_TOLERANCE;
+
+        loop {
+            let page = self.tree.list_deleted_page(request).await?;
+            let after = joining.probe(Vec::new()).await?.time;
+            if after.distance(before) <= tolerance {
+                self.cutoff_ms = Some(whole_milliseconds(after.since(cutoff)));
+                return Ok(page);
+            }
+
+            before = after;
+            tolerance *= 2;
+        }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<DeletedFile>, ClientError> {
@@ -372,8 +409,7 @@ impl<'a> TrashListing<'a> {
         while self.page.is_empty()
             && let Some(request) = self.request.take()
         {
-            self.requested_at = Instant::now();
-            let page = self.tree.list_deleted_page(&request).await?;
+            let page = self.fetch(&request).await?;
             if page.next.is_some() && page.next <= request.after {
                 return Err(ClientError::InvalidReply(
                     "a page of deleted files does not follow the previous one",
@@ -419,14 +455,11 @@ struct OperationTally {
 
 impl Selection {
     /// Scans the trash, and returns the deletions in `scope` and the operations outside of it.
-    ///
-    /// The age in `scope` is relative to `start`.
     async fn find(
         mut trash: TrashListing<'_>,
         scope: RestoreScope,
-        start: Instant,
     ) -> Result<(Option<Selection>, Vec<EarlierOperation>), ClientError> {
-        // `first_number` is the number of the oldest item within the age limit. `operations`
+        // `first_number` is the number of the oldest item since the cutoff. `operations`
         // tallies all other items by the operation that removed them.
         let mut operations = BTreeMap::new();
         let mut first_number = None::<u64>;
@@ -435,9 +468,7 @@ impl Selection {
             trash.next_in(scope).await?
         {
             let age = Duration::from_millis(removed_ms);
-            if let RestoreScope::Since(age_max) | RestoreScope::AsOf(age_max) = scope
-                && age <= age_max + trash.aging_since(start)
-            {
+            if trash.cutoff_ms.is_some_and(|cutoff_ms| removed_ms <= cutoff_ms) {
                 first_number = Some(first_number.map_or(number, |first| first.min(number)));
                 continue;
             }
@@ -494,10 +525,9 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
         prefix: &NameBytes,
         scope: RestoreScope,
     ) -> Result<(), ClientError> {
-        let start = self.tree.client.world.wall_clock.now();
         self.restore(prefix, scope).await?;
 
-        let RestoreScope::AsOf(age) = scope else { return Ok(()) };
+        let RestoreScope::AsOf(cutoff) = scope else { return Ok(()) };
         if self.report.stopped.is_some() {
             return Ok(());
         }
@@ -506,7 +536,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
         let mut listing = self.tree.list(prefix);
         while let Some(file) = listing.next().await? {
             let name = NameBytes::from(&file.name);
-            let has_changed = start.since(WallTime::from(file.changed)) < age;
+            let has_changed = WallTime::from(file.changed) > cutoff;
             if has_changed && !self.handled_names.contains(&name) {
                 self.report.changed.push(name);
             }
@@ -521,13 +551,11 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
         scope: RestoreScope,
     ) -> Result<(), ClientError> {
         let tree = self.tree;
-        let start = Instant::now();
-        let list = || TrashListing::new(tree, prefix.clone(), NameMatch::Prefix);
+        let list = || {
+            TrashListing::new(tree, prefix.clone(), NameMatch::Prefix).with_cutoff(scope.cutoff())
+        };
 
-        // Find the leader first. That can take seconds, which would skew the ages in the reply to
-        // the first listing.
-        tree.client.leader.time().await?;
-        let (selection, earlier) = Selection::find(list(), scope, start).await?;
+        let (selection, earlier) = Selection::find(list(), scope).await?;
         self.report.earlier = earlier;
         let Some(selection) = selection else { return Ok(()) };
 
@@ -554,8 +582,10 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
             last_name = name;
 
             let latest_item = item.number;
-            if let RestoreScope::AsOf(age) = scope {
+            if let RestoreScope::AsOf(_) = scope {
                 self.handled_names.insert(item.entry.text());
+                // Keep the cutoff of the item's own page, because the loop may fetch the next one.
+                let mut cutoff_ms = trash.cutoff_ms;
 
                 // Take the name's oldest trash item after that time: it holds the contents that the
                 // name had then.
@@ -564,7 +594,10 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                         selection.has(next) && next.entry.text() == item.entry.text()
                     };
                     match trash.next_if(is_older_item).await {
-                        Ok(Some(older_item)) => item = older_item,
+                        Ok(Some(older_item)) => {
+                            item = older_item;
+                            cutoff_ms = trash.cutoff_ms;
+                        }
                         Ok(None) => break,
                         Err(error) => {
                             self.report.stopped = Some(error);
@@ -574,9 +607,8 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                 }
 
                 // Skip contents that were written only after that time.
-                let is_too_new = item
-                    .written_ms
-                    .is_some_and(|ms| Duration::from_millis(ms) < age + trash.aging_since(start));
+                let is_too_new =
+                    item.written_ms.zip(cutoff_ms).is_some_and(|(ms, cutoff_ms)| ms < cutoff_ms);
                 if is_too_new {
                     self.report.newer.push(item.entry.text());
                     continue;
@@ -599,14 +631,13 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                     let file = file.clone();
                     let to = parents.resolve(&file.name);
                     in_flight.push(async move {
-                        let result = if let RestoreScope::AsOf(age) = scope {
+                        let result = if let RestoreScope::AsOf(cutoff) = scope {
                             Box::pin(tree.replace_newer(
                                 &file,
                                 item.reason,
                                 &to,
                                 latest_item,
-                                start,
-                                age,
+                                cutoff,
                             ))
                             .await
                         } else {

@@ -3,7 +3,7 @@
 use crate::leader::{CLUSTER, Leader};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{Epoch, NodeId};
-use dfs_core::types::time::ClusterTime;
+use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::{NodeAddress, Request};
 use dfs_transport::endpoint::{Dispatch, InboundRequest};
@@ -37,6 +37,8 @@ struct State {
     commit_faults: VecDeque<CommitFault>,
     /// How many more pages of the trash, other than first pages, are served before one is refused.
     trash_pages_until_refusal: Option<u32>,
+    /// The time that passes both before and after the next page of the trash is written.
+    trash_stall: Option<Duration>,
     time_requests: u32,
     location_requests: u32,
 }
@@ -56,6 +58,7 @@ impl Metadata {
             commits: Vec::new(),
             commit_faults: VecDeque::new(),
             trash_pages_until_refusal: None,
+            trash_stall: None,
             time_requests: 0,
             location_requests: 0,
         };
@@ -88,6 +91,16 @@ impl Metadata {
     /// Serves `count` more pages of the trash, and refuses the next. First pages do not count.
     pub fn refuse_trash_page_after(&self, count: u32) {
         self.state.lock().trash_pages_until_refusal = Some(count);
+    }
+
+    /// Lets `time` pass before the leader writes the next page of the trash, and again after it.
+    pub fn stall_trash_page(&self, time: Duration) {
+        self.state.lock().trash_stall = Some(time);
+    }
+
+    /// Returns the leader's date, which is decades behind the client's.
+    pub fn date(&self) -> WallTime {
+        self.state.lock().date()
     }
 
     /// Makes the leader change the locations of each group before it sends them.
@@ -159,6 +172,10 @@ impl State {
         self.leader.now()
     }
 
+    fn date(&self) -> WallTime {
+        WallTime(self.leader.now().running_ms())
+    }
+
     /// Executes a commit, unless the test has queued a fault for it.
     fn commit(&mut self, request: Once<Commit>) -> Result<Committed, Refusal> {
         self.commits.push(request.clone());
@@ -188,11 +205,21 @@ impl State {
             }
         }
 
+        let stall = self.trash_stall.take();
+        if let Some(time) = stall {
+            self.leader.pass_time(time);
+        }
+
         let now = dfs_core::types::time::Timestamp {
             cluster: self.leader.now(),
             wall: Default::default(),
         };
-        self.leader.read(|access| access.list_deleted(now, request))
+        let page = self.leader.read(|access| access.list_deleted(now, request));
+
+        if let Some(time) = stall {
+            self.leader.pass_time(time);
+        }
+        page
     }
 }
 
@@ -230,6 +257,11 @@ impl Dispatch for Member {
             route! { |state, request|
                 ShowTime => Ok(ShownTime { time: state.time(), level: Default::default() }),
                 ShowSettings => Ok(Default::default()),
+                ProbePorts => Ok(ProbedPorts {
+                    responded: Vec::new(),
+                    time: state.date(),
+                    level: Default::default(),
+                }),
 
                 CreateBlob => state.leader.create(request),
                 AllocateGroup => state.leader.allocate(request),

@@ -124,6 +124,8 @@ async fn a_time_selects_several_operations_and_the_last_deletion_of_each_name() 
     let cluster = Cluster::start();
     let client = cluster.client();
 
+    let three_minutes_ago = cluster.metadata.date().plus(MINUTE);
+
     // Delete the files 4, 3, 2 and 1 minutes ago. Their lengths tell them apart.
     for (name, length) in [("p/old", 1), ("p/twice", 2), ("p/twice", 3), ("p/taken", 4)] {
         upload(&client, name, length).await.unwrap();
@@ -133,9 +135,29 @@ async fn a_time_selects_several_operations_and_the_last_deletion_of_each_name() 
     upload(&client, "p/taken", 5).await.unwrap();
 
     // Only the second `p/twice` (3 bytes) returns: `p/taken` exists, and `p/old` is too old.
-    let restoration = restore(&client, RestoreScope::Since(3 * MINUTE)).await;
+    let restoration = restore(&client, RestoreScope::Since(three_minutes_ago)).await;
     assert_eq!((restoration.files, restoration.bytes, restoration.blocked), (1, 3, 1));
     assert_eq!(restoration.earlier, [EarlierOperation { age: 4 * MINUTE, items: 1 }]);
+}
+
+#[tokio::test]
+async fn neither_a_stall_nor_the_clients_clock_moves_the_cutoff() {
+    for scope in [RestoreScope::Since, RestoreScope::AsOf] {
+        let cluster = Cluster::start();
+        let client = cluster.client();
+        upload(&client, "p/earlier", 1).await.unwrap();
+        upload(&client, "p/later", 2).await.unwrap();
+
+        // Delete one file a minute before the cutoff, and the other a minute after it.
+        let cutoff = cluster.metadata.date().plus(MINUTE);
+        client.tree().delete(named("p/earlier"), None).await.unwrap();
+        cluster.metadata.pass_time(2 * MINUTE);
+        client.tree().delete(named("p/later"), None).await.unwrap();
+
+        cluster.metadata.stall_trash_page(5 * MINUTE);
+        let restoration = restore(&client, scope(cutoff)).await;
+        assert_eq!((restoration.files, restoration.bytes), (1, 2), "{restoration:?}");
+    }
 }
 
 #[tokio::test]
@@ -179,12 +201,13 @@ async fn restores_in_flight_finish_after_the_listing_fails() {
     for name in ["p/a", "p/b", "p/c"] {
         upload(&client, name, 1).await.unwrap();
     }
+    let cutoff = cluster.metadata.date().plus(4 * MINUTE);
     cluster.metadata.pass_time(5 * MINUTE);
     delete(&client, "p/").await;
 
     // Refuse the second page of the second listing, which may have older items of `p/b`.
     cluster.metadata.refuse_trash_page_after(1);
-    let restoration = client.tree().restore_all("p/", RestoreScope::AsOf(MINUTE), |_, _| {}).await;
+    let restoration = client.tree().restore_all("p/", RestoreScope::AsOf(cutoff), |_, _| {}).await;
 
     assert!(restoration.stopped.is_some());
     assert_eq!(restoration.files, 1, "{restoration:?}");

@@ -95,8 +95,7 @@ fn a_program_in_a_directory_that_s3_has_emptied_sees_the_next_object() {
 
 /// `undelete --as-of` restores overwritten, replaced and deleted files to their earlier content.
 ///
-/// It leaves newer files alone, and a name to which an older file was moved. The command converts
-/// the time into an age, so the edits start well after it, where a stall cannot move the cutoff.
+/// It leaves newer files alone, and a name to which an older file was moved.
 ///
 /// In the script, `is TEXT COMMAND` checks the output, and `fails TEXT COMMAND` expects an error.
 #[test]
@@ -306,9 +305,6 @@ fn a_gateway_stops_hashing_a_copy_when_its_client_has_gone() {
 }
 
 /// The files are found even if the trash is empty, or their modification time was set back.
-///
-/// The command converts the time into an age, so a stall can move the cutoff past the edits. It
-/// changes nothing here, so the test retries it.
 #[test]
 fn undelete_names_the_files_that_were_changed_in_place() {
     needs!();
@@ -318,7 +314,7 @@ fn undelete_names_the_files_that_were_changed_in_place() {
         printf x 1<> t/edited; touch -d 2020-01-01 t/edited; echo more >> t/grown; sync t/*
         reports() ( fails "$1" $DFS undelete -qr $PREFIX/t --as-of "$time" )
         for text in 't/edited: changed in place' 'skipped 2 files' 'snapshot restore'; do
-            soon reports "$text"
+            reports "$text"
         done"#,
     );
 }

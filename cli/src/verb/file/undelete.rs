@@ -107,14 +107,17 @@ impl UndeleteArgs {
 
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
-            async |world, client| {
+            async |_, client| {
                 // Decide how far back a recursive restore goes. By default, it undoes only the last
                 // removal.
                 let scope = match (self.as_of, self.since) {
                     (Some(moment), _) => {
-                        RestoreScope::AsOf(moment.age(world.wall_clock.now(), "--as-of")?)
+                        RestoreScope::AsOf(moment.resolve(client, "--as-of").await?)
                     }
-                    (None, since) => since.map_or(RestoreScope::LastOperation, RestoreScope::Since),
+                    (None, Some(age)) => {
+                        RestoreScope::Since(Moment::Ago(age).resolve(client, "--since").await?)
+                    }
+                    (None, None) => RestoreScope::LastOperation,
                 };
 
                 match &self.target {
@@ -151,7 +154,7 @@ impl UndeleteArgs {
             // was deleted last. With `--as-of`, always treat it as a directory.
             let is_file = !self.recursive
                 || (self.as_of.is_none()
-                    && client.tree().was_file_deleted_last(name, self.since).await?);
+                    && client.tree().was_file_deleted_last(name, scope).await?);
             if is_file {
                 return self.restore_name(client, name).await;
             }

@@ -1,6 +1,6 @@
 //! Counts and purges selected items of the trash.
 
-use super::TrashListing;
+use super::{RestoreScope, TrashListing};
 use crate::admin::selection::Selection;
 use crate::files::change::removal::Removal;
 use crate::files::error::ClientError;
@@ -8,7 +8,6 @@ use crate::files::tree::Tree;
 use dfs_core::model::NameMatch;
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{DeletedFile, Purged, RemovalReason};
-use std::time::Duration;
 
 impl Tree {
     /// Counts what [`Tree::purge_all`] would purge.
@@ -47,19 +46,19 @@ impl Tree {
 
     /// Returns true if a file `name` was deleted more recently than anything below `name/`.
     ///
-    /// Deletions that are older than `since` are ignored.
+    /// Deletions before the time in `scope` are ignored.
     pub async fn was_file_deleted_last(
         &self,
         name: &FileName,
-        since: Option<Duration>,
+        scope: RestoreScope,
     ) -> Result<bool, ClientError> {
         // Returns the sequence number of the latest deletion in a listing. Later deletions have
         // higher numbers.
-        let last_deletion = async |mut trash: TrashListing<'_>| {
+        let last_deletion = async |trash: TrashListing<'_>| {
+            let mut trash = trash.with_cutoff(scope.cutoff());
             let mut last_number = None;
             while let Some(DeletedFile { reason, removed_ms, number, .. }) = trash.next().await? {
-                let is_recent =
-                    since.is_none_or(|since| Duration::from_millis(removed_ms) <= since);
+                let is_recent = trash.cutoff_ms.is_none_or(|cutoff_ms| removed_ms <= cutoff_ms);
                 if reason == RemovalReason::Deleted && is_recent {
                     last_number = last_number.max(Some(number));
                 }

@@ -1,10 +1,12 @@
 //! Formats and parses times and durations. Times are in UTC.
 
+use crate::files::client::Client;
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::{parse_utc, rfc3339};
-use dfs_core::types::time::{FileTime, WallTime};
+use dfs_core::types::time::{FileTime, WallTime, whole_milliseconds};
 use dfs_core::types::unit::{InvalidTime, Milliseconds};
 use std::time::Duration;
+use tokio::time::Instant;
 
 pub use dfs_core::types::unit::{span, span_ms};
 
@@ -61,14 +63,22 @@ pub fn parse_moment(text: &str) -> Result<Moment, &'static str> {
 }
 
 impl Moment {
-    /// Returns the time from this moment until `now`.
+    /// Returns this moment by the leader's clock, which dates the events in a cluster.
     ///
     /// # Errors
-    /// The moment is in the future. The hint names `option`, the argument that it came from.
-    pub fn age(self, now: WallTime, option: &str) -> Result<Duration, Failure> {
+    /// The leader does not respond, or the moment is in the future. The hint then names `option`,
+    /// the argument that it came from.
+    pub async fn resolve(self, client: &Client, option: &str) -> Result<WallTime, Failure> {
+        let start = Instant::now();
+        let now = client.joining().probe(Vec::new()).await?.time;
+
         match self {
-            Moment::Ago(age) => Ok(age),
-            Moment::At(time) if time <= now => Ok(Duration::from_millis(now.0 - time.0)),
+            // Count the age from the start, because the reply may have waited for an election.
+            Moment::Ago(age) => {
+                let age = age.saturating_add(start.elapsed());
+                Ok(WallTime(now.0.saturating_sub(whole_milliseconds(age))))
+            }
+            Moment::At(time) if time <= now => Ok(time),
             Moment::At(time) => Err(Failure::new(
                 FailureKind::Usage,
                 format_args!("{} UTC is in the future", utc(time)),

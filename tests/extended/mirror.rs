@@ -3,6 +3,7 @@
 //! `tests/integration/mirror/commands.rs` tests the command line and the service.
 
 mod advice;
+mod edits;
 mod full_quota;
 mod history;
 mod unfinished;

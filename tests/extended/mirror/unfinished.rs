@@ -4,7 +4,7 @@ use super::*;
 use dfs_client::{FileChange, StagedUpload};
 
 /// A commit without uploaded bytes.
-struct EmptyCommit(Commit<()>);
+pub(super) struct EmptyCommit(pub Commit<()>);
 
 impl FileChange for EmptyCommit {
     type Error = ClientError;

@@ -5,6 +5,9 @@
 //!
 //! A new file that needs several commits or has hard links is built in the work directory, and then
 //! linked into place. In a bucket with versioning it is copied there, which makes one new version.
+//!
+//! An existing copy gets all its new bytes in one commit, so no reader sees a mixture of two states.
+//! Changes that are too large for one upload are collected in the work directory first.
 
 use super::MirrorError;
 use super::equality::FilePair;
@@ -18,18 +21,20 @@ use crate::files::source::ReaderSource;
 use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::transfer::upload;
 use crate::files::transfer::upload::StageRequest;
-use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
+use dfs_core::format::encoding;
+use dfs_core::limit::{CLIENT_IN_FLIGHT_BYTES, COMMIT_RANGES_MAX};
 use dfs_core::model::IfExists;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::transfer::merge::uploaded_bytes;
 use dfs_core::transfer::mirror::{changed_ranges, cut_ranges};
+use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::InodeId;
 use dfs_core::types::range::FileSpan;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes,
-    FileInfo, FilePath, FileTarget, GroupPage, ListEntry, SetMirroredFacts, TracedInode,
-    UploadTarget,
+    FileInfo, FilePath, FileTarget, GroupPage, ListEntry, RangeSource, SetMirroredFacts,
+    TracedInode, UploadTarget,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,6 +47,13 @@ pub(super) struct GoalFile<'f> {
     pub trace: Option<&'f TracedInode>,
     /// The region of the target that gets the copy.
     pub region: &'f Region,
+}
+
+impl GoalFile<'_> {
+    /// Returns true if the file's bytes have changed since the previous round.
+    fn has_new_bytes(&self, known_file: &KnownFile) -> bool {
+        self.trace.and_then(|trace| trace.commit) != known_file.commit
+    }
 }
 
 /// What the target already has of a source file.
@@ -134,7 +146,7 @@ impl Walk<'_> {
     ) -> Result<InodeId, MirrorError> {
         let live_file =
             self.target.stat(FileTarget::Inode(known_file.copy.inode.original())).await?;
-        let has_new_bytes = goal.trace.and_then(|trace| trace.commit) != known_file.commit;
+        let has_new_bytes = goal.has_new_bytes(known_file);
         let has_new_mtime = goal.info.attributes.modified != known_file.copy.attributes.modified;
 
         // Equal attributes normally prove that the copy is up to date. They prove nothing if a
@@ -144,11 +156,123 @@ impl Walk<'_> {
             return Ok(live_file.inode);
         }
 
-        if has_new_bytes {
-            self.write_pieces(live_file.inode, goal, Some(known_file), 0).await?;
+        if has_new_bytes && !Box::pin(self.try_edit(live_file.inode, goal, known_file)).await? {
+            Box::pin(self.replace_bytes(live_file.inode, goal, known_file)).await?;
         }
         self.write_attributes(&live_file, goal).await?;
         Ok(live_file.inode)
+    }
+
+    /// Writes all changed ranges into `copy` with one commit. Returns false if they do not fit one.
+    async fn try_edit(
+        &self,
+        copy: InodeId,
+        goal: GoalFile<'_>,
+        known_file: &KnownFile,
+    ) -> Result<bool, MirrorError> {
+        let original = goal.info;
+        let Some(mut ranges) = self.all_changes(original, known_file).await? else {
+            return Ok(false);
+        };
+
+        // Upload large changes in pieces, which an interrupted run need not send again.
+        let mut base = None;
+        if uploaded_bytes(&ranges) > self.limits.piece_bytes {
+            base = Some(self.collect_changes(goal, &ranges).await?.revision());
+            for range in ranges.iter_mut().filter(|range| range.is_uploaded()) {
+                range.source = RangeSource::Base(range.span.offset);
+            }
+        }
+
+        let commit = Commit {
+            base,
+            ranges,
+            mode: CommitMode::InPlace,
+            is_unfinished: *original.is_unfinished,
+            ..Commit::whole(CommitTarget::Inode(copy), Expect::Any, original.size)
+        };
+        match self.send(RemoteCopy { walk: self, original, commit, is_indivisible: true }).await {
+            Err(MirrorError::Local(ClientError::Refused(
+                Refusal::TooManyExtents { .. } | Refusal::TooLarge | Refusal::CrossesMark,
+            ))) => Ok(false),
+            result => result.map(|_| true),
+        }
+    }
+
+    /// Returns the changed ranges of a source file, or `None` if they are too many for one commit.
+    async fn all_changes(
+        &self,
+        original: &FileInfo,
+        known_file: &KnownFile,
+    ) -> Result<Option<Vec<EditedRange>>, MirrorError> {
+        let mut ranges = Vec::new();
+        let mut offset = 0;
+
+        while offset < original.size {
+            let rest = FileSpan::from(offset..original.size);
+            let page = self.diff_extents(original, Some(known_file), rest).await;
+            let piece = page.map_err(MirrorError::Source)?;
+
+            ranges.extend(piece.ranges);
+            if ranges.len() > COMMIT_RANGES_MAX {
+                return Ok(None);
+            }
+            offset = piece.end;
+        }
+        Ok(Some(ranges))
+    }
+
+    /// Returns a sparse file in the work directory that has the uploaded `ranges` of `goal`.
+    ///
+    /// The file grows with each piece, so its size tells an interrupted run where to resume.
+    async fn collect_changes(
+        &self,
+        goal: GoalFile<'_>,
+        ranges: &[EditedRange],
+    ) -> Result<FileInfo, MirrorError> {
+        // Name the file after its ranges, because a merge at the source can change them.
+        let digest = Digest::of(&encoding::encode(&ranges));
+        let id = u128::from_be_bytes(*digest.0.first_chunk().expect("a digest has 32 bytes"));
+        let work_name = format!("changes-{}-{id:032x}", goal.info.inode.0);
+        let mut file = match self.find_work_file(goal.region, &work_name).await? {
+            Some(file) => file,
+            None => self.create_hole(goal, work_name, 0).await?,
+        };
+
+        while file.size < goal.info.size {
+            let rest = FileSpan::from(file.size..goal.info.size);
+            let mut piece: Vec<_> = ranges
+                .iter()
+                .filter(|range| range.is_uploaded())
+                .filter_map(|range| range.span.overlap(rest))
+                .map(EditedRange::uploaded)
+                .collect();
+            let end = cut_ranges(&mut piece, self.limits.piece_bytes).unwrap_or(goal.info.size);
+
+            let commit = Commit {
+                ranges: piece,
+                mode: CommitMode::InPlace,
+                ..Commit::whole(CommitTarget::Inode(file.inode), Expect::Any, end)
+            };
+            file = self.commit(goal.info, commit).await?;
+        }
+        Ok(file)
+    }
+
+    /// Builds all of `goal` in the work directory, and gives its bytes to `copy` with one commit.
+    async fn replace_bytes(
+        &self,
+        copy: InodeId,
+        goal: GoalFile<'_>,
+        known_file: &KnownFile,
+    ) -> Result<(), MirrorError> {
+        let work_file = self.rebuild_file(goal, known_file).await?;
+        let file = self.target.stat(FileTarget::Inode(work_file)).await?;
+
+        let _permit = self.memory.acquire_many(buffer_bytes(file.data_bytes)).await;
+        let replacement = FileCopy::to_inode(&self.target, &file, copy, AttributeChange::default());
+        Box::pin(replacement.with_completion_of(goal.info).run()).await?;
+        Ok(())
     }
 
     /// Copies the new source file `goal`, or finishes an interrupted copy of it.
@@ -206,12 +330,21 @@ impl Walk<'_> {
         goal: GoalFile<'_>,
         known_file: &KnownFile,
     ) -> Result<(), MirrorError> {
-        let has_new_bytes = goal.trace.and_then(|trace| trace.commit) != known_file.commit;
-        if !has_new_bytes && goal.info.links == 1 {
+        if !goal.has_new_bytes(known_file) && goal.info.links == 1 {
             let file = self.copy_locally(&known_file.copy, path.clone(), goal).await?;
             return self.write_attributes(&file, goal).await;
         }
 
+        let work_file = self.rebuild_file(goal, known_file).await?;
+        self.publish(work_file, path, goal).await
+    }
+
+    /// Builds `goal` in the work directory, from the checkpoint's copy and the changed ranges.
+    async fn rebuild_file(
+        &self,
+        goal: GoalFile<'_>,
+        known_file: &KnownFile,
+    ) -> Result<InodeId, MirrorError> {
         let work_name = work_name_of(goal.info);
         let file = match self.find_work_file(goal.region, &work_name).await? {
             Some(file) => file,
@@ -222,12 +355,12 @@ impl Walk<'_> {
         };
 
         if !has_equal_attributes(&file, goal.info) {
-            if has_new_bytes {
+            if goal.has_new_bytes(known_file) {
                 self.write_pieces(file.inode, goal, Some(known_file), 0).await?;
             }
             self.write_attributes(&file, goal).await?;
         }
-        self.publish(file.inode, path, goal).await
+        Ok(file.inode)
     }
 
     /// Puts a complete file from the work directory at `path`, and replaces any file there.
@@ -287,7 +420,7 @@ impl Walk<'_> {
         Box::pin(copy.with_completion_of(goal.info).run()).await
     }
 
-    /// Copies the changed ranges from offset `start` on into `copy`, and sets its size.
+    /// Copies the changed ranges from offset `start` on into the work file `copy`, and sets its size.
     ///
     /// The size of a marker file in the work directory records the offset at which an interrupted
     /// run resumes.
@@ -323,16 +456,23 @@ impl Walk<'_> {
             if !commit.ranges.is_empty() {
                 self.commit(original, commit).await?;
 
-                // Record the progress. The marker is one large hole, so no bytes are uploaded.
-                let path = self.make_work_path(goal.region, marker_name.clone()).await?;
-                let target =
-                    CommitTarget::Path(path, FileAttributes::from(FileTime::default()).into());
-                let marker =
-                    Commit { ranges: Vec::new(), ..Commit::whole(target, Expect::Any, end) };
-                self.commit(original, marker).await?;
+                self.create_hole(goal, marker_name.clone(), end).await?;
             }
             offset = end;
         }
+    }
+
+    /// Creates or replaces a file in the work directory. It is one hole, so no bytes are uploaded.
+    async fn create_hole(
+        &self,
+        goal: GoalFile<'_>,
+        name: String,
+        size: u64,
+    ) -> Result<FileInfo, MirrorError> {
+        let path = self.make_work_path(goal.region, name).await?;
+        let target = CommitTarget::Path(path, FileAttributes::from(FileTime::default()).into());
+        let commit = Commit { ranges: Vec::new(), ..Commit::whole(target, Expect::Any, size) };
+        self.commit(goal.info, commit).await
     }
 
     /// Returns the ranges of the source file to copy next, from `offset` on, up to one commit's
@@ -398,15 +538,19 @@ impl Walk<'_> {
         original: &FileInfo,
         commit: Commit<()>,
     ) -> Result<FileInfo, MirrorError> {
-        let bytes = uploaded_bytes(&commit.ranges);
+        self.send(RemoteCopy { walk: self, original, commit, is_indivisible: false }).await
+    }
+
+    /// Uploads and commits `change`, and counts its bytes.
+    async fn send(&self, mut change: RemoteCopy<'_>) -> Result<FileInfo, MirrorError> {
+        let bytes = uploaded_bytes(&change.commit.ranges);
         let _permit = self.memory.acquire_many(buffer_bytes(bytes)).await;
 
         let client = &self.target.client;
         let writer = FileWriter::new(client)
             .in_operation(self.target.operation())
             .in_session(self.target.session);
-        let outcome =
-            Box::pin(writer.write(&mut RemoteCopy { walk: self, original, commit })).await?;
+        let outcome = Box::pin(writer.write(&mut change)).await?;
         self.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
 
         // Defragment the file if the commit left it in too many pieces.
@@ -475,6 +619,8 @@ struct RemoteCopy<'w> {
     /// The source file that supplies the bytes.
     original: &'w FileInfo,
     commit: Commit<()>,
+    /// True if the commit edits a file that readers can see.
+    is_indivisible: bool,
 }
 
 impl FileChange for RemoteCopy<'_> {
@@ -526,6 +672,10 @@ impl FileChange for RemoteCopy<'_> {
                 error => error.into(),
             },
         )
+    }
+
+    fn is_indivisible(&self) -> bool {
+        self.is_indivisible
     }
 
     /// Allows a new upload, because the bytes can be read from the source again.

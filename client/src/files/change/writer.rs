@@ -88,6 +88,13 @@ pub trait FileChange: Send {
         async { Err(Self::error(conflict)) }
     }
 
+    /// Returns true if the write must fail rather than remove some of the old bytes in advance.
+    ///
+    /// That is needed to overwrite or truncate more extents than one commit can.
+    fn is_indivisible(&self) -> bool {
+        false
+    }
+
     /// Awaits `merging`, which compacts the file so that the commit fits its extent limit or quota.
     ///
     /// An implementation can use the merge's result for its next plan.
@@ -254,6 +261,12 @@ impl<'a> FileWriter<'a> {
                 ClientError::Refused(Refusal::TooManyExtents { span })
                     if matches!(commit.mode, CommitMode::InPlace | CommitMode::Append) =>
                 {
+                    if change.is_indivisible() && merge::removes_span(&commit, span) {
+                        client.abort_staged(&upload).await;
+                        return Err(C::error(ClientError::Refused(Refusal::TooManyExtents {
+                            span,
+                        })));
+                    }
                     change.make_space(merge::make_space(*self, &commit, span)).await?;
                 }
                 // Free the stored bytes that the file no longer uses, because they may be what

@@ -207,7 +207,7 @@ fn edited_file(target: &CommitTarget) -> Option<FileTarget> {
 }
 
 /// Returns true if a commit removes all of `span`, by truncating or by punching a hole.
-fn removes_span(commit: &Commit, span: FileSpan) -> bool {
+pub(super) fn removes_span(commit: &Commit, span: FileSpan) -> bool {
     let in_hole =
         commit.ranges.iter().any(|range| range.is_hole() && range.span.overlap(span) == Some(span));
     commit.mode == CommitMode::InPlace && (in_hole || span.offset >= commit.size)

@@ -1,6 +1,7 @@
 //! Records which key made each credential, and on which host.
 
 use super::revocation::is_revoked;
+use crate::format::FormatLevel;
 use crate::limit::HOST_USER_KEYS_MAX;
 use crate::meta::record::OriginRecord;
 use crate::meta::state::{HOSTS, MADE_ON, ORIGINS, Transaction};
@@ -34,6 +35,10 @@ pub fn set_to_caller(tx: &mut Transaction<'_>, id: CredentialId) -> Result<(), S
 pub fn caller(tx: &Transaction<'_>) -> Result<Maker, StateError> {
     Ok(match tx.request.credential.clone() {
         Some(CredentialId::Key(key)) => Maker::Key { key, name: tx.request.user.clone() },
+        // A provider's temporary key acts for its user's sign-ins, as a session of the console does.
+        Some(CredentialId::Binding(name)) if tx.state.level >= FormatLevel::RELEASE_0_5 => {
+            Maker::Key { key: KeyId::of_sign_in(&name), name }
+        }
         Some(other) => ORIGINS.get(&tx.state, other)?.map_or_default(|origin| origin.maker),
         None => Maker::Unknown,
     })

@@ -307,3 +307,24 @@ fn a_user_who_was_bound_after_the_backup_still_pauses_after_a_recovery() {
         assert!(restored.user_of(&key).is_ok());
     }
 }
+
+#[test]
+fn a_grant_by_a_temporary_key_is_found_among_its_users_sign_ins() {
+    let mut machine = with_provider();
+    machine.once(bind("alice", Some("1"))).unwrap();
+    machine.change_rights(ROOT, "all", "");
+
+    machine.wait(1000);
+    let signer = machine.sign_in("1", "alice", &[]).unwrap();
+    let caller = Caller::Signed { gateway: "gateway/1".into(), signer };
+    let grant = ChangeGrant {
+        directory: FileTarget::Inode(InodeId::ROOT),
+        principal: Principal::Group("lab".into()),
+        added: "read".parse().unwrap(),
+        removed: Rights::NONE,
+    };
+    machine.execute(Entry { caller, ..machine.entry(machine.key(77).of(grant)) }).unwrap();
+
+    let plan = machine.plan(Ancestor::SignIns("alice".into()), Some(1000), ROOT);
+    assert_eq!(plan.get("grant"), Some(&Fate::EndsByTime));
+}

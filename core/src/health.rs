@@ -50,6 +50,7 @@ impl ClusterSummary {
         if level < FormatLevel::RELEASE_0_5 {
             self.problems.retain(|problem| !matches!(problem, Problem::RecoveryUnconfirmed(_)));
             self.problems.retain(|problem| !matches!(problem, Problem::BucketModesOpen(..)));
+            self.problems.retain(|problem| !matches!(problem, Problem::MirrorKeepsAccess(_)));
         }
         self
     }

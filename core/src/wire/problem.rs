@@ -92,7 +92,8 @@ pub enum Problem {
     ChunksOnOneHost(u64),
     /// The metadata nodes would lose their majority if this host failed.
     ///
-    /// Reported only if there are enough hosts to avoid that.
+    /// Reported only if there are enough hosts to avoid that, or if removals have left too few
+    /// metadata nodes.
     MajorityOnOneHost(String),
     /// No live storage node has a recent backup of the metadata.
     NoRecentBackup,
@@ -190,6 +191,8 @@ pub enum Problem {
     BucketModesOpen(u64, Vec<BucketName>),
     /// A recovery may have lost withdrawals of this kind, and waits for an administrator.
     RecoveryUnconfirmed(WithdrawalKind),
+    /// This mirror target still gives access that its source has revoked.
+    MirrorKeepsAccess(InodeId),
 }
 
 impl Problem {
@@ -245,6 +248,7 @@ impl Problem {
             Problem::SnapshotsLate(_) => ProblemKind::SnapshotsLate,
             Problem::CodingHeldBack(_) => ProblemKind::CodingHeldBack,
             Problem::ParityDisputed(_) => ProblemKind::ParityDisputed,
+            Problem::MirrorKeepsAccess(_) => ProblemKind::MirrorKeepsAccess,
             Problem::MirrorFaulty(_, fault) => match fault {
                 MirrorFault::Late => ProblemKind::MirrorLate,
                 MirrorFault::Fails => ProblemKind::MirrorFails,

@@ -30,10 +30,15 @@ fn prepare_follows_the_source(source: &Cluster, target: &Cluster) {
     assert!(plan.contains("not copied: client files; access key secrets"), "{plan}");
     assert_eq!(status(target)["setup_differences"], 0);
 
+    // The target warns about revoked access until it is withdrawn there too.
+    let warns = || target.json(&["status"])["problems"].to_string().contains("mirror_keeps_access");
+    assert!(!warns());
     run(source, "users remove ann --yes").succeeds();
     wait_for_plan("disable    user ann");
+    wait_until("the target warns", warns);
     let plan = run(target, "mirror prepare projects --yes").succeeds().stdout;
     assert!(plan.contains("withdraw   grant of list,read,write,manage to user ann"), "{plan}");
+    wait_until("the warning ends", || !warns());
     assert_eq!(status(target)["setup_differences"], 0);
 
     // An invitation reserves an administrator's name, so that the source cannot disable it.

@@ -1,18 +1,27 @@
-//! Tracks the processes that run mirrors, and allows only one runner per target.
+//! Tracks the state of mirrors, and allows only one runner per target.
 
 use super::NamespaceServer;
+use super::problem::SCAN_KEPT_PER_ROW;
 use dfs_core::limit::LISTED_MIRRORS_MAX;
 use dfs_core::meta::{self, Caller};
 use dfs_core::model::refusal::Refusal;
+use dfs_core::transfer::mirror::preparation::{RevokedAccessScan, scan_revoked_access};
 use dfs_core::transfer::mirror::runners::RunnerTable;
 use dfs_core::wire::metadata::{MirrorStatus, ReportMirror, ShowMirror};
+use dfs_core::wire::problem::Problem;
 use dfs_transport::lock::Mutex;
 use std::cmp::Reverse;
 use std::sync::Arc;
+use tokio::time::Instant;
 
-/// The latest reports of all runners and standbys. Kept in memory, and shared by clones.
+/// What the leader keeps in memory about mirrors. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct MirrorReports(Arc<Mutex<RunnerTable>>);
+pub struct MirrorReports {
+    /// The latest reports of all runners and standbys.
+    runners: Arc<Mutex<RunnerTable>>,
+    /// The last scan for revoked access, and when it finished.
+    revoked_access: Arc<Mutex<Option<(RevokedAccessScan, Instant)>>>,
+}
 
 impl NamespaceServer {
     /// Adds the current time, and the last report of the mirror's runner, to `status`.
@@ -21,7 +30,8 @@ impl NamespaceServer {
     /// entries.
     fn with_activity(&self, status: MirrorStatus) -> MirrorStatus {
         let clock = &self.endpoint.world().wall_clock;
-        let report = self.mirrors.0.lock().activity(clock.since_boot(), status.place.root).cloned();
+        let report =
+            self.mirrors.runners.lock().activity(clock.since_boot(), status.place.root).cloned();
 
         MirrorStatus {
             activity: status.target().and(report),
@@ -53,7 +63,7 @@ impl NamespaceServer {
             self.read(client, move |access| access.accept_mirror_report(root, claim)).await?;
 
         let now = self.endpoint.world().wall_clock.since_boot();
-        self.mirrors.0.lock().handle_report(now, report);
+        self.mirrors.runners.lock().handle_report(now, report);
         Ok(self.with_activity(status))
     }
 
@@ -66,5 +76,25 @@ impl NamespaceServer {
         mirrors.sort_by_key(|status| Reverse((status.fault(), status.target().is_some())));
         mirrors.truncate(LISTED_MIRRORS_MAX);
         Ok(mirrors)
+    }
+
+    /// Reports the targets that keep access that their sources have revoked. The result is cached.
+    pub(super) async fn revoked_access_problems(&self) -> Result<Vec<Problem>, Refusal> {
+        let last_scan = self.mirrors.revoked_access.lock().clone();
+        let scan = match last_scan {
+            Some((scan, finished_at))
+                if finished_at.elapsed() < SCAN_KEPT_PER_ROW * scan.searched =>
+            {
+                scan
+            }
+            _ => {
+                let scan = self.raft.read_local(|view| scan_revoked_access(view)).await?;
+                *self.mirrors.revoked_access.lock() = Some((scan.clone(), Instant::now()));
+                scan
+            }
+        };
+
+        let targets = scan.targets.into_iter().take(LISTED_MIRRORS_MAX);
+        Ok(targets.map(Problem::MirrorKeepsAccess).collect())
     }
 }

@@ -24,8 +24,8 @@ const QUOTA_COUNT_KEPT: Duration = Duration::from_secs(10);
 /// Timeout for a quota scan. After a timeout, the result covers only the quotas read so far.
 const QUOTA_COUNT_WITHIN: Duration = Duration::from_millis(300);
 
-/// How long a scan of keys or buckets is cached for each row that it read, which bounds its load.
-const SCAN_KEPT_PER_ROW: Duration = Duration::from_millis(2);
+/// How long a scan is cached for each row that it read, which bounds its load.
+pub(super) const SCAN_KEPT_PER_ROW: Duration = Duration::from_millis(2);
 
 /// The last scan for expiring keys, and when it finished. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -123,7 +123,7 @@ impl NamespaceServer {
         problems.extend(self.quota_problems().await);
         problems.extend(health::write_problems(&settings, quorum, totals.topology.hosts()));
         problems.extend(health::limit_problems(totals.revocations, totals.sessions));
-        problems.extend(self.node_problems(nodes, settings.expects_removed_domains(level)));
+        problems.extend(self.node_problems(nodes, settings.expects_removed_domains(level)).await?);
         problems.extend(self.gateway_load.problems());
         problems.extend(self.pausing.problem());
         let host_with_key = self.raft.storage_nodes().described().host_with_recovery_key();
@@ -164,8 +164,19 @@ impl NamespaceServer {
 
     /// Returns the problems of Raft members and of the storage nodes' disks.
     ///
-    /// With `counts_removed`, the majority must be spread as well as the removed hosts allowed.
-    fn node_problems(&self, nodes: ClusterNodes<'_>, counts_removed: bool) -> Vec<Problem> {
+    /// With `counts_removed`, the majority must be spread as well as the removed nodes allowed.
+    async fn node_problems(
+        &self,
+        nodes: ClusterNodes<'_>,
+        counts_removed: bool,
+    ) -> Result<Vec<Problem>, Refusal> {
+        let members_min = health::MACHINES_MIN as usize;
+        let removed_members = if counts_removed && nodes.metadata.len() < members_min {
+            self.raft.read_local(move |view| meta::removed_members(view, members_min)).await?
+        } else {
+            Vec::new()
+        };
+
         let registry = self.raft.storage_nodes();
         let removed = registry.on_removed_hosts().filter(|_| counts_removed);
         let locations: Vec<_> = nodes
@@ -179,8 +190,12 @@ impl NamespaceServer {
             .map(|(address, location)| (*address, location.host.as_str()))
             .collect();
         let members_with_full_disks = self.raft.full_members();
-        let mut problems =
-            health::member_problems(nodes.metadata, &members_with_full_disks, &hosts);
+        let mut problems = health::member_problems(
+            nodes.metadata,
+            &members_with_full_disks,
+            &removed_members,
+            &hosts,
+        );
 
         let low_members = self.raft.low_members();
         if !low_members.is_empty() {
@@ -194,7 +209,7 @@ impl NamespaceServer {
             .map(|(record, load)| health::LiveDisk { node: record.node, mode: record.mode, load })
             .collect();
         problems.extend(health::disk_problems(&loads));
-        problems
+        Ok(problems)
     }
 
     /// Returns the problems with issuers, keys and certificates.

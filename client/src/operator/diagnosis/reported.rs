@@ -373,6 +373,17 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("{} all copies on one host", chunks_have(chunks)),
             regrow(DomainKind::Host, 2, summary).unwrap_or_else(|| missing_copies(summary)),
         ),
+        Reported::MajorityOnOneHost(_) if u64::from(summary.metadata_nodes) < MACHINES_MIN => (
+            format!(
+                "removals have left only {}, so a single failure stops the cluster",
+                count(summary.metadata_nodes.into(), "metadata node", "metadata nodes")
+            ),
+            advise(format!(
+                "add metadata nodes until there are {MACHINES_MIN}; if the cluster is meant to be \
+                 this small, set warn_if_shrunk to 0"
+            ))
+            .run("settings"),
+        ),
         Reported::MajorityOnOneHost(host) => (
             format!(
                 "the cluster would stop without the host {host}, because the remaining metadata \
@@ -503,6 +514,15 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             )
             .run("snapshot list"),
         ),
+        Reported::MirrorKeepsAccess(root) => {
+            let status = summary.mirrors.iter().find(|mirror| mirror.place.root == *root);
+            let name = status.map_or("a directory".to_owned(), mirror_name);
+            (
+                format!("the mirror of {name} still gives access that its source has revoked"),
+                advise("review the changes and apply them; make any refused withdrawals yourself")
+                    .with_command(mirror_command("prepare", status)),
+            )
+        }
         Reported::MirrorFaulty(root, fault) => {
             let status = summary.mirrors.iter().find(|mirror| mirror.place.root == *root);
             mirror_fault(status, *fault)
@@ -730,6 +750,9 @@ fn free_space(summary: &ClusterSummary) -> Remedy {
 /// Returns the remedy for a cluster that refuses uploads for this reason.
 fn refused_uploads(reason: &Refusal, summary: &ClusterSummary) -> Remedy {
     match reason {
+        Refusal::MajorityNeeded { .. } if summary.has(ProblemKind::MetadataDiskHangs) => {
+            advise("fix the metadata disk that hangs, and start any metadata nodes that are down")
+        }
         Refusal::MajorityNeeded { .. } => {
             advise("start the metadata nodes that are down, or wait for those that are catching up")
         }

@@ -7,10 +7,12 @@
 //! source gives: in a failback, the target's own grants include those that the source revoked.
 
 mod identity;
+mod revoked_access;
 #[cfg(test)]
 mod tests;
 mod warning;
 
+pub use revoked_access::{RevokedAccessScan, scan_revoked_access};
 pub use warning::SetupWarning;
 
 use crate::model::{

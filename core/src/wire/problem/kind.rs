@@ -83,6 +83,7 @@ problem_kinds! {
     SnapshotsLate          "snapshots_late"            Degraded    Leader;
     MirrorUnconfirmed      "mirror_unconfirmed"        Degraded    Leader;
     MirrorDiffers          "mirror_differs"            Degraded    Leader;
+    MirrorKeepsAccess      "mirror_keeps_access"       Degraded    Leader;
     MirrorFails            "mirror_fails"              Degraded    Leader;
     MirrorLate             "mirror_late"               Degraded    Leader;
     CopiesUnchecked        "copies_unchecked"          Unchecked   Leader;

@@ -46,7 +46,7 @@ impl Action {
             ["invite", ..]
             | ["certs", "admit" | "renew" | "rotate", ..]
             | ["disks", "replace", _]
-            | ["mirror", "confirm" | "resume" | "resync", _]
+            | ["mirror", "confirm" | "prepare" | "resume" | "resync", _]
             | ["s3", "secret", "import", _] => Action::Nothing,
             // This changes no data, and the workloads predict the modes of their directories.
             ["s3", "bucket", "chmod", ..] => Action::Nothing,

@@ -420,3 +420,42 @@ fn a_policy_that_the_target_has_narrowed_matches_its_source_and_is_withdrawn_wit
     facts.source.clear();
     assert_eq!(steps(&facts), [(Withdraw, policy(broad))]);
 }
+
+#[test]
+fn a_target_notices_each_way_in_which_its_source_revokes_prepared_access() {
+    let group = |name: &str| Principal::Group(name.to_owned());
+    let group_grant =
+        |name| SetupItem::Grant { directory: ROOT, principal: group(name), rights: Rights::ALL };
+    let policy = |rights: &str| {
+        let rights = rights.parse().unwrap();
+        let grants =
+            vec![crate::model::PolicyGrant { below: None, principal: group("lab"), rights }];
+        let setting = BucketChange::Policy(Some(BucketPolicy { text: String::new(), grants }));
+        SetupItem::BucketSetting { directory: ROOT, setting }
+    };
+    let warns = |prepared: &[SetupItem], source: &[SetupItem], target: &[SetupItem]| {
+        let facts = PreparationFacts {
+            prepared: prepared.to_vec(),
+            target: target.to_vec(),
+            ..facts(source)
+        };
+        revoked_access::keeps_revoked_access(ROOT, &facts)
+    };
+
+    // Each pair is the source's setup before and after a revocation.
+    let ann = || user("ann", 2000);
+    for (before, after) in [
+        (vec![grant("ann", "list,read")], vec![grant("ann", "list")]),
+        (vec![ann(), group_grant("lab"), member("ann", "lab")], vec![group_grant("lab")]),
+        (vec![ann(), group_grant(EVERYONE)], vec![group_grant(EVERYONE)]),
+        (vec![ann()], vec![ann(), disabled("ann")]),
+        (vec![policy("list,read")], vec![policy("list")]),
+        (vec![policy("read")], vec![]),
+    ] {
+        assert!(warns(&before, &after, &before), "{before:?}");
+        assert!(!warns(&before, &before, &before), "nothing is revoked: {before:?}");
+        assert!(!warns(&before, &after, &after), "it is revoked here too: {before:?}");
+        assert!(!warns(&[], &after, &before), "it is the target's own: {before:?}");
+    }
+    assert!(!warns(&[quota(1)], &[], &[quota(1)]));
+}

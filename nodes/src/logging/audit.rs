@@ -19,24 +19,32 @@ use tracing_subscriber::layer::Context;
 /// A `tracing` layer that appends the events with the target [`AUDIT_TARGET`] to a file.
 ///
 /// The file is reopened for each line, so renaming it rotates the log. If the disk is full, lines
-/// are lost but the node keeps running.
+/// are lost but the node keeps running. The next line that is written has their number in the field
+/// `lost_before`.
 pub struct AuditLog {
     path: PathBuf,
-    /// True if the last write failed. The lock also serializes the writes.
-    is_failing: Mutex<bool>,
+    /// The number of failed writes since the last line. The lock also serializes the writes.
+    lost_lines: Mutex<u64>,
 }
 
 impl AuditLog {
     /// Creates the file if necessary. Fails if it cannot be written.
     pub fn open(path: &Path) -> Result<AuditLog, Failure> {
         append_to(path).map_err(|cause| Failure::local_file("write", path, &cause))?;
-        Ok(AuditLog { path: path.to_owned(), is_failing: Mutex::new(false) })
+        Ok(AuditLog { path: path.to_owned(), lost_lines: Mutex::new(0) })
     }
 }
 
 /// Opens the log for appending. Only its owner may read it, because it names all users' files.
 fn append_to(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o600).open(path)
+}
+
+/// Appends a line. Removes its beginning if the rest does not fit, as that would spoil the next.
+fn append_line(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = append_to(path)?;
+    let length = file.metadata()?.len();
+    file.write_all(text.as_bytes()).inspect_err(|_| drop(file.set_len(length)))
 }
 
 impl<S: Subscriber> Layer<S> for AuditLog {
@@ -51,15 +59,17 @@ impl<S: Subscriber> Layer<S> for AuditLog {
 
         let mut line = AuditLine(Map::from_iter([("time".to_owned(), time.into())]));
         event.record(&mut line);
-        let text = format!("{}\n", Value::Object(line.0));
 
-        let mut is_failing = self.is_failing.lock();
-        let outcome = append_to(&self.path).and_then(|mut file| file.write_all(text.as_bytes()));
+        let mut lost_lines = self.lost_lines.lock();
+        if *lost_lines > 0 {
+            line.0.insert("lost_before".to_owned(), (*lost_lines).into());
+        }
+        let outcome = append_line(&self.path, &format!("{}\n", Value::Object(line.0)));
 
         // Report only the first of consecutive failures. Write to standard error directly, because
         // a layer must not emit events itself.
         if let Err(cause) = &outcome
-            && !*is_failing
+            && *lost_lines == 0
         {
             let _ = writeln!(
                 std::io::stderr(),
@@ -68,7 +78,7 @@ impl<S: Subscriber> Layer<S> for AuditLog {
                 plain(cause)
             );
         }
-        *is_failing = outcome.is_err();
+        *lost_lines = if outcome.is_ok() { 0 } else { *lost_lines + 1 };
     }
 }
 
@@ -82,5 +92,36 @@ impl Visit for AuditLine {
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         self.record_str(field, &format!("{value:?}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+    use tracing_subscriber::layer::SubscriberExt;
+
+    #[test]
+    fn the_line_after_a_gap_counts_the_lost_lines() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit.log");
+        let subscriber = tracing_subscriber::registry().with(AuditLog::open(&path).unwrap());
+        let write_two_lines = || {
+            for request in ["first", "second"] {
+                tracing::info!(target: AUDIT_TARGET, request);
+            }
+        };
+
+        tracing::subscriber::with_default(subscriber, || {
+            // No line can be written while a directory has the log's name.
+            fs::remove_file(&path).and_then(|()| fs::create_dir(&path)).unwrap();
+            write_two_lines();
+            fs::remove_dir(&path).unwrap();
+            write_two_lines();
+        });
+
+        let text = fs::read_to_string(&path).unwrap();
+        let lost = |line| serde_json::from_str::<Value>(line).unwrap()["lost_before"].as_u64();
+        assert_eq!(text.lines().map(lost).collect::<Vec<_>>(), [Some(2), None]);
     }
 }

@@ -53,7 +53,7 @@ pub use admin::secret_file;
 pub use files::cluster;
 pub use operator::{
     audience, diagnosis, failure, home, input, left_behind, local_file, mount_point, naming,
-    rate_limit, report, s3, why,
+    rate_limit, report, s3, volume, why,
 };
 
 pub use admin::access::{Grants, MembershipChange, Users};

@@ -18,4 +18,5 @@ pub mod rate_limit;
 pub mod report;
 pub mod s3;
 mod summary;
+pub mod volume;
 pub mod why;

@@ -1,6 +1,6 @@
 //! Quotas: limits for the tree below a directory.
 
-use super::{EventPlace, FileTarget};
+use super::{EventPlace, ExtendedAttributes, FileTarget};
 use crate::types::id::{BlobNumber, InodeId, UploadNonce};
 use crate::types::name::NameBytes;
 use crate::types::unit::ByteCount;
@@ -104,6 +104,24 @@ pub struct QuotaExcess {
 }
 
 impl Quota {
+    /// The extended attribute in which the CSI driver records a volume's limits.
+    ///
+    /// It has the limits of bytes and of files, as big-endian `u64`s. The maximum means no limit.
+    /// The length is fixed, so a pod cannot prevent an expansion by filling up the attributes.
+    pub const VOLUME_ATTRIBUTE: &str = "csi.quota";
+
+    /// Returns the limits that a volume records. Other directories record none.
+    #[must_use]
+    pub fn of_volume(attributes: &ExtendedAttributes) -> Quota {
+        let limit =
+            |bytes: &[u8; 8]| Some(u64::from_be_bytes(*bytes)).filter(|max| *max < u64::MAX);
+
+        match attributes.0.get(Quota::VOLUME_ATTRIBUTE).map(|value| value.as_chunks::<8>()) {
+            Some(([bytes, files], _)) => Quota { bytes: limit(bytes), files: limit(files) },
+            _ => Quota::default(),
+        }
+    }
+
     /// Returns one of the limits.
     #[must_use]
     pub fn limit(&self, kind: QuotaKind) -> Option<u64> {

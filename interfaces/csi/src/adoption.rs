@@ -134,7 +134,7 @@ pub(crate) async fn adopt(
     for attempt in 1..=SIZE_ATTEMPTS_MAX {
         let enforced_quota = client.tree().usage(target.clone()).await?.usage.quota;
         let entry = client.tree().find(target.clone()).await?;
-        let recorded_quota = entry.map_or_default(|entry| label::recorded_quota(entry.extended()));
+        let recorded_quota = entry.map_or_default(|entry| Quota::of_volume(entry.extended()));
         quota = Quota {
             bytes: quota.bytes.max(enforced_quota.bytes).max(recorded_quota.bytes),
             files: enforced_quota.files.or(recorded_quota.files),

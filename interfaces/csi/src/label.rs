@@ -10,10 +10,6 @@ use dfs_core::wire::metadata::{AttributeChange, ExtendedAttributes, ExtendedChan
 pub(crate) const SOURCE_ATTRIBUTE: &str = "csi.source";
 /// Contains the id with which the volume was created.
 pub(crate) const LABEL_ATTRIBUTE: &str = "csi.volume";
-/// Contains the limits of bytes and of files, as big-endian `u64`s. The maximum means no limit.
-///
-/// The length is fixed, so a pod cannot prevent an expansion by filling up the attributes.
-const QUOTA_ATTRIBUTE: &str = "csi.quota";
 
 /// Returns the id that the volume at `directory` records.
 ///
@@ -43,16 +39,6 @@ pub(crate) fn identifies(id: &VolumeId, location: Origin, attributes: &ExtendedA
     }
 }
 
-/// Returns the limits that a volume records.
-pub(crate) fn recorded_quota(attributes: &ExtendedAttributes) -> Quota {
-    let limit = |bytes: &[u8; 8]| Some(u64::from_be_bytes(*bytes)).filter(|max| *max < u64::MAX);
-
-    match attributes.0.get(QUOTA_ATTRIBUTE).map(|value| value.as_chunks::<8>()) {
-        Some(([bytes, files], _)) => Quota { bytes: limit(bytes), files: limit(files) },
-        _ => Quota::default(),
-    }
-}
-
 /// Records a volume's limits. This does not enforce them.
 pub(crate) async fn record_quota(
     client: &Client,
@@ -60,7 +46,7 @@ pub(crate) async fn record_quota(
     quota: Quota,
 ) -> Result<(), ClientError> {
     let limits = [quota.bytes, quota.files].map(|limit| limit.unwrap_or(u64::MAX).to_be_bytes());
-    set_attribute(client, volume, QUOTA_ATTRIBUTE, limits.concat()).await
+    set_attribute(client, volume, Quota::VOLUME_ATTRIBUTE, limits.concat()).await
 }
 
 /// Sets one of the driver's attributes.

@@ -232,6 +232,12 @@ fn a_volume_that_is_restored_from_a_snapshot_has_its_quota() {
     kubelet.call(&delete_request(&copy));
     cluster.run(&["snapshot", "restore", "csi-restored", "all", "copy", "--yes"]).succeeds();
     wait_until("the volume has its quota", || has_quota("copy"));
+
+    // The controller would undo these changes too, so they are refused.
+    for size in ["1MiB", "none"] {
+        cluster.run(&["quota", "csi-restored/v", "--bytes", size]).fails(6, "Kubernetes volume");
+    }
+    cluster.run(&["quota", "csi-restored/v", "--bytes", "9MiB"]).succeeds();
 }
 
 /// A volume gets the requested quota and replication, and the group id of its first pod.

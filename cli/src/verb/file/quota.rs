@@ -12,7 +12,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::input::byte_limit;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::QuotaReport;
-use dfs_client::{ClientError, ErrorKind, FileName, Tree, World};
+use dfs_client::{ClientError, ErrorKind, FileName, Tree, World, volume};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{LimitChange, Quota, QuotaChange, QuotaInfo, QuotaKind};
@@ -119,6 +119,7 @@ impl QuotaArgs {
 
         let new_quota = match self.change() {
             Some(change) => {
+                volume::check_quota_change(tree, path.target(), change).await?;
                 let loss = tree.deletion_by_quota(path.target(), change).await?;
                 self.deletion.confirm(world, loss.as_slice()).await?;
 

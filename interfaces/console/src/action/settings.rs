@@ -113,6 +113,8 @@ pub async fn quota(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     form.submit("Save", ShellCommand::dfs("quota").path(path).optional("--bytes", bytes.given()))?;
 
     let change = QuotaChange { bytes: bytes.parse(byte_limit)?, files: LimitChange::Keep };
+    let check = dfs_client::volume::check_quota_change(tree, target.clone(), change).await;
+    check.map_err(|failure| bytes.refuse(failure))?;
     form.confirm_deletions(tree.deletion_by_quota(target.clone(), change).await?.as_slice())?;
     call.client.edits().quota(target, seen, change).await.map_err(|error| bytes.refuse(error))?;
     done(format_args!("the quota is now: {}", seen.changed(change)))

@@ -7,7 +7,6 @@ use crate::api::{Operation, Payload};
 use crate::body::ExpectedDigests;
 use crate::context::Context;
 use crate::guard::{BodyUse, Form, Query, RequestInput, check_version_2_use};
-use crate::host::Addressing;
 use crate::operation::{ENCRYPTION_HEADER, check_encryption};
 use crate::pool::PoolPermit;
 use crate::server::{Activity, Server};
@@ -32,7 +31,6 @@ pub(crate) struct Admission {
     connection: Arc<Activity>,
     input: Arc<RequestInput>,
     form: Option<Form>,
-    addressing: Addressing,
     /// The session token in the request, if any.
     token: Option<String>,
     /// True for a link with Signature Version 2.
@@ -61,14 +59,12 @@ pub(crate) struct AdmissionRecord {
 impl Admission {
     /// Creates the authentication and access hooks for one request, whose body is `input`.
     ///
-    /// `form` holds the fields of a POST form upload, and `addressing` says how the request names
-    /// its bucket.
+    /// `form` holds the fields of a POST form upload.
     pub(crate) fn new(
         server: &Arc<Server>,
         connection: Arc<Activity>,
         input: &Arc<RequestInput>,
         form: Option<Form>,
-        addressing: Addressing,
         head: &Parts,
     ) -> Admission {
         let server = Arc::clone(server);
@@ -78,16 +74,7 @@ impl Admission {
             None => session_token(head),
         };
         let is_version_2 = Query::of(&head.uri).is_version_2();
-        Admission {
-            server,
-            connection,
-            input,
-            form,
-            addressing,
-            token,
-            is_version_2,
-            record: Arc::default(),
-        }
+        Admission { server, connection, input, form, token, is_version_2, record: Arc::default() }
     }
 
     /// Returns the temporary key of the request's token, or else the stored key with this id.
@@ -191,9 +178,6 @@ impl Admission {
 
         // Tell the connection that its request was admitted, and whether it was signed.
         self.connection.admit(key.is_some());
-
-        // Refuse a host name that leaves it unclear which bucket is meant.
-        self.addressing.check(&context).await?;
 
         if self.is_version_2 {
             let bucket = request.s3_path().get_bucket_name().unwrap_or_default();

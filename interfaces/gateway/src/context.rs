@@ -35,13 +35,6 @@ pub(crate) struct CachedBucket {
     cached_at: Instant,
 }
 
-/// Whether there was a bucket with some name.
-#[derive(Clone)]
-pub(crate) struct CachedName {
-    is_bucket: bool,
-    cached_at: Instant,
-}
-
 impl Context {
     /// Creates the context of a request signed with `key`, or of an anonymous request.
     ///
@@ -193,27 +186,8 @@ impl Context {
         }
     }
 
-    /// Returns true if a bucket has this name. The result is cached for [`BUCKET_CACHE_TIME`].
-    pub(crate) async fn has_bucket(&self, name: &str) -> S3Result<bool> {
-        let names = &self.0.gateway.names;
-        if let Some(entry) = names.get(name)
-            && entry.cached_at.elapsed() < BUCKET_CACHE_TIME
-        {
-            return Ok(entry.is_bucket);
-        }
-
-        let is_bucket = match self.find_bucket(name).await {
-            Ok(_) => true,
-            Err(error) if *error.code() == S3ErrorCode::NoSuchBucket => false,
-            Err(error) => return Err(error),
-        };
-        names.insert(name.to_owned(), CachedName { is_bucket, cached_at: Instant::now() });
-        Ok(is_bucket)
-    }
-
-    /// Removes a bucket from the caches.
+    /// Removes a bucket from the cache.
     pub(crate) fn forget_bucket(&self, name: &str) {
-        self.0.gateway.names.remove(name);
         self.0.gateway.buckets.remove(name);
     }
 

@@ -5,7 +5,6 @@ use crate::admission::{Admission, AdmissionRecord};
 use crate::cors;
 use crate::guard::lenient::{self, CheckedTrailers, SignatureCheck, VerbatimHeaders};
 use crate::guard::{self, Form, Framing, Query, RequestInput, Version2Signature};
-use crate::host::Addressing;
 use crate::limit::UNSIGNED_PERMIT_TIME;
 use crate::operation::Operations;
 use crate::overload::slow_down;
@@ -145,8 +144,8 @@ struct Exchange {
 }
 
 impl Exchange {
-    /// Checks the `Host` header, and returns how the request names its bucket.
-    fn addressing(&self) -> S3Result<Addressing> {
+    /// Refuses a `Host` header that leaves it unclear which bucket is meant.
+    fn check_host(&self) -> S3Result<()> {
         self.server.gateway.domains.admit(&self.head.headers, self.server.tls.as_deref())
     }
 
@@ -163,8 +162,7 @@ impl Exchange {
     /// Answers a browser's CORS preflight (`OPTIONS`) request from the bucket's CORS rules.
     async fn preflight(&mut self) -> S3Result<HttpResponse> {
         self.record.admission.operation = Some("Preflight".to_owned());
-        let anonymous = self.server.context(None, &self.record.running.activity());
-        self.addressing()?.check(&anonymous).await?;
+        self.check_host()?;
 
         let mut response = HttpResponse::default();
         *response.headers_mut() = cors::preflight(&self.cors_rules().await?, &self.head.headers)?;
@@ -223,16 +221,10 @@ impl Exchange {
     /// A request with headers that s3s cannot parse takes two passes. The first only verifies the
     /// signature. The second runs the operation, with corrected headers and without the signature.
     async fn attempt(&mut self, framing: Framing, form: Option<&Form>) -> S3Result<HttpResponse> {
+        self.check_host()?;
         let connection = self.record.running.activity();
-        let addressing = self.addressing()?;
-        let admission = Admission::new(
-            &self.server,
-            connection,
-            &self.input,
-            form.cloned(),
-            addressing,
-            &self.head,
-        );
+        let admission =
+            Admission::new(&self.server, connection, &self.input, form.cloned(), &self.head);
         let settings = &match form {
             Some(_) => self.server.library.for_form(),
             None => self.server.library.for_request(&self.head),
@@ -392,15 +384,9 @@ impl Exchange {
 
     /// Verifies the signature of an STS request, if it has one, and executes the request.
     async fn execute_sts(&mut self) -> S3Result<HttpResponse> {
+        self.check_host()?;
         let connection = self.record.running.activity();
-        let admission = Admission::new(
-            &self.server,
-            connection,
-            &self.input,
-            None,
-            self.addressing()?,
-            &self.head,
-        );
+        let admission = Admission::new(&self.server, connection, &self.input, None, &self.head);
         let body = guard::read_sts(&mut self.head, &self.input).await?;
         let request = StsRequest::parse(&Query::of(&self.head.uri), &body)?;
 

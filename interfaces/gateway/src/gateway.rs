@@ -1,9 +1,9 @@
 //! The state that all threads of a gateway share: options, limits, caches and metrics.
 
 use crate::body::SpoolDirectory;
-use crate::context::{CachedBucket, CachedName};
+use crate::context::CachedBucket;
 use crate::health::HealthCheck;
-use crate::host::Domains;
+use crate::host::{Domains, machine_names};
 use crate::keys::KeyCache;
 use crate::limit::{CACHED_BUCKETS_MAX, CACHED_MD5S_MAX, PERMIT_WAIT, SIGNED_CHUNKS_BYTES_MAX};
 use crate::memory::GatewayMemory;
@@ -28,6 +28,8 @@ pub struct GatewayOptions {
     /// path. If the list is empty, the domain is `localhost`. Otherwise unlisted host names are
     /// refused.
     pub domains: Vec<String>,
+    /// The host in the gateway's public URL, if that is known. It may have a port.
+    pub public_host: Option<String>,
     /// The memory of all transfers together, in bytes.
     pub memory_bytes: u64,
     /// The maximum number of open connections.
@@ -38,7 +40,13 @@ impl Default for GatewayOptions {
     fn default() -> GatewayOptions {
         let region = "us-east-1".to_owned();
         let domains = Vec::new();
-        GatewayOptions { region, domains, memory_bytes: 512 << 20, connections_max: 5000 }
+        GatewayOptions {
+            region,
+            domains,
+            public_host: None,
+            memory_bytes: 512 << 20,
+            connections_max: 5000,
+        }
     }
 }
 
@@ -65,8 +73,6 @@ pub struct Gateway {
     /// The MD5s that were computed for s3cmd, by the digest in the ETag of each revision.
     pub(crate) computed_md5s: Cache<[u8; 16], u128>,
     pub(crate) buckets: Cache<String, CachedBucket>,
-    /// Says which beginnings of unknown host names are buckets.
-    pub(crate) names: Cache<String, CachedName>,
     /// Whether the cluster encrypts its disks, which never changes. Set by the first bucket lookup.
     pub(crate) is_encrypted: OnceLock<bool>,
     pub(crate) memory: GatewayMemory,
@@ -97,13 +103,15 @@ impl Gateway {
         let requests = Pool::new(options.connections_max, GatewayLimit::Requests);
         let anonymous_requests_max = requests.share_units(None);
 
+        let mut own_hosts = machine_names();
+        own_hosts.extend(options.public_host);
+
         Arc::new(Gateway {
             region: options.region,
-            domains: Domains::new(options.domains),
+            domains: Domains::new(options.domains, &own_hosts),
             keys: KeyCache::new(),
             computed_md5s: Cache::new(CACHED_MD5S_MAX),
             buckets: Cache::new(CACHED_BUCKETS_MAX),
-            names: Cache::new(CACHED_BUCKETS_MAX),
             is_encrypted: OnceLock::new(),
             memory: GatewayMemory::new(options.memory_bytes),
             spool: SpoolDirectory::new(),

@@ -1,9 +1,10 @@
 //! Finds a request's bucket in its host name or its path, and refuses ambiguous requests.
 //!
 //! A client can put the bucket in front of any host name. If the gateway does not know that domain,
-//! it would mistake the first component of the key for the bucket.
+//! it would mistake the first component of the key for the bucket. Nothing in a request shows which
+//! was meant, not even a Version 4 signature. So an unknown name is accepted only if it cannot be
+//! `BUCKET.DOMAIN`, whichever buckets exist.
 
-use crate::context::Context;
 use crate::tls::TlsCertificate;
 use dfs_core::wire::metadata::BucketName;
 use http::HeaderMap;
@@ -15,6 +16,8 @@ use std::sync::Arc;
 
 /// The domain that applies if the operator configured none.
 const DEFAULT_DOMAIN: &str = "localhost";
+/// Top-level domains that are never the whole host name of a gateway.
+const TOP_LEVEL_DOMAINS: [&str; 5] = ["com", "edu", "gov", "net", "org"];
 
 /// The domains under which buckets can be addressed as `BUCKET.DOMAIN`.
 #[derive(Clone)]
@@ -23,19 +26,18 @@ pub(crate) struct Domains {
     names: Arc<[String]>,
     /// True if the operator configured the names. The gateway then refuses unknown hosts.
     are_configured: bool,
+    /// Other names of the gateway itself, under which the path names the bucket.
+    own_names: Arc<[String]>,
 }
 
 /// How a request names its bucket, judging by its `Host` header.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Addressing {
+enum Addressing {
     /// The host is below a domain, and names this bucket.
     Host(String),
     /// The host is the gateway itself, so the path names the bucket.
     Path,
     /// The gateway does not know this host name.
-    ///
-    /// The path names the bucket, but [`Addressing::check`] refuses the request if the host seems
-    /// to name one too.
     Unknown(String),
 }
 
@@ -49,16 +51,69 @@ fn name_of(host: &str) -> String {
     name.trim_suffix('.').to_ascii_lowercase()
 }
 
+/// Returns true if a client could have formed this host name from a bucket and its endpoint.
+fn could_name_bucket(name: &str) -> bool {
+    // In Kubernetes, `SERVICE.NAMESPACE.svc` is a service, and no shorter name under `svc` is one.
+    let service = name.trim_suffix(".cluster.local").strip_suffix(".svc");
+    if service.is_some_and(|service| service.split('.').count() == 2) {
+        return false;
+    }
+
+    // Try each dot as the end of the bucket name, which can contain dots itself.
+    name.match_indices('.').any(|(dot, _)| {
+        name[..dot].parse::<BucketName>().is_ok() && !TOP_LEVEL_DOMAINS.contains(&&name[dot + 1..])
+    })
+}
+
+/// Returns the names of this machine, as far as its configuration files reveal them.
+pub(crate) fn machine_names() -> Vec<String> {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
+    host.map_or_default(|host| full_names(&host, &read("/etc/hosts"), &read("/etc/resolv.conf")))
+}
+
+/// Returns the names of the machine `host`, given the text of `/etc/hosts` and `/etc/resolv.conf`.
+fn full_names(host: &str, hosts_file: &str, resolver_file: &str) -> Vec<String> {
+    let words = |line: &str| -> Vec<String> {
+        line.split_once('#')
+            .map_or(line, |(text, _)| text)
+            .split_whitespace()
+            .map(name_of)
+            .collect()
+    };
+    let host = name_of(host);
+    let mut names = vec![host.clone()];
+
+    // Of the machine's aliases, take only those with a domain after its name. An operator may have
+    // added others for buckets.
+    let prefix = format!("{host}.");
+    for aliases in hosts_file.lines().map(words).filter(|aliases| aliases.contains(&host)) {
+        names.extend(aliases.into_iter().filter(|alias| alias.starts_with(&prefix)));
+    }
+
+    for line in resolver_file.lines().map(words) {
+        if let [keyword, domains @ ..] = &line[..]
+            && matches!(keyword.as_str(), "search" | "domain")
+        {
+            names.extend(domains.iter().map(|domain| format!("{prefix}{domain}")));
+        }
+    }
+    names
+}
+
 impl Domains {
     /// Creates the set from lower-case names without ports. An empty list means the default.
-    pub(crate) fn new(mut names: Vec<String>) -> Domains {
+    ///
+    /// `own_hosts` are other names of the gateway itself, and may have ports.
+    pub(crate) fn new(mut names: Vec<String>, own_hosts: &[String]) -> Domains {
         let are_configured = !names.is_empty();
         if !are_configured {
             names.push(DEFAULT_DOMAIN.to_owned());
         }
 
         names.sort_by_key(|domain| std::cmp::Reverse(domain.len()));
-        Domains { names: names.into(), are_configured }
+        let own_names = own_hosts.iter().map(|host| name_of(host)).collect();
+        Domains { names: names.into(), are_configured, own_names }
     }
 
     /// Decides from a `Host` header whether the host name or the path names the bucket.
@@ -91,36 +146,34 @@ impl Domains {
         )
     }
 
-    /// Classifies a request's host, and refuses an unknown one if domains are configured.
+    /// Refuses an unknown host that could name a bucket, and any other if domains are configured.
     ///
-    /// The names in the TLS certificate are accepted too. A host that matches only a wildcard stays
-    /// [`Addressing::Unknown`], because the wildcard could stand for a bucket.
-    pub(crate) fn admit(
-        &self,
-        headers: &HeaderMap,
-        tls: Option<&TlsCertificate>,
-    ) -> S3Result<Addressing> {
-        let name = match self.addressing_of(headers) {
-            Addressing::Unknown(name) => name,
-            addressing => return Ok(addressing),
-        };
-
-        // The host is under none of the domains. If the certificate names it exactly, it is the
-        // gateway itself, so the bucket is in the path.
+    /// The gateway's own names count as known, including those in its TLS certificate. A host that
+    /// matches only a wildcard must not look like a bucket's, because the wildcard could stand for
+    /// one.
+    pub(crate) fn admit(&self, headers: &HeaderMap, tls: Option<&TlsCertificate>) -> S3Result<()> {
+        let Addressing::Unknown(name) = self.addressing_of(headers) else { return Ok(()) };
         let certificate_names = tls.map_or_default(TlsCertificate::names);
-        if certificate_names.contains(&name) {
-            Ok(Addressing::Path)
-        } else if !self.are_configured
-            || name
-                .split_once('.')
-                .is_some_and(|(_, parent)| certificate_names.contains(&format!("*.{parent}")))
-        {
-            Ok(Addressing::Unknown(name))
-        } else {
+        if self.own_names.contains(&name) || certificate_names.contains(&name) {
+            return Ok(());
+        }
+
+        let matches_wildcard = name
+            .split_once('.')
+            .is_some_and(|(_, parent)| certificate_names.contains(&format!("*.{parent}")));
+        if self.are_configured && !matches_wildcard {
             Err(s3_error!(
                 InvalidRequest,
                 "the host {name} is not among the `domains` of this gateway"
             ))
+        } else if could_name_bucket(&name) {
+            Err(s3_error!(
+                InvalidRequest,
+                "the host {name} could name a bucket or this gateway; use path-style addresses \
+                 with its IP address, or ask the operator to add the gateway's name to `domains`"
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -146,33 +199,6 @@ impl Addressing {
             Addressing::Path | Addressing::Unknown(_) => None,
         }
     }
-
-    /// Refuses an unknown host name that could be meant as `BUCKET.DOMAIN`.
-    ///
-    /// The gateway would take the bucket from the path. A name counts if it starts with any
-    /// existing bucket, or if the rest of it starts with `s3`, as the domains of S3 services do.
-    pub(crate) async fn check(&self, context: &Context) -> S3Result<()> {
-        let Addressing::Unknown(name) = self else { return Ok(()) };
-
-        // Try each dot as the end of the bucket name, which can contain dots itself.
-        for (dot, _) in name.match_indices('.') {
-            let bucket = &name[..dot];
-            let domain = &name[dot + 1..];
-            let is_s3_domain = domain.split(['.', '-']).next() == Some("s3");
-            if bucket.parse::<BucketName>().is_ok()
-                && (is_s3_domain || context.has_bucket(bucket).await?)
-            {
-                return Err(s3_error!(
-                    InvalidRequest,
-                    "the host could name the bucket {bucket}, but neither {name} nor {domain} is \
-                     among the `domains` of this gateway; use path-style addresses with its IP \
-                     address, or ask the operator to set `domains`"
-                ));
-            }
-        }
-
-        Ok(())
-    }
 }
 
 impl S3Host for Domains {
@@ -192,7 +218,8 @@ mod tests {
 
     #[test]
     fn only_a_host_below_a_domain_names_a_bucket() {
-        let domains = Domains::new(vec!["example.com".to_owned(), "s3.example.com".to_owned()]);
+        let domains =
+            Domains::new(vec!["example.com".to_owned(), "s3.example.com".to_owned()], &[]);
         assert_eq!(
             domains.addressing("My.Photos.s3.example.com:9000"),
             Addressing::Host("my.photos".to_owned())
@@ -211,5 +238,46 @@ mod tests {
         for host in ["notexample.com", "gateway-1", "photos.10.0.0.1"] {
             assert_eq!(domains.addressing(host), Addressing::Unknown(host.to_owned()));
         }
+    }
+
+    #[test]
+    fn an_unknown_host_is_accepted_only_if_it_cannot_name_a_bucket() {
+        let domains = Domains::new(Vec::new(), &["files.example.de:8443".to_owned()]);
+        let is_accepted = |host: &str| {
+            let headers = HeaderMap::from_iter([(http::header::HOST, host.parse().unwrap())]);
+            domains.admit(&headers, None).is_ok()
+        };
+
+        for host in [
+            "gateway:9000",
+            "files.example.de",
+            "example.org",
+            "s3.example.org",
+            "s3.lan",
+            "dfs.storage.svc",
+            "dfs.storage.svc.cluster.local:9000",
+        ] {
+            assert!(is_accepted(host), "{host}");
+        }
+        for host in [
+            "photos.gateway:9000",
+            "photos.files.example.de",
+            "photos.example.org",
+            "my.photos.nas",
+            "photos.10.0.0.1",
+            "photos.dfs.storage.svc.cluster.local",
+        ] {
+            assert!(!is_accepted(host), "{host}");
+        }
+    }
+
+    #[test]
+    fn a_machine_knows_its_full_names() {
+        let hosts_file = "127.0.1.1 oak.example.org oak photos.oak # oak.old\n10.0.0.2 oak.other\n";
+        let resolver_file = "nameserver 10.0.0.1\nsearch lan Example.NET.\n";
+        assert_eq!(
+            full_names("Oak", hosts_file, resolver_file),
+            ["oak", "oak.example.org", "oak.lan", "oak.example.net"]
+        );
     }
 }

@@ -145,12 +145,15 @@ fn read_options(layers: &Layers) -> Result<GatewayOptions, SettingsError> {
         value.parse().filter(|max| CONNECTIONS.contains(max))
     })?;
 
+    let public_url: Option<Endpoint> = layers.optional("s3_url", Value::parse)?;
+
     let defaults = GatewayOptions::default();
     Ok(GatewayOptions {
         region: region.unwrap_or(defaults.region),
         domains: layers
             .optional("domains", |value| value.items(parse_domain))?
             .unwrap_or(defaults.domains),
+        public_host: public_url.map(|url| url.host().to_owned()),
         memory_bytes: memory.map_or(defaults.memory_bytes, |bytes| bytes.0),
         connections_max: connections.unwrap_or(defaults.connections_max),
     })

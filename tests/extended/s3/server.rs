@@ -199,14 +199,14 @@ fn a_bucket_in_front_of_an_unknown_domain_does_not_lead_to_the_bucket_that_the_k
     let put = |host: &str| s3.put("/misled/dump").header("host", host).body(host).send();
     s3.bucket("misled");
     s3.publish("misled/");
-    s3.bucket("with.dots");
-    s3.new_user("neighbour").bucket("of-neighbour");
 
-    // These hosts name no bucket, so the requests are path-style.
-    put("s3.example.test").succeeds();
-    put("gateway.example.test").succeeds();
+    // These hosts cannot name a bucket, so the requests are path-style.
+    put("s3.example.org").succeeds();
+    put("dfs.storage.svc.cluster.local").succeeds();
+    put("gateway").succeeds();
 
-    for host in ["with.dots.Example.test:9000", "of-neighbour.nas", "mistyped.s3.example.test"] {
+    // These could, although no such bucket exists.
+    for host in ["with.dots.Example.test:9000", "missing.nas", "mistyped.s3.example.test"] {
         assert!(put(host).fails(400, "InvalidRequest").text().contains("`domains`"));
         for request in [
             s3.delete("/misled/dump").presigned(60),
@@ -218,7 +218,7 @@ fn a_bucket_in_front_of_an_unknown_domain_does_not_lead_to_the_bucket_that_the_k
         }
     }
 
-    assert_eq!(s3.get("/misled/dump").send().text(), "gateway.example.test");
+    assert_eq!(s3.get("/misled/dump").send().text(), "gateway");
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_gateway_with_domains_also_serves_the_names_in_its_certificate() {
     openssl.args(
         "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=gateway".split(' '),
     );
-    openssl.args(["-addext", "subjectAltName=DNS:named.example.org,DNS:*.wild.example.org"]);
+    openssl.args(["-addext", "subjectAltName=DNS:named.example.org,DNS:*.example.net"]);
     openssl.args(["-keyout", &key, "-out", &certificate]);
     CommandResult::run(openssl).succeeds();
 
@@ -253,14 +253,8 @@ fn a_gateway_with_domains_also_serves_the_names_in_its_certificate() {
             .send_on(&mut connect_securely(&gateway.s3).0)
             .status
     };
-    // The certificate covers the first three hosts, but the third starts with the bucket's name, so
-    // it looks like a virtual-hosted request.
-    let hosts = [
-        "named.example.org",
-        "any.wild.example.org",
-        "named.wild.example.org",
-        "other.example.org",
-    ];
+    // The certificate covers the first three hosts, but the third could name a bucket.
+    let hosts = ["named.example.org", "s3.example.net", "missing.example.net", "s3.example.org"];
     assert_eq!(hosts.map(status), [200, 200, 400, 400]);
 }
 
@@ -361,7 +355,9 @@ fn the_health_check_fails_when_requests_would() {
     for node in ["storage-1", "storage-2"] {
         s3.cluster.launcher(&["kill", node]).succeeds();
     }
-    wait_until("writes are impossible", || check("/_health") == "too few storage nodes\n");
+    wait_until("writes are impossible", || {
+        check("/_health") == "too few storage or metadata nodes\n"
+    });
     wait_until("reads are possible", || check("/_health/read") == "ok\n");
 
     // The leader stays up, but loses its majority.

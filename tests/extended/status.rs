@@ -146,3 +146,18 @@ fn full_disks_are_called_full_and_the_advice_frees_space() {
             .eq([true, true])
     });
 }
+
+#[test]
+fn abandon_does_not_report_success_while_a_node_is_only_suspect() {
+    let cluster = fast_cluster(1, 1);
+    cluster.put("file", &bytes(300_000, 53));
+    cluster.run(&["settings", "set", "dead_after_ms=1h"]).succeeds();
+    cluster.launcher(&["kill", "storage-1"]).succeeds();
+    wait_until("the node is suspect", || {
+        cluster.json(&["nodes"])["storage"][0]["state"] == "suspect"
+    });
+
+    for option in ["--dry-run", "--yes"] {
+        cluster.run(&["abandon", "--all", option]).fails(6, "storage-1 is silent");
+    }
+}

@@ -13,8 +13,9 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::AbandonReport;
 use dfs_client::{Client, FileName, LostReference, NameBytes};
+use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::{
-    BlobReference, Health, ObjectVersion, ReferenceFate, ReferenceRole,
+    BlobReference, Health, NodeMode, ObjectVersion, ReferenceFate, ReferenceRole,
 };
 use dfs_transport::world::World;
 use std::collections::BTreeSet;
@@ -112,7 +113,10 @@ impl AbandonArgs {
         let mut refusals = 0;
         let prefix = path.prefix();
 
-        loop {
+        let undecided_node = loop {
+            // Ask before the search, because the search misses a node that dies while it runs.
+            let undecided_node = find_undecided_node(client).await?;
+
             let is_selected = |reference: &BlobReference| {
                 let matches_path = path.file() == Some(&reference.name)
                     || reference.name.as_bytes().starts_with(&prefix);
@@ -124,13 +128,14 @@ impl AbandonArgs {
             let losses = client.admin().lost_references(SEARCH_RESULTS_MAX, is_selected).await?;
 
             if losses.is_empty() {
-                break;
+                break undecided_node;
             }
             if handled_references.is_empty() && !self.json {
                 note(SALVAGE_FIRST);
             }
             if self.dry_run {
-                return losses.iter().try_for_each(|loss| self.show(loss, None));
+                losses.iter().try_for_each(|loss| self.show(loss, None))?;
+                return check_decided(undecided_node);
             }
 
             check_inventories(client).await?;
@@ -147,7 +152,7 @@ impl AbandonArgs {
                 }
                 handled_references.insert(loss.reference);
             }
-        }
+        };
 
         if refusals > 0 {
             let message = format!(
@@ -157,6 +162,8 @@ impl AbandonArgs {
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("start its node, or wait until the node is dead and not in maintenance"));
         }
+
+        check_decided(undecided_node)?;
 
         if handled_references.is_empty() {
             if !self.target.all {
@@ -207,6 +214,26 @@ fn question(losses: &[LostReference]) -> String {
         String::new()
     };
     format!("{lines}{remainder}give these up and delete the unlocked ones? [y/N] ")
+}
+
+/// Returns a storage node that is neither alive nor dead, unless it is in maintenance.
+async fn find_undecided_node(client: &Client) -> Result<Option<NodeName>, Failure> {
+    let nodes = client.admin().nodes().await?.storage;
+    let node = nodes.iter().find(|node| {
+        matches!(node.health, Health::Suspect | Health::Unknown)
+            && matches!(node.mode, NodeMode::Active | NodeMode::Draining)
+    });
+    Ok(node.map(|node| NodeName::storage(node.address.node)))
+}
+
+/// Fails if the search was incomplete, because it counted the replicas of a silent node.
+fn check_decided(undecided_node: Option<NodeName>) -> Result<(), Failure> {
+    let Some(node) = undecided_node else { return Ok(()) };
+    let message = format!(
+        "{node} is silent but not dead yet, so files whose last copies it holds were left out"
+    );
+    Err(Failure::new(FailureKind::Refused, message)
+        .hint("start the node, or wait until `dfs-cli nodes` shows it as dead; then try again"))
 }
 
 /// Fails while a storage node may still report replicas or parity whose records a recovery lost.

@@ -491,7 +491,9 @@ impl RaftHandle {
     /// Counts the voters that can commit now. Only the leader knows any.
     #[must_use]
     pub fn majority(&self) -> Majority {
-        Majority::without(&self.local.voter_infos(), |_| false)
+        // A leader whose disk hangs stays in office if no other member can take over.
+        let is_hung = |node| node == self.local.member().node && self.local.disk_hangs();
+        Majority::without(&self.local.voter_infos(), is_hung)
     }
 
     /// Returns the metadata nodes whose disks are nearly full according to their last reports.

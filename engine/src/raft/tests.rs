@@ -611,6 +611,30 @@ async fn a_leader_whose_store_hangs_reports_it_and_hands_over() {
 }
 
 #[tokio::test]
+async fn a_lone_leader_whose_store_hangs_has_no_majority() {
+    let cluster = Cluster::start(1).await;
+    let leader = cluster.leader().await;
+    let raft = cluster.node(leader.0);
+    let stores = &cluster.directories[&leader].stores;
+    let store = stores.store(&stores.names().unwrap()[0]);
+    wait_until("the leader can commit", || raft.majority().holds()).await;
+
+    store.hangs.store(true, Ordering::SeqCst);
+    let hang = async {
+        wait_until("the majority is lost", || {
+            // Check faster than the node does, which would take 20 s.
+            raft.local.network.machine.check_progress(Duration::from_secs(1));
+            !raft.majority().holds()
+        })
+        .await;
+        store.hangs.store(false, Ordering::SeqCst);
+    };
+    tokio::join!(hang, async { drop(raft.write(register(1)).await) });
+
+    wait_until("the majority is back", || raft.majority().holds()).await;
+}
+
+#[tokio::test]
 async fn a_disk_that_fails_ends_raft() {
     // This cluster only issues the certificate. Node 2 forms its own, on a simulated disk.
     let cluster = Cluster::start(1).await;

@@ -2,7 +2,7 @@
 //!
 //! - `/_health/live` succeeds while the process serves requests.
 //! - `/_health/read` also needs a metadata leader with a majority, and a storage node.
-//! - `/_health` also needs enough storage nodes for a write.
+//! - `/_health` also needs enough storage nodes for a write, and metadata nodes that can commit.
 
 use crate::exchange::plain;
 use crate::server::Server;
@@ -50,7 +50,7 @@ impl HealthCheck {
         let reason = match level {
             _ if level >= needed_level => return Some(plain(StatusCode::OK, "ok\n".to_owned())),
             None => "no metadata leader\n",
-            Some(_) => "too few storage nodes\n",
+            Some(_) => "too few storage or metadata nodes\n",
         };
         Some(plain(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned()))
     }

@@ -20,7 +20,7 @@ const HEALTH_REQUEST: &[u8] =
     b"GET /_health HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
 const HEALTHY: &[u8] = b"HTTP/1.1 200";
 /// The end of the response of a gateway that works. The cluster's own checks report the shortage.
-const LACKS_STORAGE: &[u8] = b"too few storage nodes\n";
+const LACKS_NODES: &[u8] = b"too few storage or metadata nodes\n";
 /// Maximum size of the response, in bytes.
 const RESPONSE_BYTES_MAX: u64 = 4096;
 
@@ -67,7 +67,7 @@ pub async fn check(
             // proof that the process responds.
             Ok(response)
                 if response.starts_with(HEALTHY)
-                    || response.ends_with(LACKS_STORAGE)
+                    || response.ends_with(LACKS_NODES)
                     || tls.is_some() =>
             {
                 Finding::ok("nodes", format_args!("{name} responds at {listen}"))

@@ -52,7 +52,7 @@ pub async fn check(world: &World, directory: &MachineDirectory) -> Result<(), Fa
         Some(problem) => Err(Failure::new(FailureKind::Unavailable, problem.text)),
         None if level < ServiceLevel::Writes => Err(Failure::new(
             FailureKind::Unavailable,
-            "too few storage nodes are online for a write",
+            "too few storage or metadata nodes are working for a write",
         )),
         None => Ok(()),
     }

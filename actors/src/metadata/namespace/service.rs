@@ -30,6 +30,8 @@ impl NamespaceServer {
             }
         }
 
-        Ok(if quorum.is_met(&targets) { ServiceLevel::Writes } else { level })
+        // A member that hangs or is catching up may still serve reads, but commits nothing.
+        let can_write = quorum.is_met(&targets) && self.raft.majority().holds();
+        Ok(if can_write { ServiceLevel::Writes } else { level })
     }
 }

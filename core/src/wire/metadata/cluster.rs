@@ -581,7 +581,7 @@ pub struct ShowService {}
 pub enum ServiceLevel {
     /// No storage node is online, so no data can be read or written.
     MetadataOnly,
-    /// Too few storage nodes are online for a write with the default replication.
+    /// Too few storage or metadata nodes work for a write with the default replication.
     Reads,
     /// Data can be read and written.
     Writes,

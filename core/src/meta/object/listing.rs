@@ -123,16 +123,12 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
         let is_first = |(name, _): &mut (NameBytes, InodeId)| {
             self.next_row.as_ref().is_none_or(|((_, row_name, _), _)| *name <= *row_name)
         };
-        let (name, version) = if let Some((name, id)) = self.next_name.take_if(is_first) {
-            let path_time = self.parent_path_time(&name)?;
-            let record = inodes::referred(self.view, id)?;
-            (name, FoundObject::current(self.view, id, record, path_time)?)
-        } else if let Some(((_, name, Reverse(number)), row)) = self.next_row.take() {
-            let is_latest = name != self.last_key;
-            (name, Some(FoundObject::of_row(self.view, (number, row), is_latest)?))
-        } else {
-            return Ok(None);
+        let Some((name, id)) = self.next_name.take_if(is_first) else {
+            return self.next_version_row();
         };
+        let path_time = self.parent_path_time(&name)?;
+        let record = inodes::referred(self.view, id)?;
+        let version = FoundObject::current(self.view, id, record, path_time)?;
 
         // Remember the key, so that its further versions are not reported as the latest.
         if version.is_some()
@@ -159,7 +155,23 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
             }
         }
 
-        Ok(self.next()?.map(|(name, version)| VisitedName::Present(name, version)))
+        // Skip a name that is no object, such as an unfinished file, if its key has older versions.
+        // If a page ended at that name, the next one would start after those versions.
+        let mut listed = self.next()?;
+        if let (Some((name, None)), Some(((_, row_name, _), _))) = (&listed, &self.next_row)
+            && name == row_name
+        {
+            listed = self.next_version_row()?;
+        }
+        Ok(listed.map(|(name, version)| VisitedName::Present(name, version)))
+    }
+
+    /// Returns the older version or delete marker that was read ahead, if any.
+    fn next_version_row(&mut self) -> Result<Listed<FoundObject>, StateError> {
+        let Some(((_, name, Reverse(number)), row)) = self.next_row.take() else { return Ok(None) };
+        let is_latest = name != self.last_key;
+        self.last_key = name.clone();
+        Ok(Some((name, Some(FoundObject::of_row(self.view, (number, row), is_latest)?))))
     }
 
     /// Returns when a directory above `name` was last moved. Caches the result for siblings.

@@ -150,3 +150,24 @@ fn level_4_has_no_unfinished_files() {
     commit.limit_level(FormatLevel::BASE);
     assert!(!*machine.send(commit).unwrap().is_unfinished);
 }
+
+#[test]
+fn no_page_ends_between_an_unfinished_file_and_the_older_versions_of_its_key() {
+    use crate::meta::record::EntryTarget;
+    use crate::meta::state::ENTRIES;
+    use crate::meta::table::Record;
+
+    let mut bucket = Bucket::versioned();
+    bucket.put("z", 1);
+    bucket.delete("z", None).unwrap();
+    let file = bucket.write_part(new_file("pics/z", Expect::Absent, 0));
+
+    // Make `z` the last name that a page may skip. Real files would take a log entry each.
+    for index in 1..crate::limit::PASSED_KEYS_MAX {
+        let key = ENTRIES.encode(&(bucket.id, format!("a-{index}").as_bytes().into()));
+        let value = EntryTarget::File(file.inode).to_bytes(FormatLevel::NEWEST);
+        bucket.machine.state.write([(key, Some(value))].into());
+    }
+
+    assert_eq!(bucket.versions(), ["z=-", "z=1"]);
+}

@@ -22,7 +22,8 @@ const BYTES_MAX: u64 = 64 << 20;
 /// Reads the pages of the revocation list. Returns no pages if the file does not exist.
 ///
 /// # Errors
-/// [`io::ErrorKind::InvalidData`] if the file is damaged, and the errors of the disk.
+/// [`io::ErrorKind::InvalidData`] if the file is damaged, [`io::ErrorKind::Unsupported`] if it has
+/// an unknown version, and the errors of the disk.
 pub fn load(disk: &dyn Disk) -> io::Result<Vec<SignedRevocations>> {
     read(disk, PATH)
 }
@@ -43,17 +44,27 @@ fn read<T: DeserializeOwned + Default>(disk: &dyn Disk, path: &str) -> io::Resul
 
     let mut bytes = vec![0; file.length()?.min(BYTES_MAX) as usize];
     file.read_at(0, &mut bytes)?;
-    decode(&bytes).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the file is damaged"))
+    decode(path, &bytes)
 }
 
-/// Decodes the file's content. Returns `None` if it is damaged or has an unknown version.
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    let (checksum, content) = bytes.split_first_chunk()?;
+/// Decodes the bytes of the file `path`.
+fn decode<T: DeserializeOwned>(path: &str, bytes: &[u8]) -> io::Result<T> {
+    let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the file is damaged");
+    let (checksum, content) = bytes.split_first_chunk().ok_or_else(damaged)?;
     if u32::from_le_bytes(*checksum) != crc32c(content) {
-        return None;
+        return Err(damaged());
     }
 
-    encoding::decode(content.strip_prefix(&[VERSION])?).ok()
+    match content.split_first().ok_or_else(damaged)? {
+        (&VERSION, rest) => encoding::decode(rest).map_err(|_| damaged()),
+        (version, _) => Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            format!(
+                "the file `{path}` has version {version}, which this build does not support; use \
+                 the build that wrote it"
+            ),
+        )),
+    }
 }
 
 /// Replaces the stored revocation list atomically and durably.
@@ -109,13 +120,18 @@ mod tests {
         for offset in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[offset] ^= 1;
-            assert_eq!(
-                (
-                    decode::<Vec<SignedRevocations>>(&damaged),
-                    decode::<Vec<SignedRevocations>>(&bytes[..offset])
-                ),
-                (None, None)
-            );
+            for bytes in [&damaged[..], &bytes[..offset]] {
+                let error = decode::<Vec<SignedRevocations>>(PATH, bytes).unwrap_err();
+                assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+            }
         }
+    }
+
+    #[test]
+    fn a_later_version_is_not_taken_for_damage() {
+        let content = [VERSION + 1, 0];
+        let bytes = [&crc32c(&content).to_le_bytes()[..], &content].concat();
+        let error = decode::<Vec<SignedRevocations>>(PATH, &bytes).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::Unsupported);
     }
 }

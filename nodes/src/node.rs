@@ -371,7 +371,7 @@ impl RoleOpener<'_> {
         };
 
         let revocations =
-            RevocationStore::open(scope.clone(), endpoint.clone(), backup_disk.clone()).await?;
+            RevocationStore::open(scope.clone(), endpoint.clone(), backup_disk.clone()).await??;
         let backups = BackupArguments {
             handle: BackupHandle::default(),
             scope: scope.clone(),

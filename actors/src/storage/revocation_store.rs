@@ -96,30 +96,36 @@ impl RevocationStore {
     /// leader's.
     ///
     /// # Errors
-    /// The node was killed.
+    /// The node was killed. The inner error says that the list or the roster has an unknown
+    /// version: the node must not start, because it would ignore that file and then replace it.
     pub async fn open(
         scope: Scope,
         endpoint: Endpoint,
         disk: Arc<dyn Disk>,
-    ) -> Result<RevocationStore, Killed> {
+    ) -> Result<io::Result<RevocationStore>, Killed> {
         let source_disk = disk.clone();
-        let earlier = scope
-            .blocking(move || revocation_file::load(&*source_disk))
-            .await?
-            .unwrap_or_else(|error| {
+        let load = move || match revocation_file::load_roster(&*source_disk) {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Err(error),
+            _ => revocation_file::load(&*source_disk),
+        };
+        let earlier = match scope.blocking(load).await? {
+            Ok(pages) => pages,
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => return Ok(Err(error)),
+            Err(error) => {
                 tracing::warn!(
                     %error,
                     "cannot read the saved revocation list; fetching it from the metadata leader"
                 );
                 Vec::new()
-            });
+            }
+        };
 
         for page in &earlier {
             endpoint.validator().revoke(&page.plain_entries());
         }
 
         let list = Mutex::new(LocalList { earlier, ..LocalList::default() });
-        Ok(RevocationStore { scope, endpoint, disk, list, heartbeat: Notify::new() })
+        Ok(Ok(RevocationStore { scope, endpoint, disk, list, heartbeat: Notify::new() }))
     }
 
     /// Records a heartbeat reply's Raft members and revocation count, and triggers a list update.

@@ -4,7 +4,8 @@
 //! backup that is behind needs no copy of the whole state. All limits are bytes on disk, in
 //! proportion to the snapshot's size.
 //!
-//! No entry from before a rise of the format level stays, because the next release cannot apply it.
+//! Entries from before a rise of the format level are purged as soon as a snapshot includes them.
+//! Nothing relies on that: every later release applies the entries of all levels from 4 on.
 
 use super::local_member::LocalMember;
 use super::log_store::LogStore;

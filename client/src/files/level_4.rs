@@ -64,7 +64,7 @@ pub(crate) fn needs_finalizing() -> ClientError {
 }
 
 impl ClientContext {
-    /// Sends a request. If its rights are refused as unknown, sends it with their broad form.
+    /// Sends a request. If level 4 refuses its rights, sends it with their broad form.
     pub(crate) async fn give_rights<R: GivesRights>(
         &self,
         request: &R,
@@ -81,7 +81,10 @@ impl ClientContext {
         let mut broad_request = request.clone();
         let mut narrow_rights = broad_request.rights();
         narrow_rights.retain(|(rights, _)| !rights.is_broad());
-        if narrow_rights.is_empty() {
+        // A later level knows all rights, so there the request has another fault.
+        if narrow_rights.is_empty()
+            || self.leader.request_level().await? >= FormatLevel::RELEASE_0_5
+        {
             return outcome;
         }
 

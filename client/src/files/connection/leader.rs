@@ -339,6 +339,12 @@ impl LeaderClient {
         self.time.last.lock().map_or_default(|reading| reading.level)
     }
 
+    /// Asks the leader for the cluster's format level.
+    pub(crate) async fn request_level(&self) -> Result<FormatLevel, ClientError> {
+        Box::pin(self.request_time()).await?;
+        Ok(self.level())
+    }
+
     /// Returns true if erasure coding is on.
     pub(crate) async fn is_coding(&self) -> Result<bool, ClientError> {
         let cache_entry = *self.coding.lock();

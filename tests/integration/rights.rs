@@ -216,6 +216,14 @@ fn a_user_with_add_fills_a_drop_box_and_one_without_history_sees_no_trash() {
     assert_eq!(run(clerk, "cat scans/tree/small").succeeds().stdout, "page");
     run(clerk, "rm scans/one").succeeds();
     run(clerk, "undelete scans/one").fails(DENIED, "`list-history`");
+
+    // `list-history` alone lists the trash, however the directory is written.
+    let auditor = &add_user(&cluster, "auditor");
+    run(admin, "grant scans --user auditor --allow list-history").succeeds();
+    for line in ["list --deleted scans", "list --deleted scans/"] {
+        assert!(run(auditor, line).succeeds().stdout.contains("scans/one"), "{line}");
+    }
+
     run(admin, "grant scans --user clerk --allow list,read,write").succeeds();
     run(clerk, "undelete scans/one").succeeds();
 

@@ -154,8 +154,8 @@ impl Access<'_> {
             return Ok(vec![prefix.clone()]);
         }
 
-        // Fall back to the directories further down on which the caller has `list`.
-        let mut prefixes = self.grant_paths()?.listable();
+        // Fall back to the directories further down on which the caller has `list` or `right`.
+        let mut prefixes = self.grant_paths()?.listable(right);
         if rights.has(Right::List) || !prefixes.iter().any(|listable| listable.starts_with(path)) {
             let missing = if rights.has(Right::List) { right } else { Right::List };
             return Err(self.deny(InodeId::ROOT, path, missing));

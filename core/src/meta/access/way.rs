@@ -7,7 +7,7 @@ use crate::limit::{DEPTH_MAX, SHORT_WAY_LEVELS_MAX, WAY_READS_MAX, WAY_READS_PER
 use crate::meta::inode::{grants, inodes, public_access};
 use crate::meta::record::Link;
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{EVERYONE, FileTarget, Principal, Right};
+use crate::model::{EVERYONE, FileTarget, Principal, Right, Rights};
 use crate::types::id::InodeId;
 use crate::types::name::NameBytes;
 use std::collections::BTreeMap;
@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 pub struct GrantPaths {
     /// The parent and the name of each directory except the root.
     links: BTreeMap<InodeId, Link>,
-    /// The directories whose grants allow the caller to list them.
-    listable: Vec<InodeId>,
+    /// The directories whose grants allow some kind of listing, with the rights of each grant.
+    listable: Vec<(InodeId, Rights)>,
 }
 
 /// The reads spent on finding the paths to the grants that one user (their author) created.
@@ -42,12 +42,14 @@ impl GrantPaths {
         children.map(|(id, link)| (NameBytes::concat(&[&link.component, b"/"]), *id)).collect()
     }
 
-    /// Returns the outermost directories that the caller may list.
+    /// Returns the outermost directories on which the caller has `list` or `right`.
     ///
     /// The result has their full paths in sorted order, each with a trailing slash.
-    pub fn listable(&self) -> Vec<NameBytes> {
+    pub fn listable(&self, right: Right) -> Vec<NameBytes> {
+        let grants =
+            self.listable.iter().filter(|(_, rights)| rights.has(Right::List) || rights.has(right));
         let mut prefixes: Vec<NameBytes> =
-            self.listable.iter().filter_map(|id| self.prefix_of(*id)).collect();
+            grants.filter_map(|(id, _)| self.prefix_of(*id)).collect();
         prefixes.sort();
         prefixes.dedup_by(|inner, outer| inner.starts_with(outer));
         prefixes
@@ -168,8 +170,8 @@ impl Access<'_> {
 
                 let rights =
                     public_access::effective_rights(self.view, directory, &principal, rights)?;
-                if rights.has(Right::List) {
-                    grant_paths.listable.push(directory);
+                if rights.has(Right::List) || rights.has(Right::ListHistory) {
+                    grant_paths.listable.push((directory, rights));
                 }
 
                 let mut reads = 1;

@@ -110,7 +110,9 @@ pub use cluster::query::{
 };
 pub use cluster::request::{RecordPause, RecordRequest, was_executed};
 pub use cluster::returned_lists::{RecordListReport, check_lists_returned, is_replaced_signer};
-pub use cluster::revocation::{CheckedRevokeKey, RecordRevocations, is_revoked, revocations};
+pub use cluster::revocation::{
+    CheckedRevokeKey, RecordRevocations, is_revoked, removed_members, revocations,
+};
 pub use cluster::storage_nodes::StorageNodes;
 pub use cluster::unlisted::{check_rights_confirmed, is_unconfirmed};
 pub use cluster::upgrade::{check_build, format_level};

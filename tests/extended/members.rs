@@ -1,6 +1,6 @@
 //! Tests how metadata nodes are replaced.
 
-use dfs_tests::cluster::{Cluster, bytes};
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
 
 /// Tests guarantee A67 (`docs/reference/guarantees.md`).
 #[test]
@@ -45,4 +45,22 @@ fn a_metadata_node_with_an_empty_disk_does_not_help_to_elect_one_that_was_behind
     cluster.launcher(&["up", "-d"]).succeeds();
     assert_eq!(cluster.names("").len(), 5);
     assert_eq!(cluster.get("file-4"), b"content");
+}
+
+/// Tests guarantee A52 (`docs/reference/guarantees.md`).
+#[test]
+fn a_cluster_stays_degraded_when_one_of_three_metadata_nodes_is_removed() {
+    let cluster = Cluster::start(3, 1);
+    let is_reported = || {
+        let status = cluster.json(&["status"]);
+        let problems = status["problems"].as_array().unwrap();
+        problems.iter().any(|problem| problem["kind"] == "majority_on_one_host")
+    };
+
+    cluster.launcher(&["stop", "metadata-3"]).succeeds();
+    wait_until("it is removed", || cluster.run(&["meta", "remove", "metadata-3"]).code == 0);
+    wait_until("the risk is reported", is_reported);
+
+    cluster.run(&["settings", "set", "warn_if_shrunk=0"]).succeeds();
+    assert!(!is_reported());
 }

@@ -82,18 +82,28 @@ pub fn disk_problems(disks: &[LiveDisk]) -> Vec<Problem> {
 
 /// Returns the problems of the metadata nodes as a group.
 ///
-/// `full_members` have nearly full disks. `storage` lists each storage node's address and host.
+/// `full_members` have nearly full disks. `removed` are former members that the cluster is still
+/// expected to replace. `storage` lists each storage node's address and host.
 #[must_use]
 pub fn member_problems(
     members: &[MetadataNodeInfo],
     full_members: &[NodeId],
+    removed: &[NodeId],
     storage: &[(IpAddr, &str)],
 ) -> Vec<Problem> {
+    let all_members: BTreeSet<NodeId> =
+        members.iter().map(|member| member.address.node).chain(removed.iter().copied()).collect();
+    let has_shrunk = all_members.len() as u64 >= MACHINES_MIN;
+
     let problems = [
         problem_with_nodes(full_members.iter().copied(), Problem::MetadataDisksFull),
         // With too few members, any failure loses the majority. With enough, check whether one host
         // runs too many of them.
         match members.len() as u64 {
+            // A notice would let the removal of a dead member improve the verdict.
+            ..MACHINES_MIN if has_shrunk => members
+                .first()
+                .map(|member| Problem::MajorityOnOneHost(member_host(member.address, storage))),
             count @ ..MACHINES_MIN => Some(Problem::FewMetadataNodes(count)),
             MACHINES_MIN.. => indispensable_host(members, storage).map(Problem::MajorityOnOneHost),
         },

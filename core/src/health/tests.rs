@@ -294,7 +294,7 @@ fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
     let problems = |machines: &[u8], storage: &[(u8, &str)]| {
         let storage: Vec<(IpAddr, &str)> =
             storage.iter().map(|(machine, host)| (at(1, *machine).address.ip(), *host)).collect();
-        member_problems(&members(machines), &[], &storage)
+        member_problems(&members(machines), &[], &[], &storage)
     };
     let three = [(1, "oak"), (2, "elm"), (3, "ash")];
     let on_oak = [Problem::MajorityOnOneHost("oak".to_owned())];
@@ -311,6 +311,17 @@ fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
     assert_eq!(problems(&[1, 1, 2], &three[..2]), [], "one of two hosts always has the majority");
     assert_eq!(problems(&[1, 1, 1], &[(1, "a"), (1, "b"), (1, "c")]), [], "a local cluster");
     assert_eq!(problems(&[1], &three), [Problem::FewMetadataNodes(1)]);
+}
+
+#[test]
+fn too_few_metadata_nodes_are_a_warning_if_there_have_been_enough() {
+    let pair = members(&[1, 2]);
+    let storage = [(pair[0].address.address.ip(), "oak")];
+    let problems = |removed: NodeId| member_problems(&pair, &[], &[removed], &storage);
+
+    assert_eq!(problems(NodeId(9)), [Problem::MajorityOnOneHost("oak".to_owned())]);
+    assert_eq!(problems(pair[1].address.node), [Problem::FewMetadataNodes(2)], "it is back");
+    assert_eq!(member_problems(&members(&[1, 2, 3]), &[], &[NodeId(9)], &storage), []);
 }
 
 #[test]

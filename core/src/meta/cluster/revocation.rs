@@ -16,7 +16,7 @@ use crate::meta::state::{RESERVED_REVOCATIONS, REVOCATIONS, REVOKED, Transaction
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::refusal::Refusal;
 use crate::model::{CredentialId, JoinRefusal, Privilege, Revoked, WithdrawalKind};
-use crate::types::id::KeyId;
+use crate::types::id::{KeyId, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// Revokes a key for an admin. Returns false if it was revoked before.
@@ -160,6 +160,16 @@ pub fn record(tx: &mut Transaction<'_>, command: &RecordRevocations) -> Result<u
 /// Fails if the state cannot be read.
 pub fn is_revoked(view: &dyn StateReader, revoked: &Revoked) -> Result<bool, StateError> {
     REVOKED.contains(view, revoked.clone())
+}
+
+/// Returns up to `limit` metadata nodes that were once removed. Some may have been added again.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn removed_members(view: &dyn StateReader, limit: usize) -> Result<Vec<NodeId>, StateError> {
+    let range = REVOKED.range(Revoked::Member(NodeId(0))..=Revoked::Member(NodeId(u64::MAX)));
+    let node_of = |entry| if let Revoked::Member(node) = entry { Some(node) } else { None };
+    Ok(range.keys(view, limit)?.into_iter().filter_map(node_of).collect())
 }
 
 /// Returns up to [`REVOCATIONS_PAGE_MAX`] entries, starting at position `first`.

@@ -74,6 +74,25 @@ pub fn depends_on_bytes(attribute: &str) -> bool {
     }
 }
 
+/// Like [`depends_on_bytes`], for an append or another edit that leaves the other bytes in place.
+///
+/// These bytes keep their encoding. And a size counts only if it is the file's own, unlike
+/// `shoe-size`.
+#[must_use]
+pub fn is_outdated_by_edit(attribute: &str) -> bool {
+    const SIZE_WORDS: [&str; 2] = ["length", "size"];
+    const FILE_WORDS: [&str; 3] = ["content", "file", "object"];
+
+    let Some(name) = attribute.strip_prefix(METADATA_ATTRIBUTE) else { return false };
+    let mut other_words = name.split(['-', '_', '.']).filter(|word| !SIZE_WORDS.contains(word));
+    let is_content_word = |word: &str| depends_on_bytes(&format!("{METADATA_ATTRIBUTE}{word}"));
+
+    depends_on_bytes(attribute)
+        && (name.starts_with("x-amz-")
+            || other_words.clone().all(|word| FILE_WORDS.contains(&word))
+            || other_words.any(is_content_word))
+}
+
 /// Identifies an object by its bucket and key.
 ///
 /// Requests fail with [`BucketRefusal::NoSuchBucket`] if the directory is not a bucket.

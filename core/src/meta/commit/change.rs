@@ -4,6 +4,7 @@ use super::checked::{CheckedCommit, CheckedUpload};
 use super::new_content::{NewContent, NewVersion};
 use super::new_file::{self, NewFile, NewPlace};
 use super::{extent_map, multipart, small_file, upload};
+use crate::format::FormatLevel;
 use crate::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX};
 use crate::meta::blob::completion;
 use crate::meta::inode::version::ContentChange;
@@ -16,7 +17,7 @@ use crate::meta::tree::{class, path};
 use crate::model::refusal::Refusal;
 use crate::model::{
     AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileTarget,
-    FileType, NewInode,
+    FileType, NewInode, depends_on_bytes, is_outdated_by_edit,
 };
 use crate::types::id::{InodeId, Revision};
 use crate::types::name::FileName;
@@ -259,7 +260,10 @@ fn edit(
     let has_new_revision =
         record.version().map(|version| version.commit) != previous.map(|previous| previous.commit);
     if has_new_revision {
-        facts::drop_outdated(&mut record.extended);
+        let is_edit =
+            commit.mode != CommitMode::Replace && tx.state.level >= FormatLevel::RELEASE_0_5;
+        let is_outdated = if is_edit { is_outdated_by_edit } else { depends_on_bytes };
+        facts::drop_outdated(&mut record.extended, is_outdated);
     }
     let only_finishes =
         finishes && !has_new_revision && commit.attributes == AttributeChange::default();

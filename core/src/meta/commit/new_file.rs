@@ -21,7 +21,7 @@ use crate::model::refusal::Refusal;
 use crate::model::{
     ACCESS_ACL, AttributeChange, BucketRefusal, CAPABILITY_ATTRIBUTE, CommitMode, Committed,
     Digests, ExtendedAttributes, FileAttributes, FileInfo, FilePath, FileType, MultipartId,
-    NewInode, NewObject, ObjectProperties, RemovalReason, Right, S3_ATTRIBUTES,
+    NewInode, NewObject, ObjectProperties, RemovalReason, Right, S3_ATTRIBUTES, depends_on_bytes,
 };
 use crate::placement::quorum::Redundancy;
 use crate::types::id::{InodeId, Revision};
@@ -219,7 +219,7 @@ impl<'c> NewFile<'c> {
             (None, Some(source)) => {
                 facts.extended = source.extended;
                 if !is_exact_copy {
-                    facts::drop_outdated(&mut facts.extended);
+                    facts::drop_outdated(&mut facts.extended, depends_on_bytes);
                 }
             }
             // An S3 copy keeps the source's mode, owner and non-S3 attributes. The S3 ones come

@@ -4,9 +4,11 @@
 //! has one name, and keeps it until it is deleted or replaced.
 
 use super::{description, fence, inodes, mark, usage};
+use crate::format::FormatLevel;
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, MarkedDirectories};
 use crate::meta::state::{BUCKET_MODES, BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::refusal::Refusal;
 use crate::model::{BucketInfo, BucketRefusal, FileMode, ObjectLock, Versioning};
 use crate::types::id::InodeId;
 
@@ -120,7 +122,8 @@ pub fn check_move(
 ) -> Result<(), MetadataError> {
     let bucket = versioned_above(tx, from)?;
     if bucket.is_none() {
-        return check_open(tx, to);
+        check_open(tx, to)?;
+        return check_moved_links(tx, moved, from, to);
     }
 
     let is_exempt = matches!(moved, EntryTarget::Directory(_))
@@ -128,6 +131,29 @@ pub fn check_move(
         && versioned_above(tx, to)? == bucket
         && usage::of_tree(&tx.state, moved.inode())?.files == 0;
     if is_exempt { Ok(()) } else { Err(BucketRefusal::Sealed.into()) }
+}
+
+/// Fails with [`Refusal::CrossesMark`] if a directory takes hard links into or out of a bucket.
+///
+/// [`mark::check_move`] lets a marked directory pass, but its links can be older than its mark.
+fn check_moved_links(
+    tx: &Transaction<'_>,
+    moved: EntryTarget,
+    from: InodeId,
+    to: InodeId,
+) -> Result<(), MetadataError> {
+    let EntryTarget::Directory(moved) = moved else { return Ok(()) };
+    let bucket_at = |directory| -> Result<Option<InodeId>, StateError> {
+        let bucket = among(&tx.state, &mark::above(&tx.state, directory)?)?;
+        Ok(bucket.map(|bucket| bucket.directory))
+    };
+
+    let is_refused = tx.state.level >= FormatLevel::RELEASE_0_5
+        && from != to
+        && usage::of_tree(&tx.state, moved)?.linked > 0
+        && bucket_at(from)? != bucket_at(to)?
+        && !fence::is_round_in(tx, from, to)?;
+    if is_refused { Err(Refusal::CrossesMark.into()) } else { Ok(()) }
 }
 
 /// Fails with [`BucketRefusal::Sealed`] if S3 semantics make a file immutable ("sealed").

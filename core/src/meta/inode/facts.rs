@@ -12,7 +12,7 @@ use crate::model::refusal::Refusal;
 use crate::model::{
     ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedAttributes,
     ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, ListEntry, PosixPermissions,
-    depends_on_bytes, is_security_label,
+    is_security_label,
 };
 use crate::types::id::InodeId;
 
@@ -296,8 +296,8 @@ pub fn change_extended(record: &mut InodeRecord, change: &ExtendedChange) -> Res
 }
 
 /// Drops the extended attributes that describe a file's content. Call it when the content changes.
-pub fn drop_outdated(extended: &mut ExtendedAttributes) {
-    extended.0.retain(|name, _| !depends_on_bytes(name));
+pub fn drop_outdated(extended: &mut ExtendedAttributes, is_outdated: fn(&str) -> bool) {
+    extended.0.retain(|name, _| !is_outdated(name));
     extended.0.remove(CAPABILITY_ATTRIBUTE);
 }
 

@@ -8,7 +8,7 @@ use crate::meta::cluster::{event, query};
 use crate::meta::inode::excess_trash::{self, TrashStep};
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{account, description, inodes, mark, quota, trash, usage};
+use crate::meta::inode::{account, description, inodes, mark, quota, trash, unfinished, usage};
 use crate::meta::record::{
     InodePlace, InodeRecord, MarkedDirectories, OldVersion, Retention, TrashItem, TrashKey,
     TrashOrigin, TrashRecord, VersionId, VersionRecord,
@@ -242,7 +242,8 @@ struct PurgeBatch {
 /// Selects the next trash items to purge.
 ///
 /// For an unprivileged caller, skips the items that it may not manage or that were removed too
-/// recently. Fails if only such recent items remain.
+/// recently. Fails if only such recent items remain. Always skips the old contents that S3 serves
+/// in place of an unfinished file, because a purge would not free them.
 fn select_for_purge(
     tx: &mut Transaction<'_>,
     request: &Purge,
@@ -254,13 +255,14 @@ fn select_for_purge(
     let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
     let after_ms = tx.cluster()?.settings.purge_after_ms;
 
-    // Count both kinds of skipped items, to bound the work of one log entry.
+    // Count each kind of skipped items, to bound the work of one log entry.
     let mut items = Vec::new();
     let mut is_full = false;
     let mut forbidden_items = 0;
     let mut young_items = 0;
+    let mut served_items = 0;
 
-    while young_items <= PURGE_PASSED_MAX
+    while young_items + served_items <= PURGE_PASSED_MAX
         && let Some((name, key)) = names.next(&tx.state)?
     {
         if !requester.is_privileged
@@ -277,6 +279,13 @@ fn select_for_purge(
 
         if !requester.is_privileged && whole_milliseconds(grace.age(key.at)) < after_ms {
             young_items += 1;
+            continue;
+        }
+
+        if let TrashItem::Version(id) = TRASH.referred(&tx.state, key)?.item
+            && unfinished::is_served(&tx.state, id)?
+        {
+            served_items += 1;
             continue;
         }
 

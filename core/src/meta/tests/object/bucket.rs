@@ -232,3 +232,37 @@ fn a_home_that_is_a_bucket_of_another_user_always_counts_for_one_of_them() {
         assert_eq!(account::of(&machine.state, shared).unwrap().unwrap().user, payer);
     }
 }
+
+#[test]
+fn a_marked_directory_takes_no_hard_link_into_or_out_of_a_bucket() {
+    let Bucket { mut machine, .. } = Bucket::new();
+    machine.as_admin(|machine| {
+        for (directory, other_name, target) in [("pics/d", "pics/b", "out"), ("e", "b", "pics/e")] {
+            let file = machine.upload(&format!("{directory}/a"), 1);
+            machine.link(file.inode, other_name).unwrap();
+            machine.grant(directory, user("alice"), "read").unwrap();
+            assert_eq!(machine.once(move_of(directory, target)), Err(Refusal::CrossesMark));
+        }
+        machine.once(move_of("pics/d", "pics/deeper/d")).unwrap();
+    });
+}
+
+#[test]
+fn an_append_keeps_the_encoding_and_unrelated_metadata() {
+    let kept = ["header.content-encoding", "meta.file", "meta.shoe-size"];
+    let dropped = ["meta.file-size", "meta.md5chksum", "meta.mtime", "meta.x-amz-iv"];
+    let attribute = |name: &str| format!("user.s3.{name}");
+
+    let mut bucket = Bucket::new();
+    let mut object = bucket.object("a", 1);
+    for name in kept.into_iter().chain(dropped) {
+        object.properties.extended.0.insert(attribute(name), b"1".to_vec());
+    }
+    let file = bucket.store(CommitTarget::Object(Box::new(object)), 10).unwrap().file;
+
+    let file = bucket.machine.as_admin(|machine| machine.send(write(&file, 10..12))).unwrap();
+    assert_eq!(Vec::from_iter(file.extended.0.keys().cloned()), kept.map(attribute));
+
+    let file = bucket.machine.as_admin(|machine| machine.send(rewrite(&file, 3))).unwrap();
+    assert!(!file.extended.0.contains_key(&attribute("header.content-encoding")));
+}

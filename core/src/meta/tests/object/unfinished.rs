@@ -171,3 +171,14 @@ fn no_page_ends_between_an_unfinished_file_and_the_older_versions_of_its_key() {
 
     assert_eq!(bucket.versions(), ["z=-", "z=1"]);
 }
+
+#[test]
+fn a_purge_leaves_the_old_contents_until_s3_no_longer_serves_them() {
+    let mut bucket = Bucket::new();
+    let old = bucket.put_old();
+    let file = bucket.write_part(rewrite(&old, 3));
+    assert_eq!(bucket.machine.as_admin(|machine| machine.purge("pics/")).files, 0);
+
+    bucket.finish(&file);
+    assert_eq!(bucket.machine.as_admin(|machine| machine.purge("pics/")).files, 1);
+}

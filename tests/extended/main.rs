@@ -26,6 +26,7 @@ mod metrics;
 mod mirror;
 mod mount;
 mod names;
+mod objects;
 mod operation;
 mod permissions;
 mod placement;

@@ -74,6 +74,8 @@ pub struct Rollback {
     /// The full paths of the directories that the snapshot lacks, but that stay because they are
     /// buckets, or have grants, a quota or snapshots.
     pub kept_directories: BTreeSet<NameBytes>,
+    /// The full paths of the files that a mount had not finished when the snapshot was taken.
+    pub unfinished_files: BTreeSet<NameBytes>,
 }
 
 /// The error for a rollback that did not restore all names.
@@ -632,6 +634,12 @@ impl RollbackRun {
                 let live = if let Some(ListEntry::File(file)) = live { Some(file) } else { None };
                 let step =
                     FileStep { name: FileName::new(join(&self.live_root, name))?, past, live };
+                let stays_finished =
+                    |live: &FileInfo| !*live.is_unfinished && has_same_bytes(live, &step.past);
+                if *step.past.is_unfinished && !step.live.as_ref().is_some_and(stays_finished) {
+                    self.report.unfinished_files.insert(NameBytes::from(&step.name));
+                }
+
                 if step.past.links == 1 {
                     return Ok(Some(step));
                 }
@@ -916,7 +924,9 @@ impl RollbackRun {
         // `past` is the file in the snapshot, and `live` the file that has its name now.
         let FileStep { name, past, live } = step;
         let live = live.filter(|live| self.may_reuse(live, &past));
-        let is_up_to_date = live.as_ref().is_some_and(|live| has_same_bytes(live, &past));
+        let is_up_to_date = live.as_ref().is_some_and(|live| {
+            has_same_bytes(live, &past) && (!*live.is_unfinished || *past.is_unfinished)
+        });
 
         // Keep the current file, or rewrite it in place. If neither works, replace it with a copy.
         let reused_file = match live {

@@ -10,6 +10,7 @@ mod bucket;
 mod mirror;
 mod node;
 mod snapshot;
+mod unfinished;
 
 pub use advice::{
     CHECK_CLUSTER, NEW_INVITATION, SET_CLOCK, TRY_SALVAGE, USE_CLUSTER_RELEASE, of_directory,
@@ -18,6 +19,7 @@ pub use advice::{
 pub use boundary::of_crossing;
 pub use mirror::of_mirror;
 pub use node::no_such_node;
+pub use unfinished::{FINISH_FILE, check_copy, check_finished};
 
 use crate::files::error::ClientError;
 use dfs_core::types::name::NameBytes;

@@ -7,12 +7,12 @@ use crate::command::remote_path::{accept_bucket, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind, of_crossing};
+use dfs_client::failure::{Failure, FailureKind, check_finished, of_crossing};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, ClientError};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::FileName;
-use dfs_core::wire::metadata::MovedName;
+use dfs_core::wire::metadata::{ListEntry, MovedName};
 use dfs_transfer::operand::{check_distinct, check_target};
 
 const EXAMPLES: &str = "\
@@ -116,6 +116,14 @@ impl MoveArgs {
         if source.is_directory() {
             // The name ends with a slash, so fail unless it is a directory.
             source.select(client).await?;
+        }
+
+        // Let the move report why the lookup has failed.
+        if let Ok(Some(ListEntry::File(file))) = client.tree().find(from.clone()).await {
+            for name in [from, to] {
+                check_finished(client, &file, name, "S3 would serve no object after the move")
+                    .await?;
+            }
         }
 
         let outcome = client.tree().move_name(from.clone(), to.clone()).await;

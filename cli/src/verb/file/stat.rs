@@ -14,7 +14,7 @@ use crate::view::output::print;
 use crate::view::table::labelled;
 use clap::Args;
 use dfs_client::Client;
-use dfs_client::failure::Failure;
+use dfs_client::failure::{FINISH_FILE, Failure};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::utc;
 use dfs_client::report::{
@@ -108,7 +108,11 @@ fn heading(file: &FileInfo) -> String {
         None => ("extents", file.extents.to_string()),
     };
 
-    labelled([
+    let state_line = file
+        .is_unfinished
+        .then(|| ("unfinished", format!("S3 serves the old contents or no object; {FINISH_FILE}")));
+
+    let lines = [
         ("name", file.name.to_string()),
         ("type", words::type_text(file.attributes.file_type)),
         ("inode", file.inode.to_string()),
@@ -125,7 +129,8 @@ fn heading(file: &FileInfo) -> String {
             posix_mode(&file.attributes, &file.extended)
                 .map_or("-".to_owned(), |mode| format!("{mode}{acl}")),
         ),
-    ])
+    ];
+    labelled(lines.into_iter().chain(state_line))
 }
 
 #[cfg(test)]

@@ -6,12 +6,12 @@ use crate::command::name_argument::{bucket_name, directory_name};
 use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
-use crate::view::table::Table;
+use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::BucketReport;
 use dfs_client::report::moment::utc;
-use dfs_client::{BucketDirectory, Client, FileName, audience};
+use dfs_client::{BucketDirectory, Client, ErrorKind, FileName, audience};
 use dfs_core::wire::metadata::{
     AcceptBucket, BucketAcl, BucketName, CreateBucket, FileMode, Versioning,
 };
@@ -36,7 +36,7 @@ Example:
   dfs-cli s3 bucket adopt photos --owner alice
 
 You need `manage` on the directory. Its files become objects without being modified. The owner \
-gets full access to it.";
+gets full access to it. No file in it may have a hard link outside of it.";
 
 const SET_EXAMPLES: &str = "\
 Example:
@@ -195,6 +195,8 @@ impl BucketArgs {
                         .await
                 }
                 BucketVerb::Adopt { bucket, deletion } => {
+                    check_links(client, &bucket.name).await?;
+
                     let owner = bucket.owner.as_deref();
                     let loss = client.deletion_by_bucket_owner(&bucket.name, owner).await?;
                     deletion.confirm(world, loss.as_slice()).await?;
@@ -240,6 +242,25 @@ impl NewBucketArgs {
         let owner = self.owner.clone();
         CreateBucket { name, owner, adopts: false, has_locking: false, acl: BucketAcl::new() }
     }
+}
+
+/// Fails if a file in the directory has a hard link outside of it.
+///
+/// Grants there would give access to an object, whatever the bucket's own settings say.
+async fn check_links(client: &Client, bucket: &BucketName) -> Result<(), Failure> {
+    let names = match client.tree().find_crossing_links(&bucket.directory()).await {
+        Ok(names) => names,
+        Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.into()),
+        // Let the adoption report a missing directory or a missing right.
+        Err(_) => return Ok(()),
+    };
+    let Some(first) = names.first() else { return Ok(()) };
+
+    let files = count(names.len() as u64, "file has", "files have");
+    let message = format!("{files} hard links outside {bucket}; the first is {first}");
+    Err(Failure::new(FailureKind::Refused, message).hint(
+        "replace these files with copies: the bucket's settings do not protect their other names",
+    ))
 }
 
 async fn create(client: &Client, request: CreateBucket) -> Result<(), Failure> {

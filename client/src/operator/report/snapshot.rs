@@ -94,6 +94,9 @@ pub struct RollbackReport {
     /// The directories that are not in the snapshot, but were kept because of their settings.
     #[schemars(with = "Vec<String>")]
     pub kept_directories: Vec<NameBytes>,
+    /// The files that were still being written when the snapshot was taken. S3 does not serve them.
+    #[schemars(with = "Vec<String>")]
+    pub unfinished_files: Vec<NameBytes>,
 }
 
 /// A name that could not be restored.
@@ -145,6 +148,7 @@ impl RollbackReport {
             not_restored: NEVER_RESTORED.to_vec(),
             missing_settings: missing_settings.collect(),
             kept_directories: rollback.kept_directories.iter().map(Into::into).collect(),
+            unfinished_files: rollback.unfinished_files.iter().cloned().collect(),
         }
     }
 
@@ -164,6 +168,12 @@ impl RollbackReport {
         for directory in &self.kept_directories {
             lines.push(format!(
                 "{directory} is not in the snapshot, but was kept because of its settings"
+            ));
+        }
+        for file in &self.unfinished_files {
+            lines.push(format!(
+                "{file} was unfinished when the snapshot was taken, and is unfinished again. S3 \
+                 does not serve it, and any object that S3 served then is not in the snapshot"
             ));
         }
 

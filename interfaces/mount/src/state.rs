@@ -47,7 +47,7 @@ pub use deferral::DeferredCommit;
 pub use draft::DraftName;
 pub use lifecycle::{Draft, DraftBase, DraftOrigin, Lifecycle, Naming, NewFile};
 pub use pending::{AcceptedWrite, Author, Reshaping, WritePosition};
-pub use space::{CreationRun, SpaceEstimate, SpaceLedger, SpaceReservation, is_scarce};
+pub use space::{CreationRun, SpaceEstimate, SpaceLedger, SpaceReservation, check_free, is_scarce};
 pub use steps::{
     Admission, BufferStatus, Placement, RefreshStep, ReshapeStep, StoreStep, WriteCall, WriteStep,
 };

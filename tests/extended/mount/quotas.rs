@@ -46,6 +46,17 @@ fn a_write_fails_itself_if_it_exceeds_a_quota() {
     );
 }
 
+#[test]
+fn fallocate_fails_if_the_space_is_not_there() {
+    needs!("fallocate");
+    Mounted::shared().run(
+        r#"mkdir q; $DFS quota $PREFIX/q --bytes 1MiB >/dev/null; full='Disk quota exceeded'
+        head -c 800K /dev/urandom >q/f; fallocate -l 900K q/f
+        fails "$full" fallocate -l 4M q/f; fails "$full" fallocate --keep-size -l 4M q/f
+        is 921600 stat -c %s q/f; fails 'No space left' fallocate -l 10T large"#,
+    );
+}
+
 /// A `write` that reaches a quota is cut short, and returns the number of bytes really written.
 #[test]
 fn a_large_write_stops_at_a_quota_and_its_count_is_true() {

@@ -37,7 +37,7 @@ fn fallocate_with_keep_size_succeeds_and_changes_nothing() {
     needs!("fallocate");
     Mounted::shared().run(
         r#"echo content >f; before=$(stat -c '%s %b %y %z' f)
-        fallocate --keep-size -l 1G f; is "$before" stat -c '%s %b %y %z' f; is content cat f
+        fallocate --keep-size -l 1M f; is "$before" stat -c '%s %b %y %z' f; is content cat f
         fails 'too large' fallocate --keep-size -o 4E -l 1 f; fails 'not supported' fallocate -z -l 1 f"#,
     );
 }

@@ -438,10 +438,15 @@ impl Filesystem for KernelRequests {
         // The kernel has asked to clear the bits that it knows. Another machine may have set more.
         let set_id = if request.uid() == Some(0) { SetId::Keep } else { SetId::Clear };
         self.serve_with_process(request, set_id, reply, async move |files| match mode.bits() {
-            // Extend the file, although this reserves no space. If we returned an error, the C
-            // library would fall back to writing a byte into each block.
-            0 => files.extend(handle_number(handle), offset + length).await,
-            libc::FALLOC_FL_KEEP_SIZE => files.check_size(handle_number(handle), offset + length),
+            // Only check that the space is free now. After `EOPNOTSUPP`, the C library would write a
+            // byte into each block, which reserves nothing either.
+            0 => {
+                files.check_space(handle_number(handle), offset..offset + length).await?;
+                files.extend(handle_number(handle), offset + length).await
+            }
+            libc::FALLOC_FL_KEEP_SIZE => {
+                files.check_space(handle_number(handle), offset..offset + length).await
+            }
             PUNCH_HOLE => files.punch_hole(handle_number(handle), offset..offset + length).await,
             _ => Err(Errno::OPNOTSUPP),
         });

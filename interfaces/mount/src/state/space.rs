@@ -7,8 +7,10 @@ use super::view::{CommitPlanner, Editor};
 use crate::limit::{AMPLE_SPACE, CACHE_TIME, SCARCE_SPACE};
 use dfs_client::InodeId;
 use dfs_core::types::time::FileTime;
-use dfs_core::wire::metadata::{QuotaAmount, QuotaKind, UploadTarget};
+use dfs_core::wire::metadata::{QuotaAmount, QuotaKind, Space, UploadTarget};
 use parking_lot::Mutex;
+use rustix::io::Errno;
+use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -66,6 +68,21 @@ fn add(sum: &mut QuotaAmount, amount: QuotaAmount) {
 /// Returns true if a quota with this free space is nearly full.
 pub fn is_scarce(free: QuotaAmount) -> bool {
     QuotaKind::ALL.into_iter().any(|kind| free.of(kind) < SCARCE_SPACE.of(kind))
+}
+
+/// Fails with `EDQUOT` or `ENOSPC` if `bytes` more do not fit into `space`.
+pub fn check_free(bytes: u64, space: &Space) -> Result<(), Errno> {
+    let is_limited_by_quota = space.nodes.is_none_or(|nodes| space.free_bytes < nodes.free_bytes);
+    // Nothing is free while too many storage nodes are offline. A write would wait for them.
+    let is_outage = !is_limited_by_quota && space.free_bytes == 0 && !space.are_nodes_full;
+
+    if bytes <= space.free_bytes || is_outage {
+        Ok(())
+    } else if is_limited_by_quota {
+        Err(Errno::DQUOT)
+    } else {
+        Err(Errno::NOSPC)
+    }
 }
 
 /// Returns true if changes may be deferred under a quota with this free space.
@@ -258,6 +275,14 @@ impl CommitPlanner<'_> {
         }
     }
 
+    /// Returns the least that filling the holes in `range` adds to the file's data.
+    pub fn missing_bytes(&self, range: Range<u64>) -> u64 {
+        let stored_bytes = self.base().map_or(0, |base| base.info.data_bytes);
+        let data_bytes = stored_bytes + self.pending.dirty().data_bytes();
+        let bytes_before_end = self.size().min(range.end).saturating_sub(range.start);
+        range.end - range.start - bytes_before_end.min(data_bytes)
+    }
+
     /// Returns the most that the pending changes and `bytes` more can add to a quota.
     fn needed_space(&self, bytes: u64) -> QuotaAmount {
         // A new version is charged with its whole size, and so is a nameless file that grows.
@@ -333,6 +358,7 @@ mod tests {
     use crate::state::tests::Creation;
     use crate::state::tests::{created, stored_file};
     use crate::state::{InodeState, WritePosition};
+    use dfs_core::wire::metadata::NodesSpace;
 
     /// Gives a file an estimate in which its quota allows this many more bytes and files.
     fn with_free_space(
@@ -374,6 +400,33 @@ mod tests {
         drop(first);
         assert_eq!(fits(&second), [true, false]);
         assert_eq!(fits(&with_free_space(second, 40, 0, &ledger)), [true, false]);
+    }
+
+    #[test]
+    fn an_allocation_fails_only_if_its_holes_certainly_do_not_fit() {
+        let mut state = created(Creation::Plain);
+        state.edit().handle_write(60..100, DirtyBytes::Spilled, WritePosition::Offset, FileTime(2));
+        let missing = [0..100, 60..100, 100..150].map(|range| state.plan().missing_bytes(range));
+        assert_eq!(missing, [60, 0, 50]);
+
+        for (free_bytes, free_on_nodes, are_nodes_full, expected) in [
+            (50, 90, false, Ok(())),
+            (49, 90, false, Err(Errno::DQUOT)),
+            (49, 49, false, Err(Errno::NOSPC)),
+            (0, 0, true, Err(Errno::NOSPC)),
+            (0, 0, false, Ok(())),
+        ] {
+            let space = Space {
+                total_bytes: 100,
+                free_bytes,
+                files: 1,
+                free_files: None,
+                are_nodes_full,
+                nodes: Some(NodesSpace { total_bytes: 100, free_bytes: free_on_nodes }),
+                is_partial: false,
+            };
+            assert_eq!(check_free(50, &space), expected, "{free_bytes} of {free_on_nodes}");
+        }
     }
 
     #[test]

@@ -144,8 +144,11 @@ impl CommitPlanner<'_> {
             return WriteStep::StoreEarlierChanges;
         }
 
+        // Mapped pages start no stream: no call may be left to report a refusal, and only buffered
+        // bytes can be saved locally.
+        let may_stream = can_buffer && write.admission == Admission::IfSpace;
         let starts_stream =
-            buffer.stream_limit.is_none() && can_buffer && self.stream(start).is_some();
+            buffer.stream_limit.is_none() && may_stream && self.stream(start).is_some();
         if starts_stream && !write.has_waited {
             return WriteStep::WaitForQueue;
         }
@@ -275,6 +278,8 @@ mod tests {
         let next = WriteCall { has_waited: true, ..next };
         assert!(placement(step(&state, next, NO_STREAM)).starts_stream);
         assert!(!placement(step(&state, next, STREAM)).starts_stream);
+        let mapped = WriteCall { admission: Admission::Always, ..next };
+        assert!(!placement(step(&state, mapped, NO_STREAM)).starts_stream);
 
         let short_stream = BufferStatus { stream_limit: Some(STREAM_BYTES_MIN), ..STREAM };
         for (write, buffer) in [(write_at(0), STREAM), (next, short_stream)] {

@@ -24,8 +24,8 @@ use dfs_client::mount_point::MountStatus;
 use dfs_client::{Client, Right, SubqueueId, World};
 use dfs_core::model::{EntryKind, IfExists};
 use dfs_core::wire::metadata::{
-    ActorInfo, CAPABILITY_ATTRIBUTE, ExtendedChange, FileAttributes, FileOwner, FileType, is_acl,
-    is_privileged_attribute,
+    ActorInfo, AttributeChange, CAPABILITY_ATTRIBUTE, ExtendedChange, FileAttributes, FileOwner,
+    FileType, is_acl, is_privileged_attribute,
 };
 use dfs_supervision::supervisor::GaveUp;
 use futures_util::FutureExt;
@@ -589,6 +589,8 @@ impl FileSystem {
             ..self.unadmitted_requester()?
         };
 
+        let removed_name = EntryName::new(directory.id, &name);
+        volume.writing.store_before_removal(&removed_name, self.caller.process).await?;
         self.change_names(
             async move { volume.writing.remove(&directory, &name, kind, requester).await },
         )
@@ -616,6 +618,9 @@ impl FileSystem {
             operation: Some(self.volume.writing.operation(self.caller)),
             ..self.requester()?
         };
+
+        let removed_name = EntryName::new(old_parent.id, &old_name);
+        volume.writing.store_before_removal(&removed_name, self.caller.process).await?;
 
         let _move = self.volume.names.begin_move(old_directory, new_directory).await;
         self.change_names(async move {
@@ -678,20 +683,28 @@ impl FileSystem {
         let creator = Caller { user: owner.user, group: owner.group, ..self.caller };
         self.volume.names.record_opener(&file.inode, creator, flags | libc::O_CREAT);
 
-        // Store an `O_EXCL` file at once, so that the cluster decides who created it first. In a
-        // versioned bucket, a placeholder already holds its name.
+        // Store or queue the name now. Otherwise another machine could give it to a file of its own,
+        // which would then get this handle's writes. A draft is never written in place, and with
+        // `O_EXCL` a placeholder already holds its name.
+        let writing = &self.volume.writing;
+        let is_exclusive = flags & libc::O_EXCL != 0;
         let durability =
             if flags & libc::O_DSYNC == 0 { Durability::Queued } else { Durability::Stored };
-        if flags & libc::O_EXCL != 0 {
-            if !file.inode.is_draft() {
-                self.volume.writing.store_exclusive(&file, durability).await?;
-            }
+        match (file.inode.is_draft(), is_exclusive) {
+            (true, true) => {}
+            (true, false) => writing.check_creation(&directory, &file.inode).await?,
+            (false, true) => writing.store_exclusive(&file, durability).await?,
+            (false, false) => writing.store_created(&file, durability).await?,
+        }
+
+        if is_exclusive {
             self.volume.reading.handle_name_won(&file.inode).await;
-        } else if self.volume.writing.deferred.may_defer_names(directory.id) {
-            // Queue the name now, so that the user's later changes do not pass it.
-            self.volume.writing.store_created(&file, durability).await?;
-        } else {
-            self.volume.writing.check_creation(&directory, &file.inode).await?;
+        } else if flags & libc::O_TRUNC != 0 && file.inode.size() > 0 {
+            // Another machine took the name after the lookup, so this call has opened its file.
+            let author = writing.begin_change(self.caller, self.requester()?.session);
+            let lock = writing.losses.lock_inode(&file.inode).await;
+            let attributes = AttributeChange::default();
+            Box::pin(writing.truncate(&file.inode, lock, 0, attributes, author)).await?;
         }
 
         self.volume.reading.handle_flags(&file.inode, flags).await;
@@ -770,7 +783,7 @@ impl FileSystem {
         self.volume.listings.open_directory(inode, self.caller).await
     }
 
-    /// Makes the names in a directory durable and visible: fsync(2).
+    /// Makes the names in a directory, and the writes below it, durable and visible: fsync(2).
     pub async fn synchronise_directory(&self, inode: InodeNumber) -> Result<(), Errno> {
         let directory = self.inode(inode).await?;
         let outcome = self.volume.writing.synchronise_directory(&directory).await;

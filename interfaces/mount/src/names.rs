@@ -183,19 +183,17 @@ impl Names {
 
     /// Checks whether another machine has taken a new file's name.
     ///
-    /// Returns true only if the file is new and its name is still free. Errors are ignored, because
-    /// the commit checks the name again.
-    pub async fn check_new_name(&self, inode: &Inode) -> bool {
+    /// Errors are ignored, because the commit checks the name again.
+    pub async fn check_new_name(&self, inode: &Inode) {
         let path = match inode.state.lock().lifecycle() {
             Lifecycle::New(new) if !new.is_exclusive => new.path.clone(),
-            _ => return false,
+            _ => return,
         };
 
-        // `is_taken` is `None` if the request failed.
         let asked_at = Instant::now();
-        let is_taken = self.context.leases.open(path).await.ok().map(|reply| reply.entry.is_some());
-        inode.state.lock().handle_name_checked(is_taken == Some(true), asked_at);
-        is_taken == Some(false)
+        let is_taken =
+            self.context.leases.open(path).await.is_ok_and(|reply| reply.entry.is_some());
+        inode.state.lock().handle_name_checked(is_taken, asked_at);
     }
 
     /// Expires the attributes of directories whose leases are recalled, also in the kernel.

@@ -15,6 +15,7 @@
 //! its [`WriteLock`](crate::inode::WriteLock) adds to them or stores them.
 
 mod attribute;
+mod barrier;
 mod copy;
 mod deferral;
 mod draft;

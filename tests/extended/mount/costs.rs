@@ -164,12 +164,11 @@ fn check_costs_of_small_files(first: &Mounted, options: &[&str]) -> Result<(), S
     const FILES: u64 = 20 * WRITERS;
     let second = first.mount_again(options);
 
-    // A file costs one log entry, and another whenever its writer is slow to close it.
+    // A file costs one log entry for its name and one for its data, unless both are deferred.
     let create =
         "for writer in {1..8}; do head -c 80K /dev/urandom | split -b 4K - $writer & done; wait";
     let creation = cost(first, || first.run(create));
-    let slow_closes = WRITERS * creation.expiries(CREATION_DELAY);
-    creation.check("entries to create", creation.entries, FILES + slow_closes)?;
+    creation.check("entries to create", creation.entries, 2 * FILES)?;
 
     // Whenever the cache expires, each writer may refresh the directory and its file.
     let refreshes = 2 * WRITERS * (1 + creation.expiries(CACHE_TIME));

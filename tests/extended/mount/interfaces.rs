@@ -163,7 +163,7 @@ fn the_trash_counts_stored_bytes_and_a_pipe_must_have_its_size() {
 }
 
 #[test]
-fn fsync_of_a_directory_stores_its_new_names() {
+fn fsync_of_a_directory_stores_the_open_files_below_it() {
     needs!("python3");
     let mounted = Mounted::shared();
     mounted.run_python(&mounted.mount_again(&[]), "extended/mount/interfaces/sync_directory.py");

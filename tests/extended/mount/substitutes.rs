@@ -14,7 +14,6 @@ fn a_waiting_program_gains_no_access_to_what_takes_the_name() {
     let mounted = Mounted::new(Cluster::shared(), &["--allow-other"]);
     let other = mounted.mount_again(&[]);
     mounted.run_python(&other, "extended/mount/substitutes/directories.py");
-    mounted.run_python(&other, "extended/mount/substitutes/files.py");
 }
 
 #[test]

@@ -313,18 +313,6 @@ impl Shown<'_> {
         Some((special_bits | u32::from(acl.permissions())).into())
     }
 
-    /// Returns true if an update only sets the owner with which a new file will be stored anyway.
-    pub fn repeats_new_owner(&self, update: AttributeUpdate) -> bool {
-        let is_repeated = |owner: FileOwner| {
-            let chown =
-                AttributeChange { owner: Some(owner), clears_set_id: true, ..Default::default() };
-            self.complete_update(update, owner) == chown
-        };
-        self.lifecycle.is_new()
-            && !self.has_set_id()
-            && self.attributes().owner.is_some_and(is_repeated)
-    }
-
     /// Converts an update to an attribute change in which any new owner has both user and group.
     ///
     /// A missing user or group comes from the cached owner, or else from `default_owner`.

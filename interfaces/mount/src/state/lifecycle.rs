@@ -22,7 +22,7 @@ use std::sync::Arc;
 pub enum Lifecycle {
     /// A directory. Directories are stored or queued as soon as they are created.
     Directory,
-    /// A file that was created in this mount. Its first commit creates the name in the cluster.
+    /// A file that a call is creating. That call's commit creates the name in the cluster.
     New(NewFile),
     /// A file that is not stored and has no name. It is stored only to free memory, or to be
     /// linked.

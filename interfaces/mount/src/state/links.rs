@@ -32,6 +32,11 @@ impl Links {
         self.count == 0
     }
 
+    /// Returns true if a file has several names.
+    pub fn has_several(&self) -> bool {
+        self.count > 1
+    }
+
     /// Returns true if the cluster did not have the inode at the last request.
     pub fn is_gone(&self) -> bool {
         self.is_gone

@@ -27,9 +27,8 @@ impl<'a> CommitPlanner<'a> {
 
     /// Returns true if a program relies on the pending changes that `error` has prevented.
     pub fn has_accepted_changes(&self, error: Errno) -> bool {
-        // `symlink`, `mknod` and an exclusive `open` are still waiting, and return the error.
-        let is_awaited = !self.attributes.is_regular()
-            || matches!(self.lifecycle, Lifecycle::New(NewFile { is_exclusive: true, .. }));
+        // The call that creates a file is still waiting, and returns the error.
+        let is_awaited = !self.attributes.is_regular() || self.lifecycle.is_new();
         let is_refused_empty = matches!(error, Errno::EXIST | Errno::DQUOT) && self.size() == 0;
 
         !is_awaited && !is_refused_empty

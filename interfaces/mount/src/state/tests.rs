@@ -78,7 +78,8 @@ pub(super) fn created(creation: Creation) -> InodeState {
 #[test]
 fn a_creation_whose_call_gets_the_error_loses_nothing() {
     assert!(!created(Creation::Exclusive).plan().has_accepted_changes(Errno::ACCESS));
-    assert!(created(Creation::Plain).plan().has_accepted_changes(Errno::ACCESS));
+    assert!(!created(Creation::Plain).plan().has_accepted_changes(Errno::ACCESS));
+    assert!(stored_file().0.plan().has_accepted_changes(Errno::ACCESS));
 }
 
 /// The page cache becomes stale if a lookup finds another commit or no file, but not after a merge.

@@ -77,16 +77,6 @@ impl Writing {
             inode.state.lock().edit().resize_file(file.writer, size);
         }
 
-        // Run as root, SQLite gives each new journal the owner that it already has. Skip the two
-        // commits, unless another machine has created the same name.
-        let changes_nothing =
-            size.is_none() && inode.state.lock().shown().repeats_new_owner(update);
-        if changes_nothing && self.names.check_new_name(inode).await {
-            let mut state = inode.state.lock();
-            state.edit().handle_attributes(AttributeChange::default(), self.context.now());
-            return Ok(());
-        }
-
         // Store a new file before the check, because that can lead to another machine's file.
         let must_store = match size {
             Some(_) => user.is_some() && inode.is_local() && inode.is_shared(),

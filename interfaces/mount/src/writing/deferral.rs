@@ -5,7 +5,7 @@
 //!
 //! | | by default | with write-back |
 //! |---|---|---|
-//! | may be deferred | the content and attributes of a new file that is open | any change |
+//! | may be deferred | the name, content and attributes of a new file that is open | any change |
 //! | an exclusive create waits | always | never |
 //! | a subqueue belongs to | a thread, and the files that it creates | a user |
 //! | `close` waits for | its file | nothing |
@@ -98,7 +98,7 @@ impl DeferredChanges {
     }
 
     /// Returns true if changes of the names in a directory may be deferred.
-    pub fn may_defer_names(&self, directory: InodeId) -> bool {
+    fn may_defer_names(&self, directory: InodeId) -> bool {
         self.context.writes_back() && self.context.queue.is_delegated(directory)
     }
 

@@ -2,7 +2,7 @@
 
 use super::{Durability, Requester, Writing};
 use crate::entry_name::EntryName;
-use crate::error::{WriteBackError, errno};
+use crate::error::WriteBackError;
 use crate::inode::Inode;
 use crate::interface::{CloseKind, HandleNumber};
 use crate::kernel::OpenFile;
@@ -27,9 +27,8 @@ enum StoreCause {
 impl Writing {
     /// Creates a file in the mount. It reaches the cluster with its first commit.
     ///
-    /// In a versioned bucket, that commit waits for `close`. So `O_EXCL` takes the name here.
-    ///
-    /// `O_TRUNC` is ignored, because the preceding lookup found no file.
+    /// The caller makes that commit before it replies. In a versioned bucket, the commit waits for
+    /// `close` instead. So `O_EXCL` takes the name here.
     pub async fn create(
         &self,
         parent: &Inode,
@@ -120,7 +119,7 @@ impl Writing {
         file
     }
 
-    /// Commits a new file at once if it may exceed a quota, so that `open` reports the error.
+    /// Commits a new draft at once if it may exceed a quota, so that `open` reports the error.
     pub async fn check_creation(&self, directory: &Inode, inode: &Arc<Inode>) -> Result<(), Errno> {
         let estimate = self.space.space_in(directory).await?;
         let lock = self.losses.lock_inode(inode).await;
@@ -168,24 +167,6 @@ impl Writing {
 
         file.inode.state.lock().deferral.set_created_at(Some(Instant::now()));
         Ok(())
-    }
-
-    /// Stores a directory's new files and its queued changes, for `fsync` on the directory.
-    ///
-    /// New versions in a versioned bucket are skipped: only their own `fsync` or `close` publishes
-    /// them.
-    pub async fn synchronise_directory(&self, directory: &Inode) -> Result<(), Errno> {
-        for name in self.names.live.new_files(directory.id) {
-            let Some(inode) = self.names.live.named(&EntryName::new(directory.id, name)) else {
-                continue;
-            };
-            let lock = self.losses.lock_inode(&inode).await;
-            if inode.state.lock().lifecycle().is_new() {
-                drop(self.write_back.store(&inode, lock).await?);
-            }
-        }
-
-        self.context.queue.settle(directory.id).await.map_err(errno)
     }
 
     /// Makes all changes to a file visible, for `close`. Without write-back, they are durable.

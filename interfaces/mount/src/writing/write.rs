@@ -204,13 +204,6 @@ impl Writing {
     ) -> Result<(), Errno> {
         check_size(size)?;
 
-        // Many programs truncate a file that they have just created. Skip the commit, unless
-        // another machine has created the same name.
-        let changes_nothing = size == 0 && attributes.mode.is_none() && inode.size() == 0;
-        if changes_nothing && self.names.check_new_name(inode).await {
-            return Ok(());
-        }
-
         self.reshape(inode, lock, Reshaping::Truncate(size, attributes), author).await
     }
 

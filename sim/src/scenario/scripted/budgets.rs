@@ -26,7 +26,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("budget-synced-writes", 3, 3, synced_writes)
             .shows("A small synced write takes one log entry, and one sync on each disk."),
         scripted("budget-sqlite-undelegated", 1, 1, sqlite_undelegated)
-            .shows("A transaction of SQLite takes four log entries, even without a delegation."),
+            .shows("A transaction of SQLite takes six log entries without a delegation."),
         scripted("budget-slow-disk", 1, 3, slow_disk).shows(
             "Synced writes do not wait for a slow disk, yet get all replicas without repair.",
         ),

@@ -5,7 +5,8 @@ use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, Pause, Unplug};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Leader, Metadata, User};
 use crate::workload::mount::Call::{
-    Close, Open, Read, ReadFile, Rename, Sync, Unlink, Write, WriteFile,
+    Close, Link, MakeDirectory, Open, Read, ReadFile, RemoveDirectory, Rename, Sync, Unlink, Write,
+    WriteFile,
 };
 use crate::workload::mount::{Access, LockCall, Program};
 use dfs_mount::Errno;
@@ -45,9 +46,12 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("created-exclusively", 1, 3, created_exclusively).shows(
             "Only one mount at a time creates a name with O_EXCL, even if it writes nothing.",
         ),
-        scripted("log-created-twice", 1, 3, log_created_twice).shows(
-            "Two mounts that create the same log append to one file, if their users may write it.",
-        ),
+        scripted("log-created-twice", 1, 3, log_created_twice)
+            .shows("Two mounts that create the same log at once append to one file."),
+        scripted("new-file-replaced", 1, 3, new_file_replaced)
+            .shows("The writes to a new file never land in another file that takes its name."),
+        scripted("lock-file-hands-over", 1, 3, lock_file_hands_over)
+            .shows("The next holder of a lock file reads what the last one wrote to an open file."),
         scripted("late-lock", 3, 3, late_lock).shows(
             "A request for a lock that was interrupted or arrives late leaves no lock behind.",
         ),
@@ -396,31 +400,58 @@ async fn created_exclusively(stage: &Stage<'_>) {
     }
 }
 
-/// Two mounts that create the same log append to one file, if the second user may write it.
+/// Two mounts that create the same log at once append to one file.
 async fn log_created_twice(stage: &Stage<'_>) {
     let [mut first, mut second] = stage.start_programs().await;
+    let open = || [Open(1, "log".into(), Access::APPEND)];
     let append = |text: &'static str| [Write(1, 0, text.into()), Close(1)];
-    let owner = 1000;
-    let stranger = 1001;
-    first.set_user(owner);
 
-    // The first user creates each file, so the stranger's append must be refused.
-    for (name, user, text) in [("log", owner, "first second"), ("private", stranger, "first ")] {
-        second.set_user(user);
-        for program in [&mut first, &mut second] {
-            stage.execute(program, [Open(1, name.into(), Access::APPEND)]).await;
-        }
+    tokio::join!(biased; stage.execute(&mut first, open()), stage.execute(&mut second, open()));
+    stage.execute(&mut first, append("first ")).await;
+    stage.execute(&mut second, append("second")).await;
 
-        stage.execute(&mut first, append("first ")).await;
-        if user == owner {
-            stage.execute(&mut second, append("second")).await;
-        } else {
-            stage.expect_error(&mut second, append("second"), Errno::ACCESS).await;
-        }
+    for program in [&mut first, &mut second] {
+        stage.expect_text(program, ReadFile("log".into()), "first second").await;
+    }
+}
 
-        for program in [&mut first, &mut second] {
-            stage.expect_text(program, ReadFile(name.into()), text).await;
-        }
+/// A new file has its name once `open` returns, so its writes never land in another file.
+async fn new_file_replaced(stage: &Stage<'_>) {
+    let [mut writer, mut rival] = stage.start_programs().await;
+
+    for (name, access) in
+        [("cut", Access::REWRITE), ("plain", Access::CREATE), ("log", Access::APPEND)]
+    {
+        stage.execute(&mut rival, [WriteFile("source".into(), "precious".into())]).await;
+        stage
+            .execute(&mut writer, [Open(1, name.into(), access), Write(1, 0, "junk".into())])
+            .await;
+
+        stage.expect_error(&mut rival, [Link("source".into(), name.into())], Errno::EXIST).await;
+        stage.execute(&mut rival, [Rename("source".into(), name.into())]).await;
+        stage.execute(&mut writer, [Close(1)]).await;
+        stage.expect_text(&mut rival, ReadFile(name.into()), "precious").await;
+    }
+}
+
+/// Each way to release a lock file stores the holder's writes to descriptor 1, which stays open.
+async fn lock_file_hands_over(stage: &Stage<'_>) {
+    let [mut holder, mut rival] = open_twice(stage).await;
+    let create = || vec![Open(2, "lock".into(), Access::EXCLUSIVE), Close(2)];
+    let mut old_text = "old";
+
+    for (lock, unlock, text) in [
+        (vec![MakeDirectory("d-lock".into())], RemoveDirectory("d-lock".into()), "one"),
+        (create(), Unlink("lock".into()), "two"),
+        (create(), Rename("lock".into(), "released".into()), "six"),
+        (create(), Unlink("lock".into()), "ten"),
+    ] {
+        stage.execute(&mut holder, lock).await;
+        stage.expect_text(&mut holder, Read(1, 0..100), old_text).await;
+        stage.execute(&mut holder, [Write(1, 0, text.into()), unlock]).await;
+
+        old_text = text;
+        std::mem::swap(&mut holder, &mut rival);
     }
 }
 

@@ -111,7 +111,8 @@ async fn outlasts_outage(stage: &Stage<'_>) {
 /// Checks that full metadata disks make a mount refuse new writes, but keep the buffered ones.
 async fn meets_full_metadata(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
-    stage.call(&mut tree, MountA, [WriteFile("/conf".into(), "old".into())]).await;
+    let files = [WriteFile("/conf".into(), "old".into()), WriteFile("/log".into(), "".into())];
+    stage.call(&mut tree, MountA, files).await;
 
     stage.inject(FullDisk, AllMetadata).await;
     stage.wait(OUTAGE).await;

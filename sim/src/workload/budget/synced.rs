@@ -60,8 +60,9 @@ impl BudgetTest<'_> {
         let work = sqlite::insert_with_journal(&thread, TRANSACTIONS).boxed_local();
         let cost = self.meter.measure("SQLite without a delegation", work).await?;
 
-        // Three syncs and the removal of the journal. The first locks are not cached.
-        self.meter.expect_within(&cost, Budget::writing(TRANSACTIONS, 6.0, 4.0).plus(40));
+        // Three syncs, and the journal's creation, owner and removal. The first locks are not
+        // cached.
+        self.meter.expect_within(&cost, Budget::writing(TRANSACTIONS, 8.0, 6.0).plus(40));
         self.unmount(&[mount]).await;
         Ok(())
     }

@@ -1,4 +1,4 @@
-"""Checks that `fsync` of a directory stores the name of a new, open file."""
+"""Checks that `fsync` of a directory stores the open files below it."""
 
 import errno
 import os
@@ -12,6 +12,11 @@ os.write(file, b"bytes")
 directory = os.open(FIRST / "d", os.O_RDONLY)
 os.fsync(directory)
 assert_fails(errno.ENOTEMPTY, os.rmdir, SECOND / "d")
+
+# Writes to an existing file are stored too, at any depth.
+os.pwrite(file, b"B", 0)
+os.fsync(os.open(FIRST, os.O_RDONLY))
+assert_equal((SECOND / "d/new").read_bytes(), b"Bytes")
 
 # The file can have the largest extended attribute that Linux allows.
 value = b"x" * 65536

@@ -75,7 +75,7 @@ pub use admin::mirror::{
     SourceVersions, TargetOptions,
 };
 pub use admin::references::{AppliedReplication, KeptCopies, ReferenceListing};
-pub use admin::restoring::{EarlierOperation, Restoration, RestoreScope};
+pub use admin::restoring::{EarlierOperation, Restoration, RestoreScope, TrashTally};
 pub use admin::rollback::{IncompleteRollback, Rollback, RollbackRequest};
 pub use admin::selection::Selection;
 pub use admin::setting_edit::SettingEdits;
@@ -104,7 +104,7 @@ pub use files::transfer::download::{
 };
 pub use files::transfer::memory::{MemoryPool, TransferMemory};
 pub use files::transfer::progress::{AlreadyStored, Progress};
-pub use files::transfer::upload::{Resume, StageRequest, UploadRequest};
+pub use files::transfer::upload::{ParentCheck, Resume, StageRequest, UploadRequest};
 pub use files::tree::Tree;
 pub use files::tree::listing::{ListedName, Listing, SnapshotCheck};
 pub use files::tree::snapshot::{SnapshotError, Snapshots};

@@ -3,7 +3,7 @@
 use dfs_client::failure::FailureKind;
 use dfs_client::{Client, FileName};
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileOwner, ListEntry};
-use dfs_tests::cluster::{Cluster, CommandResult, bytes, wait_until};
+use dfs_tests::cluster::{Cluster, CommandResult, add_user, bytes, wait_until};
 use dfs_tests::fault::flip_bits;
 use dfs_tests::metrics::metrics;
 use dfs_tests::s3::S3;
@@ -586,4 +586,66 @@ fn syncs_in_both_directions_stop_comparing_equal_files() {
 
     user.run("sync tree dfs:both-ways").succeeds();
     assert_eq!(sync_both_ways(), sync_both_ways());
+}
+
+#[test]
+fn a_swapped_source_with_fixed_times_is_copied() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    for name in ["live", "next"] {
+        user.write(&format!("{name}/version"), name);
+        user.set_time(&format!("{name}/version"), 1000);
+        user.run(&format!("put -r {name} swapped/{name}")).succeeds();
+    }
+    let routes =
+        ["live dfs:swapped/up", "dfs:swapped/live dfs:swapped/in", "dfs:swapped/live down"];
+    for route in routes {
+        user.changes(route);
+    }
+
+    for (from, to) in [("live", "old"), ("next", "live")] {
+        fs::rename(user.path(from), user.path(to)).unwrap();
+        user.run(&format!("mv swapped/{from} swapped/{to}")).succeeds();
+    }
+    assert_eq!(routes.map(|route| user.changes(route)), ["copy version"; 3]);
+}
+
+#[test]
+fn a_directory_that_the_user_cannot_see_is_not_deleted() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    let client_file = add_user(&cluster, "half-blind");
+    let sync = || {
+        user.run(&format!("sync --delete dfs:half-seen copy --cluster {}", client_file.display()))
+    };
+    for name in ["a/kept", "a/gone", "b/file"] {
+        cluster.put(&format!("half-seen/{name}"), b"x");
+    }
+    for name in ["a", "b"] {
+        user.run(&format!("grant half-seen/{name} --user half-blind --allow list,read")).succeeds();
+    }
+    assert!(sync().succeeds().stderr.contains("covered only the part"));
+
+    // A deletion counts where the user sees the whole directory.
+    user.run("rm half-seen/a/gone").succeeds();
+    sync().succeeds();
+    assert!(!user.path("copy/a/gone").exists());
+
+    user.run("revoke half-seen/b --user half-blind").succeeds();
+    sync().fails(11, "2 paths were not deleted");
+    assert_eq!(user.read("copy/b/file"), "x");
+}
+
+#[tokio::test]
+async fn a_sync_does_not_create_a_moved_directory_again() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    user.write("source/private/old", "x");
+    user.run("sync source dfs:moved-below").succeeds();
+    user.write("source/private/new", "x");
+
+    let rename = || drop(user.run("mv moved-below/private moved-below/other").succeeds());
+    let results = disturbed_sync(&user, "source", "dfs:moved-below", rename).await.unwrap();
+    assert!(results.starts_with("private/new Err"), "{results}");
+    assert!(cluster.names("moved-below/private/").is_empty());
 }

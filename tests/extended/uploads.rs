@@ -161,3 +161,17 @@ fn an_upload_continues_while_a_node_hangs() {
     result.succeeds();
     assert!(cluster.get("a22") == content);
 }
+
+#[test]
+fn an_upload_fails_if_its_directory_is_moved() {
+    let cluster = Cluster::shared();
+    let scratch = cluster.scratch();
+    let file = scratch.path().join("source");
+    std::fs::write(&file, bytes(CHUNKS * CHUNK, 17)).unwrap();
+    cluster.run(&["mkdir", "moving-parent"]).succeeds();
+
+    let rename = || drop(cluster.run(&["mv", "moving-parent", "moved-parent"]).succeeds());
+    upload_with_pause(&cluster, &file, "moving-parent/sub/file", |_| rename())
+        .fails(3, "its directory was moved or removed");
+    assert!(cluster.names("moving-parent/").is_empty());
+}

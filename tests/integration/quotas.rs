@@ -135,3 +135,18 @@ async fn a_chunk_that_is_written_with_the_token_of_a_finished_upload_is_deleted(
     tokio::time::timeout(3 * TIMEOUT, deletion).await.expect("the chunk is deleted");
     assert!(writer.held(0).await.is_some());
 }
+
+#[test]
+fn undelete_warns_if_a_quota_may_have_freed_part_of_a_removal() {
+    let cluster = Cluster::shared();
+    cluster.put("tight-trash/d/file", &bytes(900 * KIB, 1));
+    let warns = || {
+        run(&cluster, "rm -r tight-trash/d --yes").succeeds();
+        run(&cluster, "undelete -r tight-trash/d").succeeds().stderr.contains("may be missing")
+    };
+
+    run(&cluster, "mkdir tight-trash/kept").succeeds();
+    assert!(!warns());
+    run(&cluster, "quota tight-trash --bytes 1MiB --yes").succeeds();
+    assert!(warns());
+}

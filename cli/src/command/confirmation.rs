@@ -1,5 +1,6 @@
 //! Asks the user before a command destroys data.
 
+use crate::view::output::note;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_transport::world::World;
 use std::io::{self, IsTerminal, Write};
@@ -29,6 +30,34 @@ pub async fn confirmed(world: &World, question: String) -> Result<bool, Failure>
     answer.map_err(|cause| {
         Failure::new(FailureKind::Usage, format_args!("cannot read the answer: {cause}"))
     })
+}
+
+/// Asks about `shown`, and asks again while the command would then affect something else.
+///
+/// After each yes, `find_change` looks again. It returns the new state if the answer does not
+/// cover it.
+pub async fn confirmed_as_shown<T>(
+    world: &World,
+    shown: T,
+    question: impl Fn(&T) -> String,
+    find_change: impl AsyncFn(&T) -> Result<Option<T>, Failure>,
+) -> Result<bool, Failure> {
+    ask_until_current(shown, async |shown| confirmed(world, question(shown)).await, find_change)
+        .await
+}
+
+/// Implements [`confirmed_as_shown`].
+async fn ask_until_current<T>(
+    mut shown: T,
+    ask_user: impl AsyncFn(&T) -> Result<bool, Failure>,
+    find_change: impl AsyncFn(&T) -> Result<Option<T>, Failure>,
+) -> Result<bool, Failure> {
+    while ask_user(&shown).await? {
+        let Some(current) = find_change(&shown).await? else { return Ok(true) };
+        note("the files changed while the command waited for your answer");
+        shown = current;
+    }
+    Ok(false)
 }
 
 /// Prints a question, waits for the answer, and returns true if it is yes.
@@ -68,6 +97,16 @@ mod tests {
         });
 
         assert!(answered.unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_yes_covers_only_the_files_that_were_shown() {
+        // There is one file at the first question, and there are two afterwards.
+        let find_change = async |shown: &u64| Ok((*shown != 2).then_some(2));
+
+        let accepts_one = async |files: &u64| Ok(*files == 1);
+        assert_eq!(ask_until_current(1, accepts_one, find_change).await, Ok(false));
+        assert_eq!(ask_until_current(1, async |_| Ok(true), find_change).await, Ok(true));
     }
 
     #[test]

@@ -285,6 +285,9 @@ impl SharedProgress {
                     "deleted the directory {name} with {files}, because it is now a file"
                 ));
             }
+            Event::PartlyHidden(source) => {
+                self.warn(format_args!("covered only the part of {source} that you may list"))
+            }
             Event::TooManyHardLinks(limit) => self
                 .warn(format_args!("more than {limit} files have hard links; some became copies")),
             Event::Done(_) | Event::Unchanged(_) | Event::Spared(_) | Event::Omitted(_) => {}

@@ -273,7 +273,20 @@ pub struct TreeView<'a> {
     pub is_upload: bool,
 }
 
+/// Says that the file system of a downloaded file does not keep permissions.
+pub fn too_open_warning(path: &Path) -> String {
+    format!(
+        "warning: {} is more permissive than its source, because its file system has fixed \
+         permissions",
+        NameBytes::from(path.as_os_str())
+    )
+}
+
 impl SaveObserver for TreeView<'_> {
+    fn too_open(&self, path: &Path) {
+        self.progress.warn(format_args!("{}", too_open_warning(path)));
+    }
+
     fn resuming(&self, file: &FileInfo, bytes: u64) {
         if !self.progress.is_quiet() {
             note_resuming(file, bytes);

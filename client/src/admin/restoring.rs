@@ -6,6 +6,8 @@
 mod parents;
 mod trash;
 
+pub use trash::TrashTally;
+
 use super::former_access::PinnedName;
 use super::joining::Joining;
 use crate::files::commit::{Preserve, Replace};
@@ -81,6 +83,8 @@ pub struct Restoration {
     ///
     /// Files have no creation time, so new files cannot be told from those changed in place.
     pub changed: Vec<NameBytes>,
+    /// True if a quota or full disks may have freed other files of the same deletions.
+    pub may_be_incomplete: bool,
     /// Number of files and directories that could not be restored.
     pub failed: u64,
     /// Why the first of them failed, unless that error stopped the whole run.
@@ -580,6 +584,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                 continue;
             }
             last_name = name;
+            self.report.may_be_incomplete |= item.certain_ms == Some(0);
 
             let latest_item = item.number;
             if let RestoreScope::AsOf(_) = scope {

@@ -2,7 +2,9 @@
 
 mod editing;
 
-use crate::files::change::writer::{Destination, FileMerge, MergePriority, SourceUpload};
+use crate::files::change::writer::{
+    Destination, FileMerge, MergePriority, PinnedParent, SourceUpload,
+};
 use crate::files::cluster::{ClusterFile, ClusterFileStore};
 use crate::files::commit::Replace;
 use crate::files::connection::ClientContext;
@@ -19,7 +21,7 @@ use crate::files::settings::ClientSettings;
 use crate::files::source::sparse::{LocalCopy, SparseLayout};
 use crate::files::source::{FileSource, ReaderSource, Source};
 use crate::files::transfer::download::{self, DownloadRequest, FileReader, FileRevision};
-use crate::files::transfer::upload::{StageRequest, Stager, UploadRequest};
+use crate::files::transfer::upload::{ParentCheck, StageRequest, Stager, UploadRequest};
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::Snapshots;
 use dfs_core::limit::{CLIENT_IN_FLIGHT_BYTES, EDITED_FILE_BYTES_MAX, HOLES_MAX};
@@ -30,8 +32,8 @@ use dfs_core::types::range::FileSpan;
 use dfs_core::types::time::WallTime;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{
-    CheckUpload, FileInfo, FileTarget, GatewayRequests, GroupPage, ListEntry, NewInode, NewObject,
-    OpenedEntry, ReportOverload, Signer, UploadTarget,
+    CheckUpload, FileInfo, FilePath, FileTarget, GatewayRequests, GroupPage, ListEntry, NewInode,
+    NewObject, OpenedEntry, Parents, ReportOverload, Signer, UploadTarget,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
@@ -385,10 +387,21 @@ impl Client {
         mut source: impl Source,
         request: UploadRequest<'_>,
     ) -> Result<FileInfo, ClientError> {
+        let mut path = FilePath::from(request.name.clone());
+        let mut parent = None;
+        match request.parent {
+            ParentCheck::Nothing => {}
+            ParentCheck::Exists => path.parents = Parents::Existing,
+            ParentCheck::Unmoved => {
+                parent = Box::pin(PinnedParent::find(&self.tree, &request.name)).await?
+            }
+        }
+
         let new_inode = NewInode { replication: request.replication, ..request.attributes.into() };
         let destination = Destination::name(
             &self.tree,
-            request.name.clone().into(),
+            path,
+            parent,
             request.replace,
             new_inode,
             request.preserve,

@@ -14,9 +14,9 @@ use crate::files::source::sparse::SparseLayout;
 use crate::files::transfer::download::{list_all, list_page};
 use dfs_core::lease::delegation::SubqueueId;
 use dfs_core::limit::LOCATE_PAGE_MAX;
-use dfs_core::model::NameMatch;
+use dfs_core::model::{NameMatch, Right};
 use dfs_core::types::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision, SessionId};
-use dfs_core::types::name::NameBytes;
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::range::FileSpan;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::Request;
@@ -236,6 +236,22 @@ impl Tree {
     ) -> Result<FoundEntry, ClientError> {
         let request = FindEntry { target: target.into() };
         self.client.ask_by_path(&request, Subject::File(&request.target)).await
+    }
+
+    /// Returns true if a listing of `prefix` may omit names that this client cannot see.
+    ///
+    /// Without `list` on its directory, a listing shows only the subtrees with a grant.
+    pub async fn is_partly_hidden(&self, prefix: &[u8]) -> Result<bool, ClientError> {
+        let directory = match prefix.iter().rposition(|byte| *byte == b'/') {
+            Some(slash) => FileName::new(&prefix[..slash])?.into(),
+            None => FileTarget::Inode(InodeId::ROOT),
+        };
+
+        match self.find_with_rights(directory).await {
+            Ok(reply) => Ok(!reply.rights.has(Right::List)),
+            Err(error) if error.kind() == ErrorKind::Denied => Ok(true),
+            Err(error) => Err(error),
+        }
     }
 
     /// Looks up a file or directory, and also returns a small file's chunk locations.

@@ -41,7 +41,7 @@ pub struct FileNode {
     pub attributes: FileAttributes,
     /// Number of hard links to the file, including links outside the tree.
     pub links: u64,
-    /// The ctime, which no program can set back.
+    /// The ctime, which no program can set back. A source also counts [moves](crate::moves).
     pub changed: FileTime,
     /// True if the file is in a cluster that cannot supply its data.
     pub is_lost: bool,
@@ -257,6 +257,11 @@ impl FileNode {
         self.attributes.file_type == FileType::Regular && self.changed > copy.changed
     }
 
+    /// Returns the metadata of a file in a cluster.
+    pub fn info(&self) -> Option<&FileInfo> {
+        if let Origin::Stored(file) = &self.origin { Some(file) } else { None }
+    }
+
     pub fn identity(&self) -> FileIdentity {
         match &self.origin {
             Origin::Local(inode, _) => FileIdentity::Local(*inode),
@@ -270,4 +275,9 @@ pub fn parent(path: &NameBytes) -> &[u8] {
     let name = path.without_slash();
     let end = name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
     &name[..end]
+}
+
+/// Returns true if a part of `file` was overwritten in place, which no upload does.
+pub fn is_edited(file: &FileInfo) -> bool {
+    file.blob.is_none() && file.stored_bytes > file.data_bytes
 }

@@ -11,6 +11,7 @@ mod contents;
 mod entry;
 mod exclusion;
 mod local;
+mod moves;
 mod observer;
 pub mod operand;
 mod overlap;

@@ -1,13 +1,19 @@
 //! The events and progress that a transfer reports to its caller.
 
+use crate::side::Side;
 use dfs_client::failure::Failure;
 use dfs_client::report::Omissions;
 use dfs_client::{FileInfo, FileName, InodeId, LostRange, NameBytes, Progress};
+use std::path::Path;
 
 /// Observes the downloads of a [`Saver`](crate::Saver). The default methods do nothing.
 pub trait SaveObserver {
     /// Called when a download resumes after the first `bytes` of `file`.
     fn resuming(&self, _file: &FileInfo, _bytes: u64) {}
+
+    /// Called for the first file that is more open than its source, because its file system has
+    /// fixed permissions.
+    fn too_open(&self, _path: &Path) {}
 
     /// Called before a local copy is compared with `file`. Returns a progress receiver.
     fn checking(&self, _file: &FileInfo) -> Box<dyn Progress> {
@@ -56,6 +62,8 @@ pub enum Event<'a> {
     Omitted(Omissions),
     /// A file from the source replaced this directory, which contained this many files.
     ReplacedDirectory(&'a FileName, u64),
+    /// The transfer covered only the part of this source that the user may list.
+    PartlyHidden(&'a Side),
     /// More than this many files have hard links, so some become copies.
     TooManyHardLinks(usize),
 }

@@ -4,7 +4,7 @@
 //! directories above the current path, and a few files. Deliberately absent: disks, networks, and
 //! the contents of files.
 
-use crate::entry::{Entry, EntryAttributes, FileNode, Node, parent};
+use crate::entry::{Entry, EntryAttributes, FileNode, Node, is_edited, parent};
 use crate::preservation::{DirectoryGoal, Preservation, TargetDirectory};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::Omissions;
@@ -21,6 +21,28 @@ pub struct Rules {
     pub defers_replacements: bool,
     pub keeps_newer: bool,
     pub compares_contents: bool,
+    /// True if both trees are in one cluster, where a copy has the blobs of its source.
+    pub shares_blobs: bool,
+}
+
+impl Rules {
+    /// Returns true if two files of the same size and mtime may have different bytes.
+    fn may_hide_change(self, source: &FileNode, target: &FileNode) -> bool {
+        if self.shares_blobs
+            && let (Some(original), Some(copy)) = (source.info(), target.info())
+        {
+            // A copy always shares a whole blob, but not always the parts of an edited file.
+            if original.blob.is_some() {
+                return original.blob != copy.blob;
+            }
+            if (original.extents, original.stored_bytes) == (copy.extents, copy.stored_bytes) {
+                return source.changed_after(target);
+            }
+        }
+
+        source.changed_after(target)
+            || (target.info().is_some_and(is_edited) && target.changed_after(source))
+    }
 }
 
 /// Changes to the target. The lists are carried out in the order of the fields.
@@ -322,7 +344,7 @@ impl Planner {
         let contents_may_differ = self.rules.compares_contents
             || attributes.owner != current.owner
             || source.attributes.modified != target.attributes.modified
-            || source.changed_after(&target);
+            || self.rules.may_hide_change(&source, &target);
         let needs_comparison = change != FileChange::Copy && source.size > 0 && contents_may_differ;
 
         // A file with several names needs a step anyway, because its other names are linked to it.

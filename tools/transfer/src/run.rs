@@ -103,6 +103,9 @@ impl<'a> Transfer<'a> {
             for file in run.updates.take_deferred_files() {
                 run.record(&file.first_path, Err(file.conflict))?;
             }
+            if source.is_partly_hidden(b"").await? {
+                self.observer.report(Event::PartlyHidden(source));
+            }
             run.delete_surplus().await?;
 
             if let Some(limit) = run.updates.hard_links.exceeded_limit() {
@@ -261,7 +264,9 @@ impl Run<'_> {
         let Comparison { deletes, keeps_newer, compares_contents, .. } =
             options.comparison().unwrap_or_default();
         let defers_replacements = deletes && pass == Pass::Copy && !options.is_dry_run();
-        let rules = Rules { deletes, defers_replacements, keeps_newer, compares_contents };
+        let shares_blobs = self.transfer.source.shares_cluster_with(self.transfer.target);
+        let rules =
+            Rules { deletes, defers_replacements, keeps_newer, compares_contents, shares_blobs };
         let mut planner = Planner::new(rules, self.preservation.clone());
         let steps_max = if options.is_mirror() { STEPS_MAX } else { ADDED_STEPS_MAX };
 
@@ -294,6 +299,34 @@ impl Run<'_> {
         if self.surplus.borrow().has_overflowed() {
             let message = format!("one run deletes at most {SURPLUS_PATHS_MAX} of {count} paths");
             return Err(Failure::new(FailureKind::Other, message).hint("run the command again"));
+        }
+        Ok(())
+    }
+
+    /// Fails a surplus path that the source may hide from this user, which stops all deletions.
+    async fn check_surplus_is_absent(&self, plan: &mut Plan) -> Result<(), Failure> {
+        let source = self.transfer.source;
+        if plan.surplus.is_empty()
+            || self.is_incomplete.get()
+            || !source.is_partly_hidden(b"").await?
+        {
+            return Ok(());
+        }
+
+        let paths_by_parent: BTreeMap<_, _> =
+            plan.surplus.iter().map(|entry| (parent(&entry.path), &entry.path)).collect();
+        let mut last_visible = None::<&[u8]>;
+        for (directory, path) in paths_by_parent {
+            // Subdirectories inherit the right to list.
+            if last_visible.is_some_and(|visible| directory.starts_with(visible)) {
+                continue;
+            }
+            if source.is_partly_hidden(directory).await? {
+                let reason = "the source may still have it, in a directory that you may not list";
+                plan.failures.push((path.clone(), Failure::new(FailureKind::Denied, reason)));
+                break;
+            }
+            last_visible = Some(directory);
         }
         Ok(())
     }
@@ -368,6 +401,8 @@ impl Run<'_> {
 
     /// Carries out one batch of steps.
     async fn perform(&self, pass: Pass, mut plan: Plan) -> Result<(), Failure> {
+        self.check_surplus_is_absent(&mut plan).await?;
+
         let has_surplus = !plan.surplus.is_empty();
         match pass {
             // A dry run has only one pass, which also lists the deletions.

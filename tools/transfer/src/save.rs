@@ -22,6 +22,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The options that say how files are restored.
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,6 +53,18 @@ impl SaveOptions {
     }
 }
 
+/// Returns true if the group or others may read the file at `path`, although `mode` denies it.
+fn is_more_open(path: &Path, mode: FileMode) -> bool {
+    const GROUP_AND_OTHER_READ: u32 = 0o044;
+
+    let Ok(metadata) = path.symlink_metadata() else { return false };
+    // With an ACL, the group bits are its mask.
+    metadata.is_file()
+        && metadata.mode() & !u32::from(mode) & GROUP_AND_OTHER_READ != 0
+        && attribute::read_at(path, &metadata, Links::Refused)
+            .is_ok_and(|attributes| attributes.acl().is_none())
+}
+
 /// Saves the files that one command downloads.
 #[derive(Clone)]
 pub struct Saver<'a> {
@@ -62,6 +75,8 @@ pub struct Saver<'a> {
     observer: &'a dyn SaveObserver,
     kept: Kept,
     leftovers: Arc<Leftovers>,
+    /// True once a file was reported as more open than its source.
+    has_warned: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for Saver<'_> {
@@ -88,6 +103,7 @@ impl<'a> Saver<'a> {
             observer,
             kept: kept.clone(),
             leftovers: Arc::default(),
+            has_warned: Arc::default(),
         }
     }
 
@@ -131,13 +147,33 @@ impl<'a> Saver<'a> {
         progress: &dyn Progress,
     ) -> Result<Transferred, Failure> {
         match file.attributes.file_type {
-            FileType::Regular => self.save_regular(file, out, request, progress).await,
+            FileType::Regular => {
+                let transferred = self.save_regular(file, out, request, progress).await?;
+                self.check_mode(file, out).await?;
+                Ok(transferred)
+            }
             FileType::Symlink => self.save_link(file, out, relative_path).await,
             FileType::CharacterDevice(_) | FileType::BlockDevice(_) if !self.options.privileged => {
                 Ok(Outcome::SkippedDevice.into())
             }
             _ => self.save_special(file, out).await,
         }
+    }
+
+    /// Reports the first saved file whose file system ignored or refused a private mode.
+    async fn check_mode(&self, file: &FileInfo, out: &Path) -> Result<(), Failure> {
+        let Some(mode) = self.options.mode(file.attributes.mode) else { return Ok(()) };
+        if self.has_warned.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+
+        let path = out.to_owned();
+        if blocking(self.world, move || is_more_open(&path, mode)).await?
+            && !self.has_warned.swap(true, Ordering::Relaxed)
+        {
+            self.observer.too_open(out);
+        }
+        Ok(())
     }
 
     /// Downloads a regular file to the local path `out`.
@@ -498,4 +534,18 @@ pub async fn write_all(
 
     blocking(world, move || writer.flush()).await?.map_err(|cause| to_failure(&cause))?;
     Ok(Transferred { lost: reader.lost_ranges().to_vec(), ..Outcome::Copied.into() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_kept_a_wider_mode_is_noticed() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        attribute::set_mode(file.as_file(), 0o755).unwrap();
+
+        assert!(is_more_open(file.path(), 0o640.into()));
+        assert!(!is_more_open(file.path(), 0o644.into()));
+    }
 }

@@ -260,6 +260,12 @@ impl Side {
         }
     }
 
+    /// Returns true if a scan of the directory at `path` may omit entries that the user cannot see.
+    pub(crate) async fn is_partly_hidden(&self, path: &[u8]) -> Result<bool, Failure> {
+        let Side::Cluster(cluster) = self else { return Ok(false) };
+        Ok(cluster.tree.is_partly_hidden(&NameBytes::concat(&[&cluster.prefix, path])).await?)
+    }
+
     /// Returns true if `path` no longer exists. Returns false if that cannot be determined.
     pub(crate) async fn is_gone(&self, world: &World, path: &NameBytes) -> bool {
         match self {

@@ -15,10 +15,11 @@ use crate::side::{ClusterSide, LocalSide, Side, relative};
 use crate::stored::{complete, copy_within_cluster, lost_source, may_complete};
 use crate::upload::{UploadMemory, UploadOptions, Uploader};
 use crate::{Goal, Transfer, contents};
-use dfs_client::failure::{Failure, FailureKind, of_upload};
+use dfs_client::failure::{Failure, FailureKind, check_copy, of_upload};
 use dfs_client::local_file::{Links, blocking};
 use dfs_client::{
-    ClientError, DownloadRequest, Preserve, Progress, Replace, TransferMemory, UploadRequest,
+    ClientError, DownloadRequest, ParentCheck, Preserve, Progress, Replace, TransferMemory,
+    UploadRequest,
 };
 use dfs_core::limit::{DOWNLOADS_AT_ONCE, UPLOADS_AT_ONCE};
 use dfs_core::model::refusal::Refusal;
@@ -483,13 +484,16 @@ impl<'a> FileUpdates<'a> {
                     // A mirror has compared the files already.
                     skips_equal_files: !options.is_mirror(),
                 };
-                let request = UploadRequest { parallel: Some(parallel), ..request(to)? };
+                // The transfer has created each directory of a local source, with its permissions.
+                let parent = ParentCheck::Exists;
+                let request = UploadRequest { parallel: Some(parallel), parent, ..request(to)? };
                 let upload = uploader.upload(&from.path(path), source, request).await?;
                 (upload.file, upload.outcome)
             }
             Route::WithinCluster(side) => self.copy_stored(side, stored(source), path).await?,
             Route::BetweenClusters { to, relay, .. } => {
                 let file = stored(source);
+                check_copy(&to.client, file, &to.name(path)?).await?;
                 let parallel = to.client.parallel_chunks(parallel, file.chunk_size);
                 let _memory =
                     self.upload_memory.reserve(file.size, file.chunk_size, parallel).await;
@@ -516,6 +520,8 @@ impl<'a> FileUpdates<'a> {
         path: &NameBytes,
     ) -> Result<(FileInfo, Outcome), Failure> {
         let name = side.name(path)?;
+        check_copy(&side.client, file, &name).await?;
+
         let replace = self.transfer.options.uploading.replace;
         let error =
             match copy_within_cluster(&side.tree, file, name.clone(), replace, &self.preservation)

@@ -2,7 +2,7 @@
 
 use crate::Transfer;
 use crate::contents::{StoredFile, equals_local};
-use crate::entry::{EntryAttributes, FileNode, Node};
+use crate::entry::{EntryAttributes, FileNode, Node, is_edited};
 use crate::local::attribute;
 use crate::observer::{Event, Outcome};
 use crate::preservation::Preservation;
@@ -126,7 +126,7 @@ impl LocalFile<'_> {
         let owner = request.attributes.owner;
         let changes_owner = owner.is_some() && owner != file.attributes.owner;
         let has_same_time = file.attributes.modified == request.attributes.modified;
-        let may_hide_change = has_same_time && changed > file.changed;
+        let may_hide_change = has_same_time && (changed > file.changed || is_edited(&file));
         let compares_contents =
             !may_replace || request.resume == Resume::AnyTime || changes_owner || may_hide_change;
         let is_same = if compares_contents {

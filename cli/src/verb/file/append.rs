@@ -12,7 +12,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::FileReport;
-use dfs_client::{ClientError, Replace, ShellCommand, Source, UploadRequest};
+use dfs_client::{ClientError, ParentCheck, Replace, ShellCommand, Source, UploadRequest};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::FileInfo;
@@ -80,6 +80,7 @@ impl AppendArgs {
             );
             let request = UploadRequest {
                 replace: Replace::Append,
+                parent: ParentCheck::Unmoved,
                 progress: &progress,
                 ..UploadRequest::new(name.clone(), world.wall_clock.now())
             };

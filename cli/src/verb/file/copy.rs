@@ -18,10 +18,10 @@ use crate::view::output::note;
 use crate::view::progress::{ProgressDisplay, SharedProgress, Verbosity};
 use crate::view::transfer::{TransferTotals, TreeView};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::{Failure, FailureKind, check_copy};
 use dfs_client::naming::location::Location;
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{Client, ClientError, FileInfo, Replace, UploadRequest};
+use dfs_client::{Client, ClientError, FileInfo, ParentCheck, Replace, UploadRequest};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::FileName;
 use dfs_core::types::unit::ByteCount;
@@ -232,6 +232,10 @@ impl CopyArgs {
                 _ => return Err(source.not_found()),
             };
 
+            if let Some(file) = &file {
+                check_copy(clients.target, file, name).await?;
+            }
+
             let is_within_cluster = source.cluster == target.cluster;
             match file {
                 Some(file) if is_within_cluster => {
@@ -335,7 +339,10 @@ impl CopyArgs {
             &file.name.to_string(),
             Verbosity::quiet_if(self.quiet),
         );
-        let request = UploadRequest::new(name.clone(), file.attributes);
+        let request = UploadRequest {
+            parent: ParentCheck::Unmoved,
+            ..UploadRequest::new(name.clone(), file.attributes)
+        };
         Relay::new(clients.source, clients.target)
             .copy(file, UploadRequest { replace: self.replace(), progress: &progress, ..request })
             .await?;

@@ -1,6 +1,6 @@
 //! `delete`: deletes files, directories, or everything whose name begins with a prefix.
 
-use crate::command::confirmation::{check_can_ask, confirmed};
+use crate::command::confirmation::{check_can_ask, confirmed_as_shown};
 use crate::command::connect::ClusterArgs;
 use crate::command::many_files::failure_notes;
 use crate::command::name_argument::{file_name, name_prefix};
@@ -146,8 +146,12 @@ impl DeleteArgs {
 
         check_can_ask()?;
         let totals = tree.count_all(prefixes).await?;
-        if totals.files + totals.directories > 0
-            && !confirmed(world, totals.question(prefixes)).await?
+        let question = |shown: &Removal| shown.question(prefixes);
+        let find_change = async |shown: &Removal| {
+            let current = tree.count_all(prefixes).await?;
+            Ok((current.entries() > shown.entries()).then_some(current))
+        };
+        if totals.entries() > 0 && !confirmed_as_shown(world, totals, question, find_change).await?
         {
             return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
         }

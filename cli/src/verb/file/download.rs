@@ -10,7 +10,9 @@ use crate::local::standard_stream::StandardOutput;
 use crate::view::omission::note_omissions;
 use crate::view::output::{Format, JsonLines, note};
 use crate::view::progress::{ProgressDisplay, SharedProgress, Verbosity};
-use crate::view::transfer::{FileResult, TransferTotals, TreeView, lost_lines, note_resuming};
+use crate::view::transfer::{
+    FileResult, TransferTotals, TreeView, lost_lines, note_resuming, too_open_warning,
+};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{blocking, directory_of, is_stream, open_stream, sync};
@@ -114,6 +116,10 @@ impl From<SaveArgs> for SaveOptions {
 }
 
 impl SaveObserver for DownloadArgs {
+    fn too_open(&self, path: &Path) {
+        note(too_open_warning(path));
+    }
+
     fn resuming(&self, file: &FileInfo, bytes: u64) {
         if !self.is_quiet() {
             note_resuming(file, bytes);

@@ -1,6 +1,6 @@
 //! `purge`: removes deleted and replaced files from the trash early, to free their space.
 
-use crate::command::confirmation::{check_can_confirm, confirmed};
+use crate::command::confirmation::{check_can_confirm, confirmed_as_shown};
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::file_name;
 use crate::command::remote_path::remote_path;
@@ -8,10 +8,10 @@ use crate::command::runtime::run_with_client;
 use crate::view::json;
 use crate::view::output::{note, print};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::{Failure, FailureKind, check_finished};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::PurgeReport;
-use dfs_client::{Client, NameBytes, Selection};
+use dfs_client::{Client, NameBytes, Selection, TrashTally};
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::Purged;
 use dfs_transport::world::World;
@@ -24,7 +24,7 @@ Examples:
   dfs-cli purge --all --yes
 
 Purged files cannot be restored, and any downloads of them in progress will fail. Existing files \
-are not affected. Anything deleted while the command waits for your answer is purged too.
+are not affected. If more is deleted while the command waits for your answer, it asks again.
 
 The space is freed within five minutes, except for data that copies or hard links still use.";
 
@@ -89,15 +89,29 @@ impl PurgeArgs {
         client: &Client,
         selections: Vec<Selection>,
     ) -> Result<Purged, Failure> {
-        let totals = client.tree().count_deleted(&selections).await?;
-        if totals.files + totals.directories == 0 {
+        let tally = client.tree().count_deleted(&selections).await?;
+        if tally.totals.entries() == 0 {
             return self.target.nothing_found(&selections);
         }
 
-        if !self.yes && !confirmed(world, totals.purge_question(&selections)).await? {
+        let question = |shown: &TrashTally| shown.totals.purge_question(&selections);
+        let find_change = async |shown: &TrashTally| {
+            let current = client.tree().count_deleted(&selections).await?;
+            Ok(current.exceeds(shown).then_some(current))
+        };
+        if !self.yes && !confirmed_as_shown(world, tally, question, find_change).await? {
             return Err(Failure::new(FailureKind::Other, "nothing was purged"));
         }
-        Ok(client.tree().purge_all(&selections).await?)
+        let purged = client.tree().purge_all(&selections).await?;
+
+        if let Some(file) = client.tree().find_unpurged(&selections).await? {
+            let consequence = format!(
+                "S3 still serves its old contents, and they were not purged; otherwise {}",
+                PurgeReport::from(purged.clone())
+            );
+            check_finished(client, &file, &file.name, &consequence).await?;
+        }
+        Ok(purged)
     }
 }
 

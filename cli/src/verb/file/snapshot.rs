@@ -1,6 +1,6 @@
 //! `snapshot`: takes, schedules, lists, compares, restores and deletes snapshots.
 
-use crate::command::confirmation::{check_can_confirm, confirmed};
+use crate::command::confirmation::{check_can_confirm, confirmed_as_shown};
 use crate::command::connect::ClusterArgs;
 use crate::command::deletion::DeletionArgs;
 use crate::command::name_argument::{directory_name, restore_path};
@@ -13,12 +13,20 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::utc;
 use dfs_client::report::{DifferenceReport, RollbackReport, SnapshotReport, SnapshotRootReport};
-use dfs_client::{Client, FileName, Rollback, RollbackRequest, Snapshots, World};
+use dfs_client::{Client, FileName, NameBytes, Rollback, RollbackRequest, Snapshots, World};
+use dfs_core::model::{Decision, Event};
+use dfs_core::types::time::WallTime;
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     Difference, ScheduleChange, SnapshotAction, SnapshotEvent, SnapshotInfo, SnapshotSchedule,
 };
 use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A snapshot that is taken faster than this has not waited for a delegation to time out.
+const DELEGATION_WAIT_MIN: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -206,7 +214,12 @@ impl SnapshotArgs {
                 // own output.
                 let event = match &self.verb {
                     Create(arguments) => {
-                        SnapshotEvent::Created(snapshots.create(&arguments.name).await?.name)
+                        let started_at = Instant::now();
+                        let snapshot = snapshots.create(&arguments.name).await?;
+                        let prefix = arguments.directory.prefix();
+                        warn_of_lost_delegations(client, &prefix, &snapshot, started_at.elapsed())
+                            .await;
+                        SnapshotEvent::Created(snapshot.name)
                     }
                     Delete(arguments) => change(&arguments.name, SnapshotAction::Delete).await?,
                     Hold(arguments) => change(&arguments.name, SnapshotAction::Hold).await?,
@@ -222,7 +235,7 @@ impl SnapshotArgs {
                     Diff(arguments) => {
                         return print_differences(
                             snapshots
-                                .diff(&arguments.from.name, arguments.later.as_deref())
+                                .diff_with_links(&arguments.from.name, arguments.later.as_deref())
                                 .await?,
                             arguments.json,
                         );
@@ -333,11 +346,16 @@ impl RestoreArgs {
             }
 
             check_can_confirm(self.yes)?;
-            let question = format!(
-                "undo {} in {directory}? [y/N] ",
-                count(differences.len() as u64, "change", "changes")
-            );
-            if !self.yes && !confirmed(world, question).await? {
+            let question = |shown: &BTreeSet<Difference>| {
+                let changes = count(shown.len() as u64, "change", "changes");
+                format!("undo {changes} in {directory}? [y/N] ")
+            };
+            let find_change = async |shown: &BTreeSet<Difference>| {
+                let current = BTreeSet::from_iter(snapshots.plan_rollback(&request).await?);
+                Ok((!current.is_subset(shown)).then_some(current))
+            };
+            let shown = BTreeSet::from_iter(differences);
+            if !self.yes && !confirmed_as_shown(world, shown, question, find_change).await? {
                 return Err(Failure::new(FailureKind::Other, "nothing was restored"));
             }
 
@@ -372,6 +390,45 @@ impl RestoreArgs {
     }
 }
 
+/// Warns if a mount lost a delegation during the `wait` for a snapshot of `prefix`.
+///
+/// Only the event log records that, so a user who may not read it gets no warning.
+async fn warn_of_lost_delegations(
+    client: &Client,
+    prefix: &NameBytes,
+    snapshot: &SnapshotInfo,
+    wait: Duration,
+) {
+    if wait < DELEGATION_WAIT_MIN {
+        return;
+    }
+
+    let events = client.admin().events(0).await.unwrap_or_default();
+    for (_, event) in &events {
+        if let Some(user) = lost_delegation_holder(event, prefix, snapshot.time, wait) {
+            note(format_args!(
+                "warning: {user}'s mount did not respond, so the snapshot may lack its latest files"
+            ));
+        }
+    }
+}
+
+/// Returns the user whose delegation overlapped `prefix`, and ended at most `wait` before `time`.
+fn lost_delegation_holder<'a>(
+    event: &'a Event,
+    prefix: &NameBytes,
+    time: WallTime,
+    wait: Duration,
+) -> Option<&'a str> {
+    let Decision::DelegationRevoked { user, place } = &event.decision else { return None };
+    // The root has an empty name. A hidden directory may be anywhere.
+    let overlaps = place.name.as_ref().filter(|name| !name.is_empty()).is_none_or(|name| {
+        let directory = NameBytes::concat(&[name, b"/"]);
+        directory.starts_with(prefix) || prefix.starts_with(&directory)
+    });
+    (overlaps && time.since(event.at) <= wait).then_some(user.as_str())
+}
+
 fn print_differences(differences: Vec<Difference>, as_json: bool) -> Result<(), Failure> {
     let reports = differences.into_iter().map(DifferenceReport::from);
     if as_json {
@@ -382,4 +439,25 @@ fn print_differences(differences: Vec<Difference>, as_json: bool) -> Result<(), 
         print(format_args!("{report}\n"))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::model::EventPlace;
+    use dfs_core::types::id::InodeId;
+
+    #[test]
+    fn only_a_delegation_that_the_snapshot_waited_for_is_reported() {
+        let is_reported = |directory: &str, at_ms| {
+            let place = EventPlace::new(InodeId(7), directory.as_bytes());
+            let decision = Decision::DelegationRevoked { user: "ann".to_owned(), place };
+            let event = Event { at: WallTime(at_ms), decision };
+            let wait = Duration::from_secs(30);
+            lost_delegation_holder(&event, &"a/b/".into(), WallTime(100_000), wait).is_some()
+        };
+
+        assert!(["", "a", "a/b", "a/b/c"].iter().all(|directory| is_reported(directory, 99_000)));
+        assert!(!is_reported("a/bc", 99_000) && !is_reported("a/b", 60_000));
+    }
 }

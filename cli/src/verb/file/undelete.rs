@@ -221,6 +221,9 @@ impl UndeleteArgs {
         if let Some(skipped_files) = restoration.skipped_files() {
             skipped_files.lines().for_each(note);
         }
+        if let Some(warning) = restoration.freed_early_warning() {
+            note(warning);
+        }
 
         let earlier_operations = restoration.earlier_operations();
         let outcome = restoration.summary(prefix).map(|summary| self.report(&summary));

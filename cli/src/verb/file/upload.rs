@@ -17,8 +17,8 @@ use dfs_client::failure::{Failure, FailureKind, of_upload, plain};
 use dfs_client::local_file::{Links, to_read};
 use dfs_client::report::Omissions;
 use dfs_client::{
-    Client, ClientError, FileSource, NameBytes, PARALLEL_MAX, PipeSource, Replace, Resume,
-    UploadRequest,
+    Client, ClientError, FileSource, NameBytes, PARALLEL_MAX, ParentCheck, PipeSource, Replace,
+    Resume, UploadRequest,
 };
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::types::name::FileName;
@@ -240,6 +240,7 @@ impl UploadArgs {
             parallel: self.parallel.map(usize::from),
             replace: if self.overwrite { Replace::Any } else { Replace::Never },
             resume: if is_piped(path) { Resume::Never } else { self.resume() },
+            parent: ParentCheck::Unmoved,
             ..UploadRequest::new(name.clone(), world.wall_clock.now())
         };
         if upload.is_tree {

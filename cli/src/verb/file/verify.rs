@@ -5,7 +5,7 @@ use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::{file_name, name_prefix};
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_reader;
-use crate::view::output::show;
+use crate::view::output::{note, show};
 use crate::view::progress::{ProgressDisplay, Verbosity};
 use crate::view::table::{Table, count};
 use clap::Args;
@@ -148,7 +148,7 @@ impl VerifyArgs {
         loop {
             tokio::select! {
                 biased;
-                result = &mut work => return Ok(result?),
+                result = &mut work => break result?,
                 total = &mut total, if is_counting => {
                     progress.started(total.ok());
                     is_counting = false;
@@ -161,6 +161,12 @@ impl VerifyArgs {
                 }
             }
         }
+
+        drop(progress);
+        if !selection.is_file() && client.tree().is_partly_hidden(prefix).await? {
+            note(format_args!("covered only the part of {title} that you may list"));
+        }
+        Ok(())
     }
 }
 

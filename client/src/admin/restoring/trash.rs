@@ -7,20 +7,40 @@ use crate::files::error::ClientError;
 use crate::files::tree::Tree;
 use dfs_core::model::NameMatch;
 use dfs_core::types::name::FileName;
-use dfs_core::wire::metadata::{DeletedFile, Purged, RemovalReason};
+use dfs_core::wire::metadata::{
+    DeletedFile, FileInfo, FileTarget, ListEntry, Purged, RemovalReason,
+};
+
+/// The selected items of the trash at one time.
+#[derive(Debug, Default)]
+pub struct TrashTally {
+    /// The number and size of the items.
+    pub totals: Removal,
+    /// The highest [`DeletedFile::number`] among them.
+    last_number: u64,
+}
+
+impl TrashTally {
+    /// Returns true if this tally has items that an earlier one lacks.
+    #[must_use]
+    pub fn exceeds(&self, earlier: &TrashTally) -> bool {
+        self.last_number > earlier.last_number || self.totals.entries() > earlier.totals.entries()
+    }
+}
 
 impl Tree {
     /// Counts what [`Tree::purge_all`] would purge.
-    pub async fn count_deleted(&self, selections: &[Selection]) -> Result<Removal, ClientError> {
-        let mut totals = Removal::default();
+    pub async fn count_deleted(&self, selections: &[Selection]) -> Result<TrashTally, ClientError> {
+        let mut tally = TrashTally::default();
         for selection in selections {
             let mut trash = TrashListing::new(self, selection.text(), selection.name_match());
             while let Some(item) = trash.next().await? {
-                totals.add(&item.entry);
+                tally.totals.add(&item.entry);
+                tally.last_number = tally.last_number.max(item.number);
             }
         }
 
-        Ok(totals)
+        Ok(tally)
     }
 
     /// Calls [`Tree::purge`] for each selection, and returns the sums.
@@ -42,6 +62,29 @@ impl Tree {
         }
 
         Ok(totals)
+    }
+
+    /// Returns the first unfinished file whose overwritten contents are among the selected items.
+    ///
+    /// After a purge, these are the contents that S3 still serves.
+    pub async fn find_unpurged(
+        &self,
+        selections: &[Selection],
+    ) -> Result<Option<FileInfo>, ClientError> {
+        for selection in selections {
+            let mut trash = TrashListing::new(self, selection.text(), selection.name_match());
+            while let Some(item) = trash.next().await? {
+                if item.reason == RemovalReason::Overwritten
+                    && let Ok(Some(ListEntry::File(file))) =
+                        self.find(FileTarget::Inode(item.entry.inode())).await
+                    && *file.is_unfinished
+                {
+                    return Ok(Some(file));
+                }
+            }
+        }
+
+        Ok(None)
     }
 
     /// Returns true if a file `name` was deleted more recently than anything below `name/`.

@@ -41,6 +41,14 @@ pub struct Removal {
     pub stopped: Option<ClientError>,
 }
 
+impl Removal {
+    /// Returns the number of files and directories.
+    #[must_use]
+    pub fn entries(&self) -> u64 {
+        self.files + self.directories
+    }
+}
+
 impl Tree {
     /// Counts what [`Tree::delete_all`] would delete with each of the prefixes.
     pub async fn count_all(&self, prefixes: &[NameBytes]) -> Result<Removal, ClientError> {

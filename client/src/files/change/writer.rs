@@ -15,11 +15,13 @@
 
 mod copy;
 mod merge;
+mod parent;
 mod upload;
 
 pub(crate) use copy::FileCopy;
 pub use merge::FileMerge;
 pub(crate) use merge::MergePriority;
+pub(crate) use parent::PinnedParent;
 pub(crate) use upload::{Destination, SourceUpload};
 
 use crate::files::commit::{CommitTries, StagedUpload};

@@ -26,7 +26,7 @@ mod resume_state;
 mod small_file;
 mod transfer;
 
-pub use request::{Resume, StageRequest, UploadRequest};
+pub use request::{ParentCheck, Resume, StageRequest, UploadRequest};
 
 use super::memory::MemoryBudget;
 use super::progress::{AlreadyStored, Progress};

@@ -405,6 +405,12 @@ pub fn of_upload(error: ClientError, name: &FileName) -> Failure {
                 format!("cannot create {name}: it is a directory, or one of its parents is a file");
             Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
         }
+        ClientError::Refused(Refusal::DirectoryGone) => {
+            let message =
+                format!("cannot create {name}: its directory was moved or removed meanwhile");
+            Failure::new(FailureKind::NotFound, message)
+                .hint("bring the directory back or use its new name, and run the command again")
+        }
         other => other.into(),
     }
 }

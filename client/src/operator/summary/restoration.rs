@@ -54,6 +54,15 @@ impl Restoration {
         Some(text)
     }
 
+    /// Warns if the trash may have lost a part of the deletions that were undone.
+    #[must_use]
+    pub fn freed_early_warning(&self) -> Option<&'static str> {
+        self.may_be_incomplete.then_some(
+            "warning: some files may be missing, because a quota or full disks free this trash \
+             early; `dfs-cli events` lists what was purged",
+        )
+    }
+
     /// Describes the result in one line.
     ///
     /// # Errors
@@ -66,6 +75,7 @@ impl Restoration {
             blocked,
             newer,
             changed,
+            may_be_incomplete: _,
             failed,
             first_error,
             stopped,

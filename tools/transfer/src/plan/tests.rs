@@ -3,6 +3,7 @@ use crate::Direction;
 use crate::preservation::Fidelity;
 use dfs_client::FileInfo;
 use dfs_client::sample::file_info;
+use dfs_core::types::id::BlobNumber;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::FileAttributes;
 
@@ -11,6 +12,7 @@ const KEEP: Rules = Rules {
     defers_replacements: false,
     keeps_newer: false,
     compares_contents: false,
+    shares_blobs: false,
 };
 const DELETE: Rules = Rules { deletes: true, ..KEEP };
 
@@ -219,4 +221,19 @@ fn a_directory_closes_before_its_entries_change_and_opens_afterwards() {
     let [(path, interim)] = &plan.restricted_directories[..] else { panic!("{plan:?}") };
     assert_eq!((path.to_string(), interim.mode), ("closes/".to_owned(), Some(0o700.into())));
     assert_eq!(plan.finished_directories.len(), 2);
+}
+
+#[test]
+fn an_edit_of_the_target_is_noticed_although_its_time_was_restored() {
+    let file = FileInfo { blob: Some(BlobNumber(1)), data_bytes: 5, ..file_info("a", 5) };
+    let later = FileInfo { changed: FileTime(file.changed.0 + 1), ..file.clone() };
+    let edited = FileInfo { blob: None, extents: 2, stored_bytes: 9, ..later.clone() };
+    let replaced = FileInfo { blob: Some(BlobNumber(2)), ..later.clone() };
+
+    let suspects = |rules: Rules| {
+        [&later, &edited, &replaced]
+            .map(|copy| rules.may_hide_change(&file.clone().into(), &copy.clone().into()))
+    };
+    assert_eq!(suspects(KEEP), [false, true, false]);
+    assert_eq!(suspects(Rules { shares_blobs: true, ..KEEP }), [false, true, true]);
 }

@@ -5,6 +5,7 @@ use crate::view::omission::note_omissions;
 use crate::view::output::{JsonLines, note, print};
 use crate::view::progress::{SharedProgress, Verbosity};
 use crate::view::table::count;
+use crate::view::transfer::too_open_warning;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::Omissions;
 use dfs_client::report::moment::span;
@@ -15,6 +16,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::path::Path;
 use tokio::time::Instant;
 
 /// What happens to a path of the target.
@@ -111,7 +113,11 @@ impl SyncView {
     }
 }
 
-impl SaveObserver for SyncView {}
+impl SaveObserver for SyncView {
+    fn too_open(&self, path: &Path) {
+        self.progress.warn(format_args!("{}", too_open_warning(path)));
+    }
+}
 
 impl Observer for SyncView {
     /// Adds a transfer event to the totals, and warns about paths that failed or vanished.

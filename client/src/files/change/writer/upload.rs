@@ -1,6 +1,6 @@
 //! Writes the bytes of a source: as a new file, at the end of a file, or over a range of a file.
 
-use super::FileChange;
+use super::{FileChange, PinnedParent};
 use crate::files::commit::{Preserve, Replace, StagedUpload};
 use crate::files::error::ClientError;
 use crate::files::source::Source;
@@ -23,11 +23,13 @@ pub(super) struct ExpectedName<'a> {
     pub(super) replace: Replace,
     /// For [`Replace::Unchanged`]: the revision (or absence) observed when the write began.
     precondition: Option<Expect>,
+    /// The directory that must still be in place after the upload, if any.
+    parent: Option<PinnedParent>,
 }
 
 impl<'a> ExpectedName<'a> {
     pub(super) fn new(tree: &'a Tree, path: FilePath, replace: Replace) -> ExpectedName<'a> {
-        ExpectedName { tree, path, replace, precondition: None }
+        ExpectedName { tree, path, replace, precondition: None, parent: None }
     }
 
     /// Returns the commit's precondition. The first call may have to look up the name.
@@ -80,11 +82,13 @@ impl<'a> Destination<'a> {
     pub(crate) fn name(
         tree: &'a Tree,
         path: FilePath,
+        parent: Option<PinnedParent>,
         replace: Replace,
         new: NewInode,
         preserve: Preserve,
     ) -> Destination<'a> {
-        Destination(Place::Name(ExpectedName::new(tree, path, replace), new, preserve))
+        let name = ExpectedName { parent, ..ExpectedName::new(tree, path, replace) };
+        Destination(Place::Name(name, new, preserve))
     }
 
     /// A new object with the times, the permissions and the owner in `attributes`.
@@ -178,7 +182,15 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
         let staged = match self.staged.clone() {
             Some(staged) => staged,
-            None => self.staged.insert(self.stager.stage().await?).clone(),
+            None => {
+                let staged = self.staged.insert(self.stager.stage().await?).clone();
+                if let Place::Name(ExpectedName { tree, parent: Some(parent), .. }, ..) =
+                    &self.destination
+                {
+                    Box::pin(parent.check(tree)).await?;
+                }
+                staged
+            }
         };
 
         // Complete the commit with the ranges and the size of the upload.

@@ -26,6 +26,8 @@ pub struct UploadRequest<'a> {
     pub attributes: FileAttributes,
     /// Whether to replace an existing file that has this name.
     pub replace: Replace,
+    /// What happens if the file's directory is missing when the upload ends.
+    pub parent: ParentCheck,
     /// Which of `attributes` override those of a replaced file.
     pub preserve: Preserve,
     /// Number of chunks to send at once, at most
@@ -38,6 +40,19 @@ pub struct UploadRequest<'a> {
     pub resume: Resume,
     /// Receives reports about the progress of the upload.
     pub progress: &'a dyn Progress,
+}
+
+/// What an upload requires of the directories above its file.
+///
+/// A directory that an upload creates again lacks the permissions of the one that was moved away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ParentCheck {
+    /// Missing directories are created, as in an object store.
+    Nothing,
+    /// The file's directory must exist. This costs no request.
+    Exists,
+    /// The nearest explicit directory above the file must stay in place during the upload.
+    Unmoved,
 }
 
 /// Whether a new upload resumes an interrupted one.
@@ -159,6 +174,7 @@ impl UploadRequest<'_> {
             replication: None,
             attributes: attributes.into(),
             replace: Replace::Never,
+            parent: ParentCheck::Nothing,
             preserve: Preserve::Nothing,
             parallel: None,
             resume: Resume::Never,

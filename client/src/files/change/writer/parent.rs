@@ -1,0 +1,49 @@
+//! Detects that a directory was moved or removed while a file was uploaded into it.
+
+use crate::files::error::{ClientError, ErrorKind};
+use crate::files::tree::Tree;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::name::FileName;
+use dfs_core::wire::metadata::ListEntry;
+
+/// The nearest explicit directory above a file, as it was when the upload began.
+#[derive(Debug)]
+pub(crate) struct PinnedParent {
+    name: FileName,
+    inode: InodeId,
+}
+
+impl PinnedParent {
+    /// Looks up the directories above `file`. Returns `None` if no visible one is explicit.
+    ///
+    /// An implicit directory may disappear at any time, and has only inherited permissions.
+    pub(crate) async fn find(
+        tree: &Tree,
+        file: &FileName,
+    ) -> Result<Option<PinnedParent>, ClientError> {
+        let path = file.as_bytes();
+        for end in (0..path.len()).rev().filter(|end| path[*end] == b'/') {
+            let name = FileName::new(&path[..end])?;
+            match tree.find(name.clone()).await {
+                Ok(Some(ListEntry::Directory(directory))) if directory.is_kept => {
+                    return Ok(Some(PinnedParent { name, inode: directory.inode }));
+                }
+                Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                // The upload itself reports a path that cannot be used.
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fails if the directory's name no longer leads to it.
+    pub(super) async fn check(&self, tree: &Tree) -> Result<(), ClientError> {
+        let entry = tree.find(self.name.clone()).await?;
+        if entry.is_some_and(|entry| entry.inode() == self.inode) {
+            Ok(())
+        } else {
+            Err(ClientError::Refused(Refusal::DirectoryGone))
+        }
+    }
+}

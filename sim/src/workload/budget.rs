@@ -1,7 +1,7 @@
 //! Checks that everyday work stays within its budget of calls to the leader and log entries.
 //!
 //! The mounts belong to a user who has rights only in a home directory. A missed budget does not
-//! end a test, so one run reports all of them. `docs/concepts/performance.md` lists the budgets.
+//! end a test, so one run reports all of them.
 //!
 //! Deliberately absent: faults, and CPU time, which the virtual clock does not count.
 

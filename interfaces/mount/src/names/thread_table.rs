@@ -3,7 +3,7 @@
 //! Linux looks up the old name and then the new one. If both have the same inode, it
 //! reports success without sending the rename (`vfs_rename` in `fs/namei.c`). That happens if
 //! another machine makes the same rename in between. The mount therefore refuses the second lookup
-//! with `ESTALE`, and Linux restarts the call. It does so only once. See docs/internals/leases.md.
+//! with `ESTALE`, and Linux restarts the call. It does so only once. See docs/internals/mount.md.
 //!
 //! If the kernel has an entry for a name, even an expired one, its first lookup only *revalidates*
 //! that. It ignores an error, drops the entry, and sends a second lookup (`fuse_dentry_revalidate`

@@ -4,7 +4,7 @@
 //! continues as if the lost ones were stored. The stop lasts until a call has reported it, and
 //! [`STOP_AFTER_REPORT`] more: that call may come from an unrelated program, and the one whose
 //! changes were lost must fail too. Meanwhile, the other processes may remove files
-//! (docs/internals/mount.md).
+//! (docs/internals/leases.md).
 
 use crate::limit::UNREPORTED_DIRECTORIES_MAX;
 use crate::writing::rescue::{Rescue, RescuedFile};

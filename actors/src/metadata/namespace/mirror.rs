@@ -79,7 +79,9 @@ impl NamespaceServer {
     }
 
     /// Reports the targets that keep access that their sources have revoked. The result is cached.
-    pub(super) async fn revoked_access_problems(&self) -> Result<Vec<Problem>, Refusal> {
+    ///
+    /// If a scan is refused, the last result stands, so that the rest of `status` still works.
+    pub(super) async fn revoked_access_problems(&self) -> Vec<Problem> {
         let last_scan = self.mirrors.revoked_access.lock().clone();
         let scan = match last_scan {
             Some((scan, finished_at))
@@ -87,14 +89,16 @@ impl NamespaceServer {
             {
                 scan
             }
-            _ => {
-                let scan = self.raft.read_local(|view| scan_revoked_access(view)).await?;
-                *self.mirrors.revoked_access.lock() = Some((scan.clone(), Instant::now()));
-                scan
-            }
+            outdated => match self.raft.read_local(|view| scan_revoked_access(view)).await {
+                Ok(scan) => {
+                    *self.mirrors.revoked_access.lock() = Some((scan.clone(), Instant::now()));
+                    scan
+                }
+                Err(_) => outdated.map_or_default(|(scan, _)| scan),
+            },
         };
 
         let targets = scan.targets.into_iter().take(LISTED_MIRRORS_MAX);
-        Ok(targets.map(Problem::MirrorKeepsAccess).collect())
+        targets.map(Problem::MirrorKeepsAccess).collect()
     }
 }

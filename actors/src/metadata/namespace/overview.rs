@@ -282,7 +282,7 @@ impl NamespaceServer {
             coding_problems,
         ]
         .concat();
-        problems.extend(self.revoked_access_problems().await?);
+        problems.extend(self.revoked_access_problems().await);
         let mirrors = self.worst_mirrors().await?;
         problems.extend(
             mirrors.iter().filter_map(|mirror| {

@@ -3,7 +3,7 @@
 use dfs_client::{Client, ClientError, FileChange, FileName, StagedUpload};
 use dfs_core::model::IfExists;
 use dfs_core::wire::metadata::{Commit, CommitTarget, Expect};
-use dfs_tests::cluster::Cluster;
+use dfs_tests::cluster::{Cluster, add_user};
 
 /// The truncation that a mount commits before its program writes.
 struct Truncation(CommitTarget);
@@ -69,6 +69,13 @@ async fn adopt_and_diff_consider_every_name_of_a_file() {
     }
 
     run("s3 bucket adopt many-names --owner dev").fails(6, "many-names/h1");
+
+    // A user who cannot see the linked files does not pass the check.
+    let client_file = add_user(&cluster, "blind-adopter");
+    run("grant many-names --user blind-adopter --allow manage").succeeds();
+    run(&format!("s3 bucket adopt many-names --cluster {}", client_file.display()))
+        .fails(11, "cannot be checked for hard links");
+
     run("rm many-names-outside").succeeds();
     run("s3 bucket adopt many-names --owner dev").succeeds();
 

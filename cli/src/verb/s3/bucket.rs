@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::BucketReport;
 use dfs_client::report::moment::utc;
-use dfs_client::{BucketDirectory, Client, ErrorKind, FileName, audience};
+use dfs_client::{BucketDirectory, Client, FileName, audience};
 use dfs_core::wire::metadata::{
     AcceptBucket, BucketAcl, BucketName, CreateBucket, FileMode, Versioning,
 };
@@ -35,7 +35,7 @@ const ADOPT_EXAMPLES: &str = "\
 Example:
   dfs-cli s3 bucket adopt photos --owner alice
 
-You need `manage` on the directory. Its files become objects without being modified. The owner \
+You need `list` and `manage` on the directory. Its files become objects without being modified. The owner \
 gets full access to it. No file in it may have a hard link outside of it.";
 
 const SET_EXAMPLES: &str = "\
@@ -201,7 +201,13 @@ impl BucketArgs {
                     let loss = client.deletion_by_bucket_owner(&bucket.name, owner).await?;
                     deletion.confirm(world, loss.as_slice()).await?;
 
-                    create(client, CreateBucket { adopts: true, ..bucket.request() }).await
+                    create(client, CreateBucket { adopts: true, ..bucket.request() }).await?;
+
+                    // A link may have been made meanwhile. From now on, none can cross the border.
+                    check_links(client, &bucket.name).await.map_err(|failure| {
+                        let message = format!("the bucket was adopted, but {}", failure.message);
+                        Failure { message, ..failure }
+                    })
                 }
                 BucketVerb::Set { name, owner, deletion, .. } => {
                     let directory = client.buckets().find(name).await?.info.directory;
@@ -244,16 +250,19 @@ impl NewBucketArgs {
     }
 }
 
-/// Fails if a file in the directory has a hard link outside of it.
+/// Fails if a file in the directory has a hard link outside of it, or if that cannot be known.
 ///
 /// Grants there would give access to an object, whatever the bucket's own settings say.
 async fn check_links(client: &Client, bucket: &BucketName) -> Result<(), Failure> {
-    let names = match client.tree().find_crossing_links(&bucket.directory()).await {
-        Ok(names) => names,
-        Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.into()),
-        // Let the adoption report a missing directory or a missing right.
-        Err(_) => return Ok(()),
-    };
+    let directory = bucket.directory();
+    if client.tree().is_partly_hidden(&directory.prefix()).await? {
+        let message = format!(
+            "{bucket} cannot be checked for hard links: you need `list` and `manage` on all of it"
+        );
+        return Err(Failure::new(FailureKind::Denied, message));
+    }
+
+    let names = client.tree().find_crossing_links(&directory).await?;
     let Some(first) = names.first() else { return Ok(()) };
 
     let files = count(names.len() as u64, "file has", "files have");

@@ -1,5 +1,6 @@
 //! Tests appends, copies and the trash.
 
+use dfs_client::{Client, Selection};
 use dfs_tests::cluster::{Cluster, CommandResult, bytes};
 use std::process::Stdio;
 
@@ -197,4 +198,22 @@ fn purged_files_cannot_be_restored() {
     cluster.run(&["purge", "--all", "--yes"]).succeeds();
     assert!(trash().is_empty());
     assert_eq!(["ab", "kept"].map(|name| cluster.get(name)), [b"content"; 2]);
+}
+
+#[tokio::test]
+async fn a_purge_stops_ahead_of_a_file_that_was_deleted_after_the_count() {
+    let cluster = Cluster::shared();
+    let client = Client::connect(cluster.path()).await.unwrap();
+    for name in ["late-purge/a/junk", "late-purge/b/thesis"] {
+        cluster.put(name, b"content");
+    }
+    let selections = ["late-purge/a/", "late-purge/b/"].map(|text| Selection::Prefix(text.into()));
+
+    cluster.run(&["rm", "late-purge/a/junk"]).succeeds();
+    let tally = client.tree().count_deleted(&selections).await.unwrap();
+    cluster.run(&["rm", "late-purge/b/thesis"]).succeeds();
+
+    let purged = client.tree().purge_all(&selections, Some(&tally)).await.unwrap();
+    assert_eq!((purged.files, purged.more), (1, true));
+    cluster.run(&["undelete", "late-purge/b/thesis"]).succeeds();
 }

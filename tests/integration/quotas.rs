@@ -150,3 +150,25 @@ fn undelete_warns_if_a_quota_may_have_freed_part_of_a_removal() {
     run(&cluster, "quota tight-trash --bytes 1MiB --yes").succeeds();
     assert!(warns());
 }
+
+#[test]
+fn undelete_warns_of_a_quotas_purge_after_the_risk_has_ended() {
+    let cluster = Cluster::shared();
+    run(&cluster, "mkdir freed-trash").succeeds();
+    run(&cluster, "quota freed-trash --bytes 1MiB --yes").succeeds();
+    for name in ["d/a", "d/b"] {
+        cluster.put(&format!("freed-trash/{name}"), &bytes(400 * KIB, 1));
+    }
+    run(&cluster, "rm -r freed-trash/d --yes").succeeds();
+
+    run(&cluster, "quota freed-trash --bytes 600KiB --yes").succeeds();
+    wait_until("the quota has purged a file", || {
+        let trash = cluster.json(&["list", "--deleted", "freed-trash/d/"]);
+        let items = trash["deleted_files"].as_array().unwrap();
+        items.iter().filter(|item| item["type"] == "file").count() == 1
+    });
+    run(&cluster, "quota freed-trash --bytes 100MiB --yes").succeeds();
+
+    let report = run(&cluster, "undelete -r freed-trash/d").succeeds().stderr;
+    assert!(report.contains("may be missing"), "{report}");
+}

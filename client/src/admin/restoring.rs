@@ -3,6 +3,7 @@
 //! A tree is restored by operation, not by name. Otherwise files would come back that were deleted
 //! on purpose long before, such as the journal of a database, which would roll a transaction back.
 
+mod freeing;
 mod parents;
 mod trash;
 
@@ -26,6 +27,7 @@ use dfs_core::wire::metadata::{
     KeyItem, KeySelection, ListDeleted, ListEntry, ObjectKey, OpenObject, PartRange, RemovalReason,
     Versioning,
 };
+use freeing::EarlyFreeings;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parents::ParentRestorer;
 use std::cmp::Reverse;
@@ -83,7 +85,7 @@ pub struct Restoration {
     ///
     /// Files have no creation time, so new files cannot be told from those changed in place.
     pub changed: Vec<NameBytes>,
-    /// True if a quota or full disks may have freed other files of the same deletions.
+    /// True if other files of the same deletions may have expired, or been freed early.
     pub may_be_incomplete: bool,
     /// Number of files and directories that could not be restored.
     pub failed: u64,
@@ -374,6 +376,12 @@ impl<'a> TrashListing<'a> {
         }
     }
 
+    /// Starts after the cursor of a listing or a purge, if there is one.
+    fn after(self, after: Option<Vec<u8>>) -> TrashListing<'a> {
+        let request = self.request.map(|request| ListDeleted { after, ..request });
+        TrashListing { request, ..self }
+    }
+
     fn with_cutoff(self, cutoff: Option<WallTime>) -> TrashListing<'a> {
         TrashListing { cutoff, ..self }
     }
@@ -563,6 +571,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
         self.report.earlier = earlier;
         let Some(selection) = selection else { return Ok(()) };
 
+        let freeings = Box::pin(EarlyFreeings::read(tree, prefix)).await?;
         let mut parents = ParentRestorer::new(tree);
         let mut trash = list();
         let mut in_flight = FuturesUnordered::new();
@@ -584,7 +593,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                 continue;
             }
             last_name = name;
-            self.report.may_be_incomplete |= item.certain_ms == Some(0);
+            self.report.may_be_incomplete |= freeings.may_have_freed_siblings(&item);
 
             let latest_item = item.number;
             if let RestoreScope::AsOf(_) = scope {

@@ -14,7 +14,7 @@ use crate::files::source::sparse::SparseLayout;
 use crate::files::transfer::download::{list_all, list_page};
 use dfs_core::lease::delegation::SubqueueId;
 use dfs_core::limit::LOCATE_PAGE_MAX;
-use dfs_core::model::{NameMatch, Right};
+use dfs_core::model::Right;
 use dfs_core::types::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision, SessionId};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::range::FileSpan;
@@ -23,9 +23,9 @@ use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AttributeChange, DeleteFile, DeleteFiles, DeletedPage, EntryPage, ExtendedChange, Extent,
     ExtentList, FileInfo, FileTarget, FindEntry, FoundEntry, GroupPage, ListDeleted, ListEntry,
-    ListFiles, ListLevel, ListUploads, LocateGroups, Once, OpenEntry, OpenedEntry, Purge, Purged,
-    Replication, ReportStoppedQueue, RequestKey, ReserveInodes, SetAttributes, ShowReplication,
-    StatFile, UploadList,
+    ListFiles, ListLevel, ListUploads, LocateGroups, Once, OpenEntry, OpenedEntry, Replication,
+    ReportStoppedQueue, RequestKey, ReserveInodes, SetAttributes, ShowReplication, StatFile,
+    UploadList,
 };
 use listing::Listing;
 use std::ops::Range;
@@ -293,29 +293,6 @@ impl Tree {
     /// [`NewInode::id`](dfs_core::wire::metadata::NewInode::id).
     pub async fn reserve_inodes(&self) -> Result<Range<InodeId>, ClientError> {
         self.ask_once(ReserveInodes, Subject::Cluster).await
-    }
-
-    /// Permanently deletes everything in the trash whose name begins with `prefix`.
-    ///
-    /// If `name_match` is `Whole`, the name must equal `prefix`. Purged items cannot be restored,
-    /// and their space is freed soon.
-    pub async fn purge(
-        &self,
-        prefix: impl Into<NameBytes>,
-        name_match: NameMatch,
-    ) -> Result<Purged, ClientError> {
-        let whole_name = name_match == NameMatch::Whole;
-        let prefix = prefix.into();
-        let mut total = Purged { more: true, ..Purged::default() };
-
-        while total.more {
-            let request = Purge { prefix: prefix.clone(), whole_name, after: total.next };
-            let batch: Purged = self.ask_once(request, Subject::Cluster).await?;
-            let bytes = total.bytes.saturating_add(batch.bytes);
-            total = Purged { files: total.files + batch.files, bytes, ..batch };
-        }
-
-        Ok(total)
     }
 
     /// Returns the number of replicas of a file, or of new files below a directory.

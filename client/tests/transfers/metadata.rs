@@ -257,6 +257,7 @@ impl Dispatch for Member {
             route! { |state, request|
                 ShowTime => Ok(ShownTime { time: state.time(), level: Default::default() }),
                 ShowSettings => Ok(Default::default()),
+                ListEvents => Ok(Vec::new()),
                 ProbePorts => Ok(ProbedPorts {
                     responded: Vec::new(),
                     time: state.date(),

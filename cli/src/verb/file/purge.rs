@@ -1,6 +1,6 @@
 //! `purge`: removes deleted and replaced files from the trash early, to free their space.
 
-use crate::command::confirmation::{check_can_confirm, confirmed_as_shown};
+use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::file_name;
 use crate::command::remote_path::remote_path;
@@ -11,7 +11,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind, check_finished};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::PurgeReport;
-use dfs_client::{Client, NameBytes, Selection, TrashTally};
+use dfs_client::{Client, NameBytes, Selection};
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::Purged;
 use dfs_transport::world::World;
@@ -24,7 +24,7 @@ Examples:
   dfs-cli purge --all --yes
 
 Purged files cannot be restored, and any downloads of them in progress will fail. Existing files \
-are not affected. If more is deleted while the command waits for your answer, it asks again.
+are not affected. If more is deleted after the question was asked, it asks again.
 
 The space is freed within five minutes, except for data that copies or hard links still use.";
 
@@ -89,20 +89,32 @@ impl PurgeArgs {
         client: &Client,
         selections: Vec<Selection>,
     ) -> Result<Purged, Failure> {
-        let tally = client.tree().count_deleted(&selections).await?;
+        let mut tally = client.tree().count_deleted(&selections).await?;
         if tally.totals.entries() == 0 {
             return self.target.nothing_found(&selections);
         }
 
-        let question = |shown: &TrashTally| shown.totals.purge_question(&selections);
-        let find_change = async |shown: &TrashTally| {
-            let current = client.tree().count_deleted(&selections).await?;
-            Ok(current.exceeds(shown).then_some(current))
-        };
-        if !self.yes && !confirmed_as_shown(world, tally, question, find_change).await? {
-            return Err(Failure::new(FailureKind::Other, "nothing was purged"));
+        let mut purged = Purged::default();
+        while tally.totals.entries() > 0 {
+            if !self.yes && !confirmed(world, tally.totals.purge_question(&selections)).await? {
+                let message = match purged.files {
+                    0 => "nothing was purged".to_owned(),
+                    _ => format!("the rest was not purged; {}", PurgeReport::from(purged)),
+                };
+                return Err(Failure::new(FailureKind::Other, message));
+            }
+
+            // `--yes` is a consent to purge the names, and an answer only to the counted items.
+            let round = client.tree().purge_all(&selections, (!self.yes).then_some(&tally)).await?;
+            purged.files += round.files;
+            purged.bytes = purged.bytes.saturating_add(round.bytes);
+            if !round.more {
+                break;
+            }
+
+            note("more files were deleted since the question");
+            tally = client.tree().count_deleted(&selections).await?;
         }
-        let purged = client.tree().purge_all(&selections).await?;
 
         if let Some(file) = client.tree().find_unpurged(&selections).await? {
             let consequence = format!(

@@ -3,12 +3,13 @@
 use super::{RestoreScope, TrashListing};
 use crate::admin::selection::Selection;
 use crate::files::change::removal::Removal;
-use crate::files::error::ClientError;
+use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
+use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::model::NameMatch;
-use dfs_core::types::name::FileName;
+use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
-    DeletedFile, FileInfo, FileTarget, ListEntry, Purged, RemovalReason,
+    DeletedFile, FileInfo, FileTarget, ListEntry, Purge, Purged, RemovalReason,
 };
 
 /// The selected items of the trash at one time.
@@ -21,10 +22,17 @@ pub struct TrashTally {
 }
 
 impl TrashTally {
-    /// Returns true if this tally has items that an earlier one lacks.
-    #[must_use]
-    pub fn exceeds(&self, earlier: &TrashTally) -> bool {
-        self.last_number > earlier.last_number || self.totals.entries() > earlier.totals.entries()
+    /// Returns true if one of the next items of `trash` was removed after this tally was counted.
+    ///
+    /// It reads a page, which is about four batches of a purge, because a batch can skip items.
+    async fn lacks_next(&self, mut trash: TrashListing<'_>) -> Result<bool, ClientError> {
+        for _ in 0..LIST_PAGE_MAX {
+            let Some(item) = trash.next().await? else { break };
+            if item.number > self.last_number {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
@@ -43,8 +51,54 @@ impl Tree {
         Ok(tally)
     }
 
+    /// Permanently deletes everything in the trash whose name begins with `prefix`.
+    ///
+    /// If `name_match` is `Whole`, the name must equal `prefix`. Purged items cannot be restored,
+    /// and their space is freed soon.
+    pub async fn purge(
+        &self,
+        prefix: impl Into<NameBytes>,
+        name_match: NameMatch,
+    ) -> Result<Purged, ClientError> {
+        self.purge_batches(prefix.into(), name_match, None).await
+    }
+
+    /// Purges until no item is left, or until the next batch may have one that `confirmed` lacks.
+    async fn purge_batches(
+        &self,
+        prefix: NameBytes,
+        name_match: NameMatch,
+        confirmed: Option<&TrashTally>,
+    ) -> Result<Purged, ClientError> {
+        let whole_name = name_match == NameMatch::Whole;
+        let mut total = Purged { more: true, ..Purged::default() };
+
+        while total.more {
+            if let Some(confirmed) = confirmed {
+                let trash = TrashListing::new(self, prefix.clone(), name_match);
+                if Box::pin(confirmed.lacks_next(trash.after(total.next.clone()))).await? {
+                    break;
+                }
+            }
+
+            let request = Purge { prefix: prefix.clone(), whole_name, after: total.next };
+            let batch: Purged = self.ask_once(request, Subject::Cluster).await?;
+            let bytes = total.bytes.saturating_add(batch.bytes);
+            total = Purged { files: total.files + batch.files, bytes, ..batch };
+        }
+
+        Ok(total)
+    }
+
     /// Calls [`Tree::purge`] for each selection, and returns the sums.
-    pub async fn purge_all(&self, selections: &[Selection]) -> Result<Purged, ClientError> {
+    ///
+    /// Stops ahead of an item that was removed after `confirmed` was counted, and then sets
+    /// [`Purged::more`].
+    pub async fn purge_all(
+        &self,
+        selections: &[Selection],
+        confirmed: Option<&TrashTally>,
+    ) -> Result<Purged, ClientError> {
         let mut totals = Purged::default();
         for selection in selections {
             // Skip a name without trash items. Purging it needs rights on its parent, which the
@@ -56,9 +110,13 @@ impl Tree {
                 continue;
             }
 
-            let Purged { files, bytes, .. } = self.purge(selection.text(), name_match).await?;
+            let Purged { files, bytes, more, .. } =
+                self.purge_batches(selection.text(), name_match, confirmed).await?;
             totals.files += files;
             totals.bytes = totals.bytes.saturating_add(bytes);
+            if more {
+                return Ok(Purged { more, ..totals });
+            }
         }
 
         Ok(totals)

@@ -58,8 +58,8 @@ impl Restoration {
     #[must_use]
     pub fn freed_early_warning(&self) -> Option<&'static str> {
         self.may_be_incomplete.then_some(
-            "warning: some files may be missing, because a quota or full disks free this trash \
-             early; `dfs-cli events` lists what was purged",
+            "warning: some files may be missing, because they have expired, or a quota or full \
+             disks have freed them early; `dfs-cli events` lists what was purged",
         )
     }
 

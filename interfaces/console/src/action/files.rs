@@ -157,7 +157,8 @@ pub async fn undelete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         let restoration =
             tree.restore_all(name.prefix(), RestoreScope::LastOperation, |_, _| ()).await;
         let skipped = restoration.skipped_files().map_or_default(|text| format!("; {text}"));
-        return done(restoration.summary(&name.prefix())? + &skipped);
+        let warning = restoration.freed_early_warning().map_or_default(|text| format!("; {text}"));
+        return done(restoration.summary(&name.prefix())? + &skipped + &warning);
     }
 
     // A revision was replaced, so a newer file usually has its name.

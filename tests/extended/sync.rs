@@ -649,3 +649,31 @@ async fn a_sync_does_not_create_a_moved_directory_again() {
     assert!(results.starts_with("private/new Err"), "{results}");
     assert!(cluster.names("moved-below/private/").is_empty());
 }
+
+#[tokio::test]
+async fn a_copy_within_a_cluster_does_not_create_a_moved_directory_again() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    cluster.put("moved-copy/from/private/old", b"x");
+    user.run("sync dfs:moved-copy/from dfs:moved-copy/to").succeeds();
+    for name in ["new", "sub/new"] {
+        cluster.put(&format!("moved-copy/from/private/{name}"), b"x");
+    }
+
+    let rename = || drop(user.run("mv moved-copy/to/private moved-copy/other").succeeds());
+    let results =
+        disturbed_sync(&user, "dfs:moved-copy/from", "dfs:moved-copy/to", rename).await.unwrap();
+    assert!(results.starts_with("private/new Err"), "{results}");
+    assert!(cluster.names("moved-copy/to/private/").is_empty());
+}
+
+#[test]
+fn a_sync_replaces_the_only_entry_of_an_implicit_directory() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    cluster.put("only-entry/from/d/x/file", b"new");
+    cluster.put("only-entry/to/d/x", b"old");
+
+    user.run("sync dfs:only-entry/from dfs:only-entry/to").succeeds();
+    assert_eq!(cluster.get("only-entry/to/d/x/file"), b"new");
+}

@@ -32,8 +32,8 @@ use dfs_core::types::range::FileSpan;
 use dfs_core::types::time::WallTime;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{
-    CheckUpload, FileInfo, FilePath, FileTarget, GatewayRequests, GroupPage, ListEntry, NewInode,
-    NewObject, OpenedEntry, Parents, ReportOverload, Signer, UploadTarget,
+    CheckUpload, FileInfo, FileTarget, GatewayRequests, GroupPage, ListEntry, NewInode, NewObject,
+    OpenedEntry, ReportOverload, Signer, UploadTarget,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
@@ -387,15 +387,11 @@ impl Client {
         mut source: impl Source,
         request: UploadRequest<'_>,
     ) -> Result<FileInfo, ClientError> {
-        let mut path = FilePath::from(request.name.clone());
-        let mut parent = None;
-        match request.parent {
-            ParentCheck::Nothing => {}
-            ParentCheck::Exists => path.parents = Parents::Existing,
-            ParentCheck::Unmoved => {
-                parent = Box::pin(PinnedParent::find(&self.tree, &request.name)).await?
-            }
-        }
+        let path = request.parent.path(request.name.clone());
+        let parent = match request.parent {
+            ParentCheck::Nothing | ParentCheck::Exists => None,
+            ParentCheck::Unmoved => Box::pin(PinnedParent::find(&self.tree, &request.name)).await?,
+        };
 
         let new_inode = NewInode { replication: request.replication, ..request.attributes.into() };
         let destination = Destination::name(
@@ -428,14 +424,18 @@ impl Client {
         request: UploadRequest<'_>,
         object: NewObject,
     ) -> Result<FileInfo, ClientError> {
+        // An object's commit always creates missing directories.
+        let parent = match request.parent {
+            ParentCheck::Nothing => None,
+            ParentCheck::Exists => {
+                Box::pin(PinnedParent::direct(&self.tree, &request.name)).await?
+            }
+            ParentCheck::Unmoved => Box::pin(PinnedParent::find(&self.tree, &request.name)).await?,
+        };
+
+        let destination = Destination::object(&self.tree, object, parent, request.attributes);
         let layout = source.skip_holes(HOLES_MAX).await.map_err(ClientError::of_source)?;
-        self.write(
-            source,
-            layout,
-            StageRequest::from(&request),
-            Destination::object(object, request.attributes),
-        )
-        .await
+        self.write(source, layout, StageRequest::from(&request), destination).await
     }
 
     /// Opens a revision for reading, as returned by [`Tree::stat`] or [`Tree::list`].

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{
     ByteRange, Client, ClientError, DownloadRequest, FileInfo, FileName, FileReader, NameBytes,
-    Replace, Source, UploadRequest, WallTime,
+    ParentCheck, Replace, Source, UploadRequest, WallTime,
 };
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{FileType, UploadTarget};
@@ -171,6 +171,8 @@ impl Source for &mut BodySource {
 }
 
 /// Stores a request's body as a file, or makes a directory if the path ends with a slash.
+///
+/// The parent must exist. If it was moved, a new one would lack its permissions.
 pub async fn upload(
     site: &Site,
     connection: Arc<Connection>,
@@ -202,11 +204,13 @@ pub async fn upload(
         let store = async {
             let _permits = permits?;
             let (client, name) = (&connection.client, upload_path(&inputs)?);
+            let parent = ParentCheck::Exists;
             if inputs.text("path").ends_with('/') {
-                return client.tree().make_directory(name, modified).await.map(drop);
+                return client.tree().make_directory(parent.path(name), modified).await.map(drop);
             }
 
             let request = UploadRequest {
+                parent,
                 size_hint: Some(size),
                 parallel: Some(PARALLEL_CHUNKS),
                 replace: if inputs.text("replace").is_empty() {

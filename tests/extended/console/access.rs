@@ -213,6 +213,7 @@ fn a_user_who_may_only_add_uploads_and_makes_folders_but_replaces_nothing() {
     let upload = |query: &str| {
         bob.change("PUT", &format!("upload?name=pay&{query}")).body("scan").send().status
     };
+    assert_eq!(bob.change("PUT", "upload?name=pay&path=scans/2026/").body("").send().status, 204);
     assert_eq!(upload("path=scans/2026/one&modified=1000"), 204);
     assert!(upload("path=roll") >= 400 && upload("path=roll&replace=1") >= 400);
     assert_eq!(console.cluster.get("pay/scans/2026/one"), b"scan");
@@ -279,4 +280,21 @@ fn the_console_writes_to_a_colleagues_bucket_only_after_it_is_accepted() {
 
     assert_eq!(post(&dev, "accept-bucket?name=backups", "").status, 303);
     assert_eq!(upload().status, 204);
+}
+
+#[test]
+fn an_upload_does_not_create_a_moved_folder_again() {
+    let office = Office::start();
+    let upload =
+        |query: &str| office.dev.change("PUT", &format!("upload?{query}")).body("x").send();
+    office.run("mkdir pay/private");
+    assert_eq!(upload("name=pay/private&path=first").status, 204);
+
+    office.run("mv pay/private pay/moved");
+    for query in
+        ["name=pay/private&path=file", "name=pay&path=private/file", "name=pay&path=private/sub/"]
+    {
+        assert_eq!(upload(query).status, 404, "{query}");
+    }
+    assert!(office.console.cluster.names("pay/private/").is_empty());
 }

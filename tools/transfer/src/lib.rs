@@ -15,6 +15,7 @@ mod moves;
 mod observer;
 pub mod operand;
 mod overlap;
+mod parents;
 mod plan;
 mod preservation;
 mod relay;

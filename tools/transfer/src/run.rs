@@ -9,6 +9,7 @@
 use crate::entry::{Entry, EntryAttributes, FileIdentity, Node, parent};
 use crate::exclusion::Exclusions;
 use crate::observer::{Event, Outcome, PathResult, Transferred, TreeSize};
+use crate::parents::keep_parents;
 use crate::plan::{DirectoryStep, FileStep, Plan, Planner, Rules};
 use crate::preservation::{Direction, Fidelity, Preservation};
 use crate::root::RootGuard;
@@ -17,9 +18,9 @@ use crate::side::{ReadyDirectory, Side};
 use crate::surplus::{SURPLUS_PATHS_MAX, SurplusPaths};
 use crate::update::{FileUpdate, FileUpdates};
 use crate::{Comparison, Goal, Transfer, overlap};
-use dfs_client::InodeId;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::Omissions;
+use dfs_client::{InodeId, ParentCheck};
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, DELETED_FILES_MAX, DELETED_NAMES_BYTES};
 use dfs_core::model::EntryKind;
 use dfs_core::types::name::NameBytes;
@@ -454,6 +455,9 @@ impl Run<'_> {
         observer.report(Event::Planned(total));
 
         // Clear the way, create directories from the top down, and then transfer the files.
+        if self.changes_target() {
+            Box::pin(keep_parents(self.transfer.world, target, &obstacles)).await;
+        }
         self.remove(obstacles).await?;
         run_concurrently(restricted_directories, CHANGES_IN_FLIGHT_MAX, async |(path, interim)| {
             self.restrict(path, interim).await
@@ -526,6 +530,7 @@ impl Run<'_> {
         // A directory without attributes exists only to hold files. A cluster creates it with them.
         let is_implicit = !options.is_mirror() && attributes == EntryAttributes::default();
         if is_implicit && matches!(target, Side::Cluster(_)) {
+            self.updates.implicit_directories.insert(path);
             return Ok(());
         }
 
@@ -535,7 +540,14 @@ impl Run<'_> {
             if options.is_mirror() && !path.is_empty() {
                 target.prepare(world, &path, options.is_mirror()).await?;
             }
-            target.make_directory(world, &path, &attributes, &self.preservation).await
+
+            let check = match target {
+                Side::Cluster(to) => {
+                    self.updates.implicit_directories.check_parent(to, &path).await?
+                }
+                Side::Local(_) => ParentCheck::Nothing,
+            };
+            target.make_directory(world, &path, check, &attributes, &self.preservation).await
         };
         let mut result =
             if self.changes_target() { make().await } else { Ok(ReadyDirectory::default()) };
@@ -673,6 +685,7 @@ impl Run<'_> {
     async fn finish(&self, step: DirectoryStep) -> Result<(), Failure> {
         let DirectoryStep { path, attributes, differs } = step;
         let Transfer { world, target, .. } = self.transfer;
+        self.updates.implicit_directories.remove(&path);
         let attributes = self.created.borrow_mut().remove(&path).unwrap_or(attributes);
 
         // `differs` means that the scan found other attributes. `has_changed` means that this run

@@ -11,7 +11,7 @@ use crate::stored;
 use dfs_client::failure::{Failure, FailureKind, of_directory};
 use dfs_client::local_file::{Links, blocking, sync};
 use dfs_client::report::Omissions;
-use dfs_client::{Client, ClientError, OperationId, Tree};
+use dfs_client::{Client, ClientError, OperationId, ParentCheck, Tree};
 use dfs_core::model::IfNotEmpty;
 use dfs_core::model::Right;
 use dfs_core::model::refusal::Refusal;
@@ -170,6 +170,7 @@ impl Side {
         &self,
         world: &World,
         path: &NameBytes,
+        check: ParentCheck,
         source: &EntryAttributes,
         preservation: &Preservation,
     ) -> Result<ReadyDirectory, Failure> {
@@ -183,7 +184,7 @@ impl Side {
             }
             Side::Cluster(cluster) => {
                 let name = cluster.name(path)?;
-                let result = cluster.make_directory(world, path, source, preservation).await;
+                let result = cluster.make_directory(world, path, check, source, preservation).await;
                 result.map_err(|error| of_directory(error, &name))
             }
         }
@@ -328,19 +329,21 @@ impl ClusterSide {
         &self,
         world: &World,
         path: &NameBytes,
+        check: ParentCheck,
         source: &EntryAttributes,
         preservation: &Preservation,
     ) -> Result<ReadyDirectory, ClientError> {
         let name = self.name(path)?;
         let now = world.wall_clock.now();
         let initial = preservation.initial(source).over(now.into());
-        let (directory, is_new) = match self.tree.make_new_directory(name.clone(), initial).await {
-            // A request without a mode only makes an existing directory explicit.
-            Err(ClientError::NameExists { .. }) => {
-                (self.tree.make_directory(name.clone(), now).await?, false)
-            }
-            result => (result?, true),
-        };
+        let (directory, is_new) =
+            match self.tree.make_new_directory(check.path(name.clone()), initial).await {
+                // A request without a mode only makes an existing directory explicit.
+                Err(ClientError::NameExists { .. }) => {
+                    (self.tree.make_directory(check.path(name.clone()), now).await?, false)
+                }
+                result => (result?, true),
+            };
 
         let mut current = EntryAttributes::from(directory.clone());
         let target = if is_new { TargetDirectory::New } else { TargetDirectory::Existing };

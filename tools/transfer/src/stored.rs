@@ -4,7 +4,7 @@ use crate::entry::EntryAttributes;
 use crate::preservation::Preservation;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{ClientError, FileInfo, FileName, Preserve, Replace, Tree};
-use dfs_core::wire::metadata::ListEntry;
+use dfs_core::wire::metadata::{FilePath, ListEntry};
 
 /// Copies `file` to `name` in the same cluster. The copy usually shares the file's blobs.
 ///
@@ -13,7 +13,7 @@ use dfs_core::wire::metadata::ListEntry;
 pub async fn copy_within_cluster(
     tree: &Tree,
     file: &FileInfo,
-    name: FileName,
+    name: impl Into<FilePath>,
     replace: Replace,
     preservation: &Preservation,
 ) -> Result<FileInfo, ClientError> {

@@ -7,6 +7,7 @@ use crate::contents::StoredFile;
 use crate::entry::{FileIdentity, FileNode, Origin};
 use crate::local::hard_link::HardLinks;
 use crate::observer::{Outcome, Transferred};
+use crate::parents::ImplicitDirectories;
 use crate::plan::{FileChange, FileStep};
 use crate::preservation::Preservation;
 use crate::relay::Relay;
@@ -18,8 +19,7 @@ use crate::{Goal, Transfer, contents};
 use dfs_client::failure::{Failure, FailureKind, check_copy, of_upload};
 use dfs_client::local_file::{Links, blocking};
 use dfs_client::{
-    ClientError, DownloadRequest, ParentCheck, Preserve, Progress, Replace, TransferMemory,
-    UploadRequest,
+    ClientError, DownloadRequest, Preserve, Progress, Replace, TransferMemory, UploadRequest,
 };
 use dfs_core::limit::{DOWNLOADS_AT_ONCE, UPLOADS_AT_ONCE};
 use dfs_core::model::refusal::Refusal;
@@ -40,6 +40,7 @@ pub struct FileUpdates<'a> {
     preservation: Preservation,
     upload_memory: UploadMemory,
     pub hard_links: HardLinks<FileIdentity, LinkTarget>,
+    pub implicit_directories: ImplicitDirectories,
     /// By source file and stored inode.
     deferred_files: RefCell<BTreeMap<(FileIdentity, InodeId), DeferredFile>>,
 }
@@ -110,6 +111,7 @@ impl<'a> FileUpdates<'a> {
             preservation,
             upload_memory: UploadMemory::default(),
             hard_links: HardLinks::default(),
+            implicit_directories: ImplicitDirectories::default(),
             deferred_files: RefCell::default(),
         }
     }
@@ -434,7 +436,8 @@ impl<'a> FileUpdates<'a> {
                 }
 
                 let if_exists = if replaces { IfExists::Replace } else { IfExists::Fail };
-                match to.tree.link(inode, name.clone(), if_exists).await {
+                let check = self.implicit_directories.check_parent(to, path).await?;
+                match to.tree.link(inode, check.path(name.clone()), if_exists).await {
                     Ok(_) => Ok(Some(Outcome::Linked)),
                     // Copy instead if the first file is gone or has too many links, or if the link
                     // would cross a boundary such as a bucket or a quota.
@@ -484,8 +487,7 @@ impl<'a> FileUpdates<'a> {
                     // A mirror has compared the files already.
                     skips_equal_files: !options.is_mirror(),
                 };
-                // The transfer has created each directory of a local source, with its permissions.
-                let parent = ParentCheck::Exists;
+                let parent = self.implicit_directories.check_parent(to, path).await?;
                 let request = UploadRequest { parallel: Some(parallel), parent, ..request(to)? };
                 let upload = uploader.upload(&from.path(path), source, request).await?;
                 (upload.file, upload.outcome)
@@ -497,12 +499,9 @@ impl<'a> FileUpdates<'a> {
                 let parallel = to.client.parallel_chunks(parallel, file.chunk_size);
                 let _memory =
                     self.upload_memory.reserve(file.size, file.chunk_size, parallel).await;
-                (
-                    relay
-                        .copy(file, UploadRequest { parallel: Some(parallel), ..request(to)? })
-                        .await?,
-                    Outcome::Copied,
-                )
+                let parent = self.implicit_directories.check_parent(to, path).await?;
+                let request = UploadRequest { parallel: Some(parallel), parent, ..request(to)? };
+                (relay.copy(file, request).await?, Outcome::Copied)
             }
             Route::Download { to, saver, memory, .. } => {
                 let transferred = self.download(step, to, saver, memory, progress).await?;
@@ -523,10 +522,9 @@ impl<'a> FileUpdates<'a> {
         check_copy(&side.client, file, &name).await?;
 
         let replace = self.transfer.options.uploading.replace;
+        let to = self.implicit_directories.check_parent(side, path).await?.path(name.clone());
         let error =
-            match copy_within_cluster(&side.tree, file, name.clone(), replace, &self.preservation)
-                .await
-            {
+            match copy_within_cluster(&side.tree, file, to, replace, &self.preservation).await {
                 Ok(copy) => return Ok((copy, Outcome::Copied)),
                 Err(error) => error,
             };

@@ -91,29 +91,44 @@ function put(url, file) {
   });
 }
 
-async function upload({ path, file }) {
+function urlOf(path) {
   const url = new URL(panel.dataset.url, location);
   url.searchParams.set("path", path);
-  if (file) {
-    url.searchParams.set("modified", file.lastModified);
-    url.searchParams.set("size", file.size);
-    let check = await fetch(url);
-    if (check.status === 409) {
-      if ("forbidden" in find("#conflict").dataset) throw new Error("this name is taken, and you may only add files");
-      if (!(await mayReplace(path))) return void run.skipped++;
-      url.searchParams.set("replace", "1");
-      check = await fetch(url);
-    }
-    for (; check.status === 202 && !run.isCancelled; check = await fetch(url)) {
-      showProgress(run.delayed++);
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
-      run.delayed--;
-    }
-    if (!check.ok) throw refusal(check.status, check.headers.get("content-type"), await check.text());
+  return url;
+}
+
+const parentOf = (path) => path.replace(/[^/]*\/?$/, "");
+
+// Makes a folder after its parent, and only once in a run, so that a moved one does not come back.
+async function makeFolder(path) {
+  if (!path) return;
+  if (!run.folders.has(path)) run.folders.set(path, makeFolder(parentOf(path)).then(() => run.isCancelled || put(urlOf(path))));
+  await run.folders.get(path);
+}
+
+async function upload({ path, file }) {
+  await makeFolder(file ? parentOf(path) : path);
+  if (!file) return;
+
+  const url = urlOf(path);
+  url.searchParams.set("modified", file.lastModified);
+  url.searchParams.set("size", file.size);
+  let check = await fetch(url);
+  if (check.status === 409) {
+    if ("forbidden" in find("#conflict").dataset) throw new Error("this name is taken, and you may only add files");
+    if (!(await mayReplace(path))) return void run.skipped++;
+    url.searchParams.set("replace", "1");
+    check = await fetch(url);
   }
+  for (; check.status === 202 && !run.isCancelled; check = await fetch(url)) {
+    showProgress(run.delayed++);
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    run.delayed--;
+  }
+  if (!check.ok) throw refusal(check.status, check.headers.get("content-type"), await check.text());
   if (run.isCancelled) return;
   await put(url, file);
-  if (file) run.stored++;
+  run.stored++;
 }
 
 function fail(path, { message }) {
@@ -146,7 +161,7 @@ async function leave() {
 
 async function start(items) {
   if (!run) panel.querySelector("ul").replaceChildren();
-  run ??= { waiting: [], requests: new Map(), workers: 0, delayed: 0, files: 0, bytes: 0, finishedBytes: 0, stored: 0, skipped: 0, failed: 0 };
+  run ??= { waiting: [], requests: new Map(), folders: new Map(), workers: 0, delayed: 0, files: 0, bytes: 0, finishedBytes: 0, stored: 0, skipped: 0, failed: 0 };
   panel.hidden = false;
   panel.classList.add("running");
 

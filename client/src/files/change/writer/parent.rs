@@ -7,7 +7,7 @@ use dfs_core::types::id::InodeId;
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::ListEntry;
 
-/// The nearest explicit directory above a file, as it was when the upload began.
+/// A directory above a file, as it was when the upload began.
 #[derive(Debug)]
 pub(crate) struct PinnedParent {
     name: FileName,
@@ -15,7 +15,7 @@ pub(crate) struct PinnedParent {
 }
 
 impl PinnedParent {
-    /// Looks up the directories above `file`. Returns `None` if no visible one is explicit.
+    /// Looks up the nearest explicit directory above `file`. Returns `None` if none is visible.
     ///
     /// An implicit directory may disappear at any time, and has only inherited permissions.
     pub(crate) async fn find(
@@ -35,6 +35,23 @@ impl PinnedParent {
             }
         }
         Ok(None)
+    }
+
+    /// Looks up the directory of `file`, which must exist. Returns `None` if it is not visible.
+    pub(crate) async fn direct(
+        tree: &Tree,
+        file: &FileName,
+    ) -> Result<Option<PinnedParent>, ClientError> {
+        let path = file.as_bytes();
+        let Some(end) = path.iter().rposition(|byte| *byte == b'/') else { return Ok(None) };
+        let name = FileName::new(&path[..end])?;
+
+        match tree.find(name.clone()).await {
+            Ok(Some(entry)) => Ok(Some(PinnedParent { name, inode: entry.inode() })),
+            Ok(None) => Err(ClientError::Refused(Refusal::DirectoryGone)),
+            Err(error) if error.kind() == ErrorKind::Denied => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Fails if the directory's name no longer leads to it.

@@ -73,7 +73,7 @@ pub(crate) struct Destination<'a>(Place<'a>);
 #[derive(Debug)]
 enum Place<'a> {
     Name(ExpectedName<'a>, NewInode, Preserve),
-    Object(Box<NewObject>, FileAttributes),
+    Object(Box<NewObject>, FileAttributes, Option<(&'a Tree, PinnedParent)>),
     Range { file: &'a FileInfo, offset: u64, modified: FileTime },
 }
 
@@ -92,8 +92,17 @@ impl<'a> Destination<'a> {
     }
 
     /// A new object with the times, the permissions and the owner in `attributes`.
-    pub(crate) fn object(object: NewObject, attributes: FileAttributes) -> Destination<'a> {
-        Destination(Place::Object(Box::new(object), attributes))
+    pub(crate) fn object(
+        tree: &'a Tree,
+        object: NewObject,
+        parent: Option<PinnedParent>,
+        attributes: FileAttributes,
+    ) -> Destination<'a> {
+        Destination(Place::Object(
+            Box::new(object),
+            attributes,
+            parent.map(|parent| (tree, parent)),
+        ))
     }
 
     /// A range that starts at `offset` in this revision of an existing file.
@@ -155,7 +164,7 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
                     }
                 }
             }
-            Place::Object(object, FileAttributes { modified, accessed, mode, owner, .. }) => {
+            Place::Object(object, FileAttributes { modified, accessed, mode, owner, .. }, _) => {
                 Commit {
                     attributes: AttributeChange {
                         modified: Some(*modified),
@@ -184,8 +193,8 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
             Some(staged) => staged,
             None => {
                 let staged = self.staged.insert(self.stager.stage().await?).clone();
-                if let Place::Name(ExpectedName { tree, parent: Some(parent), .. }, ..) =
-                    &self.destination
+                if let Place::Name(ExpectedName { tree, parent: Some(parent), .. }, ..)
+                | Place::Object(_, _, Some((tree, parent))) = &self.destination
                 {
                     Box::pin(parent.check(tree)).await?;
                 }
@@ -196,7 +205,7 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
         // Complete the commit with the ranges and the size of the upload.
         let (offset, modified) = match self.destination {
             Place::Name(_, new, _) => (0, new.attributes.modified),
-            Place::Object(_, attributes) => (0, attributes.modified),
+            Place::Object(_, attributes, _) => (0, attributes.modified),
             Place::Range { offset, modified, .. } => (offset, modified),
         };
         if let Some(layout) = &self.layout {

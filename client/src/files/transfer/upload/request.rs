@@ -6,7 +6,7 @@ use crate::files::transfer::progress::Progress;
 use dfs_core::types::name::FileName;
 use dfs_core::types::time::FileTime;
 use dfs_core::types::unit::ChunkSize;
-use dfs_core::wire::metadata::{FileAttributes, UploadTarget};
+use dfs_core::wire::metadata::{FileAttributes, FilePath, Parents, UploadTarget};
 
 /// The name of the new file, and the options of its upload.
 #[derive(Clone, Debug)]
@@ -49,10 +49,20 @@ pub struct UploadRequest<'a> {
 pub enum ParentCheck {
     /// Missing directories are created, as in an object store.
     Nothing,
-    /// The file's directory must exist. This costs no request.
+    /// The file's directory must exist. This costs no request, except for an S3 object.
     Exists,
     /// The nearest explicit directory above the file must stay in place during the upload.
     Unmoved,
+}
+
+impl ParentCheck {
+    /// Returns the path for `name`, with as much of this check as the leader can make.
+    #[must_use]
+    pub fn path(self, name: FileName) -> FilePath {
+        let parents =
+            if self == ParentCheck::Exists { Parents::Existing } else { Parents::Implicit };
+        FilePath { parents, ..name.into() }
+    }
 }
 
 /// Whether a new upload resumes an interrupted one.

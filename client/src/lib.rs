@@ -70,9 +70,9 @@ pub use admin::effective_access::EffectiveAccess;
 pub use admin::invitation::{InvalidInvitation, Invitation};
 pub use admin::joining::Joining;
 pub use admin::mirror::{
-    ComparedBytes, DescribeMirrorError, MirrorDifference, MirrorError, MirrorJob, MirrorRunner,
-    MirrorVerification, Mirrors, Preparation, Promotion, RoundLimits, RoundProgress,
-    SourceVersions, TargetOptions,
+    CheckMirrorSource, ComparedBytes, DescribeMirrorError, MirrorDifference, MirrorError,
+    MirrorJob, MirrorRunner, MirrorVerification, Mirrors, Preparation, Promotion, RoundLimits,
+    RoundProgress, SourceVersions, TargetOptions,
 };
 pub use admin::references::{AppliedReplication, KeptCopies, ReferenceListing};
 pub use admin::restoring::{EarlierOperation, Restoration, RestoreScope, TrashTally};

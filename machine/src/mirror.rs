@@ -1,11 +1,13 @@
-//! The mirrors that a machine runs. It has two client files for each, and no other state. See
+//! The mirrors that a machine runs. It has three files for each, and no other state. See
 //! docs/internals/mirrors.md.
 //!
 //! ```text
 //! mirror-INODE.source.toml   for the cluster of the source
+//! mirror-INODE.source-path   the path for which the mirror was set up
 //! mirror-INODE.target.toml   for the own cluster; it is written last, and the service runs a process for each such file
 //! ```
 
+mod source_path;
 mod tree;
 
 pub use tree::{Connector, SupervisedMirror};
@@ -19,8 +21,10 @@ use dfs_client::{
     Client, ClientError, ClientSettings, FileName, InodeId, Invitation, MirrorError, MirrorJob,
     MirrorRunner, Mirrors, RoundLimits, RoundProgress, SourceVersions, TargetOptions,
 };
+use dfs_core::limit::MIRROR_REPORT_INTERVAL_MS;
 use dfs_core::wire::metadata::{InvitedRole, MirrorRefusal, MirrorRole, MirrorStatus, MirrorWork};
 use dfs_transport::world::World;
+use source_path::SourcePathFile;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -28,6 +32,12 @@ use std::time::Duration;
 const OWN_INVITATION_VALIDITY: Duration = Duration::from_secs(600);
 /// How long `mirror status` waits for a source.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a command waits for the service to run the mirror again.
+const HAND_BACK_TIMEOUT: Duration = Duration::from_millis(3 * MIRROR_REPORT_INTERVAL_MS);
+/// How often the command checks for that.
+const HAND_BACK_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The suffix of the file with the source's path.
+const SOURCE_PATH: &str = ".source-path";
 /// The suffix of the client file for the source cluster.
 const SOURCE: &str = ".source.toml";
 /// The suffix of the client file for the target, which is this machine's cluster.
@@ -69,9 +79,10 @@ impl MachineDirectory {
         Ok(self.mirror_files()?.iter().filter_map(parse_root).collect())
     }
 
-    /// Returns the names of all mirror client files, including any left by a failed `mirror add`.
+    /// Returns the names of all files of mirrors, including any left by a failed `mirror add`.
     pub(crate) fn mirror_files(&self) -> Result<Vec<String>, Failure> {
-        self.file_names("mirror-", ".toml")
+        Ok([self.file_names("mirror-", ".toml")?, self.file_names("mirror-", SOURCE_PATH)?]
+            .concat())
     }
 
     /// Asks the source of a mirror whether it is encrypted at rest.
@@ -87,9 +98,9 @@ impl MachineDirectory {
         Some(settings.ok()?.ok()?.is_encrypted)
     }
 
-    /// Deletes the client files of a mirror.
+    /// Deletes the files of a mirror.
     pub fn forget_mirror(&self, root: InodeId) -> Result<(), Failure> {
-        for suffix in [TARGET, SOURCE] {
+        for suffix in [TARGET, SOURCE, SOURCE_PATH] {
             self.remove(&format!("mirror-{root}{suffix}"))?;
         }
         Ok(())
@@ -99,6 +110,10 @@ impl MachineDirectory {
     /// `suffix` selects the source or the target cluster.
     fn mirror_file(&self, root: InodeId, suffix: &str) -> PathBuf {
         self.path(format!("mirror-{root}{suffix}"))
+    }
+
+    fn source_path_file(&self, root: InodeId) -> SourcePathFile {
+        SourcePathFile { system: self.system.clone(), path: self.mirror_file(root, SOURCE_PATH) }
     }
 }
 
@@ -117,6 +132,7 @@ pub async fn run(world: &World, machine: &MachineDirectory, root: InodeId) -> Re
         connect_target: connector(TARGET),
         limits: RoundLimits::default(),
         verification_interval: None,
+        check_source: Some(machine.source_path_file(root).into_check()),
     };
     let revoked_key = mirror.run(world).await?;
 
@@ -318,6 +334,7 @@ impl<'m> MachineMirror<'m> {
             self.machine.forget_mirror(root)?;
         }
 
+        self.machine.source_path_file(root).record(&source.status)?;
         let path = self.machine.mirror_file(root, SOURCE);
         self.machine
             .system
@@ -364,8 +381,26 @@ impl<'m> MachineMirror<'m> {
         let path = self.source_file(&status)?;
 
         let connect = |settings| Client::from_file(self.world, &path, settings);
-        Ok(MirrorRunner::new(self.admin, root, &self.host, &connect)
-            .take_over(job, show, work)
-            .await?)
+        let mut runner = MirrorRunner::new(self.admin, root, &self.host, &connect);
+        runner.check_source = Some(self.machine.source_path_file(root).into_check());
+        let outcome = runner.take_over(job, show, work).await;
+
+        // The mirror has no runner until the service's next report, so `status` would say that it
+        // is not running.
+        if status.activity.is_some() {
+            let _ = tokio::time::timeout(HAND_BACK_TIMEOUT, self.wait_for_runner()).await;
+        }
+        Ok(outcome?)
+    }
+
+    /// Waits while the directory is a target that no process runs.
+    async fn wait_for_runner(&self) {
+        let mirrors = self.mirrors();
+        let lacks_runner =
+            |status: MirrorStatus| status.target().is_some() && status.activity.is_none();
+
+        while mirrors.show().await.is_ok_and(lacks_runner) {
+            tokio::time::sleep(HAND_BACK_POLL_INTERVAL).await;
+        }
     }
 }

@@ -34,7 +34,7 @@ mod writers;
 
 pub use preparation::Preparation;
 pub use round::{RoundLimits, RoundProgress};
-pub use runner::{DescribeMirrorError, MirrorJob, MirrorRunner};
+pub use runner::{CheckMirrorSource, DescribeMirrorError, MirrorJob, MirrorRunner};
 pub use verification::{ComparedBytes, MirrorDifference, MirrorVerification};
 
 use crate::admin::access::{Grants, Users};
@@ -106,6 +106,14 @@ pub enum MirrorError {
     /// The mirror was set up for a different source cluster or directory.
     #[error("the mirror was added for another source")]
     OtherSource,
+    /// The source directory, or one above it, was renamed after the mirror was set up.
+    #[error("the source was moved from {from} to {to}")]
+    SourceMoved {
+        /// The path for which the mirror was set up.
+        from: NameBytes,
+        /// The directory's current path.
+        to: NameBytes,
+    },
     /// The source can still be written to.
     #[error("the source is not demoted")]
     NotDemoted,

@@ -10,7 +10,9 @@
 //! leader for `status`.
 
 use dfs_client::failure::{self, Failure, FailureKind};
-use dfs_client::{Client, ClientError, ClientSettings, InodeId, MirrorRunner, RoundLimits};
+use dfs_client::{
+    CheckMirrorSource, Client, ClientError, ClientSettings, InodeId, MirrorRunner, RoundLimits,
+};
 use dfs_core::limit::MIRROR_SILENCE_MS;
 use dfs_core::limit::backoff::Backoff;
 use dfs_core::types::id::KeyId;
@@ -45,6 +47,8 @@ pub struct SupervisedMirror {
     pub limits: RoundLimits,
     /// Overrides the default time between two verifications.
     pub verification_interval: Option<Duration>,
+    /// Checks the source before each round and verification.
+    pub check_source: Option<CheckMirrorSource>,
 }
 
 /// The state that survives restarts of the runner.
@@ -110,6 +114,7 @@ impl MirrorState {
 
         let mut runner = MirrorRunner::new(&target, mirror.root, &mirror.host, &connect_source);
         runner.limits = mirror.limits;
+        runner.check_source.clone_from(&mirror.check_source);
         runner.verification_interval =
             mirror.verification_interval.unwrap_or(runner.verification_interval);
 

@@ -60,6 +60,25 @@ fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
         status(&target)["error"].is_null() && status(&target)["host"].is_string()
     });
 
+    // The source is renamed, and the operator confirms the new path.
+    let notes = run(&source, "mv projects renamed").succeeds().stderr;
+    assert!(notes.contains("renamed is the source of a mirror"), "{notes}");
+    wait_for_failure(&target, "move it back");
+    let invitation = run(&source, "mirror allow renamed site-c").succeeds().stdout;
+    run(&target, &format!("mirror add projects --from {}", invitation.trim())).succeeds();
+    source.put("renamed/e", b"5");
+    wait_for_file(&target, "e");
+
+    // Another directory replaces the source.
+    run(&source, "mv renamed old").succeeds();
+    source.put("renamed/f", b"6");
+    run(&target, "mirror verify projects").fails(6, "moved from renamed to old");
+    assert!(status(&target)["host"].is_string());
+    let invitation = run(&source, "mirror allow renamed site-c").succeeds().stdout;
+    run(&target, &format!("mirror resync projects --source renamed --from {}", invitation.trim()))
+        .succeeds();
+    assert_eq!(target.get("projects/.snapshots/latest/f"), b"6");
+
     // The source goes offline.
     source.launcher(&["down"]).succeeds();
     wait_for_failure(&target, "mirror promote");

@@ -205,6 +205,11 @@ async fn check_split_links(first: &mut Site, second: &mut Site) {
     second.admin.tree().link(file, name("moved/link"), IfExists::Fail).await.unwrap();
     assert_eq!(first.mirror_and_verify(second).await, 0);
 
+    let progress = RoundProgress::default();
+    let verification =
+        first.mirror().verify(&second.user, ComparedBytes::Sample, &progress).await.unwrap();
+    assert!(verification.split_names.contains(&"moved/link".into()), "{verification:?}");
+
     // The diff lists only one of the names.
     second.append("dora/g", bytes(5, 8)).await;
     second.mirror().change(MirrorChange::Demote).await.unwrap();

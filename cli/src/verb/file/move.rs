@@ -73,10 +73,21 @@ impl MoveArgs {
         run_with_client(
             |world| self.cluster.of(&self.paths)?.client(world),
             async |_, client| {
-                for_each(&self.plan(client).await?, async |(from, to)| {
-                    self.rename(client, from, to).await
+                let mut directories = Vec::new();
+                let outcome = for_each(&self.plan(client).await?, async |(from, to)| {
+                    if matches!(self.rename(client, from, to).await?, MovedName::Directory) {
+                        directories.push(to.clone());
+                    }
+                    Ok(())
                 })
-                .await
+                .await;
+
+                let is_offline =
+                    outcome.as_ref().is_err_and(|failure| failure.kind == FailureKind::Unavailable);
+                if !self.quiet && !is_offline {
+                    note_moved_sources(client, &directories).await;
+                }
+                outcome
             },
         )
     }
@@ -111,7 +122,7 @@ impl MoveArgs {
         client: &Client,
         source: &RemotePath,
         to: &FileName,
-    ) -> Result<(), Failure> {
+    ) -> Result<MovedName, Failure> {
         let from = source.below_root()?;
         if source.is_directory() {
             // The name ends with a slash, so fail unless it is a directory.
@@ -138,7 +149,30 @@ impl MoveArgs {
         if !self.quiet {
             note(format_args!("moved {from}{slash} to {to}{slash}"));
         }
-        Ok(())
+        Ok(moved_name)
+    }
+}
+
+/// Names the mirror sources at or below the moved `directories`, if the caller may list them.
+async fn note_moved_sources(client: &Client, directories: &[FileName]) {
+    if directories.is_empty() {
+        return;
+    }
+
+    for status in client.tree().mirrors().await.unwrap_or_default() {
+        let Some(path) = &status.directory else { continue };
+        let is_source = status.mirror.is_some() && status.target().is_none();
+        let is_moved = directories.iter().any(|directory| {
+            let rest = path.strip_prefix(directory.as_bytes());
+            matches!(rest, Some([] | [b'/', ..]))
+        });
+
+        if is_source && is_moved {
+            note(format_args!(
+                "{path} is the source of a mirror, which stops while the path differs from the \
+                 one that it was set up for; see `dfs-cli mirror status` at the other site"
+            ));
+        }
     }
 }
 

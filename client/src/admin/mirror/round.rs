@@ -206,7 +206,15 @@ pub(super) async fn source_snapshots(
     role: &TargetRole,
 ) -> Result<Vec<SnapshotInfo>, MirrorError> {
     let result = source.tree().snapshots_of(&FileTarget::Inode(role.source.root)).await;
+    source_reply(source, role, result)
+}
 
+/// Returns the result of a request to `source`, unless that is a client of the wrong cluster.
+pub(super) fn source_reply<T>(
+    source: &Client,
+    role: &TargetRole,
+    result: Result<T, ClientError>,
+) -> Result<T, MirrorError> {
     // Check after the request, because a client learns its cluster's id when it connects.
     if source.cluster_id().is_some_and(|cluster| cluster != role.source.cluster) {
         return Err(MirrorError::OtherSource);

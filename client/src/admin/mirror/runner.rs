@@ -6,7 +6,7 @@
 //! A process that runs no rounds keeps its clients of both sites, which renew their certificates.
 
 use super::obstacle::{ObstacleWatch, RoundEnd};
-use super::round::{RoundLimits, RoundProgress};
+use super::round::{RoundLimits, RoundProgress, source_reply};
 use super::verification::ComparedBytes;
 use super::{MirrorError, Mirrors};
 use crate::files::client::Client;
@@ -21,6 +21,7 @@ use dfs_core::wire::metadata::{
     FileTarget, MirrorActivity, MirrorFailure, MirrorRefusal, MirrorStatus, MirrorWork,
     ReportMirror, RunnerClaim, ShowTime, TargetRole,
 };
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -52,6 +53,9 @@ const TAKE_OVER_TRIES: u32 = 3;
 /// Converts an error into the message and advice that the runner reports to the leader.
 pub type DescribeMirrorError = fn(MirrorError) -> MirrorFailure;
 
+/// Decides from the source's current status whether the mirror may still follow it.
+pub type CheckMirrorSource = Arc<dyn Fn(&MirrorStatus) -> Result<(), MirrorError> + Send + Sync>;
+
 /// Keeps one mirror target up to date.
 pub struct MirrorRunner<'r, C> {
     target: &'r Client,
@@ -63,6 +67,8 @@ pub struct MirrorRunner<'r, C> {
     pub limits: RoundLimits,
     /// The time between two verifications.
     pub verification_interval: Duration,
+    /// Runs before each round and verification, which fails if this does.
+    pub check_source: Option<CheckMirrorSource>,
     /// The runner's id, host and last failure, as reported to the leader.
     activity: MirrorActivity,
     /// The cached client of the source, with the settings that it was created with.
@@ -108,6 +114,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             connect,
             limits: RoundLimits::default(),
             verification_interval: VERIFICATION_INTERVAL,
+            check_source: None,
             activity,
             source: None,
             idle_contact: None,
@@ -396,6 +403,13 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         let source = self.source_client(target).map_err(MirrorError::Source)?;
         let mirrors = self.mirrors(status);
 
+        let check = Box::pin(check_source(&source, target, self.check_source.clone()));
+        let work = Box::pin(work(&mirrors, &source, &progress));
+        let checked_work = async {
+            check.await?;
+            work.await
+        };
+
         // Report periodically. This future ends only when `work` must be cancelled.
         let reports = async {
             let start = Instant::now();
@@ -425,7 +439,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
 
         let outcome = tokio::select! {
             biased;
-            outcome = Box::pin(work(&mirrors, &source, &progress)) => outcome,
+            outcome = checked_work => outcome,
             error = reports => Err(error),
         };
 
@@ -489,6 +503,17 @@ impl RoundProgress {
             total_files: if total_files > 0 { Some(total_files) } else { None },
         }
     }
+}
+
+/// Applies `check` to the current status of the target's source.
+async fn check_source(
+    source: &Client,
+    target: &TargetRole,
+    check: Option<CheckMirrorSource>,
+) -> Result<(), MirrorError> {
+    let Some(check) = check else { return Ok(()) };
+    let result = source.tree().show_mirror(FileTarget::Inode(target.source.root)).await;
+    check(&source_reply(source, target, result)?)
 }
 
 /// Returns true if another process or a role change interrupted the work.

@@ -52,6 +52,12 @@ pub struct MirrorVerification {
     pub differences: u64,
     /// The first thousand differences found, sorted by name.
     pub named: Vec<(NameBytes, MirrorDifference)>,
+    /// The number of names whose hard links are separate files at one site, which cannot link them.
+    ///
+    /// They are not among the differences, because no round can repair them.
+    pub split_links: u64,
+    /// The first thousand of these names, sorted.
+    pub split_names: Vec<NameBytes>,
 }
 
 impl MirrorVerification {
@@ -60,6 +66,14 @@ impl MirrorVerification {
         self.differences += 1;
         if self.named.len() < NAMED_MAX {
             self.named.push((path, difference));
+        }
+    }
+
+    /// Counts a name with split hard links, and lists it unless the list is full.
+    fn record_split(&mut self, path: NameBytes) {
+        self.split_links += 1;
+        if self.split_names.len() < NAMED_MAX {
+            self.split_names.push(path);
         }
     }
 }
@@ -191,7 +205,13 @@ impl Comparison<'_> {
         roots: Sides<Revision>,
         time: WallTime,
     ) -> Result<MirrorVerification, MirrorError> {
-        let mut verification = MirrorVerification { time, differences: 0, named: Vec::new() };
+        let mut verification = MirrorVerification {
+            time,
+            differences: 0,
+            named: Vec::new(),
+            split_links: 0,
+            split_names: Vec::new(),
+        };
         if !self.has_equal_roots(roots).await? {
             verification.record(b"./"[..].into(), MirrorDifference::Attributes);
         }
@@ -232,10 +252,13 @@ impl Comparison<'_> {
                         }
 
                         let path = NameBytes::concat(&[&path, &name]);
+                        let is_split = has_other_link_counts(&pair);
                         let verdict =
                             self.compare_entries(directories, path.clone(), pair, &mut links);
                         if let Some(difference) = verdict.difference {
                             verification.record(path, difference);
+                        } else if is_split {
+                            verification.record_split(path);
                         }
                         pending.extend(verdict.next_step);
                     }
@@ -244,6 +267,7 @@ impl Comparison<'_> {
         }
 
         verification.named.sort();
+        verification.split_names.sort();
         Ok(verification)
     }
 
@@ -483,6 +507,15 @@ fn compare_size_and_links(
         Some(MirrorDifference::Links)
     } else {
         None
+    }
+}
+
+fn has_other_link_counts(pair: &EntryPair) -> bool {
+    match (&pair.source, &pair.target) {
+        (Some(ListEntry::File(source)), Some(ListEntry::File(target))) => {
+            source.links != target.links
+        }
+        _ => false,
     }
 }
 

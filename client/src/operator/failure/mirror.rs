@@ -12,6 +12,11 @@ const RESYNC: &str =
 /// The advice when the source cluster no longer accepts the mirror's key.
 const NEW_KEY: &str = "if that is not intended, run `dfs-cli mirror allow` at the source, and \
                        `dfs-cli mirror add` here with its invitation";
+/// The advice when the source directory no longer has the path for which the mirror was set up.
+const MOVED: &str = "move it back, or run `dfs-cli mirror allow` at the source for the directory \
+                     to follow; use its invitation here with `dfs-cli mirror add` for the moved \
+                     directory, or with `dfs-cli mirror resync DIRECTORY --from INVITATION` for \
+                     one that has replaced it";
 
 impl From<MirrorError> for Failure {
     fn from(error: MirrorError) -> Failure {
@@ -51,6 +56,7 @@ impl From<MirrorError> for Failure {
                 "to follow a source that was recreated, run `dfs-cli mirror resync DIRECTORY \
                  --from INVITATION`",
             ),
+            MirrorError::SourceMoved { .. } => refused(MOVED),
             MirrorError::NotDemoted => refused(
                 "run `dfs-cli mirror demote` there first; if it is permanently lost, use --force",
             ),

@@ -91,6 +91,11 @@ pub struct MirrorVerifyReport {
     pub differences: u64,
     /// Up to 1,000 of the names that differ.
     pub named: Vec<DifferingName>,
+    /// Number of names that are hard links at one site, and separate files at the other. They do
+    /// not count as differences.
+    pub split_links: u64,
+    /// Up to 1,000 of these names.
+    pub split_names: Vec<String>,
 }
 
 /// A name that differs between a target and its source.
@@ -116,6 +121,8 @@ impl MirrorVerifyReport {
             compared_bytes: work.bytes,
             differences: verification.differences,
             named: names.collect(),
+            split_links: verification.split_links,
+            split_names: verification.split_names.iter().map(ToString::to_string).collect(),
         }
     }
 }
@@ -275,6 +282,10 @@ pub fn mirror_details(status: &MirrorStatus) -> Vec<(&'static str, String)> {
             ("what to do", advice),
         ]);
     }
+
+    // Versioning can be enabled at any time, so `mirror add` may not have said this.
+    let left_out = "the mirror copies no older versions, retention periods or legal holds";
+    lines.push(("versions", status.has_versions.then(|| left_out.to_owned())));
 
     lines.into_iter().filter_map(|(label, text)| Some((label, text?))).collect()
 }

@@ -282,6 +282,7 @@ impl<'s> Direction<'s> {
     /// Returns the supervised mirror that the service runs.
     pub fn supervised(&self, limits: RoundLimits) -> SupervisedMirror {
         SupervisedMirror {
+            check_source: None,
             root: self.target.root,
             host: "first".to_owned(),
             connect_source: self.source.connector(&self.keys.source),

@@ -335,6 +335,9 @@ impl VerifyArgs {
                 .collect::<String>()
         };
         show(self.json, || MirrorVerifyReport::new(&comparison, work), lines)?;
+        for name in &comparison.split_names {
+            note(format_args!("{name}: its hard links are separate files at one site"));
+        }
 
         if comparison.differences > 0 {
             let message = format!(
@@ -345,8 +348,12 @@ impl VerifyArgs {
                 .hint("`dfs-cli mirror resync` repairs the copy"));
         }
 
+        let exception = match comparison.split_links {
+            0 => String::new(),
+            number => format!(", except for the hard links of {}", count(number, "name", "names")),
+        };
         note(format_args!(
-            "the snapshot of {} UTC matches its source: {}",
+            "the snapshot of {} UTC matches its source{exception}: {}",
             utc(comparison.time),
             mirror_progress(work)
         ));

@@ -41,3 +41,16 @@ fn a_drained_node_is_removed_and_nothing_is_missing() {
     cluster.run(&["maintenance", &holders[2]]).fails(6, "a write needs 2 storage nodes");
     cluster.run(&["maintenance", &holders[2], "--force"]).succeeds();
 }
+
+/// Tests guarantee A90 (`docs/reference/guarantees.md`).
+#[test]
+fn maintenance_does_not_rely_on_a_node_whose_heartbeat_is_overdue() {
+    let cluster = Cluster::start(1, 3);
+    cluster.launcher(&["kill", "storage-1"]).succeeds();
+    wait_until("the heartbeat of storage-1 is overdue", || {
+        let status = cluster.run(&["status"]).stdout;
+        status.contains("overdue from storage-1") || status.contains("storage-1 is silent")
+    });
+
+    cluster.run(&["maintenance", "storage-2"]).fails(6, "a write needs 2 storage nodes");
+}

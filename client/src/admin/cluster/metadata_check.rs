@@ -63,7 +63,7 @@ impl Admin<'_> {
 
         // List the unchecked nodes before counting, so that a node that finishes its check during
         // the count is still named.
-        let unchecked_nodes = unchecked_nodes(&self.nodes().await?.storage);
+        let unchecked_nodes = unchecked_nodes(&self.await_overdue_nodes(None).await?);
         let CopyAssessment { mut totals, stored } = self.assess_copies(None, method, add).await?;
         if let Some(stored) = stored {
             totals.chunks = stored.chunks;

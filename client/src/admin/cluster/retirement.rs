@@ -181,6 +181,8 @@ impl Admin<'_> {
         node: NodeId,
         began: Instant,
     ) -> Result<DrainProgress, ClientError> {
+        self.await_overdue_nodes(Some(node)).await?;
+
         let status = self.status().await?;
         let has_uploads = status.open_uploads > 0;
         let draining_for = began.elapsed();
@@ -456,6 +458,30 @@ impl Admin<'_> {
         }
     }
 
+    /// Waits until each overdue storage node has sent a heartbeat or has become suspect.
+    ///
+    /// Call this before counting replicas, because the leader counts those of a crashed node until
+    /// it is suspect. The node `except` is not awaited. Returns the current storage nodes.
+    pub(super) async fn await_overdue_nodes(
+        self,
+        except: Option<NodeId>,
+    ) -> Result<Vec<StorageNodeInfo>, ClientError> {
+        let settings = self.settings().await?;
+        let deadline = Instant::now() + Duration::from_millis(settings.suspect_after_ms);
+        let mut nodes = self.nodes().await?;
+        let mut awaited_nodes = nodes.overdue(settings.heartbeat_interval_ms);
+        awaited_nodes.retain(|node| node.role == Role::Storage && Some(node.id) != except);
+
+        // Never add to the list: in a large, busy cluster, some heartbeat may always be late.
+        while !awaited_nodes.is_empty() && Instant::now() < deadline {
+            sleep(READY_POLL).await;
+            nodes = self.nodes().await?;
+            let overdue_nodes = nodes.overdue(settings.heartbeat_interval_ms);
+            awaited_nodes.retain(|node| overdue_nodes.contains(node));
+        }
+        Ok(nodes.storage)
+    }
+
     /// Gives the nodes other than `node` a moment to check their disks. Returns one that has not.
     async fn await_disk_checks(self, node: NodeId) -> Result<Option<NodeId>, ClientError> {
         let deadline = Instant::now() + DISK_CHECK_WAIT;
@@ -478,6 +504,7 @@ impl Admin<'_> {
         node: NodeId,
         at_risk: impl FnMut(FileAtRisk),
     ) -> Result<ChunkTotals, ClientError> {
+        self.await_overdue_nodes(Some(node)).await?;
         let unchecked_node = self.await_disk_checks(node).await?;
         let totals = self.count_last_copies(node, at_risk).await?;
 
@@ -492,6 +519,8 @@ impl Admin<'_> {
 
     /// Checks that chunks can still be read and written while a storage node is offline.
     async fn check_maintenance(self, node: NodeId) -> Result<(), ClientError> {
+        self.await_overdue_nodes(Some(node)).await?;
+
         let deadline = Instant::now() + RESTART_WAIT;
         loop {
             // One chunk that needs the node is enough to refuse.

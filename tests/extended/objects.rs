@@ -86,3 +86,24 @@ async fn adopt_and_diff_consider_every_name_of_a_file() {
         assert_eq!(run(command).succeeds().stdout, "M\th1\nM\th2\n");
     }
 }
+
+#[tokio::test]
+async fn quota_and_grants_warn_of_an_earlier_hard_link_outside() {
+    let cluster = Cluster::shared();
+    let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>()).succeeds().stderr;
+    cluster.put("early-link/f", b"1");
+
+    let client = Client::connect(cluster.path()).await.unwrap();
+    let inode = client.tree().stat(name("early-link/f")).await.unwrap().inode;
+    client.tree().link(inode, name("early-link-outside"), IfExists::Replace).await.unwrap();
+
+    let report = run("quota early-link --bytes 1MiB");
+    assert!(report.contains("outside early-link; the first is early-link/f"), "{report}");
+    let report = run("grants early-link/f");
+    assert!(report.contains("2 hard links") && !report.contains("no grant applies"), "{report}");
+
+    run("rm early-link-outside");
+    for command in ["quota early-link --bytes 2MiB", "grants early-link/f"] {
+        assert!(!run(command).contains("hard links"), "{command}");
+    }
+}

@@ -10,11 +10,11 @@ use clap::builder::TypedValueParser;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::GrantReport;
-use dfs_client::{Client, ClientError, EffectiveAccess, ShellCommand, audience};
+use dfs_client::{Client, ClientError, EffectiveAccess, ErrorKind, ShellCommand, audience};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{
-    ChangedGrant, FileTarget, InvalidRights, Openness, Principal, Right, Rights,
+    ChangedGrant, FileTarget, InvalidRights, ListEntry, Openness, Principal, Right, Rights,
 };
 
 const GRANT_EXAMPLES: &str = "\
@@ -251,20 +251,29 @@ pub struct GrantsArgs {
 
 impl GrantsArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let EffectiveAccess { applying: mut grants, below, exposure } = run_with_client(
+        let (access, links) = run_with_client(
             |world| self.cluster.of([&self.path])?.client(world),
             async |_, client| match client.grants().effective(self.path.target()).await {
                 Err(ClientError::NotFound { .. }) => Err(self.path.not_found()),
-                access => Ok(access?),
+                access => Ok((access?, link_count(client, &self.path).await?)),
             },
         )?;
+        let EffectiveAccess { applying: mut grants, below, exposure } = access;
+
+        if links > 1 {
+            note(format_args!(
+                "warning: {} has {links} hard links; grants on the directories of its other names \
+                 also give access, and may be missing here",
+                self.path
+            ));
+        }
 
         grants.reverse();
         if self.json {
             return print_lines(grants.into_iter().map(GrantReport::from));
         }
 
-        if grants.is_empty() {
+        if grants.is_empty() && links <= 1 {
             note(format_args!("no grant applies to {}; administrators need none", self.path));
         }
         grants.extend(below.into_iter().filter(|effective| effective.grant.principal.is_public()));
@@ -275,6 +284,16 @@ impl GrantsArgs {
             note(format_args!("public access: {}", audience::describe(exposure)));
         }
         Ok(())
+    }
+}
+
+/// Returns the number of names of the file at `path`, or 1 for a directory or a hidden file.
+async fn link_count(client: &Client, path: &RemotePath) -> Result<u64, ClientError> {
+    let Some(name) = path.file() else { return Ok(1) };
+    match client.tree().find(name.clone()).await {
+        Ok(Some(ListEntry::File(file))) => Ok(file.links.into()),
+        Err(error) if error.kind() != ErrorKind::Denied => Err(error),
+        Ok(_) | Err(_) => Ok(1),
     }
 }
 

@@ -6,7 +6,7 @@ use crate::command::name_argument::directory_name;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
-use crate::view::table::Table;
+use crate::view::table::{Table, count};
 use clap::{ArgGroup, Args};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::input::byte_limit;
@@ -15,7 +15,10 @@ use dfs_client::report::QuotaReport;
 use dfs_client::{ClientError, ErrorKind, FileName, Tree, World, volume};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::unit::ByteCount;
-use dfs_core::wire::metadata::{LimitChange, Quota, QuotaChange, QuotaInfo, QuotaKind};
+use dfs_core::wire::metadata::{LimitChange, Quota, QuotaChange, QuotaInfo, QuotaKind, Usage};
+
+/// A directory with more entries is not searched for hard links, so that `quota` stays quick.
+const SEARCHED_ENTRIES_MAX: u64 = 10_000;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -130,7 +133,14 @@ impl QuotaArgs {
         };
 
         match (tree.usage(path.target()).await, new_quota) {
-            (Ok(usage), _) => Ok(Some(usage.quotas)),
+            (Ok(usage), _) => {
+                if let Some(LimitChange::Set(Some(_))) = self.bytes
+                    && let Ok(directory) = path.below_root()
+                {
+                    warn_of_crossing_links(tree, directory, &usage.usage).await?;
+                }
+                Ok(Some(usage.quotas))
+            }
             // The change succeeded, but this user may only manage the directory, not read its
             // usage.
             (Err(error), Some(quota)) if error.kind() == ErrorKind::Denied => {
@@ -155,6 +165,39 @@ impl QuotaArgs {
             None
         }
     }
+}
+
+/// Warns of files with a hard link outside `directory`, whose bytes may count only there.
+///
+/// Call this after setting the quota, which prevents new links of this kind.
+async fn warn_of_crossing_links(
+    tree: &Tree,
+    directory: &FileName,
+    usage: &Usage,
+) -> Result<(), ClientError> {
+    if usage.files == 0 {
+        return Ok(());
+    }
+    if usage.files.saturating_add(usage.directories) > SEARCHED_ENTRIES_MAX {
+        note(format_args!(
+            "note: {directory} is too large to search for hard links; the size limit may not \
+             cover a file that also has a name outside it"
+        ));
+        return Ok(());
+    }
+
+    let names = match tree.find_crossing_links(directory).await {
+        Err(error) if error.kind() == ErrorKind::Denied => return Ok(()),
+        names => names?,
+    };
+    if let Some(first) = names.first() {
+        note(format_args!(
+            "warning: {} hard links outside {directory}; the first is {first}\n\
+             the size limit may not cover these files until you replace them with copies",
+            count(names.len() as u64, "file has", "files have")
+        ));
+    }
+    Ok(())
 }
 
 /// Returns all quotas, sorted by directory name.

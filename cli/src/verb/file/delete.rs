@@ -11,11 +11,12 @@ use crate::view::output::{note, print};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{NameBytes, OperationId, Removal, Tree};
+use dfs_client::{ClientError, ErrorKind, NameBytes, OperationId, Removal, Tree};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::FileName;
-use dfs_core::wire::metadata::{FileInfo, FileTarget};
+use dfs_core::wire::metadata::{FileInfo, FileTarget, ListEntry};
 use dfs_transport::world::World;
+use std::collections::BTreeSet;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -145,13 +146,14 @@ impl DeleteArgs {
         }
 
         check_can_ask()?;
-        let totals = tree.count_all(prefixes).await?;
-        let question = |shown: &Removal| shown.question(prefixes);
-        let find_change = async |shown: &Removal| {
-            let current = tree.count_all(prefixes).await?;
-            Ok((current.entries() > shown.entries()).then_some(current))
+        let preview = DeletionPreview::of(tree, prefixes).await?;
+        let question = |shown: &DeletionPreview| shown.totals.question(prefixes);
+        let find_change = async |shown: &DeletionPreview| {
+            let current = DeletionPreview::of(tree, prefixes).await?;
+            Ok((!shown.covers(&current)).then_some(current))
         };
-        if totals.entries() > 0 && !confirmed_as_shown(world, totals, question, find_change).await?
+        if preview.totals.entries() > 0
+            && !confirmed_as_shown(world, preview, question, find_change).await?
         {
             return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
         }
@@ -186,6 +188,38 @@ impl DeleteArgs {
     }
 }
 
+/// What the user is asked to delete.
+struct DeletionPreview {
+    totals: Removal,
+    /// The directories that the prefixes name.
+    directories: BTreeSet<InodeId>,
+}
+
+impl DeletionPreview {
+    async fn of(tree: &Tree, prefixes: &[NameBytes]) -> Result<DeletionPreview, ClientError> {
+        let mut directories = BTreeSet::new();
+        for prefix in prefixes {
+            let name = prefix.strip_suffix(b"/").map(|name| FileName::new(NameBytes::from(name)));
+            let Some(Ok(name)) = name else { continue };
+            match tree.find(name).await {
+                Ok(Some(ListEntry::Directory(directory))) => {
+                    directories.insert(directory.inode);
+                }
+                Err(error) if error.kind() != ErrorKind::Denied => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+
+        Ok(DeletionPreview { totals: tree.count_all(prefixes).await?, directories })
+    }
+
+    /// Returns true if `current` has no more entries than this preview, and no other directory.
+    fn covers(&self, current: &DeletionPreview) -> bool {
+        current.totals.entries() <= self.totals.entries()
+            && current.directories.is_subset(&self.directories)
+    }
+}
+
 fn deletion_note(file: &FileInfo) -> String {
     format!("deleted {} (id {})", file.name, file.inode)
 }
@@ -211,6 +245,16 @@ fn only_name(file: &FileInfo) -> Result<FileName, Failure> {
 mod tests {
     use super::*;
     use dfs_client::sample::file_info;
+
+    #[test]
+    fn a_confirmation_does_not_cover_another_directory_with_the_same_name() {
+        let preview = |inode| DeletionPreview {
+            totals: Removal::default(),
+            directories: BTreeSet::from([InodeId(inode)]),
+        };
+        assert!(preview(7).covers(&preview(7)));
+        assert!(!preview(7).covers(&preview(8)));
+    }
 
     #[test]
     fn an_inode_number_deletes_only_a_file_with_one_name() {

@@ -26,7 +26,7 @@ Examples:
 Purged files cannot be restored, and any downloads of them in progress will fail. Existing files \
 are not affected. If more is deleted after the question was asked, it asks again.
 
-The space is freed within five minutes, except for data that copies or hard links still use.";
+The space is freed within five minutes, except for data that snapshots, copies or links use.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -215,7 +215,7 @@ mod tests {
         let purged = Purged { files: 2, bytes: 2048, ..Purged::default() };
         assert_eq!(
             PurgeReport::from(purged.clone()).to_string(),
-            "purged 2 files (2 KiB); the space is freed within five minutes"
+            "purged 2 files (2 KiB); the space is freed within five minutes, unless snapshots or copies use it"
         );
         assert_eq!(json::line(&PurgeReport::from(purged)), r#"{"files":2,"file_bytes":2048}"#);
     }

@@ -246,7 +246,7 @@ impl std::fmt::Display for PurgeReport {
         f.write_str(if self.file_bytes == 0 {
             ""
         } else {
-            "; the space is freed within five minutes"
+            "; the space is freed within five minutes, unless snapshots or copies use it"
         })
     }
 }

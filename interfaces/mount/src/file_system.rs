@@ -633,9 +633,8 @@ impl FileSystem {
                 replaces,
                 requester,
             );
-            if let Some(inode) = renaming.await? {
-                volume.reading.handle_name_won(&inode).await;
-            }
+            renaming.await?;
+            volume.reading.handle_renamed().await;
             Ok(())
         })
         .await
@@ -657,8 +656,12 @@ impl FileSystem {
         let volume = Arc::clone(&self.volume);
         let requester = self.requester()?;
         let _move = self.volume.names.begin_move(first_directory, second_directory).await;
-        self.change_names(async move { volume.writing.exchange(first, second, requester).await })
-            .await
+        self.change_names(async move {
+            volume.writing.exchange(first, second, requester).await?;
+            volume.reading.handle_renamed().await;
+            Ok(())
+        })
+        .await
     }
 
     /// Creates a file, and opens it with these flags of open(2).

@@ -196,7 +196,6 @@ impl Writing {
     /// Renames a file or directory.
     ///
     /// A file is stored first, so that it never replaces another one without its content.
-    /// Returns the inode if its new name had to be free.
     pub async fn rename(
         &self,
         old_parent: &Inode,
@@ -205,7 +204,7 @@ impl Writing {
         new_name: &OsStr,
         replaces: bool,
         requester: Requester,
-    ) -> Result<Option<Arc<Inode>>, Errno> {
+    ) -> Result<(), Errno> {
         let old = EntryName::new(old_parent.id, old_name);
         let new = EntryName::new(new_parent.id, new_name);
         let inode = self.names.live.named(&old).ok_or(Errno::STALE)?;
@@ -280,7 +279,7 @@ impl Writing {
         self.names.live.record_name(new, Some(&inode), None);
 
         drop(replaced_lock);
-        Ok((!replaces).then_some(inode))
+        Ok(())
     }
 
     /// Returns true if `name` exists, and has the owner of the inode that the kernel found there.

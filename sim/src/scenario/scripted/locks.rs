@@ -438,6 +438,8 @@ async fn new_file_replaced(stage: &Stage<'_>) {
 async fn lock_file_hands_over(stage: &Stage<'_>) {
     let [mut holder, mut rival] = open_twice(stage).await;
     let create = || vec![Open(2, "lock".into(), Access::EXCLUSIVE), Close(2)];
+    let take_token = || vec![Rename("released".into(), "taken".into())];
+    let return_token = || Rename("taken".into(), "released".into());
     let mut old_text = "old";
 
     for (lock, unlock, text) in [
@@ -445,6 +447,9 @@ async fn lock_file_hands_over(stage: &Stage<'_>) {
         (create(), Unlink("lock".into()), "two"),
         (create(), Rename("lock".into(), "released".into()), "six"),
         (create(), Unlink("lock".into()), "ten"),
+        (take_token(), return_token(), "red"),
+        (take_token(), return_token(), "tan"),
+        (take_token(), return_token(), "sky"),
     ] {
         stage.execute(&mut holder, lock).await;
         stage.expect_text(&mut holder, Read(1, 0..100), old_text).await;

@@ -25,6 +25,7 @@ use dfs_core::wire::metadata::{
     DirectorySetting, FileInfo, FileTarget, FileType, ListEntry, ListLevel, MoveName,
     PosixPermissions, SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
 };
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -677,7 +678,10 @@ impl RollbackRun {
     ) -> Result<Option<T>, ClientError> {
         match result {
             Err(error @ ClientError::SnapshotGone { .. }) => Err(error),
-            Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage) => {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage)
+                    && !matches!(error, ClientError::SourceLost) =>
+            {
                 Err(error)
             }
             Err(error) => {
@@ -927,6 +931,13 @@ impl RollbackRun {
         let is_up_to_date = live.as_ref().is_some_and(|live| {
             has_same_bytes(live, &past) && (!*live.is_unfinished || *past.is_unfinished)
         });
+
+        // Do not put unreadable data in place of a file. A mirror must undo its round anyway, and
+        // then repairs the lost files.
+        let needs_check = !is_up_to_date && !self.is_exact();
+        if needs_check && !self.tree.find_lost(&[&past]).boxed().await?.is_empty() {
+            return Err(ClientError::SourceLost);
+        }
 
         // Keep the current file, or rewrite it in place. If neither works, replace it with a copy.
         let reused_file = match live {

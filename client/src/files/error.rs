@@ -172,6 +172,9 @@ pub enum ClientError {
         /// The storage nodes that were tried, each with its last failure.
         attempts: Vec<(NodeId, TransferFailure)>,
     },
+    /// A file was not copied, because the copy would share chunks that cannot be read.
+    #[error("its data is lost or on offline nodes")]
+    SourceLost,
     /// The source of an upload cannot be read.
     #[error("cannot read the source: {0}")]
     Source(io::Error),
@@ -398,7 +401,8 @@ impl ClientError {
             ClientError::TooFewNodes { .. }
             | ClientError::TooFewDomains(_)
             | ClientError::ChunkUnwritable { .. }
-            | ClientError::ChunkUnreadable { .. } => ErrorKind::Storage,
+            | ClientError::ChunkUnreadable { .. }
+            | ClientError::SourceLost => ErrorKind::Storage,
             ClientError::SourceChanged { .. } | ClientError::SourceSize { .. } => {
                 ErrorKind::Changed
             }

@@ -1,13 +1,16 @@
 //! Tests that copies within a mount move no bytes, and that programs can find holes.
 
 use super::model::{copy, map, open};
-use dfs_tests::cluster::{Cluster, bytes};
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
+use dfs_tests::fault::flip_bits;
 use dfs_tests::mount::{MIB, Mounted};
 use dfs_tests::needs;
+use dfs_tests::s3::S3;
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
 use rustix::io::Errno;
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::sync::Arc;
 
 /// One MiB, as a file offset.
 const M: u64 = MIB as u64;
@@ -139,4 +142,37 @@ fn copies_and_restores_into_another_quota_keep_all_holes() {
         rm from/image; report=$($DFS snapshot restore $PREFIX/from s --yes --no-undo 2>&1)
         [[ $report == *'does not bring back: grants'* ]]; is s ls from/.snapshots"#;
     Mounted::new(Cluster::start(1, 1), &[]).run(script);
+}
+
+#[test]
+fn no_copy_shares_data_that_is_known_to_be_lost() {
+    let s3 = S3::start(1, 1, 1);
+    let run = |line: &str| s3.cluster.run(&line.split(' ').collect::<Vec<_>>());
+    let content = bytes(300_000, 109);
+    s3.put("/vault").send().succeeds();
+    s3.cluster.put("vault/lost", &content);
+    s3.cluster.put("vault/other", b"old");
+    run("cp vault/lost vault/good").succeeds();
+    run("snapshot create vault before").succeeds();
+    for name in ["/vault/good", "/vault/other"] {
+        s3.put(name).body("new").send().succeeds();
+    }
+
+    assert!(flip_bits(&s3.cluster, "storage-1", &content[1000..1032]) > 0);
+    run("get --verify-only vault/lost").fails(7, "is damaged");
+    wait_until("the leader knows the loss", || {
+        run("cp --overwrite vault/lost vault/probe").code == 7
+    });
+
+    let copy = s3.put("/vault/good").header("x-amz-copy-source", "/vault/lost");
+    assert!(copy.send().status >= 500);
+
+    // A restore skips the lost file, and restores the others.
+    let restore = run("snapshot restore vault before --yes");
+    assert!(restore.code != 0 && restore.stderr.contains("its data is lost"), "{restore:?}");
+    assert!(s3.cluster.get("vault/good") == b"new");
+    assert!(s3.cluster.get("vault/other") == b"old");
+
+    let mount = Mounted::start(Arc::clone(&s3.cluster), "vault".into(), &[]);
+    mount.run("fails Input/output cp lost copy");
 }

@@ -1,14 +1,19 @@
 //! Serves commits.
 //!
-//! The leader checks the proofs for the uploaded replicas. The state machine does all other checks.
+//! The leader checks the proofs for the uploaded replicas, and that a copy's source is readable.
+//! The state machine does all other checks.
 
 use super::NamespaceServer;
 use super::small_file::SpareBlobUse;
+use crate::metadata::repair_scheduler::RepairMessage;
 use dfs_core::meta::{self, Caller, CheckedCommit, CheckedUpload, PlaceGroup};
 use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::Revision;
 use dfs_core::wire::metadata::{
-    Commit, CommitTarget, Committed, FinishedUpload, GroupReport, Once, RequestKey, UploadedBytes,
+    Commit, CommitTarget, Committed, Expect, FindLostFiles, FinishedUpload, GroupReport, Once,
+    RequestKey, UploadedBytes,
 };
+use tokio::time::Instant;
 
 /// A commit whose proofs are checked.
 pub(super) struct ProvenCommit {
@@ -17,14 +22,37 @@ pub(super) struct ProvenCommit {
     pub spare: Option<SpareBlobUse>,
 }
 
+/// Returns the source of a commit that is an S3 copy or a mount's `copy_file_range`.
+///
+/// Other copies check their source themselves: a restore must continue after a lost file, and a
+/// mirror must be able to undo a round.
+fn shared_source(commit: &Commit, client: &Caller) -> Option<Revision> {
+    let shares_base =
+        commit.upload.is_none() && (commit.ranges.is_empty() || commit.copies_ranges());
+    let source = commit.base.filter(|_| shares_base)?;
+    let is_copy = match &commit.target {
+        CommitTarget::Object(_) | CommitTarget::Part(_) => matches!(client, Caller::Signed { .. }),
+        CommitTarget::Inode(id) => {
+            *id != source.inode && matches!(commit.expect, Expect::Revision(_))
+        }
+        CommitTarget::Path(..) | CommitTarget::Nameless(..) => false,
+    };
+    is_copy.then_some(source)
+}
+
 impl NamespaceServer {
     /// Commits uploaded data to a file in a single log entry.
     pub(super) async fn commit(
         &self,
         request: Once<Commit>,
         client: &Caller,
+        deadline: Instant,
     ) -> Result<Committed, Refusal> {
         let key = request.key;
+        if let Some(source) = shared_source(&request.request, client) {
+            Box::pin(self.check_shared_source(source, key, client, deadline)).await?;
+        }
+
         let ProvenCommit { commit, spare } = self.check_upload(request, client).await?;
         if self.first_unsuitable_spare(vec![spare], client).await?.is_some() {
             return Err(Refusal::PreparedForOtherTarget);
@@ -34,6 +62,36 @@ impl NamespaceServer {
         let result = self.raft.write_for(client, key.of(commit)).await;
         self.finish_upload(upload, result.as_ref().err(), client).await?;
         result
+    }
+
+    /// Refuses to share data that may be lost or offline, unless the request was already executed.
+    ///
+    /// After [`Refusal::TooLarge`], clients of all releases transfer the bytes instead. So the copy
+    /// fails like a read, and still succeeds if its own range is readable.
+    async fn check_shared_source(
+        &self,
+        source: Revision,
+        key: RequestKey,
+        client: &Caller,
+        deadline: Instant,
+    ) -> Result<(), Refusal> {
+        let known = self.repair.slot.ask(RepairMessage::Losses, deadline).await.ok().flatten();
+        let Some(known) = known.filter(|known| !known.is_intact) else { return Ok(()) };
+
+        // Leave all other refusals to the state machine.
+        let caller = client.clone();
+        let request = FindLostFiles { revisions: vec![source] };
+        let reply = self
+            .read_on_leader(move |view| {
+                meta::Access::of(view, &caller)?.find_lost_files(&request, &known)
+            })
+            .await;
+        if !reply.is_ok_and(|reply| !reply.lost.is_empty() || !reply.doubtful.is_empty()) {
+            return Ok(());
+        }
+
+        let was_executed = self.raft.look_up(move |view| meta::was_executed(view, key)).await?;
+        if was_executed { Ok(()) } else { Err(Refusal::TooLarge) }
     }
 
     /// Checks that storage nodes have confirmed the replicas of a commit's upload.

@@ -81,7 +81,7 @@ impl NamespaceServer {
                 self.read_on_leader(move |view| meta::Access::of(view, &caller)?.check_upload(&request))
             },
             AllocateGroup => self.allocate(request, client, deadline),
-            Once<Commit> => self.commit(request, client),
+            Once<Commit> => self.commit(request, client, deadline),
             PrepareBlob => self.prepare(request, client, deadline),
             ResumeUpload => self.resume(request, client),
             LocateUpload => self.locate_upload(request, client),

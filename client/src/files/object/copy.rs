@@ -80,8 +80,8 @@ impl Objects<'_> {
         };
 
         match Box::pin(FileWriter::new(self.0).write(&mut SharedCopy(commit))).await {
-            // Blobs cannot be shared across this directory boundary, or would make too many
-            // extents.
+            // Blobs cannot be shared across this directory boundary, would make too many
+            // extents, or may be unreadable.
             Err(ClientError::Refused(
                 Refusal::CrossesMark | Refusal::TooLarge | Refusal::TooManyExtents { .. },
             )) => Ok(None),

@@ -34,7 +34,7 @@ pub const SET_CLOCK: &str =
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
         let kind = match &error {
-            ClientError::ChunkUnreadable { .. } => FailureKind::Integrity,
+            ClientError::ChunkUnreadable { .. } | ClientError::SourceLost => FailureKind::Integrity,
             ClientError::Settings(_) | ClientError::Name(_) => FailureKind::Usage,
             ClientError::Refused(Refusal::UnknownNode) => FailureKind::NotFound,
             ClientError::Bind(_) | ClientError::Stopped => FailureKind::Other,

@@ -155,7 +155,7 @@ impl FileChange for RangeCopy<'_> {
     fn error(error: ClientError) -> Errno {
         match error {
             // Fall back to a plain copy if the source revision is gone, is too large for one
-            // commit, or is under different grants.
+            // commit, may be unreadable, or is under different grants.
             ClientError::NotFound { .. }
             | ClientError::Refused(
                 Refusal::NotFound

@@ -14,6 +14,9 @@
 //!
 //! Nothing is stored, and nothing is loaded from another host.
 
+// Proving that the request handler's future is `Send` exceeds the default depth.
+#![recursion_limit = "256"]
+
 mod access;
 mod action;
 mod chunk_map;

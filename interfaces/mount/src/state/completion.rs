@@ -101,6 +101,16 @@ impl CommitPlanner<'_> {
         is_unfinished && !self.lifecycle.is_versioned()
     }
 
+    /// Returns true if a handle has stored the file empty and unfinished, and nothing is pending.
+    pub fn is_left_empty_by(&self, writer: WriterId) -> bool {
+        let is_confirmed = self.file().is_some_and(|file| !file.info.commit.is_provisional());
+        self.completion.is_producing(writer)
+            && self.is_stored_unfinished()
+            && is_confirmed
+            && self.size() == 0
+            && !self.has_changes()
+    }
+
     fn is_stored_unfinished(&self) -> bool {
         self.file().is_some_and(|file| *file.info.is_unfinished)
     }

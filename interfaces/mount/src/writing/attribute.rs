@@ -74,6 +74,18 @@ impl Writing {
         let mut lock = self.losses.lock_inode(inode).await;
         if let Some((file, size)) = file.zip(size) {
             file.check()?;
+
+            // Many programs truncate a file that they have just created. Skip the commit, unless
+            // another machine has written to the file since.
+            let is_empty = || inode.state.lock().plan().is_left_empty_by(file.writer);
+            if size == 0
+                && update.change.mode.is_none()
+                && is_empty()
+                && Box::pin(self.names.refresh(inode)).await.is_ok()
+                && is_empty()
+            {
+                return self.context.session.check(session);
+            }
             inode.state.lock().edit().resize_file(file.writer, size);
         }
 

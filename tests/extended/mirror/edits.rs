@@ -10,6 +10,7 @@ const NAMES: [&str; 2] = ["projects/volume/image", "projects/volume/link"];
 /// Mirrors a file with two names. Its directory has a quota, which limits the sharing of blobs.
 async fn mirrored_file(content: &[u8]) -> (Site, Site, FileInfo) {
     let (source, target) = Site::pair().await;
+    source.admin.tree().make_directory(name("volume"), FileTime(7)).await.unwrap();
     let file = source.put("volume/image", content.to_vec()).await.unwrap();
     source.admin.tree().link(file.inode, name("volume/link"), IfExists::Fail).await.unwrap();
 

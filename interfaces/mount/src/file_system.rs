@@ -477,7 +477,7 @@ impl FileSystem {
             .inspect_err(|error| {
                 self.volume.writing.losses.handle_failure(self.subqueue(), *error)
             })?;
-        self.volume.reading.handle_name_won(&inode).await;
+        self.volume.reading.handle_name_won(Some(inode.id)).await;
         let name = EntryName::new(parent.id, name);
         Ok(self.volume.names.entry_in(directory, &name, &inode, self.caller.thread))
     }
@@ -502,7 +502,7 @@ impl FileSystem {
             .writing
             .store_created(&file, self.volume.writing.deferred.close_durability())
             .await?;
-        self.volume.reading.handle_name_won(&file.inode).await;
+        self.volume.reading.handle_name_won(Some(file.inode.id)).await;
         Ok(self.volume.names.entry(&file.inode))
     }
 
@@ -534,7 +534,7 @@ impl FileSystem {
             .writing
             .store_created(&link, self.volume.writing.deferred.close_durability())
             .await?;
-        self.volume.reading.handle_name_won(&link.inode).await;
+        self.volume.reading.handle_name_won(Some(link.inode.id)).await;
         Ok(self.volume.names.entry(&link.inode))
     }
 
@@ -562,7 +562,7 @@ impl FileSystem {
                 async move { volume.writing.link(&inode, &directory, &name, requester).await },
             )
             .await?;
-        self.volume.reading.handle_name_won(&linked_inode).await;
+        self.volume.reading.handle_name_won(Some(linked_inode.id)).await;
         Ok(self.announced_entry(&linked_inode).await)
     }
 
@@ -634,7 +634,7 @@ impl FileSystem {
                 requester,
             );
             renaming.await?;
-            volume.reading.handle_renamed().await;
+            volume.reading.handle_name_won(None).await;
             Ok(())
         })
         .await
@@ -658,7 +658,7 @@ impl FileSystem {
         let _move = self.volume.names.begin_move(first_directory, second_directory).await;
         self.change_names(async move {
             volume.writing.exchange(first, second, requester).await?;
-            volume.reading.handle_renamed().await;
+            volume.reading.handle_name_won(None).await;
             Ok(())
         })
         .await
@@ -701,7 +701,7 @@ impl FileSystem {
         }
 
         if is_exclusive {
-            self.volume.reading.handle_name_won(&file.inode).await;
+            self.volume.reading.handle_name_won(Some(file.inode.id)).await;
         } else if flags & libc::O_TRUNC != 0 && file.inode.size() > 0 {
             // Another machine took the name after the lookup, so this call has opened its file.
             let author = writing.begin_change(self.caller, self.requester()?.session);

@@ -141,24 +141,12 @@ impl Reading {
         .await;
     }
 
-    /// Refreshes the pages of other open files after `inode` got a name that had to be free.
+    /// Refreshes the pages of open files after a rename, or after `created` got a free name.
     ///
-    /// A program may use that name as a lock. The kernel has locked the directory meanwhile, but
-    /// dropping pages waits only for reads and writes, which do not need it.
-    pub async fn handle_name_won(&self, inode: &Inode) {
-        self.update_unverified(Some(inode.id)).await;
-    }
-
-    /// Refreshes the pages of all open files after a rename.
-    ///
-    /// Only one machine can move a name away, so a program may use any rename as a lock, even for
-    /// the renamed file itself.
-    pub async fn handle_renamed(&self) {
-        self.update_unverified(None).await;
-    }
-
-    /// Refreshes the open files that no lease shows to be current, except for `skipped_id`.
-    async fn update_unverified(&self, skipped_id: Option<InodeId>) {
+    /// Only one machine can create a name or move it away, so a program may use either as a lock.
+    /// The kernel has locked the directory meanwhile, but dropping pages waits only for reads and
+    /// writes, which do not need it.
+    pub async fn handle_name_won(&self, created: Option<InodeId>) {
         let ids = self.kernel.take_unverified();
         let mut files: Vec<_> = ids.into_iter().filter_map(|id| self.names.live.get(id)).collect();
         files.retain(|file| file.is_open());
@@ -172,7 +160,7 @@ impl Reading {
             self.kernel.mark_unverified(file.id);
         }
 
-        files.retain(|file| file.is_shared() && Some(file.id) != skipped_id);
+        files.retain(|file| file.is_shared() && Some(file.id) != created);
         if !files.is_empty() {
             Box::pin(self.update_open_files(files)).await;
         }

@@ -32,6 +32,9 @@
 //! Deliberately absent: full paths. The cluster learns that a file is open only if it is locked or
 //! has no name.
 
+// Proving that the futures of requests are `Send` exceeds the default depth.
+#![recursion_limit = "256"]
+
 mod context;
 mod entry_name;
 mod error;

@@ -36,7 +36,8 @@ fn name(text: &str) -> FileName {
 async fn no_command_takes_an_unfinished_file_for_an_object() {
     let cluster = Cluster::shared();
     let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>());
-    run("s3 bucket create half-written --owner dev").succeeds();
+    add_user(&cluster, "half-writer");
+    run("s3 bucket create half-written --owner half-writer").succeeds();
     cluster.put("half-written/d/k", b"old");
 
     let client = Client::connect(cluster.path()).await.unwrap();
@@ -68,7 +69,8 @@ async fn adopt_and_diff_consider_every_name_of_a_file() {
         client.tree().link(inode, name(link), IfExists::Replace).await.unwrap();
     }
 
-    run("s3 bucket adopt many-names --owner dev").fails(6, "many-names/h1");
+    add_user(&cluster, "adopter");
+    run("s3 bucket adopt many-names --owner adopter").fails(6, "many-names/h1");
 
     // A user who cannot see the linked files does not pass the check.
     let client_file = add_user(&cluster, "blind-adopter");
@@ -77,7 +79,7 @@ async fn adopt_and_diff_consider_every_name_of_a_file() {
         .fails(11, "cannot be checked for hard links");
 
     run("rm many-names-outside").succeeds();
-    run("s3 bucket adopt many-names --owner dev").succeeds();
+    run("s3 bucket adopt many-names --owner adopter").succeeds();
 
     run("snapshot create many-names s").succeeds();
     client.writer().write(&mut Truncation(CommitTarget::Inode(inode))).await.unwrap();

@@ -595,17 +595,20 @@ fn a_swapped_source_with_fixed_times_is_copied() {
     for name in ["live", "next"] {
         user.write(&format!("{name}/version"), name);
         user.set_time(&format!("{name}/version"), 1000);
-        user.run(&format!("put -r {name} swapped/{name}")).succeeds();
+        user.run(&format!("put -r {name} fixed-times/{name}")).succeeds();
     }
-    let routes =
-        ["live dfs:swapped/up", "dfs:swapped/live dfs:swapped/in", "dfs:swapped/live down"];
+    let routes = [
+        "live dfs:fixed-times/up",
+        "dfs:fixed-times/live dfs:fixed-times/in",
+        "dfs:fixed-times/live down",
+    ];
     for route in routes {
         user.changes(route);
     }
 
     for (from, to) in [("live", "old"), ("next", "live")] {
         fs::rename(user.path(from), user.path(to)).unwrap();
-        user.run(&format!("mv swapped/{from} swapped/{to}")).succeeds();
+        user.run(&format!("mv fixed-times/{from} fixed-times/{to}")).succeeds();
     }
     assert_eq!(routes.map(|route| user.changes(route)), ["copy version"; 3]);
 }
@@ -632,7 +635,8 @@ fn a_directory_that_the_user_cannot_see_is_not_deleted() {
     assert!(!user.path("copy/a/gone").exists());
 
     user.run("revoke half-seen/b --user half-blind").succeeds();
-    sync().fails(11, "2 paths were not deleted");
+    let result = sync();
+    assert!(result.code == 11 && result.stderr.contains("2 paths were not deleted"), "{result:?}");
     assert_eq!(user.read("copy/b/file"), "x");
 }
 

@@ -157,7 +157,7 @@ fn abandon_does_not_report_success_while_a_node_is_only_suspect() {
         cluster.json(&["nodes"])["storage"][0]["state"] == "suspect"
     });
 
-    for option in ["--dry-run", "--yes"] {
-        cluster.run(&["abandon", "--all", option]).fails(6, "storage-1 is silent");
-    }
+    cluster.run(&["abandon", "--all", "--dry-run"]).fails(6, "storage-1 is silent");
+    // If the search lists the file, the leader's refusal comes first.
+    cluster.run(&["abandon", "--all", "--yes"]).fails(6, "or wait until");
 }

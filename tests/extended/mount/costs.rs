@@ -170,8 +170,9 @@ fn check_costs_of_small_files(first: &Mounted, options: &[&str]) -> Result<(), S
     let creation = cost(first, || first.run(create));
     creation.check("entries to create", creation.entries, 2 * FILES)?;
 
-    // Whenever the cache expires, each writer may refresh the directory and its file.
-    let refreshes = 2 * WRITERS * (1 + creation.expiries(CACHE_TIME));
+    // Whenever the cache expires, each writer may refresh the directory and its file. `split`
+    // truncates each new file, so the mount must also check that it is still empty.
+    let refreshes = FILES + 2 * WRITERS * (1 + creation.expiries(CACHE_TIME));
     creation.check("refreshes to create", creation.refreshes, refreshes)?;
 
     let names: Vec<_> =

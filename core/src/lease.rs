@@ -1,8 +1,9 @@
-//! Leases: the sessions of clients, what a mount may cache, and which changes it may defer.
+//! Leases: what a mount may cache, and which changes it may defer.
 //!
-//! Each kind has a table on the leader. Read leases and delegations also have the logic of the
-//! mount that holds them.
+//! This is the logic of the mount that holds them. The leader's tables are in `dfs-metadata`.
 
 pub mod delegation;
 pub mod read_lease;
-pub mod session;
+
+/// A client renews its session this many times during one lease.
+pub const RENEWALS_PER_LEASE: u32 = 5;

@@ -1,4 +1,4 @@
-//! The decisions of the file system as pure functions, without I/O.
+//! The types, the protocol and the clients' decisions, as pure functions without I/O.
 //!
 //! Functions receive the time and random numbers as arguments, and return what the caller has to
 //! do. Each module imports only from those above it in this table.
@@ -14,27 +14,21 @@
 //! | [`policy`] | The translation of S3 policies into grants and scopes |
 //! | [`wire`] | The requests and replies between clients and nodes |
 //! | [`health`] | Which nodes are alive or slow, and what is wrong with the cluster |
-//! | [`repair`] | Repair, rebalancing, conversion to erasure coding, and scrubbing |
-//! | [`meta`] | The metadata state machine, its queries and its backups |
-//! | [`lease`] | Sessions, read leases and delegations |
+//! | [`operator`] | What a revocation ends, which backup a recovery takes, how long a conversion lasts |
+//! | [`lease`] | What a mount may cache, and which changes it may defer |
 //! | [`transfer`] | Which bytes a resumed upload, a merge or a mirror sends |
 //!
 //! Excluded: tokio, `async`, clocks, random numbers of the operating system, files and sockets. The
 //! crate has no dependency that provides them.
 
-// The checker of the metadata tables names this crate as the simulator does.
-#[cfg(test)]
-extern crate self as dfs_core;
-
 pub mod format;
 pub mod health;
 pub mod lease;
 pub mod limit;
-pub mod meta;
 pub mod model;
+pub mod operator;
 pub mod placement;
 pub mod policy;
-pub mod repair;
 pub mod settings;
 pub mod transfer;
 pub mod types;

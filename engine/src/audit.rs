@@ -4,9 +4,9 @@
 //! process subscribes to that target. If a request came through a gateway, its line also names the
 //! gateway and the access key. Secrets are never logged.
 
-use dfs_core::meta::{Caller, Entry, Outcome};
 use dfs_core::model::ANONYMOUS;
 use dfs_core::model::refusal::Refusal;
+use dfs_metadata::{Caller, Entry, Outcome};
 use tracing::Level;
 
 /// The `tracing` target of audit events.

@@ -226,7 +226,7 @@ pub enum KeyValueError {
     Damaged(Box<dyn std::error::Error + Send + Sync>),
 }
 
-impl From<KeyValueError> for dfs_core::meta::StateError {
+impl From<KeyValueError> for dfs_metadata::StateError {
     fn from(error: KeyValueError) -> Self {
         Self::Store(Box::new(error))
     }

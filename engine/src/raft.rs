@@ -9,7 +9,7 @@
 //! openraft's types are not used outside this module, on disk or between members, because they
 //! change with its releases. The modules `codec` and `wire` have their own encodings.
 //!
-//! Deliberately absent: the meaning of commands (`dfs_core::meta`), permissions, and retries.
+//! Deliberately absent: the meaning of commands (`dfs_metadata`), permissions, and retries.
 
 mod addresses;
 mod agreement;

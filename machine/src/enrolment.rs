@@ -17,7 +17,7 @@ use crate::mount_point;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ShellCommand};
 use dfs_core::limit::JOINED_NODES_MAX;
-use dfs_core::meta::numbered_host_name;
+use dfs_core::model::numbered_host_name;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::location::Location;
 use dfs_core::types::id::{ClusterId, NodeId, NodeName, Role};

@@ -17,7 +17,7 @@ use crate::system::{Linux, Lock};
 use crate::{Program, format, network};
 use administrator::AdministratorSigner;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::meta::survey::{Doubt, Survey};
+use dfs_core::operator::survey::{Doubt, Survey};
 use dfs_core::types::id::{ClusterId, NodeId, NodeName, Role};
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{

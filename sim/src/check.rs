@@ -2,7 +2,7 @@
 
 pub(crate) mod backups;
 pub(crate) mod claims;
-#[path = "../../core/tests/consistency/checker.rs"]
+#[path = "../../metadata/tests/consistency/checker.rs"]
 pub(crate) mod consistency;
 pub(crate) mod data_layout;
 pub(crate) mod final_checks;

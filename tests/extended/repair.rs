@@ -1,6 +1,5 @@
 //! Tests that missing replicas are replaced automatically.
 
-use dfs_core::meta;
 use dfs_core::model::{CopyChange, ReceiptRecord};
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::membership::CopyReason;
@@ -8,6 +7,7 @@ use dfs_engine::disk::directory::DirectoryDisk;
 use dfs_engine::key_value::KeyValueStores;
 use dfs_engine::key_value::fjall::FjallStores;
 use dfs_engine::raft::inspect::{self, StoreView};
+use dfs_metadata as meta;
 use dfs_tests::cluster::{Cluster, bytes, wait_until, wait_within};
 use dfs_tests::health::{REPAIRED_WITHIN, copies, health, start_cluster};
 use std::collections::{BTreeMap, BTreeSet};

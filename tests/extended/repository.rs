@@ -12,7 +12,7 @@ use std::path::Path;
 /// Every file and folder in the root.
 const ROOT_ENTRIES: &str = ".cargo .ci .github .gitignore CHANGELOG.md CONTRIBUTING.md Cargo.lock \
     Cargo.toml LICENSE README.md SECURITY.md actors book.toml cli client clippy.toml core \
-    deny.toml docs engine interfaces machine nodes packaging rust-toolchain.toml rustfmt.toml \
+    deny.toml docs engine interfaces machine metadata nodes packaging rust-toolchain.toml rustfmt.toml \
     scripts sim support tests tools transport";
 
 /// The folders whose keys protect nothing.

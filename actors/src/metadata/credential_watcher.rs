@@ -10,8 +10,6 @@
 
 use crate::metadata::provider;
 use dfs_core::format::FormatLevel;
-use dfs_core::meta::level_4::{self, NARROWED_PER_ENTRY_MAX, NarrowGrants};
-use dfs_core::meta::{self, Caller, ExpireCredentials};
 use dfs_core::model::Provider;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::position::LeadershipId;
@@ -20,6 +18,8 @@ use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::ListNarrowings;
 use dfs_core::wire::problem::Problem;
 use dfs_engine::raft::{RaftHandle, RaftState};
+use dfs_metadata::level_4::{self, NARROWED_PER_ENTRY_MAX, NarrowGrants};
+use dfs_metadata::{self as meta, Caller, ExpireCredentials};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};

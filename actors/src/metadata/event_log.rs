@@ -5,9 +5,9 @@
 //! commands itself, and they bypass this log.
 
 use dfs_core::limit::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};
-use dfs_core::meta::RecordEvents;
 use dfs_core::wire::metadata::{Decision, Event};
 use dfs_engine::raft::RaftHandle;
+use dfs_metadata::RecordEvents;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::WallClock;
 use std::sync::Arc;

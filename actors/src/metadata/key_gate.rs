@@ -10,7 +10,6 @@
 //!
 //! It records when the certificates of accepted keys expire. See docs/internals/mirrors.md.
 
-use dfs_core::meta::{self, KeyVerdict, MetadataError, PresentedKey, RecordExpiry, RecordKeyUse};
 use dfs_core::model::KeyHolder;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{KeyId, NodeId, NodeName, Role};
@@ -18,6 +17,9 @@ use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{Join, ShowTime, WhoLeads};
 use dfs_core::wire::{NodeAddress, Request, Service};
 use dfs_engine::raft::{self, RaftHandle};
+use dfs_metadata::{
+    self as meta, KeyVerdict, MetadataError, PresentedKey, RecordExpiry, RecordKeyUse,
+};
 use dfs_transport::endpoint::{Endpoint, InboundRequest, PeerKey};
 use dfs_transport::identity::PeerIdentity;
 use dfs_transport::lock::Mutex;

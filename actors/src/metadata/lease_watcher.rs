@@ -5,15 +5,15 @@
 //! receives no messages. Its task sleeps while this node has no holders or delegations.
 
 use crate::metadata::event_log::EventLog;
-use dfs_core::lease::delegation::DelegationTable;
-use dfs_core::lease::read_lease::LeaseOwner;
 use dfs_core::limit::LEASE_BAN_TIME;
-use dfs_core::meta::{self, ForgetDelegations, RemoveLeaseHolders, RevokeDelegation};
 use dfs_core::model::Decision;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::HolderId;
 use dfs_core::types::task::TaskName;
 use dfs_engine::raft::{LEASE_TICK, RaftHandle, TermLeases};
+use dfs_metadata::lease::DelegationTable;
+use dfs_metadata::lease::LeaseOwner;
+use dfs_metadata::{self as meta, ForgetDelegations, RemoveLeaseHolders, RevokeDelegation};
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef};

@@ -8,12 +8,12 @@
 //! it starts late in the metadata node's supervision tree.
 
 use crate::metadata::scan_store::ScanStore;
-use dfs_core::meta::{ExpireObjects, LifecyclePass};
 use dfs_core::model::ScanKind;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::repair::scan::PacedScan;
 use dfs_core::types::task::TaskName;
 use dfs_engine::raft::RaftHandle;
+use dfs_metadata::repair::scan::PacedScan;
+use dfs_metadata::{ExpireObjects, LifecyclePass};
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::collections::VecDeque;

@@ -63,7 +63,6 @@ use dfs_core::limit::{
     FORWARDED_RENEWALS_MAX, LEASE_RENEWALS_MAX, METADATA_REQUESTS_MAX,
     METADATA_REQUESTS_PER_CLIENT_MAX,
 };
-use dfs_core::meta::MountOrigin;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
@@ -77,6 +76,7 @@ use dfs_core::wire::metadata::{
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
 use dfs_engine::raft::{RaftHandle, RequestContext};
+use dfs_metadata::MountOrigin;
 use dfs_supervision::slot::ActorSlot;
 use dfs_transport::endpoint::{Endpoint, InboundRequest};
 use dfs_transport::world::{Entropy, Scope};

@@ -14,9 +14,9 @@ pub(crate) use group_map::end_unmapped_memberships;
 pub(crate) use token::UnverifiedToken;
 
 use bytes::Bytes;
-use dfs_core::meta::{ProviderRecord, RecordSignIn};
 use dfs_core::model::{Provider, SignOnRefusal};
 use dfs_core::types::time::WallTime;
+use dfs_metadata::{ProviderRecord, RecordSignIn};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::World;
 use http::Request;

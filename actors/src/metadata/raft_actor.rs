@@ -12,9 +12,9 @@
 use crate::metadata::key_gate::KeyGate;
 use crate::metadata::revocation_follower::RevocationFollower;
 use crate::runtime::listener::{AdmittedRequest, Route};
-use dfs_core::meta::{self, Tick};
 use dfs_core::types::task::TaskName;
 use dfs_engine::raft::{RAFT, RaftHandle};
+use dfs_metadata::{self as meta, Tick};
 use dfs_supervision::slot::ActorSlot;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::{OwnedTask, Scope};

@@ -13,7 +13,7 @@
 //! [`TASKS_PER_HEARTBEAT_MAX`](dfs_core::limit::TASKS_PER_HEARTBEAT_MAX) chunks. In the
 //! supervision tree of a metadata node, the actor starts before the `NodeWatcher`.
 //!
-//! The decisions are made in `dfs_core::repair`. It plans new replicas, its [`Balancer`] chooses
+//! The decisions are made in `dfs_metadata::repair`. It plans new replicas, its [`Balancer`] chooses
 //! replicas to move or delete, and its [`Converter`] chooses groups for erasure coding. A
 //! task of this actor keeps track of what all chunks survive (`census`).
 
@@ -28,13 +28,7 @@ use crate::metadata::scan_store::{ScanStatuses, ScanStore};
 use announcer::Announcer;
 use audit::AuditedPage;
 use census::CensusTask;
-use dfs_core::meta::StorageNodes;
 use dfs_core::model::ScanKind;
-use dfs_core::repair::{
-    Balancer, ClusterView, Converter, DegradedBlobs, DeletionHistory, DeletionPermit, GroupFacts,
-    HeartbeatPace, HostThrottle, KnownLosses, KnownNodes, LateReplicas, NodeFacts, OrderLeases,
-    OrderOutbox, RepairBacklog, RepairPace, ScanSchedule, assess_audited, explain, needs_six_hosts,
-};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{GroupId, NodeId};
@@ -45,6 +39,12 @@ use dfs_core::wire::membership::{
 use dfs_core::wire::metadata::{ChunkExplanation, Health, NodeMode, RepairSummary};
 use dfs_core::wire::problem::Problem;
 use dfs_engine::raft::RaftHandle;
+use dfs_metadata::StorageNodes;
+use dfs_metadata::repair::{
+    Balancer, ClusterView, Converter, DegradedBlobs, DeletionHistory, DeletionPermit, GroupFacts,
+    HeartbeatPace, HostThrottle, KnownLosses, KnownNodes, LateReplicas, NodeFacts, OrderLeases,
+    OrderOutbox, RepairBacklog, RepairPace, ScanSchedule, assess_audited, explain, needs_six_hosts,
+};
 use dfs_supervision::slot::{ActorSlot, AskError};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{OwnedTask, Scope};

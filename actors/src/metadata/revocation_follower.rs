@@ -6,12 +6,12 @@
 //! This node would refuse that leader, and so never learn that it is a member again. Therefore,
 //! after refusing a removed or unknown node, it asks the other members for the current membership.
 
-use dfs_core::meta;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{KeyId, NodeId, Role};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::WhoLeads;
 use dfs_engine::raft::RaftHandle;
+use dfs_metadata as meta;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::identity::PeerIdentity;
 use dfs_transport::peers::{CertificateFault, ConnectionClass, Destination};

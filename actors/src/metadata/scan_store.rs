@@ -1,10 +1,10 @@
-//! Loads and stores the leader's [paced scans](dfs_core::repair::scan), and shows their progress.
+//! Loads and stores the leader's [paced scans](dfs_metadata::repair::scan), and shows their progress.
 
-use dfs_core::meta::{self, RecordScan};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{ScanKind, ScanStatus};
-use dfs_core::repair::scan::{PacedScan, ScanPace, ScanRecord};
 use dfs_engine::raft::{RaftHandle, StateView};
+use dfs_metadata::repair::scan::{PacedScan, ScanPace, ScanRecord};
+use dfs_metadata::{self as meta, RecordScan};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::WallClock;
 use std::collections::BTreeMap;

@@ -8,12 +8,8 @@
 //! one message per running request.
 
 use crate::metadata::event_log::EventLog;
-use dfs_core::lease::session::{CHECK_INTERVAL, LeaseTable};
 use dfs_core::limit::{
     CLAIMS_CHECKED_AT_ONCE, FORGOTTEN_SESSIONS_MAX, LOCK_WAITERS_MAX, READ_LEASE_TERM_AT_LEADER,
-};
-use dfs_core::meta::{
-    self, CachedClaim, Caller, ClaimPass, ExpireSession, ForgetSessions, TakeClaims,
 };
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{InodeId, SessionId};
@@ -21,6 +17,10 @@ use dfs_core::types::position::LeadershipId;
 use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::{Decision, EndSession, Recall};
 use dfs_engine::raft::RaftHandle;
+use dfs_metadata::lease::{CHECK_INTERVAL, LeaseTable};
+use dfs_metadata::{
+    self as meta, CachedClaim, Caller, ClaimPass, ExpireSession, ForgetSessions, TakeClaims,
+};
 use dfs_supervision::slot::ActorSlot;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};

@@ -5,10 +5,10 @@
 //! receives no messages. No other actor needs it, so it starts late in the metadata node's
 //! supervision tree.
 
-use dfs_core::meta::{self, RunSchedule};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::task::TaskName;
 use dfs_engine::raft::RaftHandle;
+use dfs_metadata::{self as meta, RunSchedule};
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::try_join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef};

@@ -1,7 +1,6 @@
 //! Issues tokens for storage nodes, on the metadata leader.
 
 use dfs_core::limit::READ_TOKEN_MS;
-use dfs_core::meta::{Allocation, StorageNodes};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::{Permission, StoreKey, Token};
 use dfs_core::placement::location::Domains;
@@ -10,6 +9,7 @@ use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::GroupPlacement;
 use dfs_engine::raft::RaftHandle;
+use dfs_metadata::{Allocation, StorageNodes};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -21,7 +21,6 @@ pub(crate) use permits::RequestPermits;
 
 use crate::runtime::meter::{Meter, RequestMeasurement};
 use dfs_core::limit::{INTENT_ITEMS_MAX, WAITING_REQUESTS_MAX};
-use dfs_core::meta::Caller;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
 use dfs_core::types::task::TaskName;
@@ -33,6 +32,7 @@ use dfs_core::wire::metadata::{
 use dfs_core::wire::request::{NAMESPACE, NODE};
 use dfs_core::wire::{Request, RequestTable, Service};
 use dfs_engine::audit;
+use dfs_metadata::Caller;
 use dfs_supervision::slot::ActorSlot;
 use dfs_transport::endpoint::{Dispatch, Endpoint, HolderEnvelope, InboundRequest};
 use dfs_transport::gauge::GaugeGuard;

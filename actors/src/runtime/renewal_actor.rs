@@ -6,9 +6,9 @@
 //!
 //! The actor receives no messages, and no other actor needs it.
 
-use dfs_core::meta::{self, MetadataError};
 use dfs_core::types::task::TaskName;
 use dfs_engine::raft::RaftHandle;
+use dfs_metadata::{self as meta, MetadataError};
 use dfs_transport::authority::Issuer;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::identity::public_key;

@@ -38,7 +38,6 @@ use dfs_core::limit::LEADER_ATTEMPT_MS;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::placement::location::Location;
-use dfs_core::repair::disk_scan::{CleanStop, UnknownChunks};
 use dfs_core::types::id::BootId;
 use dfs_core::types::task::TaskName;
 use dfs_core::types::time::whole_milliseconds;
@@ -49,6 +48,7 @@ use dfs_core::wire::membership::{
 use dfs_engine::chunk_store::StoreError;
 use dfs_engine::directory_level::DirectoryLevel;
 use dfs_engine::histogram::Histogram;
+use dfs_metadata::repair::disk_scan::{CleanStop, UnknownChunks};
 use dfs_supervision::slot::{ActorSlot, AskError};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;

@@ -8,7 +8,7 @@
 //! - Within seconds of a write, it asks the leader about the new chunk, and deletes it if no file
 //!   can use it (`recent_writes`).
 //!
-//! The first three are [paced scans](dfs_core::repair::scan) of the chunk index, in key order.
+//! The first three are [paced scans](dfs_metadata::repair::scan) of the chunk index, in key order.
 
 mod disk_check;
 mod inventory;
@@ -18,12 +18,12 @@ mod scrub;
 
 use crate::storage::storage_node::StorageNode;
 use dfs_core::model::{ScanKind, ScanStatus};
-use dfs_core::repair::disk_scan::{RollbackDetector, UnknownChunks};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::BlobNumber;
 use dfs_core::types::task::TaskName;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::membership::InventoryRecord;
+use dfs_metadata::repair::disk_scan::{RollbackDetector, UnknownChunks};
 use dfs_supervision::slot::ActorSlot;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;

@@ -10,7 +10,7 @@ use dfs_client::failure::Failure;
 use dfs_client::report::moment::utc;
 use dfs_client::report::moment::{Moment, parse_moment};
 use dfs_client::{Client, PreparedDescent};
-use dfs_core::meta::descent::{Ancestor, Descendant, Fate};
+use dfs_core::operator::descent::{Ancestor, Descendant, Fate};
 use dfs_core::wire::metadata::{Credential, CredentialInfo, Maker};
 
 #[derive(Args, Clone, Copy, Debug)]

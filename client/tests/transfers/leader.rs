@@ -6,12 +6,6 @@
 
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::SMALL_FILE_MS;
-use dfs_core::meta::inspect::{self, StateRecord};
-use dfs_core::meta::{
-    self, Access, Allocation, Caller, CheckedUpload, CreateUpload, CreatedUpload, Entry,
-    Initialise, LogCommand, MetadataError, OpenGroup, Pairs, PlaceGroup, PlacementNeed,
-    ReclaimSpace, RegisterNode, ReserveIds, StateError, StateReader, StorageNodes, TakeOverUpload,
-};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::{StoreKey, Token, TokenSecret};
 use dfs_core::placement::quorum::WriteQuorum;
@@ -21,6 +15,12 @@ use dfs_core::types::position::LeadershipId;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::*;
+use dfs_metadata::inspect::{self, StateRecord};
+use dfs_metadata::{
+    self as meta, Access, Allocation, Caller, CheckedUpload, CreateUpload, CreatedUpload, Entry,
+    Initialise, LogCommand, MetadataError, OpenGroup, Pairs, PlaceGroup, PlacementNeed,
+    ReclaimSpace, RegisterNode, ReserveIds, StateError, StateReader, StorageNodes, TakeOverUpload,
+};
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! delegated directory without a recall. So its holder can predict the result of a change, reply to
 //! the program, and store the change later, together with others.
 //!
-//! Delegations are part of the [replicated state](crate::meta), and survive elections. Their
+//! Delegations are part of the replicated state, and survive elections. Their
 //! recalls travel with those of [read leases](crate::lease::read_lease). This module has the state
 //! machines around them, none of which reads a clock or sends a message.
 
@@ -15,7 +15,6 @@ mod overlay;
 mod prediction;
 mod queue;
 mod scope;
-mod table;
 
 pub use capacity::QueueCapacity;
 pub use folding::fold;
@@ -27,4 +26,3 @@ pub use queue::{
     UploadTicket,
 };
 pub use scope::ChangeScope;
-pub use table::{Contender, DelegationStatistics, DelegationTable};

@@ -4,7 +4,7 @@
 //! directory: its attributes, its names, its absent names, and the files that have their only name
 //! in it. A file with several names has a lease of its own, and a holder can ask for one on any
 //! other file. Leases exist only in the leader's
-//! memory, in a [`ReadLeaseTable`]. Each *holder* has a [`LeaseCache`].
+//! memory, in a `ReadLeaseTable`. Each *holder* has a [`LeaseCache`].
 //!
 //! A *name lease* covers only the name of one directory. It comes with that directory's lease, but
 //! changes inside the directory or beside it do not recall it. So paths through busy directories
@@ -33,14 +33,7 @@
 mod cache;
 mod journal;
 mod kind;
-mod pacing;
-mod table;
-#[cfg(test)]
-mod tests;
 
 pub use cache::{CacheMiss, KernelLease, KernelLeaseId, LeaseCache, OwnChange, ReadTicket};
-pub use journal::JournalMark;
-pub use kind::LeaseKind;
-pub use pacing::{StartLimiter, renewal_wait};
-pub(crate) use table::Penalties;
-pub use table::{Barrier, LeaseCounts, LeaseOwner, ReadLeaseTable};
+pub use journal::{Journal, JournalMark};
+pub use kind::{Lease, LeaseKind};

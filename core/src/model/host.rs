@@ -179,3 +179,13 @@ impl fmt::Display for HostDisk {
         write!(f, "{}:{}", self.host, self.disk.directory)
     }
 }
+
+/// The number of characters to which a duplicate host name is cut before a number is appended.
+const NAME_STEM_MAX: usize = 40;
+
+/// Returns the name that the host `id` gets if the requested `name` is taken.
+#[must_use]
+pub fn numbered_host_name(name: &str, id: NodeId) -> String {
+    let stem: String = name.chars().take(NAME_STEM_MAX).collect();
+    format!("{stem}-{id}")
+}

@@ -17,7 +17,7 @@ pub enum Cost {
     Change,
     /// The chunks that need repair, or that are on offline disks.
     Damage,
-    /// All data of the cluster, or of a disk. Such a task must be [paced](crate::repair::scan).
+    /// All data of the cluster, or of a disk. Such a task must be paced.
     Size,
 }
 

@@ -350,7 +350,7 @@ pub struct RequestRow {
 /// The permission that a client needs for a request.
 ///
 /// Administrators and metadata nodes meet every requirement except a token.
-/// [`Access`](crate::meta::Access) decides on which directory a right is needed, and whether the
+/// `Access` decides on which directory a right is needed, and whether the
 /// request needs a second right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement {

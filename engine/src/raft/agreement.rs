@@ -3,7 +3,7 @@
 //! Only a bug or a defective machine can cause this. Such a node must not be trusted until
 //! [`rebuild`](super::rebuild) has replaced its state.
 //!
-//! Each node computes a [digest](dfs_core::meta::extend_digest) of the changes that all entries
+//! Each node computes a [digest](dfs_metadata::extend_digest) of the changes that all entries
 //! have made so far, and remembers its value after every [`CHECKPOINT_ENTRIES`] entries. The nodes
 //! compare these values when they introduce themselves to each other.
 

@@ -10,7 +10,7 @@ use super::types::{
 };
 use crate::key_value::Pairs;
 use dfs_core::format::encoding;
-use dfs_core::meta::Entry;
+use dfs_metadata::Entry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -26,9 +26,6 @@ use super::waiting::{AwaitedHolders, RequestContext, WaitPolicy};
 use super::writer::LogWriter;
 use super::{MetadataSpace, RaftFailure, StateView, backup};
 use dfs_core::health::Majority;
-use dfs_core::meta::{
-    Caller, HistoryProgress, LogCommand, MetadataError, MountOrigin, StateReader, StorageNodes,
-};
 use dfs_core::model::ScanStatus;
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::refusal::Refusal;
@@ -40,6 +37,9 @@ use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
     BackupPage, BackupPosition, Leadership, MemberFault, MetadataNodeInfo,
+};
+use dfs_metadata::{
+    Caller, HistoryProgress, LogCommand, MetadataError, MountOrigin, StateReader, StorageNodes,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::InboundRequest;
@@ -392,7 +392,7 @@ impl RaftHandle {
 
         let wrapping_key = match self.state().settings {
             Some(settings) if !settings.is_encrypted => None,
-            _ => self.read_local(|view| dfs_core::meta::wrapping_key(view)).await?,
+            _ => self.read_local(|view| dfs_metadata::wrapping_key(view)).await?,
         };
         backup::read_page(&self.local, reader, position, wrapping_key).await
     }

@@ -3,8 +3,8 @@
 //! Erasing the types lets the code that runs queries be compiled once, instead of once per query.
 
 use super::StateView;
-use dfs_core::meta::{MetadataError, StateReader};
 use dfs_core::model::refusal::Refusal;
+use dfs_metadata::{MetadataError, StateReader};
 use futures_util::future::BoxFuture;
 use std::any::Any;
 

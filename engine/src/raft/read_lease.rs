@@ -21,8 +21,8 @@ pub use clock::LEASE_TICK;
 pub(super) use term::{ChangedDelegations, ReplyBarrier};
 pub use term::{LeaseStatistics, TermLeases, WaitTotals};
 
-use dfs_core::meta::DelegationRecord;
 use dfs_core::types::id::{DelegationId, HolderId};
+use dfs_metadata::DelegationRecord;
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

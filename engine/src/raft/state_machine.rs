@@ -50,14 +50,14 @@ use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStore
 use crate::watched_jobs::WatchedJobs;
 use builder::SnapshotBuilder;
 use dfs_core::format::FormatLevel;
-use dfs_core::meta::{
-    self, AppliedChange, HistoryProgress, Outcome, StateError, StateOverlay, StorageNodes,
-};
 use dfs_core::model::ScanStatus;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::ClusterIdentity;
 use dfs_core::types::time::{ClusterTime, WallTime};
+use dfs_metadata::{
+    self as meta, AppliedChange, HistoryProgress, Outcome, StateError, StateOverlay, StorageNodes,
+};
 use dfs_transport::gauge::Gauge;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Scope, Worker};

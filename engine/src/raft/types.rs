@@ -2,9 +2,9 @@
 
 use super::read_lease::ReplyBarrier;
 use super::runtime::ScopedRuntime;
-use dfs_core::meta::{Entry, Outcome};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::NodeId;
+use dfs_metadata::{Entry, Outcome};
 use openraft::type_config::alias::{
     CommittedLeaderIdOf, EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf,
 };

@@ -1,12 +1,10 @@
-//! Read access to the metadata state for the functions in `dfs_core::meta`.
+//! Read access to the metadata state for the functions in `dfs_metadata`.
 
 use super::inspect;
 use super::state_machine::StateStore;
 use crate::key_value::{KeyValueError, KeyValueView};
-use dfs_core::meta::{
-    Pairs, ReadScope, ReadSet, StateError, StateReader, StorageNodes, TrackedView,
-};
 use dfs_core::types::id::InodeId;
+use dfs_metadata::{Pairs, ReadScope, ReadSet, StateError, StateReader, StorageNodes, TrackedView};
 use dfs_transport::lock::Mutex;
 use std::io;
 use std::ops::Bound;

@@ -1,11 +1,11 @@
 //! Decides which holders of leases and delegations a handle's requests wait for.
 
 use super::read_lease::{ReplyBarrier, TermLeases};
-use dfs_core::lease::delegation::Contender;
-use dfs_core::meta::MountOrigin;
 use dfs_core::model::DelegationConflict;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::position::LeaderTime;
+use dfs_metadata::MountOrigin;
+use dfs_metadata::lease::Contender;
 use dfs_transport::exchange::Probe;
 use std::sync::{Arc, Weak};
 

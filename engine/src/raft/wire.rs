@@ -9,11 +9,11 @@ use super::codec::{CodecError, EntryForm, LogIdForm, VoteForm};
 use super::participation::{LogExtent, Participation};
 use super::types::{LogId, MemberId, TypeConfig, Vote};
 use dfs_core::format::FormatLevel;
-use dfs_core::meta::Entry;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{ClusterIdentity, NodeId};
 use dfs_core::types::position::LogPosition;
 use dfs_core::types::time::WallTime;
+use dfs_metadata::Entry;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
     VoteResponse,

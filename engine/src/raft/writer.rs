@@ -8,14 +8,14 @@ use crate::audit::{self, AuditedChange};
 use crate::batcher::{BatchWaits, Batcher};
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::STATE_TIME_BEHIND_MAX_MS;
-use dfs_core::meta::{
-    self, Access, Caller, ConfirmPosition, Entry, LogCommand, Proposal, RecordPause, Tick,
-};
 use dfs_core::model::Signer;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{MountId, NodeName};
 use dfs_core::types::position::LogPosition;
 use dfs_core::types::time::WallTime;
+use dfs_metadata::{
+    self as meta, Access, Caller, ConfirmPosition, Entry, LogCommand, Proposal, RecordPause, Tick,
+};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics};
 use std::sync::Arc;

@@ -9,9 +9,9 @@ use crate::cluster::inspect::{InspectionDepth, StateTables};
 use crate::cluster::test_cluster::TestCluster;
 use crate::workload::checked_user::CheckedUser;
 use dfs_client::{FileName, Verification};
-use dfs_core::meta::inspect::{InodeBody, KeptItem};
 use dfs_core::types::id::{BlobNumber, InodeId};
 use dfs_core::wire::metadata::ReferenceKind;
+use dfs_metadata::inspect::{InodeBody, KeptItem};
 use std::collections::BTreeSet;
 
 pub const TOOLS_COVER_REFERENCES: &str = "tools-cover-references";

@@ -20,7 +20,6 @@ use crate::check::verdict::Failure;
 use crate::cluster::{Member, WRAPPING_KEY};
 use crate::world::disk::SimDisk;
 use crate::world::key_value::ModelStores;
-use dfs_core::meta::KnownChunk;
 use dfs_core::placement::erasure::CodingStage;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{
@@ -32,6 +31,7 @@ use dfs_engine::chunk_store::inspect::{
 use dfs_engine::chunk_store::record::Layout;
 use dfs_engine::disk::Disk;
 use dfs_engine::raft::inspect::{LogPlace, StoredEntry, StoredVote};
+use dfs_metadata::KnownChunk;
 use state_tables::TableReader;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Tests of `dfs-bench`. Run them with `cargo test -p dfs-bench --test extended`.
 
 #[allow(dead_code, reason = "the simulator uses the rest")]
-#[path = "../../../core/tests/consistency/checker.rs"]
+#[path = "../../../metadata/tests/consistency/checker.rs"]
 mod checker;
 mod program;
 mod synthetic;

@@ -3,11 +3,11 @@
 use crate::checker::tables::StateTables;
 use crate::checker::{indexes, kept_files, name_tree, usage};
 use dfs_bench::synthetic::SyntheticCluster;
-use dfs_core::meta::counters;
-use dfs_core::meta::inspect::find_census_error;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::ClusterId;
+use dfs_metadata::counters;
+use dfs_metadata::inspect::find_census_error;
 use std::collections::BTreeSet;
 
 #[test]

@@ -9,16 +9,16 @@
 #![allow(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 
 use dfs_core::limit::{REPAIR_BACKLOG_MAX, REPAIR_PAGE_MAX};
-use dfs_core::repair::{
-    ChunkFacts, ClusterView, CopyFacts, FileStatus, GroupFacts, KnownNodes, NodeFacts, OrderLeases,
-    RepairBacklog, assess, plan,
-};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{
     BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, Incarnation, NodeId,
 };
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::metadata::Health;
+use dfs_metadata::repair::{
+    ChunkFacts, ClusterView, CopyFacts, FileStatus, GroupFacts, KnownNodes, NodeFacts, OrderLeases,
+    RepairBacklog, assess, plan,
+};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 

@@ -3,11 +3,11 @@
 //! The state machine decides what is allowed, and which events a command causes.
 
 use super::NamespaceServer;
-use dfs_core::meta::{self, Access, Caller, MetadataError, RecordEvents, StateReader};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Requirement;
 use dfs_core::wire::metadata::{Decision, Event};
 use dfs_core::wire::request::NAMESPACE;
+use dfs_metadata::{self as meta, Access, Caller, MetadataError, RecordEvents, StateReader};
 
 impl NamespaceServer {
     /// Runs a short, linearizable query with `caller`'s rights.

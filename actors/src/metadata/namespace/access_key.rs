@@ -1,7 +1,6 @@
 //! Serves requests about access keys. Secrets appear only in replies, never in the log or events.
 
 use super::NamespaceServer;
-use dfs_core::meta::{self, Caller};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
@@ -10,6 +9,7 @@ use dfs_core::wire::metadata::{
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
+use dfs_metadata::{self as meta, Caller};
 
 impl NamespaceServer {
     /// Creates an access key, and returns it with its secret.

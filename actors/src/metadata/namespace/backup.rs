@@ -3,10 +3,10 @@
 //! A backup contains all file names, so only admins and the chosen backup nodes may read it.
 
 use super::NamespaceServer;
-use dfs_core::meta::{self, RecordSealedSecret};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition, NodeMode, ReadBackup};
+use dfs_metadata::{self as meta, RecordSealedSecret};
 use dfs_transport::cipher;
 use dfs_transport::identity::PeerIdentity;
 

@@ -9,13 +9,13 @@ use dfs_core::format::encoding;
 use dfs_core::limit::{
     AMPLE_SPACE_BYTES, BATCH_CHANGES_MAX, COMMAND_BYTES_MAX, REQUESTED_DIRECTORIES_MAX,
 };
-use dfs_core::meta::{self, Caller, CheckedBatch, CheckedUpload, NodeRecord};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{BatchResult, BatchedChange, Change, CommitTarget, DelegationStep, NewInode};
 use dfs_core::placement::capacity;
 use dfs_core::placement::quorum::WriteQuorum;
 use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{ChangeBatch, UploadedBytes};
+use dfs_metadata::{self as meta, Caller, CheckedBatch, CheckedUpload, NodeRecord};
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

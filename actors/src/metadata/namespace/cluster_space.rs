@@ -2,13 +2,13 @@
 
 use super::NamespaceServer;
 use dfs_core::health::liveness::NodeStatus;
-use dfs_core::meta::{self, CensusView, NodeRecord};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::{self, NodeSpace, UsableSpace};
 use dfs_core::placement::class::DiskClass;
 use dfs_core::placement::erasure::CodingTotals;
 use dfs_core::placement::quorum::WriteQuorum;
 use dfs_core::wire::metadata::{ClassSpace, Health};
+use dfs_metadata::{self as meta, CensusView, NodeRecord};
 
 /// The disk space of all live storage nodes.
 pub(super) struct ClusterSpace {

@@ -6,13 +6,13 @@
 use super::NamespaceServer;
 use super::small_file::SpareBlobUse;
 use crate::metadata::repair_scheduler::RepairMessage;
-use dfs_core::meta::{self, Caller, CheckedCommit, CheckedUpload, PlaceGroup};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Revision;
 use dfs_core::wire::metadata::{
     Commit, CommitTarget, Committed, Expect, FindLostFiles, FinishedUpload, GroupReport, Once,
     RequestKey, UploadedBytes,
 };
+use dfs_metadata::{self as meta, Caller, CheckedCommit, CheckedUpload, PlaceGroup};
 use tokio::time::Instant;
 
 /// A commit whose proofs are checked.

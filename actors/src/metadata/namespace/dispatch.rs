@@ -2,12 +2,12 @@
 
 use super::NamespaceServer;
 use super::joining::Sender;
-use dfs_core::meta::{self, Caller};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::time::Timestamp;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::NAMESPACE;
+use dfs_metadata::{self as meta, Caller};
 use dfs_transport::encoded::EncodedMessage;
 use dfs_transport::endpoint::InboundRequest;
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};

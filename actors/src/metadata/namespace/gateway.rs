@@ -7,12 +7,12 @@ use dfs_core::limit::{
     DESCRIBED_NODES_MAX, HOST_SILENCE_MS, LEADER_BULK_REQUESTS_PER_USER_MAX,
     METADATA_REQUESTS_PER_CLIENT_MAX,
 };
-use dfs_core::meta::{self, Caller, SignerRights};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{GatewayRequests, ReportOverload, Signer};
 use dfs_core::wire::problem::{GatewayLimit, Problem};
 use dfs_core::wire::request::RequestClass;
+use dfs_metadata::{self as meta, Caller, SignerRights};
 use dfs_transport::lock::Mutex;
 use dfs_transport::share::ClientShares;
 use std::collections::BTreeMap;

@@ -3,13 +3,13 @@
 use super::NamespaceServer;
 use super::joining::Sender;
 use dfs_core::limit::{DESCRIBED_NODES_MAX, HOST_SILENCE_MS};
-use dfs_core::meta::{self, MetadataError};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{DescribeHost, DescribedNode, DescribedNodes};
 use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{GatewayInfo, Health, ReportHost};
 use dfs_engine::raft::StateView;
+use dfs_metadata::{self as meta, MetadataError};
 use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -6,9 +6,6 @@ use dfs_core::limit::{
     CERTIFICATE_VALIDITY_MS, INVITATION_VALIDITY_MAX_MS, JOIN_CLOCK_DIFFERENCE_MAX_MS,
     JOINED_NODES_MAX, OWN_INVITATION_VALIDITY,
 };
-use dfs_core::meta::{
-    self, AddInvitation, Caller, Enrol, MetadataError, PresentedKey, RecordRootKey,
-};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{KeyId, NodeName, Role};
 use dfs_core::types::time::{WallTime, whole_milliseconds};
@@ -18,6 +15,9 @@ use dfs_core::wire::metadata::{
     RenewCertificate, RevokeIssuers, Revoked, SetIssuer, SetNodeMode,
 };
 use dfs_engine::raft::StateView;
+use dfs_metadata::{
+    self as meta, AddInvitation, Caller, Enrol, MetadataError, PresentedKey, RecordRootKey,
+};
 use dfs_transport::authority::Issuer;
 use dfs_transport::endpoint::PeerKey;
 use dfs_transport::identity::{PeerIdentity, certified_host, public_key};

@@ -3,7 +3,6 @@
 use super::NamespaceServer;
 use crate::metadata::repair_scheduler::RepairMessage;
 use crate::metadata::token_issuer::TokenIssuer;
-use dfs_core::meta::{Access, Caller, MetadataError};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::Permission;
 use dfs_core::types::id::NodeId;
@@ -11,6 +10,7 @@ use dfs_core::wire::metadata::{
     FindLostFiles, FoundEntry, GroupLocations, GroupPage, LocateBlobs, LocateGroups, LocatedBlob,
     LostFiles, OpenedEntry,
 };
+use dfs_metadata::{Access, Caller, MetadataError};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 

@@ -3,12 +3,12 @@
 use super::NamespaceServer;
 use super::problem::SCAN_KEPT_PER_ROW;
 use dfs_core::limit::LISTED_MIRRORS_MAX;
-use dfs_core::meta::{self, Caller};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::transfer::mirror::preparation::{RevokedAccessScan, scan_revoked_access};
 use dfs_core::transfer::mirror::runners::RunnerTable;
 use dfs_core::wire::metadata::{MirrorStatus, ReportMirror, ShowMirror};
 use dfs_core::wire::problem::Problem;
+use dfs_metadata::{self as meta, Caller};
 use dfs_transport::lock::Mutex;
 use std::cmp::Reverse;
 use std::sync::Arc;

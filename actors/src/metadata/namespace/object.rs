@@ -2,13 +2,13 @@
 
 use super::NamespaceServer;
 use dfs_core::format::FormatLevel;
-use dfs_core::meta::{Caller, LogCommand};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::RequestId;
 use dfs_core::wire::metadata::{
     BucketInfo, CreateBucket, FileMode, Once, OpenObject, OpenedObject, RequestKey, SetAttributes,
     SetBucketMode,
 };
+use dfs_metadata::{Caller, LogCommand};
 
 impl NamespaceServer {
     /// Writes a request that adds records, if the metadata has free space for them.

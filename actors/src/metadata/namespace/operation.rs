@@ -2,12 +2,12 @@
 
 use super::NamespaceServer;
 use crate::metadata::repair_scheduler::RepairMessage;
-use dfs_core::meta::{self, Caller, DiscardChunks, RecordRequest};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AddMetadataNode, Decision, DiscardRisks, DiscardUnknown, ExplainChunks, ExplainedChunks, Once,
     RemoveMetadataNode, RequestKey,
 };
+use dfs_metadata::{self as meta, Caller, DiscardChunks, RecordRequest};
 use tokio::time::Instant;
 
 impl NamespaceServer {

@@ -8,7 +8,6 @@ use crate::metadata::repair_scheduler::{RepairMessage, RepairStatus};
 use dfs_core::health::liveness::NodeStatus;
 use dfs_core::health::{self, HostProblems, ObservedHosts};
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
-use dfs_core::meta::{self, Access, Caller, LiveNodes, NodeRecord, StateError};
 use dfs_core::model::DescribedNodes;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::location::Domains;
@@ -24,6 +23,7 @@ use dfs_core::wire::metadata::{
 };
 use dfs_core::wire::problem::Problem;
 use dfs_engine::raft::StateView;
+use dfs_metadata::{self as meta, Access, Caller, LiveNodes, NodeRecord, StateError};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 

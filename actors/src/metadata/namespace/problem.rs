@@ -4,7 +4,6 @@
 
 use super::NamespaceServer;
 use dfs_core::health::liveness::NodeStatus;
-use dfs_core::meta::{self, NodeRecord, StateError};
 use dfs_core::model::WithdrawalKind;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::StorageLoad;
@@ -14,6 +13,7 @@ use dfs_core::wire::metadata::{Health, MetadataNodeInfo, QuotaInfo};
 use dfs_core::wire::problem::Problem;
 use dfs_core::{health, placement};
 use dfs_engine::raft::StateView;
+use dfs_metadata::{self as meta, NodeRecord, StateError};
 use dfs_transport::lock::Mutex;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,11 +5,8 @@
 
 use super::NamespaceServer;
 use super::dispatch::PendingReply;
-use dfs_core::lease::read_lease::{JournalMark, LeaseKind, renewal_wait};
+use dfs_core::lease::read_lease::{JournalMark, LeaseKind};
 use dfs_core::limit::{LEASE_FACTS_BYTES_MAX, MESSAGE_BYTES_MAX, READ_LEASE_TERM};
-use dfs_core::meta::{
-    Access, AddLeaseHolder, Caller, CandidateMode, LeaseCandidate, LeasedResult, StateReader,
-};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{HolderId, RequestId};
 use dfs_core::wire::metadata::{
@@ -17,6 +14,10 @@ use dfs_core::wire::metadata::{
     LeaseRenewal, LeasedRead, ReadLeased, Recalls, RenewLeases, StartLeases, WriteIntent,
 };
 use dfs_engine::raft::TermLeases;
+use dfs_metadata::lease::renewal_wait;
+use dfs_metadata::{
+    Access, AddLeaseHolder, Caller, CandidateMode, LeaseCandidate, LeasedResult, StateReader,
+};
 use dfs_transport::endpoint::HolderEnvelope;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,6 @@
 
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
-use dfs_core::meta::{Caller, VisibleChunk, VisibleChunks};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::Permission;
 use dfs_core::placement::erasure::{PARITY_SHARDS, Stripe};
@@ -14,6 +13,7 @@ use dfs_core::wire::membership::{ShardSource, StripeSources};
 use dfs_core::wire::metadata::{
     ChunkLocation, GroupLocations, PermitRead, PermittedChunk, RangeSupplier, ReadPermit,
 };
+use dfs_metadata::{Caller, VisibleChunk, VisibleChunks};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of nodes that may rebuild a chunk. One of them is online if the chunk can be decoded.

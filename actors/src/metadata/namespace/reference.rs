@@ -1,11 +1,11 @@
 //! Serves requests about references to blobs.
 
 use super::NamespaceServer;
-use dfs_core::meta::{AbandonReference, Caller, NodeRecord};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     Abandon, GroupPage, Health, LocateOpenBlob, NodeMode, Once, ReferenceFate,
 };
+use dfs_metadata::{AbandonReference, Caller, NodeRecord};
 use tokio::time::Instant;
 
 impl NamespaceServer {

@@ -2,10 +2,10 @@
 
 use super::NamespaceServer;
 use dfs_core::format::FormatLevel;
-use dfs_core::meta::{self, Caller, CheckedRevokeKey, RecordRevocations};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{KeyId, NodeId, Role};
 use dfs_core::wire::metadata::{ListRevocations, Once, RevokeKey, Revoked};
+use dfs_metadata::{self as meta, Caller, CheckedRevokeKey, RecordRevocations};
 
 impl NamespaceServer {
     /// Returns a page of the revocation list to a build with the newest format level `sender`.

@@ -1,9 +1,9 @@
 //! Answers health checks: which requests the cluster can serve now.
 
 use super::NamespaceServer;
-use dfs_core::meta::{self, MetadataError, NodeRecord, StateReader};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{Health, ServiceLevel};
+use dfs_metadata::{self as meta, MetadataError, NodeRecord, StateReader};
 use tokio::time::Instant;
 
 impl NamespaceServer {

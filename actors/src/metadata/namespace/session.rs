@@ -6,12 +6,12 @@
 use super::NamespaceServer;
 use crate::metadata::session_watcher::recall_claims;
 use dfs_core::limit::{FILE_LOCKS_MAX, LOCK_WAIT_MS, READ_LEASE_TERM_AT_LEADER};
-use dfs_core::meta::{Access, Caller, ForgetLocks};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{InodeId, SessionId};
 use dfs_core::wire::metadata::{
     CacheClaim, ClaimOutcome, FindConflict, Lock, RenewSession, ResumeSession, SetClaim,
 };
+use dfs_metadata::{Access, Caller, ForgetLocks};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -2,9 +2,9 @@
 
 use super::NamespaceServer;
 use dfs_core::format::FormatLevel;
-use dfs_core::meta::{self, Caller};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{EditSetting, NewSetting, Once};
+use dfs_metadata::{self as meta, Caller};
 
 impl NamespaceServer {
     /// Changes a setting, unless it differs from the value that the client saw.

@@ -2,10 +2,6 @@
 
 use super::NamespaceServer;
 use crate::metadata::provider::{self, UnverifiedToken};
-use dfs_core::meta::{
-    self, Caller, CloseConsoleSession, MetadataError, OpenConsoleSession, ProviderChange,
-    ProviderRecord, RecordSignIn, SessionBasis,
-};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AccessKey, AssumeRole, AssumeWebIdentity, Authorization, AuthorizationCode, CertificateChain,
@@ -13,6 +9,10 @@ use dfs_core::wire::metadata::{
     SignInProof, SignOnRefusal, Signer,
 };
 use dfs_engine::audit;
+use dfs_metadata::{
+    self as meta, Caller, CloseConsoleSession, MetadataError, OpenConsoleSession, ProviderChange,
+    ProviderRecord, RecordSignIn, SessionBasis,
+};
 
 impl NamespaceServer {
     /// Derives a temporary key from the stored key that signed the request.

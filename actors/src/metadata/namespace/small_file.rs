@@ -3,15 +3,15 @@
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::limit::{SLOW_PEERS_REPORTED_MAX, SMALL_FILE_MS};
-use dfs_core::meta::prepared::PreparedBlobs;
-use dfs_core::meta::{
-    self, Access, Caller, CheckedCommit, MetadataError, NodeNeed, ReserveIds, ReservedIds,
-    SmallBlob, StateReader,
-};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{BlobId, BlobNumber};
 use dfs_core::wire::metadata::{Once, PrepareBlob, PreparedBlob, SmallUpload};
 use dfs_engine::raft::RaftHandle;
+use dfs_metadata::prepared::PreparedBlobs;
+use dfs_metadata::{
+    self as meta, Access, Caller, CheckedCommit, MetadataError, NodeNeed, ReserveIds, ReservedIds,
+    SmallBlob, StateReader,
+};
 use dfs_transport::lock;
 use std::borrow::Cow;
 use std::sync::Arc;

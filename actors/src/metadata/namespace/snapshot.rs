@@ -1,13 +1,13 @@
 //! Serves reads in snapshots by id, and records those that keep a mirror's checkpoint.
 
 use super::NamespaceServer;
-use dfs_core::meta::{Caller, RecordCheckpointRead};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{CommitNumber, Revision};
 use dfs_core::wire::metadata::{
     EntryPage, ExtentList, ListEntry, ListExtents, ListInSnapshot, OpenInSnapshot, OpenedEntry,
     SnapshotRefusal,
 };
+use dfs_metadata::{Caller, RecordCheckpointRead};
 
 impl NamespaceServer {
     /// Looks up a file or directory in a snapshot.

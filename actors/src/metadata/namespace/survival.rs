@@ -3,7 +3,6 @@
 use super::NamespaceServer;
 use dfs_core::health::NodeDoubts;
 use dfs_core::limit::TROUBLED_NODES_MAX;
-use dfs_core::meta::{self, Access, Caller, CensusView};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::survival::DataSurvival;
 use dfs_core::types::id::NodeId;
@@ -11,6 +10,7 @@ use dfs_core::wire::metadata::{
     AssessCopies, AssessedCopies, CodingSurvey, StorageNodeInfo, SurveyCoding,
 };
 use dfs_core::wire::problem::Problem;
+use dfs_metadata::{self as meta, Access, Caller, CensusView};
 use tokio::time::Instant;
 
 /// The census's part of the cluster summary.

@@ -2,12 +2,12 @@
 
 use super::NamespaceServer;
 use dfs_core::format::FormatLevel;
-use dfs_core::meta::level_4::GrantingRequest;
-use dfs_core::meta::{self, Caller};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{DescribeNode, Once, RaiseLevel, TakeSnapshot};
+use dfs_metadata::level_4::GrantingRequest;
+use dfs_metadata::{self as meta, Caller};
 use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::future::try_join_all;
 use std::time::Duration;

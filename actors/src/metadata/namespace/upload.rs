@@ -5,10 +5,6 @@
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::limit::{EAGER_CHUNK_BYTES_MAX, EXCLUDED_NODES_MAX, REPORT_GROUPS_MAX};
-use dfs_core::meta::{
-    self, Access, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, NodeNeed,
-    OpenGroup, PlaceGroup, PlacementNeed, StateReader, StorageNodes, TakeOverUpload,
-};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::{self, PlacementGoal};
 use dfs_core::types::id::{BlobNumber, NodeId};
@@ -17,6 +13,10 @@ use dfs_core::wire::metadata::{
     ResumeUpload, UploadGroup, UploadPage,
 };
 use dfs_engine::raft::StateView;
+use dfs_metadata::{
+    self as meta, Access, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, NodeNeed,
+    OpenGroup, PlaceGroup, PlacementNeed, StateReader, StorageNodes, TakeOverUpload,
+};
 use tokio::time::Instant;
 
 impl NamespaceServer {
@@ -227,7 +227,6 @@ fn check_bounds(request: &AllocateGroup) -> Result<(), Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::meta::{Entry, Initialise, Pairs, Proposal, StateError, StateOverlay};
     use dfs_core::model::token::TokenSecret;
     use dfs_core::settings::ClusterSettings;
     use dfs_core::types::checksum::Digest;
@@ -237,6 +236,7 @@ mod tests {
     use dfs_core::types::time::ClusterTime;
     use dfs_core::types::unit::ChunkSize;
     use dfs_core::wire::metadata::{ChunkReport, UploadTarget};
+    use dfs_metadata::{Entry, Initialise, Pairs, Proposal, StateError, StateOverlay};
     use std::ops::Bound;
 
     struct EmptyState;

@@ -2,11 +2,13 @@
 
 use super::NamespaceServer;
 use dfs_core::health::liveness::NodeStatus;
-use dfs_core::meta::{self, Access, Caller, MetadataError, NodeRecord, StateReader, WriteLimits};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::quorum::WriteQuorum;
 use dfs_core::wire::metadata::{
     Health, ListQuotas, NodesSpace, QuotaInfo, QuotaPage, ShowSpace, Space,
+};
+use dfs_metadata::{
+    self as meta, Access, Caller, MetadataError, NodeRecord, StateReader, WriteLimits,
 };
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -2,7 +2,6 @@
 
 use super::NamespaceServer;
 use dfs_core::limit::SESSION_LABEL_BYTES_MAX;
-use dfs_core::meta::Caller;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::transfer::mirror::writers::WriterTable;
 use dfs_core::types::id::InodeId;
@@ -10,6 +9,7 @@ use dfs_core::wire::metadata::{
     ChangeMirror, FileTarget, ListWriters, MirrorChange, MirrorRefusal, MirrorStatus, Once,
     ReportWrites, ShowMirror, SourceWriter, SourceWriters,
 };
+use dfs_metadata::Caller;
 use dfs_transport::lock::Mutex;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,13 +1,13 @@
 //! Shares the leader's [`BackupTracker`] between the tasks that serve requests.
 
-use dfs_core::meta::StorageNodes;
-use dfs_core::meta::backup::{BackupCandidate, BackupCoverage, BackupTracker};
 use dfs_core::placement::capacity::StorageLoad;
-use dfs_core::repair::{KnownNodes, NodeFacts};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::backup::{Ancestry, BackupId};
 use dfs_core::types::id::{History, NodeId};
 use dfs_core::wire::metadata::{DiscardRisks, Health, HeldBackups};
+use dfs_metadata::StorageNodes;
+use dfs_metadata::backup::{BackupCandidate, BackupCoverage, BackupTracker};
+use dfs_metadata::repair::{KnownNodes, NodeFacts};
 use dfs_transport::lock::Mutex;
 use std::sync::Arc;
 use tokio::time::Instant;

@@ -3,11 +3,11 @@
 //! The metadata has no row for these keys, because a restored backup may not know a disk.
 
 use super::WatcherArguments;
-use dfs_core::meta;
 use dfs_core::model::encryption::WrappedKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::membership::{KeyWithheld, UnwrapKey, UnwrappedKey};
+use dfs_metadata as meta;
 use dfs_transport::cipher::KeyOwner;
 use dfs_transport::endpoint::InboundRequest;
 

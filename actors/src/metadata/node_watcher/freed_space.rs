@@ -4,7 +4,7 @@
 //! (`reclaim` in the state machine). Storage nodes receive its entries in heartbeat replies, and
 //! delete the chunks. [`FreedSpace`] *releases* an entry to them only when both conditions hold:
 //!
-//! - Enough metadata backups contain the entry ([`dfs_core::meta::backup`]). Otherwise, a recovery could
+//! - Enough metadata backups contain the entry ([`dfs_metadata::backup`]). Otherwise, a recovery could
 //!   bring back files whose chunks are deleted.
 //! - All earlier repair orders have ended. Otherwise, they could still copy the chunks.
 //!
@@ -16,9 +16,6 @@
 //! The same loop keeps the limit for the overdrafts of quotas in step with the free space.
 
 use dfs_core::limit::{FREED_BLOBS_PER_HEARTBEAT_MAX, ORDER_LEASE_MS};
-use dfs_core::meta::{
-    self, EarlyFreeing, ReclaimSpace, SpaceReports, StateError, StateReader, TrashKey,
-};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::{self, NodeSpace, StorageLoad};
 use dfs_core::placement::quorum::WriteQuorum;
@@ -28,6 +25,9 @@ use dfs_core::types::id::NodeId;
 use dfs_core::wire::membership::FreedBlobs;
 use dfs_core::wire::metadata::FreeingWait;
 use dfs_engine::raft::{RaftHandle, StateView};
+use dfs_metadata::{
+    self as meta, EarlyFreeing, ReclaimSpace, SpaceReports, StateError, StateReader, TrashKey,
+};
 use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

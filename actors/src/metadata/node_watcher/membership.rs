@@ -12,13 +12,8 @@ use dfs_core::limit::{
     CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, HELD_BACKUPS_MAX,
     INVENTORY_PAGE_MAX, ORDER_CHUNKS_MAX, REPORTS_PER_HEARTBEAT_MAX,
 };
-use dfs_core::meta::backup::{age_limit_for_lag_ms, age_limit_for_urgent_ms};
-use dfs_core::meta::{
-    self, NodeRecord, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies,
-};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::{CopyProof, Permission};
-use dfs_core::repair::DeletionPermit;
 use dfs_core::types::backup::BackupId;
 use dfs_core::types::checksum::crc32c;
 use dfs_core::types::id::{Incarnation, KeyId, NodeId};
@@ -31,6 +26,11 @@ use dfs_core::wire::membership::{
 use dfs_core::wire::metadata::{Decision, FetchRoster, Health, NodeMode, SignedRoster, StartKind};
 use dfs_core::wire::{Request, encode};
 use dfs_engine::raft::StateView;
+use dfs_metadata::backup::{age_limit_for_lag_ms, age_limit_for_urgent_ms};
+use dfs_metadata::repair::DeletionPermit;
+use dfs_metadata::{
+    self as meta, NodeRecord, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies,
+};
 use dfs_transport::cipher::KeyOwner;
 use dfs_transport::endpoint::InboundRequest;
 use ractor::ActorRef;

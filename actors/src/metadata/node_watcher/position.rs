@@ -4,10 +4,10 @@
 //! position that the leader lacks, the leader's metadata is an old copy.
 
 use super::WatcherArguments;
-use dfs_core::meta::Tick;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::SignedPosition;
 use dfs_core::types::id::{NodeId, NodeName};
+use dfs_metadata::Tick;
 
 impl WatcherArguments {
     /// Checks that this leader has all metadata changes up to the position that `node` last saw.

@@ -6,7 +6,6 @@
 use super::WatcherArguments;
 use dfs_core::format::{FormatLevel, encoding};
 use dfs_core::limit::REVOCATIONS_PAGE_MAX;
-use dfs_core::meta::{self, NodeRecord, RecordListReport, RecordRevocations, StateError};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{Revoked, WithdrawalKind};
 use dfs_core::types::id::{ClusterId, NodeId, Role};
@@ -15,6 +14,7 @@ use dfs_core::wire::membership::{
     SavedRevocation, SignedRevocations,
 };
 use dfs_core::wire::metadata::{Decision, NodeMode};
+use dfs_metadata::{self as meta, NodeRecord, RecordListReport, RecordRevocations, StateError};
 use dfs_transport::cipher::{self, Purpose, Sealer};
 use dfs_transport::endpoint::{InboundRequest, PeerKey};
 

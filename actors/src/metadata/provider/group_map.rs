@@ -1,11 +1,11 @@
 //! Removes users from the groups that their provider's map no longer gives.
 
-use dfs_core::meta::{self, Caller, ProviderChange};
 use dfs_core::model::RequestKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{OperationId, RequestId};
 use dfs_core::types::time::FileTime;
 use dfs_engine::raft::RaftHandle;
+use dfs_metadata::{self as meta, Caller, ProviderChange};
 use dfs_transport::world::Entropy;
 
 /// Ends the memberships that no map gives at present, or after `change`, in the name of `caller`.

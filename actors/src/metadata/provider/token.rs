@@ -4,9 +4,9 @@
 
 use super::signature;
 use dfs_core::limit::{ID_TOKEN_BYTES_MAX, ID_TOKEN_LEEWAY, PRINCIPAL_NAME_BYTES_MAX};
-use dfs_core::meta::{ProviderRecord, RecordSignIn};
 use dfs_core::model::{ExternalIdentity, Principal, Provider, SignOnRefusal};
 use dfs_core::types::time::WallTime;
+use dfs_metadata::{ProviderRecord, RecordSignIn};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{DecodingKey, Header, Validation};

@@ -4,14 +4,14 @@
 
 use super::{RepairArguments, RepairMessage};
 use dfs_core::limit::REPAIR_PAGE_MAX;
-use dfs_core::meta::{self, StateError};
 use dfs_core::model::ScanKind;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::repair::{AUDIT_PACE, GroupFacts, GroupScan, ScanRange};
 use dfs_core::types::id::GroupId;
 use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::ScanCursor;
 use dfs_engine::raft::StateView;
+use dfs_metadata::repair::{AUDIT_PACE, GroupFacts, GroupScan, ScanRange};
+use dfs_metadata::{self as meta, StateError};
 use dfs_transport::world::OwnedTask;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -4,12 +4,12 @@
 //! most half of the time.
 
 use super::{RepairArguments, RepairMessage};
-use dfs_core::meta::{self, AdvanceCensus, CensusView, StateError};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{FinishedPass, RunningPass, ScanKind, ScanStatus};
-use dfs_core::repair::SPREAD_PACE;
-use dfs_core::repair::scan::PacedScan;
 use dfs_core::types::task::TaskName;
+use dfs_metadata::repair::SPREAD_PACE;
+use dfs_metadata::repair::scan::PacedScan;
+use dfs_metadata::{self as meta, AdvanceCensus, CensusView, StateError};
 use dfs_transport::world::OwnedTask;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -1,15 +1,15 @@
 //! Runs the scheduler's rounds: reads groups, plans their orders, and pauses.
 //!
 //! The end of an order or of a conversion step asks for a round, so that the next step follows at
-//! once. [`RepairPace`](dfs_core::repair::RepairPace) sets the pause between two rounds.
+//! once. [`RepairPace`](dfs_metadata::repair::RepairPace) sets the pause between two rounds.
 
 use super::round::{FoundGroups, RepairRound};
 use super::{BusyPeriod, RepairMessage, RepairProgress, RepairState};
 use dfs_core::limit::REPAIR_PAGE_MAX;
-use dfs_core::meta::RecordScan;
-use dfs_core::repair::{ClusterView, GroupFacts, RepairPlan, RoundCost, assess, plan};
 use dfs_core::types::id::GroupId;
 use dfs_core::types::task::TaskName;
+use dfs_metadata::RecordScan;
+use dfs_metadata::repair::{ClusterView, GroupFacts, RepairPlan, RoundCost, assess, plan};
 use ractor::ActorRef;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -4,15 +4,15 @@
 
 use super::RepairArguments;
 use dfs_core::limit::REPAIR_PAGE_MAX;
-use dfs_core::meta::{self, StateError};
 use dfs_core::model::ScanKind;
-use dfs_core::repair::scan::ScanRecord;
-use dfs_core::repair::{ClassProgress, CodingProgress, GroupFacts, GroupScan, SearchPage};
 use dfs_core::types::id::GroupId;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::membership::OrderMark;
 use dfs_core::wire::metadata::ScanCursor;
 use dfs_engine::raft::StateView;
+use dfs_metadata::repair::scan::ScanRecord;
+use dfs_metadata::repair::{ClassProgress, CodingProgress, GroupFacts, GroupScan, SearchPage};
+use dfs_metadata::{self as meta, StateError};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,7 +1,7 @@
 //! The disk check: finds the replicas that the metadata counts, but that are not on the disk.
 //!
 //! A disk may be an older copy of itself, so the node checks it after a start, unless a
-//! [clean stop](dfs_core::repair::disk_scan::CleanStop) rules that out. For the same reason, a check
+//! [clean stop](dfs_metadata::repair::disk_scan::CleanStop) rules that out. For the same reason, a check
 //! resumes after errors and elections, but not after a restart. The node also checks after a
 //! recovery, whose metadata may count replicas that were deleted since. The leader does not rely on
 //! the node until the check has ended.
@@ -12,8 +12,8 @@ use super::ScrubArguments;
 use super::inventory::InventoryError;
 use super::scan_log::ScanLog;
 use dfs_core::model::ScanKind;
-use dfs_core::repair::disk_scan::RETRY_PAUSE_MIN;
-use dfs_core::repair::scan::{PacedScan, ScanPace};
+use dfs_metadata::repair::disk_scan::RETRY_PAUSE_MIN;
+use dfs_metadata::repair::scan::{PacedScan, ScanPace};
 use dfs_transport::leader::MetadataLeader;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

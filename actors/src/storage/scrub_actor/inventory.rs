@@ -15,15 +15,15 @@ use dfs_core::limit::{
 };
 use dfs_core::model::ScanKind;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::repair::disk_scan::{
-    INVENTORY_PAUSE_MIN, InventoryPage, InventorySchedule, UnknownChunks,
-};
 use dfs_core::types::id::Incarnation;
 use dfs_core::wire::membership::{
     CheckInventory, CheckedInventory, CopyOrder, CopyReason, DropCopies, InventoryRecord,
     OrderMark, OrderOutcome, Receipt, Report,
 };
 use dfs_engine::chunk_store::{ClaimedRecords, RecordKey, StoreError, StoredChunk};
+use dfs_metadata::repair::disk_scan::{
+    INVENTORY_PAUSE_MIN, InventoryPage, InventorySchedule, UnknownChunks,
+};
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use futures_util::FutureExt;

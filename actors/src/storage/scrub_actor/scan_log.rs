@@ -2,7 +2,7 @@
 
 use super::ScrubArguments;
 use dfs_core::model::ScanKind;
-use dfs_core::repair::scan::{PacedScan, ScanPace, ScanRecord};
+use dfs_metadata::repair::scan::{PacedScan, ScanPace, ScanRecord};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 

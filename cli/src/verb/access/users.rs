@@ -21,8 +21,8 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::left_behind::{self, Departure};
 use dfs_client::report::{UserReport, UserRightsReport};
 use dfs_client::{Client, ClientError, FileName, ShellCommand, World};
-use dfs_core::meta::descent::Ancestor;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::operator::descent::Ancestor;
 use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::{
     ChangeUser, Credential, CredentialState, HOMES, InvitedRole, Maker, MirrorRefusal, Quota,

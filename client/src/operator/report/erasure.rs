@@ -2,9 +2,9 @@
 
 use super::SurvivedFailures;
 use super::moment::span;
+use dfs_core::operator::ConversionEstimate;
 use dfs_core::placement::erasure::{CodingTotals, SHARDS, SpreadLimit, SpreadShortage};
 use dfs_core::placement::location::Domains;
-use dfs_core::repair::ConversionEstimate;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::time::whole_milliseconds;
 use dfs_core::types::unit::ByteCount;

@@ -1,19 +1,18 @@
 //! Computes the result that the cluster will give to a change in a delegated directory.
 //!
 //! Only the plain cases are predicted. All others, and all refusals, are left to the cluster. A
-//! property test compares the predictions with [`apply`](crate::meta::apply).
+//! property test compares the predictions with `apply`.
 
 use super::Overlay;
 use crate::limit::{
     DEPTH_MAX, EXTENDED_ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX, SMALL_FILE_BYTES_MAX,
 };
-use crate::meta::{InodeOrigin, NewAttributes};
 use crate::model::{
     AttributeChange, CAPABILITY_ATTRIBUTE, Change, ChangeResult, Commit, CommitMode, CommitTarget,
     Committed, DEFAULT_ACL, DelegatedDirectory, DeleteFile, DirectoryInfo, EditedRange, Expect,
     ExtendedAttributes, FileAttributes, FileInfo, FileOwner, FilePath, FileTarget, FileType,
-    ListEntry, MakeDirectory, MoveName, MovedName, NewInode, Parents, RemoveDirectory, Right,
-    SNAPSHOTS_DIRECTORY, SetAttributes, depends_on_bytes,
+    InodeOrigin, ListEntry, MakeDirectory, MoveName, MovedName, NewAttributes, NewInode, Parents,
+    RemoveDirectory, Right, SNAPSHOTS_DIRECTORY, SetAttributes, depends_on_bytes,
 };
 use crate::types::id::{CommitNumber, InodeId, Revision};
 use crate::types::name::{FileName, NameBytes};

@@ -9,7 +9,7 @@ pub struct JournalMark(u64);
 
 /// The latest [`LEASE_JOURNAL_MAX`] invalidations.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Journal<T> {
+pub struct Journal<T> {
     records: VecDeque<T>,
     /// The number of records that were ever added.
     end: u64,

@@ -14,19 +14,19 @@ pub enum LeaseKind {
 }
 
 impl LeaseKind {
-    pub(super) fn on(self, inode: InodeId) -> Lease {
+    pub fn on(self, inode: InodeId) -> Lease {
         Lease { kind: self, inode }
     }
 
     /// Returns the range of all leases of this kind.
-    pub(super) fn all(self) -> RangeInclusive<Lease> {
+    pub fn all(self) -> RangeInclusive<Lease> {
         self.on(InodeId(0))..=self.on(InodeId(u64::MAX))
     }
 }
 
 /// Identifies one of a holder's leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Lease {
+pub struct Lease {
     pub kind: LeaseKind,
     pub inode: InodeId,
 }

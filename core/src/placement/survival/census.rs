@@ -1,4 +1,4 @@
-//! What the census says about a cluster. [`meta`](crate::meta::CensusView) keeps its counts.
+//! What the census says about a cluster. `meta` keeps its counts.
 
 use super::{ChunkClass, DataSurvival, Protection, SpreadGoal, Survival, Tolerance};
 use crate::placement::location::{DomainKind, Domains};

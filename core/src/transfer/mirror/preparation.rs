@@ -12,7 +12,7 @@ mod revoked_access;
 mod tests;
 mod warning;
 
-pub use revoked_access::{RevokedAccessScan, scan_revoked_access};
+pub use revoked_access::keeps_revoked_access;
 pub use warning::SetupWarning;
 
 use crate::model::{

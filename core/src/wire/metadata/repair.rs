@@ -86,7 +86,7 @@ pub struct ChunkExplanation {
     /// All storage nodes, those with replicas first.
     pub nodes: Vec<(NodeVerdict, NodeId)>,
     /// The chunk's stripe, if it has parity. `replication` and `live` then count
-    /// [equivalent replicas](crate::repair::ChunkRedundancy).
+    /// equivalent replicas.
     pub stripe: Option<ExplainedStripe>,
     /// What the chunk survives with its replicas on nodes that are not dead; absent if these are
     /// not enough to promise that it can be read.

@@ -7,8 +7,8 @@ use crate::chunk_store::record::PAGE_BYTES;
 use crate::chunk_store::segment::path;
 use crate::chunk_store::{BeginWrite, ChunkStore, DeletionCounts, StoreError, StoreSettings};
 use dfs_core::model::ScanKind;
-use dfs_core::repair::scan::ScanRecord;
 use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch};
+use dfs_metadata::repair::scan::ScanRecord;
 use dfs_transport::world::World;
 
 /// Sizes of the chunks in bytes. The first four belong to one blob, and the others to the next one.

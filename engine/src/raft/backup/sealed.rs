@@ -19,9 +19,9 @@ use crate::raft::codec::{self, CodecError};
 use crate::raft::log_store::{decode_entry, encode_entry};
 use crate::raft::snapshot::{FRAME_HEADER_BYTES, PAGE, SEALED_PAGE, decode_frame, encode_frame};
 use crate::raft::types::{LogEntry, Payload};
-use dfs_core::meta::{Command, Entry};
 use dfs_core::model::encryption::{EncryptionKey, Seal};
 use dfs_core::types::time::WallTime;
+use dfs_metadata::{Command, Entry};
 use dfs_transport::cipher::{Purpose, Sealer, open_message};
 use std::io;
 
@@ -160,7 +160,7 @@ impl BackupEntry {
 mod tests {
     use super::*;
     use crate::raft::state_machine::tests::entry;
-    use dfs_core::meta::Tick;
+    use dfs_metadata::Tick;
     use dfs_transport::world::World;
 
     #[tokio::test]

@@ -6,11 +6,11 @@ use crate::disk::Disk;
 use crate::raft::log_store::encode_entry;
 use crate::raft::snapshot::{SnapshotWriter, StatePosition};
 use crate::raft::types::{LogEntry, Payload, log_id};
-use dfs_core::meta::{Caller, Entry, Tick};
 use dfs_core::types::id::History;
 use dfs_core::types::position::LeadershipId;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition};
+use dfs_metadata::{Caller, Entry, Tick};
 use std::io::IoSlice;
 
 const LEADER: LeadershipId = LeadershipId(1);

@@ -2,12 +2,12 @@
 
 use super::RaftHandle;
 use dfs_core::format::FormatLevel;
-use dfs_core::lease::delegation::Contender;
-use dfs_core::meta::{
-    self, Access, Caller, CheckedBatch, LeasePath, LogCommand, Outcome, Proposal,
-};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{BatchResult, DelegationConflict, DelegationRequest, DelegationStep, Signer};
+use dfs_metadata::lease::Contender;
+use dfs_metadata::{
+    self as meta, Access, Caller, CheckedBatch, LeasePath, LogCommand, Outcome, Proposal,
+};
 use futures_util::future::BoxFuture;
 
 impl RaftHandle {

@@ -8,9 +8,9 @@ use super::super::codec::{self, EntryForm};
 use super::super::types::{LogEntry, Payload};
 use super::LogStore;
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
-use dfs_core::meta::{Caller, Entry, Tick};
 use dfs_core::types::position::LeadershipId;
 use dfs_core::types::time::ClusterTime;
+use dfs_metadata::{Caller, Entry, Tick};
 use std::collections::VecDeque;
 use std::io;
 

@@ -1,13 +1,13 @@
 //! One term's tables of leases and delegations, with the requests that wait for them.
 
 use super::clock::LeaseClock;
-use dfs_core::lease::delegation::{Contender, DelegationStatistics, DelegationTable};
-use dfs_core::lease::read_lease::{Barrier, LeaseCounts, ReadLeaseTable, StartLimiter};
-use dfs_core::meta::{AppliedChange, DelegationRecord, ReadSet};
 use dfs_core::model::DelegationConflict;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{DelegationId, HolderId, MountId};
 use dfs_core::wire::metadata::Recalls;
+use dfs_metadata::lease::{Barrier, LeaseCounts, ReadLeaseTable, StartLimiter};
+use dfs_metadata::lease::{Contender, DelegationStatistics, DelegationTable};
+use dfs_metadata::{AppliedChange, DelegationRecord, ReadSet};
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,10 +1,11 @@
 use super::*;
-use dfs_core::lease::read_lease::{LeaseKind, ReadLeaseTable};
+use dfs_core::lease::read_lease::LeaseKind;
 use dfs_core::limit::READ_LEASE_TERM_AT_LEADER;
-use dfs_core::meta::{AppliedChange, Invalidation, LeasePath};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{InodeId, MountId};
 use dfs_core::wire::metadata::HolderHeader;
+use dfs_metadata::lease::ReadLeaseTable;
+use dfs_metadata::{AppliedChange, Invalidation, LeasePath};
 use futures_util::FutureExt;
 use std::pin::pin;
 use tokio::time::{Instant, advance};

@@ -4,7 +4,7 @@ use super::survey::destination;
 use super::{LoadedState, RecoverRaft, RecoveryError, RecoverySource};
 use crate::directory_level::DirectoryLevel;
 use crate::raft::backup::{BackupDefect, BackupSource, RestoreProgress};
-use dfs_core::meta::survey::{Candidate, Choice, Doubt, Survey};
+use dfs_core::operator::survey::{Candidate, Choice, Doubt, Survey};
 use dfs_core::types::backup::BackupId;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{BackupBytes, DownloadBackup};

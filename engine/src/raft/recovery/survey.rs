@@ -5,7 +5,7 @@
 
 use super::{RecoverRaft, RecoverySource};
 use dfs_core::limit::HELD_BACKUPS_MAX;
-use dfs_core::meta::survey::{Candidate, Survey};
+use dfs_core::operator::survey::{Candidate, Survey};
 use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{BackupList, ListBackups, Roster};
@@ -201,7 +201,7 @@ impl Findings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::meta::survey::Doubt;
+    use dfs_core::operator::survey::Doubt;
     use dfs_core::types::backup::BackupId;
     use dfs_core::types::id::History;
     use dfs_core::wire::metadata::ListedBackup;

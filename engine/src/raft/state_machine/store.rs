@@ -20,7 +20,7 @@ use crate::raft::codec::{CodecError, LogIdForm, StoredMembershipForm};
 use crate::raft::snapshot::{SnapshotFile, StatePosition};
 use crate::raft::types::{LogId, StoredMembership};
 use crate::raft::view::StoreView;
-use dfs_core::meta::{SECRET_KEY, StateError, StorageNodes};
+use dfs_metadata::{SECRET_KEY, StateError, StorageNodes};
 use dfs_transport::lock::Mutex;
 use std::io;
 use std::ops::Bound;

@@ -7,12 +7,12 @@ use crate::disk::directory::DirectoryDisk;
 use crate::key_value::fjall::FjallStores;
 use crate::key_value::memory::MemoryStores;
 use crate::raft::types::log_id;
-use dfs_core::meta::{Caller, Entry, Initialise, Proposal, RecordEvents, RegisterNode, Tick};
 use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{BootId, ClusterId, NodeId, StoreId};
 use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{Decision, Event};
+use dfs_metadata::{Caller, Entry, Initialise, Proposal, RecordEvents, RegisterNode, Tick};
 use dfs_transport::world::World;
 use std::ops::Bound;
 
@@ -69,7 +69,7 @@ async fn apply_all(machine: &mut StateMachine, entries: Vec<LogEntry>) {
 ///
 /// Also asserts that the cached storage nodes match the state.
 fn bytes(machine: &StateMachine) -> Vec<(Vec<u8>, Vec<u8>)> {
-    use dfs_core::meta::StateReader;
+    use dfs_metadata::StateReader;
     assert_eq!(*machine.storage_nodes(), StorageNodes::read(&machine.view()).unwrap());
     machine.view().scan(Bound::Unbounded, Bound::Unbounded, usize::MAX).unwrap()
 }

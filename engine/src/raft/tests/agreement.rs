@@ -4,7 +4,7 @@ use super::*;
 use crate::key_value::{Batch, Durability, KeyValueStores};
 use crate::raft::snapshot::SnapshotFile;
 use dfs_core::format::build::Version;
-use dfs_core::meta::inspect::{StateRecord, record};
+use dfs_metadata::inspect::{StateRecord, record};
 
 impl Cluster {
     async fn follower(&self) -> NodeId {

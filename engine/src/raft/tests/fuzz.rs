@@ -10,12 +10,12 @@ use super::super::types::{
 use super::super::wire::*;
 use crate::chunk_store::tests::machine::Machine;
 use crate::disk::DiskFile;
-use dfs_core::meta::{Caller, Entry, Tick};
 use dfs_core::types::id::NodeId;
 use dfs_core::types::position::LogPosition;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::{Request, decode};
 use dfs_fuzz::{Input, Target};
+use dfs_metadata::{Caller, Entry, Tick};
 use openraft::raft::AppendEntriesRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;

@@ -12,7 +12,7 @@ use crate::inode::Inode;
 use crate::job::Jobs;
 use crate::limit::{CACHE_TIME, SETTLE_BACKOFF};
 use dfs_client::{ClientError, InodeId, Session};
-use dfs_core::lease::session::RENEWALS_PER_LEASE;
+use dfs_core::lease::RENEWALS_PER_LEASE;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::task::TaskName;
 use dfs_core::wire::metadata::ClaimOutcome;

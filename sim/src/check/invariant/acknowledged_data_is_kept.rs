@@ -13,9 +13,9 @@
 use super::{Evidence, Invariant};
 use crate::check::oracle::AcknowledgedFile;
 use crate::cluster::inspect::NewestState;
-use dfs_core::meta::KnownChunk;
 use dfs_core::types::id::ChunkIndex;
 use dfs_engine::chunk_store::inspect::RecordKey;
+use dfs_metadata::KnownChunk;
 
 #[derive(Default)]
 pub(super) struct AcknowledgedDataIsKept;

@@ -8,10 +8,10 @@
 //! Zones are not checked, because they change during a run.
 
 use super::{Evidence, Invariant};
-use dfs_core::meta::NodeRecord;
 use dfs_core::types::id::ChunkIndex;
 use dfs_core::wire::metadata::NodeMode;
 use dfs_engine::chunk_store::inspect::RecordKey;
+use dfs_metadata::NodeRecord;
 use std::collections::BTreeSet;
 
 #[derive(Default)]

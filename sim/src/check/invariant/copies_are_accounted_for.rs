@@ -8,11 +8,11 @@
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
-use dfs_core::meta::inspect::{GroupRecord, NodeCopies};
 use dfs_core::model::CopyChange;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{ChunkId, Epoch, NodeId};
 use dfs_core::wire::membership::CopyReason;
+use dfs_metadata::inspect::{GroupRecord, NodeCopies};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -177,10 +177,10 @@ impl Invariant for CopiesAreAccountedFor {
 mod tests {
     use super::super::tests::{TestEvidence, digest, key};
     use super::*;
-    use dfs_core::meta::inspect::PlacedNode;
     use dfs_core::model::ReceiptRecord;
     use dfs_core::types::id::{BlobNumber, GroupIndex, Incarnation};
     use dfs_core::types::time::ClusterTime;
+    use dfs_metadata::inspect::PlacedNode;
 
     const GROUP: (BlobNumber, GroupIndex) = (BlobNumber(1), GroupIndex(0));
 
@@ -216,7 +216,7 @@ mod tests {
             ReceiptRecord { at, chunk, epoch: Epoch(epoch), source: NodeId(source), change };
 
         state.receipts.insert(0, record);
-        state.queues.entry(dfs_core::meta::inspect::RECEIPT_QUEUE).or_default().next = 1;
+        state.queues.entry(dfs_metadata::inspect::RECEIPT_QUEUE).or_default().next = 1;
         state.counters.copies_made = 1;
     }
 

@@ -8,8 +8,8 @@
 //! between, but later incarnation numbers must be higher too.
 
 use super::{Evidence, Invariant};
-use dfs_core::meta::NodeRecord;
 use dfs_core::types::id::NodeId;
+use dfs_metadata::NodeRecord;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

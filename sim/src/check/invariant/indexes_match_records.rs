@@ -24,14 +24,14 @@ mod tests {
     use super::super::tests::state::{FILE, blob};
     use super::*;
     use crate::cluster::inspect::StateTables;
-    use dfs_core::meta::inspect::{
-        BlobState, FREED_QUEUE, FreedBlob, RECEIPT_QUEUE, REQUEST_QUEUE, VersionId,
-    };
-    use dfs_core::repair::RecordedNeed;
     use dfs_core::types::id::{
         BlobId, BlobNumber, CommitNumber, GroupIndex, NodeId, RequestId, UploadNonce,
     };
     use dfs_core::types::time::ClusterTime;
+    use dfs_metadata::inspect::{
+        BlobState, FREED_QUEUE, FreedBlob, RECEIPT_QUEUE, REQUEST_QUEUE, VersionId,
+    };
+    use dfs_metadata::repair::RecordedNeed;
 
     /// Returns true if the invariant fails after this change to a consistent state.
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {

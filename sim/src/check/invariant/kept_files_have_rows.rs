@@ -24,8 +24,8 @@ mod tests {
     use super::*;
     use crate::check::invariant::tests::state::{DELETED, FILE, consistent};
     use crate::cluster::inspect::StateTables;
-    use dfs_core::meta::inspect::InodePlace;
     use dfs_core::wire::metadata::{MultipartId, ReferenceRole};
+    use dfs_metadata::inspect::InodePlace;
 
     /// Returns true if a check fails after this change to a state that has one upload part.
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {

@@ -52,11 +52,11 @@ mod tests {
     use super::super::tests::state::{DELETED, FILE};
     use super::*;
     use dfs_core::limit::SESSION_SLOTS;
-    use dfs_core::meta::inspect::{InodePlace, SessionRecord};
     use dfs_core::types::time::FileTime;
     use dfs_core::wire::metadata::LockKind::{self, Flock, Record};
     use dfs_core::wire::metadata::LockMode::{Exclusive, Shared};
     use dfs_core::wire::metadata::{Lock, LockMode};
+    use dfs_metadata::inspect::{InodePlace, SessionRecord};
     use std::ops::Range;
 
     /// Opens a session that has one lock on [`FILE`].

@@ -6,11 +6,11 @@
 //! can be worth more than a host. Stripes have an invariant of their own.
 
 use super::{Evidence, Invariant};
-use dfs_core::meta::NodeRecord;
 use dfs_core::placement::class::DiskClass;
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::NodeMode;
 use dfs_engine::chunk_store::inspect::RecordKey;
+use dfs_metadata::NodeRecord;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]

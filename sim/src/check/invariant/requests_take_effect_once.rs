@@ -14,14 +14,14 @@
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
-use dfs_core::meta::Outcome;
-use dfs_core::meta::inspect::{
-    BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem, VersionRecord,
-};
 use dfs_core::types::id::{BlobNumber, CommitNumber, InodeId, RequestId, Revision, UploadNonce};
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::{ClusterTime, FileTime};
 use dfs_core::wire::metadata::{Committed, ListEntry, MovedName, ReferenceFate, RemovalReason};
+use dfs_metadata::Outcome;
+use dfs_metadata::inspect::{
+    BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem, VersionRecord,
+};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -359,7 +359,7 @@ mod tests {
         DELETED, DIRECTORY, FILE, blob, committed, extent, info, linked, reply, trash_key,
     };
     use super::*;
-    use dfs_core::meta::inspect::{TrashKey, TrashRecord, UploadRecord};
+    use dfs_metadata::inspect::{TrashKey, TrashRecord, UploadRecord};
 
     /// Returns true if the invariant fails after this change to a consistent state.
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {

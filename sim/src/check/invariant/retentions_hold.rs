@@ -5,10 +5,10 @@
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
-use dfs_core::meta::inspect::{InodeBody, InodePlace, InodeRecord};
 use dfs_core::types::id::{CommitNumber, InodeId};
 use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_core::wire::metadata::RetentionMode;
+use dfs_metadata::inspect::{InodeBody, InodePlace, InodeRecord};
 use std::collections::BTreeMap;
 
 #[derive(Default)]

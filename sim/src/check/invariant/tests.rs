@@ -4,8 +4,6 @@ pub mod state;
 
 use super::*;
 use crate::cluster::inspect::{MetadataNodeView, NewestState, StateTables, StorageNodeView};
-use dfs_core::meta::inspect::PlacedNode;
-use dfs_core::meta::{KnownChunk, NodeRecord};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{
     BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, Epoch, Incarnation, NodeId, StoreId,
@@ -13,6 +11,8 @@ use dfs_core::types::id::{
 use dfs_core::types::name::FileName;
 use dfs_engine::chunk_store::inspect::{Position, RecordCondition, RecordKey, StoredRecord};
 use dfs_engine::raft::inspect::{LogPlace, StoredEntry, StoredVote};
+use dfs_metadata::inspect::PlacedNode;
+use dfs_metadata::{KnownChunk, NodeRecord};
 use std::sync::Arc;
 
 /// An owned version of [`Evidence`], which a test can edit between checks.

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
     use crate::check::invariant::tests::state::{DIRECTORY, FILE, consistent};
     use crate::cluster::inspect::StateTables;
-    use dfs_core::meta::inspect::MarkedDirectories;
+    use dfs_metadata::inspect::MarkedDirectories;
 
     /// Returns true if the invariant fails after this change to a consistent state.
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {

@@ -14,12 +14,12 @@ mod revision;
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::{NewestState, StateTables};
 use dfs_core::limit::RESERVED_INODES;
-use dfs_core::meta::inspect::{BlobRecord, BlobState, Counters, InodeRecord, InodeReservation};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{BlobNumber, ChunkId, CommitNumber, Epoch, GroupIndex, InodeId, NodeId};
 use dfs_core::types::time::FileTime;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::FileType;
+use dfs_metadata::inspect::{BlobRecord, BlobState, Counters, InodeRecord, InodeReservation};
 use revision::RevisionHistory;
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
 //! Keeps the decoded tables of the metadata state up to date, and answers questions about them.
 
 use crate::check::consistency::tables::StateTables;
-use dfs_core::meta::inspect::{BlobState, ChangeId, InodePlace, InodeRecord, VersionId};
-use dfs_core::meta::{Pairs, StateError};
 use dfs_core::types::id::{BlobNumber, CommitNumber, NodeId};
 use dfs_engine::key_value::{KeyValueView, pages};
+use dfs_metadata::inspect::{BlobState, ChangeId, InodePlace, InodeRecord, VersionId};
+use dfs_metadata::{Pairs, StateError};
 use std::cmp::Reverse;
 use std::ops::Bound;
 use std::sync::Arc;

@@ -11,9 +11,6 @@ use crate::world::trace::Trace;
 use crate::world::{MachineResources, SimWorld, WorldSettings};
 use bytes::Bytes;
 use dfs_client::UploadRequest;
-use dfs_core::meta::{
-    self, Caller, CheckedCommit, CheckedUpload, CreateUpload, Entry, Initialise, Proposal,
-};
 use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::checksum::ChunkSums;
@@ -30,6 +27,9 @@ use dfs_engine::chunk_store::inspect::RecordCondition;
 use dfs_engine::chunk_store::{BeginWrite, ChunkStore};
 use dfs_engine::key_value::{Batch, Durability};
 use dfs_engine::raft::inspect::{StoreView, StoredLog};
+use dfs_metadata::{
+    self as meta, Caller, CheckedCommit, CheckedUpload, CreateUpload, Entry, Initialise, Proposal,
+};
 
 const SIZE: u32 = 100_000;
 

@@ -2,8 +2,8 @@
 
 use super::{Stage, eventually, require};
 use dfs_client::report::ErasureReport;
+use dfs_core::operator::ConversionEstimate;
 use dfs_core::placement::erasure::CodingTotals;
-use dfs_core::repair::ConversionEstimate;
 use dfs_core::settings::SettingKey::ErasureAfterMs;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -3,11 +3,11 @@
 use super::{Nodes, STEPS_SUCCEED, Stage, eventually, require};
 use crate::check::verdict::{AnyError, Failure};
 use crate::world::disk::SimDisk;
-use dfs_core::meta::Command;
 use dfs_core::settings::SettingKey;
 use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::{ClusterSummary, Health, StorageNodeInfo};
 use dfs_engine::raft::inspect::{self, StoredLog};
+use dfs_metadata::Command;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::ops::{Range, RangeInclusive};

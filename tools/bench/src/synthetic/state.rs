@@ -10,12 +10,6 @@ use dfs_core::format::FormatLevel;
 use dfs_core::format::build::Build;
 use dfs_core::format::encoding::encode;
 use dfs_core::limit::RESERVED_IDS;
-use dfs_core::meta::inspect::PlacedNode;
-use dfs_core::meta::{
-    self, Caller, Changes, CheckedCommit, CheckedUpload, Entry, Initialise, LogCommand,
-    MetadataError, NodeRecord, Pairs, RegisterNode, ReserveIds, SmallBlob, StateError, StateReader,
-    apply,
-};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::model::{
@@ -29,6 +23,12 @@ use dfs_core::types::name::FileName;
 use dfs_core::types::position::LeadershipId;
 use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_core::types::unit::ChunkSize;
+use dfs_metadata::inspect::PlacedNode;
+use dfs_metadata::{
+    self as meta, Caller, Changes, CheckedCommit, CheckedUpload, Entry, Initialise, LogCommand,
+    MetadataError, NodeRecord, Pairs, RegisterNode, ReserveIds, SmallBlob, StateError, StateReader,
+    apply,
+};
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -8,9 +8,9 @@ use crate::view::output::{note, print};
 use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientError, MembershipChange};
-use dfs_core::meta::descent::Ancestor;
 use dfs_core::model::ADMINISTRATORS;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::operator::descent::Ancestor;
 
 const EXAMPLES: &str = "\
 Examples:

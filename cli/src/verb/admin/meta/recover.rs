@@ -12,7 +12,7 @@ use clap::Args;
 use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::words::names;
-use dfs_core::meta::survey::Doubt;
+use dfs_core::operator::survey::Doubt;
 use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::types::unit::ByteCount;

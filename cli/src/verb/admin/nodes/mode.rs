@@ -10,7 +10,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::{parse_span, span};
 use dfs_client::report::survival_text;
 use dfs_client::{Client, NodeChoice, PreparedDescent, ShellCommand};
-use dfs_core::meta::descent::{Ancestor, Descendant, Fate};
+use dfs_core::operator::descent::{Ancestor, Descendant, Fate};
 use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::metadata::{NodeMode, StorageNodeInfo};

@@ -9,7 +9,7 @@ use crate::view::output::{NOTES, note, print};
 use clap::Args;
 use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::meta::descent::Ancestor;
+use dfs_core::operator::descent::Ancestor;
 use dfs_core::types::id::KeyId;
 use dfs_core::wire::metadata::Revoked;
 use dfs_machine::certificate;

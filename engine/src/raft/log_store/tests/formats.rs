@@ -129,7 +129,7 @@ fn add_state(catalog: &mut Catalog) {
     catalog.bytes("state number", codec::encode(&300_u64));
     catalog.text(
         "state digest",
-        dfs_core::meta::extend_digest(1, 2, &vec![(vec![3], Some(vec![4])), (vec![5], None)]),
+        dfs_metadata::extend_digest(1, 2, &vec![(vec![3], Some(vec![4])), (vec![5], None)]),
     );
 
     let machine = Machine::new();

@@ -1,12 +1,12 @@
 //! Tests a state store that is damaged, or fails to open for another reason.
 
 use super::*;
-use dfs_core::meta::{CreateUpload, StateReader};
 use dfs_core::types::id::{ClusterId, UploadNonce};
 use dfs_core::types::name::FileName;
 use dfs_core::types::time::FileTime;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{CreateBlob, UploadTarget};
+use dfs_metadata::{CreateUpload, StateReader};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;

@@ -5,9 +5,9 @@ use super::super::tests::state::{
 };
 use super::*;
 use crate::cluster::inspect::StateTables;
-use dfs_core::meta::inspect::{BlobState, DirectoryState, InodeBody, InodePlace, VersionId};
 use dfs_core::placement::quorum::Redundancy;
 use dfs_core::types::id::{BlobNumber, CommitNumber, GroupIndex, InodeId};
+use dfs_metadata::inspect::{BlobState, DirectoryState, InodeBody, InodePlace, VersionId};
 
 /// Returns whether the invariant fails after `change` is applied to a consistent state.
 fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {

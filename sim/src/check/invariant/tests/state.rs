@@ -2,15 +2,7 @@
 
 use super::{digest, node_record, placed};
 use crate::cluster::inspect::StateTables;
-use dfs_core::meta::Outcome;
-use dfs_core::meta::inspect::{
-    BlobRecord, BlobState, ChangeId, ChangeRecord, Counters, DirectoryState, EntryTarget,
-    ExtentRecord, ExtentTotals, GroupRecord, InodeBody, InodePlace, InodeRecord, Link, OldVersion,
-    OpenBlob, REQUEST_QUEUE, RequestRecord, Resource, Retention, TrashItem, TrashKey, TrashOrigin,
-    TrashRecord, TreeUsage, UploadCharge, UploadRecord, VersionId, VersionLayout, VersionRecord,
-};
 use dfs_core::placement::quorum::Redundancy;
-use dfs_core::repair::RecordedNeed;
 use dfs_core::types::id::{
     BlobNumber, CommitNumber, Epoch, GroupIndex, InodeId, NodeId, OperationId, RequestId,
     UploadNonce,
@@ -20,6 +12,14 @@ use dfs_core::types::time::{ClusterTime, FileTime};
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire;
 use dfs_core::wire::metadata::{Committed, FileInfo, RemovalReason};
+use dfs_metadata::Outcome;
+use dfs_metadata::inspect::{
+    BlobRecord, BlobState, ChangeId, ChangeRecord, Counters, DirectoryState, EntryTarget,
+    ExtentRecord, ExtentTotals, GroupRecord, InodeBody, InodePlace, InodeRecord, Link, OldVersion,
+    OpenBlob, REQUEST_QUEUE, RequestRecord, Resource, Retention, TrashItem, TrashKey, TrashOrigin,
+    TrashRecord, TreeUsage, UploadCharge, UploadRecord, VersionId, VersionLayout, VersionRecord,
+};
+use dfs_metadata::repair::RecordedNeed;
 use std::cmp::Reverse;
 use std::ops::Range;
 

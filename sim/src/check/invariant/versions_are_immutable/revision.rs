@@ -7,9 +7,9 @@
 
 use crate::cluster::inspect::{StateTables, StoredVersion};
 use dfs_core::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
-use dfs_core::meta::inspect::{ExtentRecord, VersionId, VersionRecord};
 use dfs_core::types::id::{BlobNumber, CommitNumber, InodeId};
 use dfs_core::types::time::ClusterTime;
+use dfs_metadata::inspect::{ExtentRecord, VersionId, VersionRecord};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -3,8 +3,8 @@ use super::super::tests::state::{
 };
 use super::super::tests::{TestEvidence, key, placed};
 use super::*;
-use dfs_core::meta::inspect::{ExtentRecord, GroupRecord, Retention};
 use dfs_core::types::time::ClusterTime;
+use dfs_metadata::inspect::{ExtentRecord, GroupRecord, Retention};
 
 /// Returns whether the invariant fails after `change` is applied to a consistent state.
 fn fails<R>(change: impl FnOnce(&mut NewestState) -> R) -> bool {

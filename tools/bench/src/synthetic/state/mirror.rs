@@ -2,13 +2,13 @@
 
 use super::{SyntheticState, request_key, valid_name};
 use crate::synthetic::{MIRRORED_DIRECTORY, USER};
-use dfs_core::meta::MetadataError;
 use dfs_core::model::{
     AddUser, AdvanceMirror, ChangeGrant, ChangeMirror, ChangeSnapshot, EndSession, FileTarget,
     MirrorChange, MirrorGoal, MirrorPace, MirrorSource, NewTarget, OpenSession, Principal,
     RequestKey, Right, Rights, RoundStep, SnapshotAction, TakeMirrorSnapshot, UserSettings,
 };
 use dfs_core::types::id::RequestId;
+use dfs_metadata::MetadataError;
 
 /// The snapshot that `Add` demands of a directory with files.
 const KEPT_SNAPSHOT: &str = "generated";

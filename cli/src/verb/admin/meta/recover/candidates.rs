@@ -4,7 +4,7 @@ use crate::view::output::{note, print};
 use crate::view::table::Table;
 use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_core::meta::survey::{Candidate, Doubt, Survey};
+use dfs_core::operator::survey::{Candidate, Doubt, Survey};
 use std::io;
 
 /// What an older state costs.

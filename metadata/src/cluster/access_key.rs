@@ -1,0 +1,375 @@
+//! Stores access keys, and derives their secrets from the cluster's secret.
+//!
+//! Each secret is an HMAC-SHA-256 (RFC 2104) of the key's id, user and salt. An imported secret is
+//! encrypted with these HMAC values as the key stream, as in counter mode. So neither the log nor a
+//! backup reveals a secret. Backups contain the cluster's secret only encrypted for the recovery key.
+
+use super::{origin, upgrade};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{
+    ACCESS_KEYS_PER_USER_MAX, EXPIRED_KEY_KEPT, LINKS_PER_USER_MAX, LIST_PAGE_MAX, PROVIDERS_MAX,
+};
+use crate::record::{AccessKeyRecord, SealedSecretRecord, SecretRecord};
+use crate::state::{
+    ACCESS_KEYS, KEY_DEADLINES, PROVIDERS, SEALED_SECRET, SECRETS, Transaction, USER_KEYS, USERS,
+};
+use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::model::encryption::SealedForRoot;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::token::{self, TokenSecret};
+use dfs_core::model::{
+    AccessKeyId, AccessKeyInfo, AccessSecret, BucketRefusal, ClientSecret, CredentialId,
+    ImportKeySecret, KeySecret,
+};
+use dfs_core::types::time::{WallTime, whole_milliseconds};
+use dfs_core::wire::metadata::AccessKey;
+use hmac::Mac;
+use serde::{Deserialize, Serialize};
+
+const CLIENT_SECRET_TAG: &str = "the tag of a client secret";
+
+/// Adds an access key, whose secret the leader has derived or encrypted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddAccessKey {
+    /// The key. Its creation time is set to the time of the request.
+    pub record: AccessKeyRecord,
+}
+
+/// Stores the cluster's secret, which the leader has encrypted for the recovery key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordSealedSecret {
+    /// The encrypted secret.
+    pub record: SealedSecretRecord,
+}
+
+impl RecordSealedSecret {
+    /// Returns the command for `secret`, whose encrypted form is `sealed`.
+    #[must_use]
+    pub fn new(secret: KeySecret, sealed: SealedForRoot) -> RecordSealedSecret {
+        let fingerprint = secret.fingerprint();
+        RecordSealedSecret { record: SealedSecretRecord { fingerprint, sealed } }
+    }
+}
+
+impl KeySecret {
+    /// A placeholder for the secret where it must not appear, such as in backups.
+    pub const HIDDEN: KeySecret = KeySecret([0; 32]);
+
+    /// Derives 32 bytes from this secret: the HMAC-SHA-256 of `message`.
+    fn derive(&self, message: &impl Serialize) -> [u8; 32] {
+        token::hmac(&self.0, message).finalize().into_bytes().into()
+    }
+
+    /// Returns a number that identifies this secret without revealing it.
+    fn fingerprint(&self) -> u64 {
+        self.derive(&"fingerprint")
+            .into_iter()
+            .take(8)
+            .fold(0, |number, byte| number << 8 | u64::from(byte))
+    }
+
+    /// Returns the endless key stream of an access key.
+    fn stream<'k>(&'k self, info: &'k AccessKeyInfo) -> impl Iterator<Item = u8> + 'k {
+        (0_u32..)
+            .flat_map(move |block| self.derive(&("secret", &info.id, &info.user, info.salt, block)))
+    }
+
+    /// Encrypts or decrypts `bytes` with the key stream of an access key.
+    fn apply_stream(&self, info: &AccessKeyInfo, bytes: &[u8]) -> Vec<u8> {
+        bytes.iter().zip(self.stream(info)).map(|(byte, key)| byte ^ key).collect()
+    }
+
+    /// Encrypts or decrypts `bytes` with the key stream for `tag`.
+    fn apply_tagged_stream(&self, tag: &[u8; 32], bytes: &[u8]) -> Vec<u8> {
+        let stream = (0_u32..).flat_map(|block| self.derive(&("a client secret", tag, block)));
+        bytes.iter().zip(stream).map(|(byte, key)| byte ^ key).collect()
+    }
+}
+
+impl SecretRecord {
+    /// Returns the secrets of a new cluster.
+    pub fn new(tokens: TokenSecret) -> SecretRecord {
+        // Derive the access key secret from the token secret. Storage node keys are derived from it
+        // too, but from shorter messages (a number and 16 bytes), so they cannot collide with this
+        // one.
+        SecretRecord {
+            tokens,
+            keys: KeySecret(
+                KeySecret(tokens.0).derive(&"the secret of all access keys of a cluster"),
+            ),
+            issuer: None,
+            wrapping_key: None,
+        }
+    }
+
+    /// Reads the secrets. Returns placeholders if there are none, as while restoring a backup.
+    pub fn read(view: &dyn StateReader) -> Result<SecretRecord, StateError> {
+        Ok(SECRETS.get(view, ())?.unwrap_or_else(|| SecretRecord::new(TokenSecret::HIDDEN)))
+    }
+
+    /// Returns the secrets to use after a recovery.
+    ///
+    /// The token secret is always replaced. The others are kept, so that access keys keep working,
+    /// unless the restored state has only the `HIDDEN` placeholders of a backup.
+    pub fn recovered(restored: Option<SecretRecord>, tokens: TokenSecret) -> SecretRecord {
+        match restored {
+            Some(old) if old.tokens != TokenSecret::HIDDEN => SecretRecord { tokens, ..old },
+            _ => SecretRecord::new(tokens),
+        }
+    }
+}
+
+/// Returns the cluster's secret, from which the secrets of access keys are derived.
+pub fn cluster_secret(view: &dyn StateReader) -> Result<KeySecret, MetadataError> {
+    Ok(SECRETS.get(view, ())?.ok_or(Refusal::Unavailable)?.keys)
+}
+
+/// Returns the cluster's secret if a backup could contain it encrypted, but would not.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn unsealed_secret(view: &dyn StateReader) -> Result<Option<KeySecret>, StateError> {
+    if upgrade::format_level(view)? < FormatLevel::RELEASE_0_5 {
+        return Ok(None);
+    }
+
+    let sealed = SEALED_SECRET.get(view, ())?.map(|record| record.fingerprint);
+    let secret = SECRETS.get(view, ())?.map(|secrets| secrets.keys);
+    Ok(secret.filter(|secret| sealed != Some(secret.fingerprint())))
+}
+
+/// Executes [`RecordSealedSecret`].
+pub fn record_sealed(
+    tx: &mut Transaction<'_>,
+    command: &RecordSealedSecret,
+) -> Result<(), MetadataError> {
+    tx.put(SEALED_SECRET, (), &command.record);
+    Ok(())
+}
+
+/// Encrypts a provider's client secret. Its HMAC is both the tag and the IV, as in SIV (RFC 5297).
+///
+/// # Errors
+/// The cluster has no secret yet.
+pub fn seal_client_secret(
+    view: &dyn StateReader,
+    ClientSecret(plain): &ClientSecret,
+) -> Result<ClientSecret, MetadataError> {
+    let key = cluster_secret(view)?;
+    let tag = key.derive(&(CLIENT_SECRET_TAG, plain));
+    Ok(ClientSecret([&tag[..], &key.apply_tagged_stream(&tag, plain)].concat()))
+}
+
+/// Decrypts the result of [`seal_client_secret`].
+///
+/// # Errors
+/// [`BucketRefusal::SecretLost`] if a recovery has replaced the cluster's secret.
+pub fn open_client_secret(
+    view: &dyn StateReader,
+    sealed: &ClientSecret,
+) -> Result<ClientSecret, MetadataError> {
+    Ok(cluster_secret(view)?.open(sealed).ok_or(BucketRefusal::SecretLost)?)
+}
+
+impl KeySecret {
+    /// Decrypts a client secret, if it was sealed with this secret.
+    fn open(self, ClientSecret(sealed): &ClientSecret) -> Option<ClientSecret> {
+        let (tag, encrypted) = sealed.split_first_chunk()?;
+        let plain = self.apply_tagged_stream(tag, encrypted);
+        (self.derive(&(CLIENT_SECRET_TAG, &plain)) == *tag).then_some(ClientSecret(plain))
+    }
+
+    /// Returns for each provider's client secret, and for each key of the first page, whether it
+    /// was made with this secret. That page is a random sample, unless the keys were imported.
+    pub(crate) fn matches(self, view: &dyn StateReader) -> Result<Vec<bool>, StateError> {
+        let fingerprint = self.fingerprint();
+        let keys = ACCESS_KEYS.range(..).rows(view, LIST_PAGE_MAX)?;
+        let providers = PROVIDERS.range(..).rows(view, PROVIDERS_MAX)?;
+
+        let sealed =
+            providers.iter().filter_map(|(_, record)| record.settings.client_secret.as_ref());
+        let keys = keys.iter().map(|(_, key)| key.fingerprint == fingerprint);
+        Ok(keys.chain(sealed.map(|sealed| self.open(sealed).is_some())).collect())
+    }
+}
+
+/// Returns true if a user belongs to a mirror. Such a user has no working access keys.
+pub fn is_mirror_user(view: &dyn StateReader, user: &str) -> Result<bool, StateError> {
+    Ok(USERS.get(view, user.to_owned())?.is_some_and(|record| record.settings.is_mirror))
+}
+
+/// Builds the command that adds an access key, and encrypts the secret if it is imported.
+pub fn seal(
+    view: &dyn StateReader,
+    info: AccessKeyInfo,
+    imported: Option<&AccessSecret>,
+) -> Result<AddAccessKey, MetadataError> {
+    if is_mirror_user(view, &info.user)? {
+        return Err(Refusal::NotPermitted.into());
+    }
+
+    let secret = cluster_secret(view)?;
+    let encrypted =
+        secret.apply_stream(&info, imported.map_or("", AccessSecret::reveal).as_bytes());
+    Ok(AddAccessKey {
+        record: AccessKeyRecord { info, fingerprint: secret.fingerprint(), encrypted },
+    })
+}
+
+/// Returns the record of an access key.
+pub fn find(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKeyRecord, MetadataError> {
+    Ok(ACCESS_KEYS.get(view, id.as_str().to_owned())?.ok_or(BucketRefusal::NoSuchAccessKey)?)
+}
+
+/// Returns true if an access key is invalid because the key or user that made it is revoked.
+///
+/// One revocation thus invalidates any number of access keys, even if a storage node returns it
+/// after a recovery. The access key's rows stay until it is revoked itself, or [`add`] clears them.
+pub fn has_ended(view: &dyn StateReader, id: &AccessKeyId) -> Result<bool, StateError> {
+    origin::is_maker_revoked(view, CredentialId::AccessKey(id.clone()))
+}
+
+/// Returns an access key's record. Fails if it is missing, or if its creator was revoked.
+pub fn usable(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKeyRecord, MetadataError> {
+    if has_ended(view, id)? { Err(BucketRefusal::NoSuchAccessKey.into()) } else { find(view, id) }
+}
+
+/// Returns an access key with its secret. The caller must be a gateway, or have created this key.
+///
+/// # Errors
+/// [`BucketRefusal::NoSuchAccessKey`], [`BucketRefusal::SecretLost`].
+pub fn access_key(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKey, MetadataError> {
+    let AccessKeyRecord { info, fingerprint, encrypted } = usable(view, id)?;
+    // A mirror's user never signs S3 requests.
+    if is_mirror_user(view, &info.user)? {
+        return Err(BucketRefusal::NoSuchAccessKey.into());
+    }
+
+    let secret = cluster_secret(view)?;
+    // The key was made with a different cluster secret, which a recovery has lost.
+    if fingerprint != secret.fingerprint() {
+        return Err(BucketRefusal::SecretLost.into());
+    }
+
+    // An imported secret is stored encrypted. Any other is derived from the cluster secret.
+    let secret = if info.is_imported {
+        let text = String::from_utf8(secret.apply_stream(&info, &encrypted)).unwrap_or_default();
+        text.try_into().map_err(|_| ACCESS_KEYS.damaged(id.as_str().to_owned()))?
+    } else {
+        AccessSecret::from_random(secret.stream(&info))
+    };
+    Ok(AccessKey { info, secret, token: None })
+}
+
+/// Returns true if access keys or client secrets were made with a secret that the cluster has lost.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn lacks_key_secret(view: &dyn StateReader) -> Result<bool, StateError> {
+    Ok(SecretRecord::read(view)?.keys.matches(view)?.contains(&false))
+}
+
+/// Adds an access key. Fails if its id is taken, or if its user has too many keys.
+pub fn add(
+    tx: &mut Transaction<'_>,
+    record: &AccessKeyRecord,
+) -> Result<AccessKeyInfo, MetadataError> {
+    let id = record.info.id.as_str().to_owned();
+    let info = AccessKeyInfo { created: tx.request.time, ..record.info.clone() };
+
+    // Links and other keys have separate limits.
+    let is_link = info.id.is_link();
+    let limit = if is_link { LINKS_PER_USER_MAX } else { ACCESS_KEYS_PER_USER_MAX };
+    let mut own_ids = of_user(&tx.state, &info.user)?;
+    own_ids.retain(|id| id.parse::<AccessKeyId>().is_ok_and(|id| id.is_link() == is_link));
+    let mut own_count = own_ids.len();
+
+    // Keys that have ended must not block the id, and give way when the user is at the limit.
+    if own_count >= limit {
+        for other_id in &own_ids {
+            own_count -= usize::from(remove_if_ended(tx, other_id)?);
+        }
+    }
+    remove_if_ended(tx, &id)?;
+
+    if ACCESS_KEYS.contains(&tx.state, id.clone())? {
+        return Err(BucketRefusal::AccessKeyExists.into());
+    } else if own_count >= limit {
+        let refusal =
+            if is_link { BucketRefusal::TooManyLinks } else { BucketRefusal::TooManyAccessKeys };
+        return Err(refusal.into());
+    }
+
+    if let Some(expires) = info.expires {
+        tx.put(KEY_DEADLINES, (expires.0, id.clone()), &());
+    }
+    tx.put(USER_KEYS, (info.user.clone(), id.clone()), &());
+    tx.put(ACCESS_KEYS, id, &AccessKeyRecord { info: info.clone(), ..record.clone() });
+    origin::set_to_caller(tx, CredentialId::AccessKey(info.id.clone()))?;
+    Ok(info)
+}
+
+/// Deletes an access key if it has expired, or its creator was revoked. Returns true if it did.
+fn remove_if_ended(tx: &mut Transaction<'_>, id: &str) -> Result<bool, MetadataError> {
+    let Some(AccessKeyRecord { info, .. }) = tx.get(ACCESS_KEYS, id.to_owned())? else {
+        return Ok(false);
+    };
+
+    let has_expired = info.expires.is_some_and(|time| time <= tx.request.received);
+    let is_over = has_expired || has_ended(&tx.state, &info.id)?;
+    if is_over {
+        remove(tx, id)?;
+    }
+    Ok(is_over)
+}
+
+/// Deletes an access key that exists.
+pub fn remove(tx: &mut Transaction<'_>, id: &str) -> Result<(), StateError> {
+    let info = ACCESS_KEYS.referred(&tx.state, id.to_owned())?.info;
+    if let Some(expires) = info.expires {
+        tx.delete(KEY_DEADLINES, (expires.0, id.to_owned()));
+    }
+
+    origin::delete(tx, CredentialId::AccessKey(info.id));
+    tx.delete(ACCESS_KEYS, id.to_owned());
+    tx.delete(USER_KEYS, (info.user, id.to_owned()));
+    Ok(())
+}
+
+/// Returns up to `limit` access keys that expired more than [`EXPIRED_KEY_KEPT`] before `now`.
+pub fn long_expired(
+    view: &dyn StateReader,
+    now: WallTime,
+    limit: usize,
+) -> Result<Vec<String>, StateError> {
+    let first_kept = (now.0.saturating_sub(whole_milliseconds(EXPIRED_KEY_KEPT)), String::new());
+    let keys = KEY_DEADLINES.range(..first_kept).keys(view, limit)?;
+    Ok(keys.into_iter().map(|(_, id)| id).collect())
+}
+
+/// Returns the ids of a user's access keys.
+pub fn of_user(view: &dyn StateReader, user: &str) -> Result<Vec<String>, StateError> {
+    let key = |id: &str| (user.to_owned(), id.to_owned());
+    // "~" sorts after every key id.
+    let keys = USER_KEYS
+        .range(key("")..key("~"))
+        .keys(view, ACCESS_KEYS_PER_USER_MAX + LINKS_PER_USER_MAX)?;
+    Ok(keys.into_iter().map(|(_, id)| id).collect())
+}
+
+/// Restores the secret from which access keys are derived, after a recovery lost it.
+///
+/// Fails unless an existing access key or client secret was made with this secret.
+pub fn import(
+    tx: &mut Transaction<'_>,
+    &ImportKeySecret { secret }: &ImportKeySecret,
+) -> Result<(), MetadataError> {
+    // This also refuses the command when it is replayed from a backup, where its secret is a
+    // placeholder. The recovery then draws a new secret.
+    if !secret.matches(&tx.state)?.contains(&true) {
+        return Err(Refusal::NotFound.into());
+    }
+
+    tx.put(SECRETS, (), &SecretRecord { keys: secret, ..SecretRecord::read(&tx.state)? });
+    Ok(())
+}

@@ -1,0 +1,110 @@
+//! Finds and lists delegations. Nothing here scans a table.
+
+use super::index;
+use dfs_core::limit::DELEGATIONS_PAGE_MAX;
+use crate::access::Access;
+use crate::cluster::query::counters;
+use crate::inode::{description, inodes};
+use crate::record::DelegationRecord;
+use crate::state::{DELEGATED, DELEGATIONS};
+use crate::table::{MetadataError, StateError, StateOverlay, StateReader};
+use dfs_core::model::{EventPlace, FileTarget};
+use dfs_core::types::id::{DelegationId, InodeId};
+use dfs_core::types::name::FileName;
+use dfs_core::wire::metadata::{DelegationInfo, ListDelegations};
+use std::collections::BTreeMap;
+
+/// Returns true if any delegation is in force.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn has_delegations(view: &dyn StateReader) -> Result<bool, StateError> {
+    let counts = counters(view)?.delegations;
+    Ok(counts.total > counts.revoked)
+}
+
+/// Returns all delegations, including the revoked ones.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn delegations(
+    view: &dyn StateReader,
+) -> Result<BTreeMap<DelegationId, DelegationRecord>, StateError> {
+    let ids = index::in_tree(view, InodeId::ROOT)?;
+    ids.into_iter().map(|id| Ok((id, DELEGATIONS.referred(view, id)?))).collect()
+}
+
+/// Returns the delegations that `state` has changed. A removed one has no record.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn changed_delegations(
+    state: &StateOverlay<'_>,
+) -> Result<BTreeMap<DelegationId, Option<DelegationRecord>>, StateError> {
+    let ids = DELEGATIONS.changed_keys(state)?;
+    ids.into_iter().map(|id| Ok((id, DELEGATIONS.get(state, id)?))).collect()
+}
+
+/// Returns the delegation that is in force in a directory.
+pub fn of_directory(
+    view: &dyn StateReader,
+    directory: InodeId,
+) -> Result<Option<(DelegationId, DelegationRecord)>, StateError> {
+    let Some(id) = DELEGATED.get(view, directory)? else { return Ok(None) };
+    Ok(Some((id, DELEGATIONS.referred(view, id)?)))
+}
+
+/// Returns the delegations that may be in force at or below a directory.
+pub fn in_tree(
+    view: &dyn StateReader,
+    root: InodeId,
+) -> Result<Vec<(DelegationId, DelegationRecord)>, StateError> {
+    let mut delegations = Vec::new();
+    for id in index::in_tree(view, root)? {
+        let record = DELEGATIONS.referred(view, id)?;
+        if !record.is_revoked {
+            delegations.push((id, record));
+        }
+    }
+    Ok(delegations)
+}
+
+/// Returns the directory with which a delegation began, named by its number if it is gone.
+pub fn place_of(
+    view: &dyn StateReader,
+    record: &DelegationRecord,
+) -> Result<EventPlace, StateError> {
+    let id = record.first_directory;
+    Ok(match inodes::get(view, id)? {
+        Some(inode) => EventPlace::new(id, &description::path_bytes_of(view, id, &inode)?),
+        None => EventPlace::new(id, FileName::of_nameless(id).as_bytes()),
+    })
+}
+
+impl Access<'_> {
+    /// Returns one page of the caller's delegations, or of all of them for an observer.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn list_delegations(
+        &self,
+        request: &ListDelegations,
+    ) -> Result<Vec<DelegationInfo>, MetadataError> {
+        let is_observer = self.require_observer().is_ok();
+        let records = delegations(self.view)?.into_iter().filter(|(id, record)| {
+            Some(*id) > request.after && (is_observer || self.owns(&record.user))
+        });
+
+        let mut page = Vec::new();
+        for (id, record) in records.take(DELEGATIONS_PAGE_MAX) {
+            let mut place = place_of(self.view, &record)?;
+            if !self.permit(&FileTarget::Inode(place.inode))?.shows_name {
+                place.name = None;
+            }
+
+            let DelegationRecord { user, mount, mode, directories, is_revoked, .. } = record;
+            page.push(DelegationInfo { id, user, mount, mode, place, directories, is_revoked });
+        }
+        Ok(page)
+    }
+}

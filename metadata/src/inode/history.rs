@@ -1,0 +1,147 @@
+//! Decides who may go on using a file that has become history.
+//!
+//! Removed and replaced files need rights on history. But a program that has begun to read or write
+//! one must be able to finish with the rights that it began with.
+
+use super::requester::Requester;
+use super::{bucket, mark, requester};
+use dfs_core::limit::DISPLACED_KEPT_MS;
+use crate::cluster::query;
+use crate::record::{
+    ChangeId, ChangeRecord, InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem,
+    TrashRecord,
+};
+use crate::state::{CLAIMS, KEPT_AS, KEPT_VERSIONS, SESSIONS, TRASH};
+use crate::table::{StateError, StateReader};
+use dfs_core::model::{FileTarget, RemovalReason, Right, Rights};
+use dfs_core::types::id::InodeId;
+use dfs_core::types::time::{ClusterTime, whole_milliseconds};
+use std::cmp::Reverse;
+
+/// Whether a request starts to use a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Use {
+    /// The request looks a revision up, copies it, or gives a file a name.
+    New,
+    /// The request can be part of a transfer, or come from a program that has the file open.
+    Begun,
+}
+
+impl Use {
+    /// Returns how requests normally use this kind of target. Open files are known by their ids.
+    pub fn of(target: &FileTarget) -> Use {
+        if matches!(target, FileTarget::Inode(_)) { Use::Begun } else { Use::New }
+    }
+}
+
+/// Returns true for a file that was deleted for good from a bucket with versioning.
+///
+/// There, a plain deletion keeps the file as an older version, so that it is not in the trash.
+pub fn is_deleted_version(view: &dyn StateReader, item: &TrashRecord) -> Result<bool, StateError> {
+    let (TrashItem::Entry(target), Some(origin)) = (item.item, &item.origin) else {
+        return Ok(false);
+    };
+    if origin.reason != RemovalReason::Deleted
+        || query::counters(view)?.versioned_buckets == 0
+        || bucket::versioned_among(view, &item.marked)?.is_none()
+    {
+        return Ok(false);
+    }
+
+    let record = super::inodes::get(view, target.inode())?;
+    Ok(record.is_some_and(|record| {
+        record.version().is_some()
+            && matches!(record.place, InodePlace::Trash(_) | InodePlace::Held(_))
+    }))
+}
+
+/// Returns the marked directories above a file's names, which govern the bytes that it loses now.
+pub fn place_of(view: &dyn StateReader, file: InodeId) -> Result<MarkedDirectories, StateError> {
+    let record = super::inodes::referred(view, file)?;
+    let mut marked = mark::of_inode(view, file, &record)?;
+
+    let mut directories = requester::other_directories(view, file, &record)?;
+    directories.dedup();
+    for directory in directories {
+        for ancestor in mark::above(view, directory)?.0 {
+            if !marked.0.contains(&ancestor) {
+                marked.0.push(ancestor);
+            }
+        }
+    }
+    Ok(marked)
+}
+
+impl Requester {
+    /// Returns the rights where an in-place change was made, or `None` if that is not recorded.
+    pub fn at_change(
+        &self,
+        view: &dyn StateReader,
+        id: ChangeId,
+        change: &ChangeRecord,
+    ) -> Result<Option<Rights>, StateError> {
+        let item = |marked| TrashRecord::new(TrashItem::Change(id), marked);
+        change.marked.0.clone().map(|marked| self.at_removal(view, &item(marked))).transpose()
+    }
+
+    /// Returns the rights to [go on](Use::Begun) with an inode that has no name.
+    pub fn on_begun_inode(
+        &self,
+        view: &dyn StateReader,
+        id: InodeId,
+        record: &InodeRecord,
+    ) -> Result<Rights, StateError> {
+        let may_go_on = self.is_signed()
+            || is_recent(view, removal_time(view, id, record)?)?
+            || self.has_open(view, id)?;
+        if !may_go_on {
+            return Ok(Rights::NONE);
+        }
+        Ok(self.at_place(view, id, record)? & (Right::Read | Right::Write))
+    }
+
+    /// Returns the right to [go on](Use::Begun) reading an old version.
+    pub fn on_begun_version(
+        &self,
+        view: &dyn StateReader,
+        old: &OldVersion,
+    ) -> Result<Rights, StateError> {
+        if !self.is_signed() && !is_recent(view, Some(old.trash.at))? {
+            return Ok(Rights::NONE);
+        }
+        Ok(self.at_removal(view, &TRASH.referred(view, old.trash)?)? & Right::Read.into())
+    }
+
+    /// Returns true if a session of the requester's user has the file open.
+    fn has_open(&self, view: &dyn StateReader, id: InodeId) -> Result<bool, StateError> {
+        for session in CLAIMS.get(view, id)?.unwrap_or_default().0.into_keys() {
+            if SESSIONS.get(view, session)?.is_some_and(|record| record.user == self.user) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Returns when an inode in the trash, or an older version of an object, lost its name.
+fn removal_time(
+    view: &dyn StateReader,
+    id: InodeId,
+    record: &InodeRecord,
+) -> Result<Option<ClusterTime>, StateError> {
+    match (&record.place, record.version()) {
+        (InodePlace::Trash(key), _) => Ok(Some(key.at)),
+        (InodePlace::Kept(_), Some(version)) => {
+            let Some(object) = KEPT_AS.get(view, id)? else { return Ok(None) };
+            let row = (object.bucket, object.key, Reverse(version.created));
+            Ok(KEPT_VERSIONS.get(view, row)?.map(|row| row.since))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Returns true while readers may still be busy with what was replaced at `time`.
+fn is_recent(view: &dyn StateReader, time: Option<ClusterTime>) -> Result<bool, StateError> {
+    let Some(time) = time else { return Ok(false) };
+    Ok(whole_milliseconds(query::time(view)?.since(time)) < DISPLACED_KEPT_MS)
+}

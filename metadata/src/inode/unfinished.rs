@@ -1,0 +1,114 @@
+//! Keeps from S3 the files that their writers have not finished.
+//!
+//! A mount stores a file in several commits, and marks all but the last as
+//! [unfinished](dfs_core::model::Commit::is_unfinished). All other interfaces show each commit.
+//!
+//! If such a commit replaces a finished version in a bucket, S3 goes on *serving* that version. It
+//! is in the trash like any overwritten version, but its expiry does not free it: it then counts
+//! against the quotas until the file is finished, renamed or deleted.
+
+use super::trash::{self, RemovalGrace};
+use super::{bucket, mark};
+use dfs_core::limit::DISPLACED_KEPT_MS;
+use crate::record::{
+    InodeBody, InodeRecord, OldVersion, Retention, TrashRecord, UnfinishedFile, VersionId,
+};
+use crate::state::{INODES, OLD_VERSIONS, Transaction};
+use crate::table::{StateError, StateReader};
+use dfs_core::model::depends_on_bytes;
+use dfs_core::types::id::InodeId;
+use std::time::Duration;
+
+/// Returns true if S3 serves a file's current version, and must go on while it is rewritten.
+pub fn is_finished_object(
+    view: &dyn StateReader,
+    id: InodeId,
+    file: &InodeRecord,
+) -> Result<bool, StateError> {
+    let is_finished = file.unfinished.is_none() && file.links() > 0;
+    Ok(is_finished && bucket::among(view, &mark::of_inode(view, id, file)?)?.is_some())
+}
+
+/// Returns a file's state after an unfinished commit. `old` is its record before that commit.
+pub fn after_commit(
+    view: &dyn StateReader,
+    id: InodeId,
+    old: &InodeRecord,
+    new_body: &InodeBody,
+) -> Result<UnfinishedFile, StateError> {
+    let is_replaced =
+        |created: &_| matches!(new_body, InodeBody::File(new, _) if new.created != *created);
+    let served = match old.version().map(|version| version.created).filter(is_replaced) {
+        Some(created) if is_finished_object(view, id, old)? => Some(created),
+        _ => old.served_version(),
+    };
+    Ok(UnfinishedFile { served })
+}
+
+/// Returns true if S3 serves this old version in place of its unfinished file.
+pub fn is_served(view: &dyn StateReader, id: VersionId) -> Result<bool, StateError> {
+    Ok(INODES.get(view, id.inode)?.and_then(|file| file.served_version()) == Some(id.created))
+}
+
+/// Returns a file as S3 shows it, or `None` if S3 does not show it. Never store the result.
+pub fn as_served(
+    view: &dyn StateReader,
+    id: InodeId,
+    mut file: InodeRecord,
+) -> Result<Option<InodeRecord>, StateError> {
+    if file.unfinished.is_none() {
+        return Ok(Some(file));
+    }
+
+    // A mirror's checkpoint can name a version that has been freed since.
+    let Some(created) = file.served_version() else { return Ok(None) };
+    let Some(mut old) = OLD_VERSIONS.get(view, (id, created))? else { return Ok(None) };
+
+    // Tags and locks are stored with the file, even while it is unfinished.
+    if let Some(current) = file.version().and_then(|version| version.object.as_deref()) {
+        let object = old.version.object.get_or_insert_default();
+        object.lock = current.lock;
+        object.retained = current.retained;
+    }
+    file.extended.0.retain(|name, _| !depends_on_bytes(name));
+    file.extended.0.extend(old.extended.0.into_iter().filter(|(name, _)| depends_on_bytes(name)));
+
+    Ok(Some(InodeRecord { body: InodeBody::File(old.version, old.redundancy), ..file }))
+}
+
+/// Gives an old version a new trash item. The caller has taken its previous `item` out.
+pub fn keep(
+    tx: &mut Transaction<'_>,
+    id: VersionId,
+    retention: Retention,
+    item: &TrashRecord,
+) -> Result<(), StateError> {
+    let old = OLD_VERSIONS.referred(&tx.state, (id.inode, id.created))?;
+    let trash = trash::add(tx, retention, item);
+    tx.put(OLD_VERSIONS, (id.inode, id.created), &OldVersion { trash, ..old });
+    Ok(())
+}
+
+/// Leaves a version to the trash if S3 no longer serves it after a file changes to `new`.
+pub fn handle_inode(
+    tx: &mut Transaction<'_>,
+    inode: InodeId,
+    old: &InodeRecord,
+    new: &InodeRecord,
+) -> Result<(), StateError> {
+    let is_released = |created: &_| new.served_version() != Some(*created);
+    let Some(created) = old.served_version().filter(is_released) else { return Ok(()) };
+    let id = VersionId { inode, created };
+    tx.changed_versions.insert(id);
+
+    // The version was an object until now, so downloads must have time to finish.
+    let key = OLD_VERSIONS.referred(&tx.state, (inode, created))?.trash;
+    let time_left = RemovalGrace::read(&tx.state, tx.counters.time)?.left(key);
+    if key.retention != Retention::Served && time_left >= Duration::from_millis(DISPLACED_KEPT_MS) {
+        return Ok(());
+    }
+
+    let item = trash::take(tx, key)?;
+    let retention = if item.origin.is_some() { Retention::Grace } else { Retention::Brief };
+    keep(tx, id, retention, &item)
+}

@@ -1,0 +1,172 @@
+//! The metadata state machine: all files, their chunks, and the locations of the replicas.
+//!
+//! The Raft log has an [`Entry`] for each change. [`apply`] computes how an entry changes the
+//! state, which is an ordered map of byte strings. `apply` is a pure function: the same log gives
+//! the same state on every node, however the entries are batched. The leader adds to an entry what
+//! cannot be derived from the state, such as the time and the chosen storage nodes. `apply` checks
+//! these values.
+//!
+//! The module `state::tables` lists all tables of the state, with the types of their keys and
+//! records.
+//!
+//! Each folder imports only from those before it: `table`, `record`, `state`, `cluster`, `blob`,
+//! `inode`, `session`, `tree`, `snapshot`, `commit`, `object`, `replica`, `reference`, `access`,
+//! `delegation`, `upkeep`, `log`, `read_lease`, `backup`, `descent`, `prepared`,
+//! `level_4`.
+//!
+//! Commands and records consist of their own types and those of the [`model`](dfs_core::model). They
+//! contain no message of the protocol.
+//!
+//! **Rights.** `apply` checks the caller of each entry. Client queries are methods of [`Access`],
+//! which check the caller too.
+//!
+//! **Replicas and stores.** A *store* is a storage node's data directory. A node's record has a
+//! *generation*, which increases when the node registers with another store. Each recorded replica
+//! carries its store's generation, and counts only while the node still has that generation. So
+//! when a node registers with an empty store, all its replicas stop counting at once, and a late
+//! report cannot restore them.
+//!
+//! **No scans.** An entry looks up single keys. Until the key-value store has compacted them, a
+//! scan passes over all keys that were deleted in its range, so the cost of an entry would depend
+//! on earlier ones. Therefore directories count their entries, and the first key of each queue is
+//! remembered. Exceptions are short ranges: the extents that a commit changes, the links of one
+//! file, the users of one blob, the files of one session, the removals of one name, the versions of
+//! one object, the parts of one multipart upload, the invitations, the keys of one host, the
+//! directories of one delegation, and the keys awaiting admission.
+//!
+//! Other modules judge the health of nodes ([`dfs_core::health::liveness`]) and choose nodes for new chunks
+//! ([`dfs_core::placement`]).
+
+mod access;
+pub mod backup;
+mod blob;
+mod cluster;
+mod commit;
+mod delegation;
+pub mod descent;
+mod inode;
+pub mod inspect;
+pub mod level_4;
+mod log;
+mod object;
+pub mod prepared;
+mod read_lease;
+mod record;
+mod reference;
+mod replica;
+mod session;
+mod snapshot;
+mod state;
+mod table;
+mod tree;
+mod upkeep;
+
+#[cfg(test)]
+mod tests;
+
+pub use dfs_core::model::{ExpireSession, ForgetLocks, ForgetSessions};
+pub use access::Access;
+pub use access::bucket_mode::{OpenBuckets, open_buckets};
+pub use access::console::{CloseConsoleSession, OpenConsoleSession, SessionBasis, check_session};
+pub use access::group_map::{ProviderChange, UnmappedMembers, unmapped_members};
+pub use access::lost_claim::{ClaimPass, TakeClaims};
+pub use access::mirror::all_mirrors;
+pub use access::mirror_key::{check_mirror_key, is_open_to_mirrors};
+pub use access::sign_on::{RecordSignIn, check_provider, pausing_users, provider, providers};
+pub use access::signer::{
+    ExpireCredentials, SignerRights, authenticate, check_expiry, fetch_key, issue_key,
+    sign_multipart,
+};
+pub use access::user::check_enabled;
+pub use blob::allocation::{Allocation, NodeNeed, PlaceGroup, PlacementNeed};
+pub use blob::freed::{freed_blobs, listed_disk_bytes};
+pub use blob::group_index::{scan_groups, unindexed_groups};
+pub use blob::proof::{check_reports, confirmed_copies, confirmed_receipts, unrecorded_chunks};
+pub use blob::report::RecordCopies;
+pub use cluster::access_key::{AddAccessKey, access_key, lacks_key_secret};
+pub use cluster::access_key::{
+    RecordSealedSecret, open_client_secret, seal_client_secret, unsealed_secret,
+};
+pub use cluster::admission::{
+    KeyVerdict, PresentedKey, RecordKeyUse, RecordRootKey, admission_waits, check_raft_peer,
+    judge_key, plan_superseded_key,
+};
+pub use cluster::event::RecordEvents;
+pub use cluster::expiry::{ExpiryScan, RecordExpiry, is_expiry_new, scan_expiries};
+pub use cluster::history::{ConfirmPosition, has_position};
+pub use cluster::host::{
+    Enrol, Enrolment, RecordHolder, host_description, host_names, host_of, lacks_enrolment,
+    nodes_of_host, nodes_without_host, numbered_host_name, roster,
+};
+pub use cluster::invitation::{AddInvitation, invitations, valid_invitation};
+pub use cluster::issuer::{
+    holders, is_replaced, issuer_certificate, issuers, renewable_holder, signing_issuer,
+};
+pub use cluster::lease_holder::{AddLeaseHolder, RemoveLeaseHolders, lease_holders};
+pub use cluster::membership::{Initialise, RegisterNode, excused_members};
+pub use cluster::query::{
+    all_nodes, ancestry, cluster, counters, needs_ticks, node, quorum, time, token_secret,
+    wrapping_key,
+};
+pub use cluster::request::{RecordPause, RecordRequest, was_executed};
+pub use cluster::returned_lists::{RecordListReport, check_lists_returned, is_replaced_signer};
+pub use cluster::revocation::{
+    CheckedRevokeKey, RecordRevocations, is_revoked, removed_members, revocations,
+};
+pub use cluster::storage_nodes::StorageNodes;
+pub use cluster::unlisted::{check_rights_confirmed, is_unconfirmed};
+pub use cluster::upgrade::{check_build, format_level};
+pub use commit::checked::{CheckedCommit, CheckedUpload};
+pub use commit::resume::{OpenGroup, TakeOverUpload};
+pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, small_file_placement};
+pub use commit::upload::{CreateUpload, CreatedUpload};
+pub use delegation::lifetime::{ForgetDelegations, RevokeDelegation};
+pub use delegation::query::{changed_delegations, delegations, has_delegations};
+pub use inode::content::{VisibleChunk, VisibleChunks};
+pub(crate) use inode::facts::{NewAttributes, Origin as InodeOrigin};
+pub use inode::overdraft::{SetOverdraftLimit, SpaceReports, plan_overdraft_limit};
+pub use inode::reclaimable::reclaimable_bytes;
+pub use log::batch::CheckedBatch;
+pub use log::command::{Command, LogCommand, Outcome, Proposal, Tick};
+pub use log::digest::extend_digest;
+pub use log::entry::{AppliedEntry, Entry, apply};
+pub use log::setting_edit::check_setting_edit;
+pub use read_lease::candidate::{CandidateMode, LeaseCandidate, LeasedResult};
+pub use read_lease::change::apply_tracked;
+pub use read_lease::conflict::{MountOrigin, delegation_conflicts, entry_conflicts};
+pub use read_lease::invalidation::{AppliedChange, Invalidation, LeasePath, ReadSet};
+pub use read_lease::read_set::TrackedView;
+pub use record::{
+    Caller, DelegationRecord, HistoryProgress, NodeRecord, ProviderRecord, ReservedIds, TrashKey,
+};
+pub use reference::abandon::AbandonReference;
+pub use replica::census::{AdvanceCensus, CensusView};
+pub use replica::coding::survey_coding;
+pub use replica::copies::{KnownChunk, KnownPage, known_chunks};
+pub use replica::copy_count::LiveNodes;
+pub use replica::group_facts::{chunk_facts, group_facts};
+pub use replica::inventory::{check_inventory, check_writes};
+pub use replica::receipt::{RecordReceipts, find_receipts, receipts};
+pub use replica::search::{convertible_groups, movable_groups};
+pub use replica::surplus::{OtherCopies, UncountCopies};
+pub use session::cached::{CachedClaim, cached_claim};
+pub use session::expired::abandoned_sessions;
+pub use session::lifetime::all_sessions;
+pub use snapshot::checkpoint::RecordCheckpointRead;
+pub use snapshot::schedule::{RunSchedule, due_schedules, late_schedules};
+pub use table::{
+    Changes, DamagedRecord, MetadataError, Pairs, ReadScope, StateError, StateOverlay, StateReader,
+};
+pub use tree::path::ancestors_of;
+pub use tree::usage::{WriteLimits, root_quota, wasteful_files};
+pub use upkeep::early_freeing::{EarlyFreeing, plan_early_freeing};
+pub use upkeep::lifecycle::{ExpireObjects, LifecyclePass};
+pub use upkeep::reclaim::{ReclaimSpace, can_reclaim, expired_uploads};
+pub use upkeep::recovery::{self, DiscardChunks};
+pub use upkeep::scan::{RecordScan, stored_scan};
+pub use upkeep::survey;
+
+/// The state key of the record that holds the cluster's secrets.
+///
+/// The keys of storage nodes and users are derived from these secrets. Backups omit this record.
+pub const SECRET_KEY: [u8; 1] = [state::SECRETS.number()];

@@ -1,0 +1,262 @@
+//! Who may read overwritten bytes, and who may change how a shared blob is stored.
+
+use super::*;
+use crate::tests::class::join_with;
+use dfs_core::model::{AppliedClass, ApplyClass, SetClass, SetReplication};
+use dfs_core::placement::class::{ClassPreference, DiskClass};
+use dfs_core::wire::metadata::PermitRead;
+use std::ops::Range;
+
+/// Returns a cluster with the file `home/alice/d/f`, and a directory `shared` that mallory can read.
+fn with_file() -> (Machine, FileInfo) {
+    let (mut machine, _) = with_homes();
+    machine.share("shared", "mallory", "list,read");
+    let file = machine.send(new_file("home/alice/d/f", Expect::Absent, 30)).unwrap();
+    (machine, file)
+}
+
+/// What a user's tokens for a blob cover.
+#[derive(Debug, PartialEq)]
+enum Tokens {
+    Refused,
+    ChecksOnly,
+    WholeBlob,
+}
+
+impl Machine {
+    fn tokens(&self, user: &str, inode: InodeId, blob: Option<BlobNumber>) -> Tokens {
+        let request = LocateGroups { inode, blob: blob.unwrap(), first: GroupIndex(0), limit: 1 };
+        match self.query_as(user, |access| access.locate(&request)) {
+            Ok(groups) if groups[0].is_concealed() => Tokens::ChecksOnly,
+            Ok(_) => Tokens::WholeBlob,
+            Err(_) => Tokens::Refused,
+        }
+    }
+
+    /// Returns the ranges of `blob` that mallory gets a permit for, by reading a whole revision.
+    fn permitted(&self, revision: Revision, blob: Option<BlobNumber>) -> Option<Vec<Range<u32>>> {
+        let request = PermitRead { revision, spans: vec![(0..1000).into()], needs_rebuild: false };
+        let permit = self.query_as("mallory", |access| access.permit_read(&request)).ok()?;
+        let chunks =
+            permit.chunks.into_iter().filter(|chunk| Some(chunk.group.blob.number) == blob);
+        Some(chunks.flat_map(|chunk| chunk.ranges).collect())
+    }
+
+    fn can_list_extents(&self, user: &str, file: &FileInfo) -> bool {
+        let request = ListExtents { revision: file.revision(), span: (0..30).into() };
+        self.query_as(user, |access| access.list_extents(&request)).is_ok()
+    }
+
+    fn mallory_can_copy(&mut self, file: &FileInfo) -> bool {
+        let copy = copy_of(file, "home/mallory/copy", Expect::Any);
+        self.as_user("mallory", |machine| machine.once(copy)).is_ok()
+    }
+
+    /// Sets a directory's class, and applies it to one of its files.
+    fn change_class(
+        &mut self,
+        user: &'static str,
+        file: &str,
+        class: ClassPreference,
+    ) -> AppliedClass {
+        let target = by_name(file.rsplit_once('/').unwrap().0);
+        self.as_user(user, |machine| {
+            machine.once(SetClass { target, class: Some(class) }).unwrap();
+            machine.apply(ApplyClass { files: vec![path(file)], ..ApplyClass::default() }).unwrap()
+        })
+    }
+
+    fn blob_of(&self, file: &FileInfo) -> crate::record::BlobRecord {
+        BLOBS.referred(&self.state, file.blob.unwrap()).unwrap()
+    }
+}
+
+#[test]
+fn a_move_a_link_or_a_new_grant_does_not_share_an_edited_revision() {
+    let ways: [fn(&mut Machine, InodeId); 4] = [
+        |machine, _| drop(machine.once(move_of("home/alice/d/f", "shared/f")).unwrap()),
+        |machine, _| drop(machine.once(move_of("home/alice/d", "shared/d")).unwrap()),
+        |machine, _| drop(machine.grant("home/alice/d", user("mallory"), "all").unwrap()),
+        |machine, inode| {
+            machine.link(inode, "home/alice/e/f").unwrap();
+            machine.grant("home/alice/e", user("mallory"), "read").unwrap();
+        },
+    ];
+
+    for (number, share) in ways.into_iter().enumerate() {
+        let (mut machine, secret) = with_file();
+        let edited = machine.send(write(&secret, 0..30)).unwrap();
+        share(&mut machine, secret.inode);
+
+        assert!(machine.can_list_extents("mallory", &edited), "way {number}");
+        assert!(!machine.can_list_extents("mallory", &secret), "way {number}");
+        assert!(!machine.mallory_can_copy(&secret), "way {number}");
+        assert_eq!(machine.permitted(secret.revision(), secret.blob), None);
+        assert_eq!(machine.tokens("mallory", secret.inode, secret.blob), Tokens::Refused);
+
+        // A later edit where she can read it does not open the earlier one.
+        machine.send(write(&edited, 0..5)).unwrap();
+        assert!(machine.can_list_extents("mallory", &edited), "way {number}");
+        assert_ne!(machine.tokens("mallory", secret.inode, secret.blob), Tokens::WholeBlob);
+    }
+}
+
+#[test]
+fn a_read_survives_an_edit_and_a_rename_but_a_copy_needs_history() {
+    let (mut machine, file) = with_file();
+    machine.grant("home/alice", user("mallory"), "read-current").unwrap();
+    machine.send(write(&file, 0..30)).unwrap();
+    machine.once(move_of("home/alice/d/f", "home/alice/g")).unwrap();
+
+    assert!(machine.can_list_extents("mallory", &file));
+    assert_eq!(machine.permitted(file.revision(), file.blob), Some(vec![0..30; 1]));
+    assert!(!machine.mallory_can_copy(&file));
+
+    machine.grant("home/alice", user("mallory"), "read").unwrap();
+    assert!(machine.mallory_can_copy(&file));
+}
+
+#[test]
+fn the_blob_of_an_old_version_is_located_only_where_it_was_replaced() {
+    let (mut machine, secret) = with_file();
+    let rewritten = machine.send(rewrite(&secret, 9)).unwrap();
+    machine.grant("shared", user("alice"), "all").unwrap();
+    machine.once(move_of("home/alice/d/f", "shared/f")).unwrap();
+
+    assert_eq!(machine.tokens("mallory", secret.inode, rewritten.blob), Tokens::WholeBlob);
+    assert_eq!(machine.tokens("mallory", secret.inode, secret.blob), Tokens::Refused);
+    assert_eq!(machine.tokens("alice", secret.inode, secret.blob), Tokens::WholeBlob);
+}
+
+#[test]
+fn a_reader_gets_only_the_bytes_that_the_file_still_has() {
+    type Edit = fn(&FileInfo) -> CheckedCommit;
+    let edits: [(Edit, &[(u32, u32)]); 4] = [
+        (|file| write(file, 10..20), &[(0, 10), (20, 30)]),
+        (|file| punch(file, 0..7), &[(7, 30)]),
+        (|file| Commit { size: 12, ..write(file, 0..0) }, &[(0, 12)]),
+        // The file still has 30 bytes of the blob, but ten of them twice.
+        (|file| copy_range(file, 0, file, 20..30), &[(0, 20)]),
+    ];
+
+    for (edit, visible) in edits {
+        let visible = Some(visible.iter().map(|(start, end)| *start..*end).collect());
+        let (mut machine, file) = with_file();
+        let edited = machine.send(edit(&file)).unwrap();
+        machine.grant("home/alice/d", user("mallory"), "list,read").unwrap();
+        let snapshot = machine.take_snapshot("home/alice/d", "s").unwrap();
+        let in_snapshot = Revision { inode: file.inode.in_snapshots(), commit: snapshot.number };
+
+        for revision in [edited.revision(), in_snapshot] {
+            assert_eq!(machine.tokens("alice", revision.inode, file.blob), Tokens::WholeBlob);
+            assert_eq!(machine.tokens("mallory", revision.inode, file.blob), Tokens::ChecksOnly);
+            assert_eq!(machine.permitted(revision, file.blob), visible);
+        }
+    }
+}
+
+/// The versions use as many bytes as the blob has, in more extents than the leader reads.
+#[test]
+fn repeated_bytes_do_not_make_up_for_hidden_ones_among_many_extents() {
+    let (mut machine, _) = with_file();
+    let file = machine.send(new_file("home/alice/d/large", Expect::Absent, 300)).unwrap();
+    let first_byte =
+        |offset| EditedRange { span: (offset..offset + 1).into(), source: RangeSource::Base(0) };
+    let ranges = Vec::from_iter((0..300).map(first_byte));
+
+    let copy =
+        Commit { ranges: ranges.clone(), ..copy_of(&file, "home/alice/d/copy", Expect::Any) };
+    let edit = Commit { ranges, ..copy_range(&file, 0, &file, 0..300) };
+    machine.grant("home/alice/d", user("mallory"), "list,read").unwrap();
+    for commit in [copy, edit] {
+        let repeating = machine.send(commit).unwrap();
+        assert_eq!(machine.tokens("mallory", repeating.inode, file.blob), Tokens::ChecksOnly);
+    }
+}
+
+#[test]
+fn a_blob_without_hidden_bytes_needs_no_permit() {
+    let (mut machine, file) = with_file();
+    machine.grant("home/alice", user("mallory"), "read").unwrap();
+    machine.send(append("home/alice/d/f", 9)).unwrap();
+    assert_eq!(machine.tokens("mallory", file.inode, file.blob), Tokens::WholeBlob);
+}
+
+#[test]
+fn storage_nodes_of_level_4_get_tokens_that_they_know() {
+    let mut machine = Machine::at_level(FormatLevel::BASE, 3);
+    machine.share("shared", "mallory", "read");
+    let file = machine.send(new_file("shared/f", Expect::Absent, 30)).unwrap();
+    machine.send(write(&file, 10..20)).unwrap();
+    assert_eq!(machine.tokens("mallory", file.inode, file.blob), Tokens::WholeBlob);
+}
+
+#[test]
+fn a_shared_blob_moves_to_hdds_only_for_a_manager_of_all_its_files() {
+    use ClassPreference::{Hdd, Ssd};
+    let (mut machine, file) = with_file();
+    join_with(&mut machine, 2, "", DiskClass::Hdd);
+    machine.grant("home/alice", user("mallory"), "read").unwrap();
+    assert!(machine.mallory_can_copy(&file));
+
+    for (user, name, class, expected, shared_blobs) in [
+        ("mallory", "home/mallory/copy", Hdd, DiskClass::Ssd, 1),
+        ("alice", "home/alice/d/f", Hdd, DiskClass::Ssd, 1),
+        (ADMIN, "home/alice/d/f", Hdd, DiskClass::Hdd, 0),
+        // Only the original can take the blob back to SSDs.
+        ("mallory", "home/mallory/copy", Ssd, DiskClass::Hdd, 1),
+        ("alice", "home/alice/d/f", Ssd, DiskClass::Ssd, 0),
+    ] {
+        let result = machine.change_class(user, name, class);
+        assert_eq!(machine.blob_of(&file).class(), expected, "{user} {class}");
+        assert_eq!(*result.shared_blobs, shared_blobs, "{user} {class}");
+    }
+
+    // A snapshot is a reference too.
+    machine.take_snapshot("home/alice", "s").unwrap();
+    machine.remove("home/alice/d/f");
+    machine.reclaim_all();
+    machine.change_class("mallory", "home/mallory/copy", Hdd);
+    assert_eq!(machine.blob_of(&file).class(), DiskClass::Ssd);
+}
+
+#[test]
+fn the_leader_protects_the_class_of_a_shared_blob_at_level_4() {
+    let mut machine = Machine::at_level(FormatLevel::BASE, 3);
+    join_with(&mut machine, 2, "", DiskClass::Hdd);
+    machine.share("own", "mallory", "all");
+    machine.once(SetClass { target: by_name("own"), class: Some(ClassPreference::Hdd) }).unwrap();
+    let file = machine.upload("other/f", 0);
+    let file = machine.send(rewrite(&file, 30)).unwrap();
+    machine.once(copy_of(&file, "own/copy", Expect::Any)).unwrap();
+
+    let request = ApplyClass { files: vec![path("own/copy")], ..ApplyClass::default() };
+    let proposal = Proposal::from(request);
+    assert!(proposal.is_laxer_at_level_4());
+    let outcome = machine.query_as("mallory", |access| proposal.check(access));
+    assert!(matches!(outcome, Err(Refusal::AccessDenied { right: Right::Manage, .. })));
+}
+
+#[test]
+fn a_shared_blob_keeps_the_copies_that_other_users_need() {
+    let (mut machine, file) = with_file();
+    let lower = |machine: &mut Machine, text| {
+        let request = SetReplication { target: by_name(text), copies: Some(1) };
+        machine.as_user("mallory", |machine| machine.once(request)).unwrap();
+    };
+    machine.grant("home/alice", user("mallory"), "read").unwrap();
+    assert!(machine.mallory_can_copy(&file));
+
+    lower(&mut machine, "home/mallory/copy");
+    machine.remove("home/mallory/copy");
+    machine.reclaim_all();
+    assert_eq!(machine.blob_of(&file).copies(), 3);
+
+    // The file's old version stays with alice when the file moves to mallory.
+    let same_bytes =
+        Commit { base: Some(file.revision()), ranges: Vec::new(), ..rewrite(&file, 30) };
+    machine.once(same_bytes).unwrap();
+    machine.once(move_of("home/alice/d/f", "home/mallory/f")).unwrap();
+    lower(&mut machine, "home/mallory/f");
+    assert_eq!(machine.blob_of(&file).copies(), 3);
+}

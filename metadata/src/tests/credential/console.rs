@@ -1,0 +1,175 @@
+//! Tests passwords, and the sessions of the console.
+
+use super::super::recovery::recovered;
+use super::*;
+
+fn hash(password: &str) -> Digest {
+    Password(password.to_owned()).hash("alice")
+}
+
+pub(super) fn set_password(password: &str) -> SetPassword {
+    SetPassword { user: "alice".to_owned(), hash: Some(hash(password)) }
+}
+
+fn administration(is_member: bool) -> SetMembership {
+    SetMembership { group: ADMINISTRATORS.into(), users: vec!["alice".into()], is_member }
+}
+
+fn with_password() -> Machine {
+    let mut machine = founded();
+    machine.once_with_key(ROOT, set_password("first")).unwrap();
+    machine
+}
+
+impl Machine {
+    /// Signs alice in with the key `number`.
+    fn open_console(&mut self, number: u8, password: &str) -> Result<Caller, Refusal> {
+        let (name, key) = ("alice".to_owned(), key(number));
+        let basis = SessionBasis::Password(hash(password));
+        let role = self.apply(OpenConsoleSession { user: name.clone(), key, basis })?;
+        Ok(Caller::Console { name, is_admin: role == Role::Admin, key })
+    }
+
+    fn serves(&self, caller: &Caller) -> bool {
+        Access::of(&self.state, caller).is_ok()
+    }
+}
+
+#[test]
+fn a_session_ends_with_whatever_it_rests_on() {
+    let endings: [fn(&mut Machine); 6] = [
+        |machine| machine.once(set_password("second")).unwrap(),
+        |machine| drop(machine.once(administration(false)).unwrap()),
+        |machine| machine.once(RemoveUser { name: "alice".into() }).unwrap(),
+        |machine| *machine = recovered(machine.clone(), machine),
+        |machine| {
+            for is_disabled in [Some(true), Some(false)] {
+                machine
+                    .once(ChangeUser { name: "alice".into(), is_disabled, ..Default::default() })
+                    .unwrap();
+            }
+        },
+        |machine| {
+            let caller = Caller::Console { name: "alice".into(), is_admin: true, key: key(50) };
+            machine
+                .execute(Entry { caller, ..machine.entry(CloseConsoleSession { key: key(50) }) })
+                .unwrap();
+        },
+    ];
+    for (index, end) in endings.into_iter().enumerate() {
+        let mut machine = with_password();
+        machine.once(administration(true)).unwrap();
+        let session = machine.open_console(50, "first").unwrap();
+        assert!(session.is_privileged() && machine.serves(&session));
+
+        end(&mut machine);
+        assert!(!machine.serves(&session), "ending {index}");
+    }
+}
+
+#[test]
+fn a_recovery_does_not_bring_back_a_replaced_password() {
+    let backup = with_password();
+    let mut machine = backup.clone();
+    machine.once(set_password("second")).unwrap();
+
+    for mut machine in [recovered(backup, &machine), machine] {
+        assert_eq!(machine.open_console(50, "first"), Err(SignOnRefusal::WrongPassword.into()));
+    }
+}
+
+#[test]
+fn too_many_sessions_end_the_oldest() {
+    let mut machine = with_password();
+    let sessions = Vec::from_iter(
+        (0..=dfs_core::limit::CONSOLE_SESSIONS_PER_USER_MAX as u8).rev().map(|number| {
+            machine.wait(1);
+            machine.open_console(100 + number, "first").unwrap()
+        }),
+    );
+    assert!(
+        !machine.serves(&sessions[0])
+            && sessions[1..].iter().all(|session| machine.serves(session))
+    );
+}
+
+#[test]
+fn what_a_session_makes_survives_a_new_password_and_is_found_by_its_time() {
+    let mut machine = with_password();
+    let caller = machine.open_console(50, "first").unwrap();
+    let id = "made".parse().unwrap();
+    let request = CreateAccessKey {
+        id,
+        user: Some("alice".into()),
+        imported: None,
+        limits: KeyLimits::default(),
+    };
+    let command = query(machine.access().seal_access_key(request, 1, START)).unwrap();
+    machine.execute(Entry { caller, ..machine.entry(machine.key(77).of(command)) }).unwrap();
+
+    machine.once_with_key(ROOT, set_password("second")).unwrap();
+    assert!(machine.accepts(&Signer::Key("made".parse().unwrap(), 1)));
+
+    let fate = |ancestor, since| machine.plan(ancestor, since, ROOT)["made"];
+    assert_eq!(fate(Ancestor::SignIns("alice".into()), None), Fate::Stays);
+    assert_eq!(fate(Ancestor::SignIns("alice".into()), Some(0)), Fate::EndsByTime);
+    assert_eq!(fate(Ancestor::Key(key(ROOT)), Some(0)), Fate::EndsByTime);
+}
+
+#[test]
+fn a_thief_does_not_escape_by_setting_the_password_again() {
+    let mut machine = with_password();
+    machine.once(administration(true)).unwrap();
+    machine.wait(1000);
+    let caller = machine.open_console(50, "first").unwrap();
+    let entry = machine.entry(machine.key(77).of(set_password("own")));
+    machine.execute(Entry { caller, ..entry }).unwrap();
+
+    let fate = |ancestor, since| machine.plan(ancestor, since, 99).get("password").copied();
+    assert_eq!(fate(Ancestor::Key(key(ROOT)), Some(500)), Some(Fate::EndsByTime));
+    assert_eq!(fate(Ancestor::Key(key(ROOT)), Some(5000)), None);
+    assert_eq!(fate(Ancestor::Key(key(ROOT)), None), None);
+    assert_eq!(fate(Ancestor::SignIns("bob".into()), Some(500)), None, "bob is no administrator");
+}
+
+#[test]
+fn a_second_promotion_does_not_revive_a_session() {
+    let mut machine = with_password();
+    machine.once(administration(true)).unwrap();
+    let session = machine.open_console(50, "first").unwrap();
+
+    for is_member in [false, true] {
+        machine.once(administration(is_member)).unwrap();
+    }
+    assert!(!machine.serves(&session));
+}
+
+#[test]
+fn a_one_time_password_opens_one_session_even_after_a_recovery() {
+    let first = Password("once".to_owned()).one_time_hash("alice");
+    let redeem = |machine: &mut Machine, number, replacement| {
+        let basis = SessionBasis::OneTimePassword { hash: first, replacement: hash(replacement) };
+        machine.apply(OpenConsoleSession { user: "alice".into(), key: key(number), basis })
+    };
+    let wrong = Refusal::from(SignOnRefusal::WrongPassword);
+
+    let mut machine = founded();
+    machine.once_with_key(ROOT, SetPassword { user: "alice".into(), hash: Some(first) }).unwrap();
+    assert_eq!(machine.open_console(50, "once"), Err(wrong.clone()));
+    let backup = machine.clone();
+
+    // The console repeats a request whose reply was lost.
+    for _ in 0..2 {
+        assert_eq!(redeem(&mut machine, 50, "lasting"), Ok(Role::Client));
+    }
+    assert!(machine.serves(&Caller::Console {
+        name: "alice".into(),
+        is_admin: false,
+        key: key(50)
+    }));
+    assert!(machine.open_console(51, "lasting").is_ok());
+
+    for mut machine in [recovered(backup, &machine), machine] {
+        assert_eq!(redeem(&mut machine, 52, "the reader's"), Err(wrong.clone()));
+    }
+}

@@ -82,7 +82,6 @@ pub enum Verb {
     /// List files with missing copies
     Fsck(fsck::FsckArgs),
     /// Write off lost files and versions, and clear the alert
-    #[command(alias = "give-up")]
     Abandon(abandon::AbandonArgs),
     /// Create a directory
     Mkdir(directory::MakeDirectoryArgs),

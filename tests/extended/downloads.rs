@@ -121,11 +121,11 @@ fn what_is_left_of_a_damaged_file_is_salvaged() {
     run("get --salvage tree/file all/link").fails(4, "never replaces");
     assert_eq!(read("all/link"), b"older");
 
-    let advice = run("give-up --help").succeeds().stdout;
+    let advice = run("abandon --help").succeeds().stdout;
     assert!(advice.contains("get --salvage"), "{advice}");
     let mut advice = String::new();
     wait_until("the damage is recorded", || {
-        advice = run("give-up tree/file --dry-run").stderr;
+        advice = run("abandon tree/file --dry-run").stderr;
         !advice.contains("nothing to abandon")
     });
     assert!(advice.starts_with("`dfs-cli get --salvage NAME`"), "{advice}");

@@ -10,7 +10,7 @@ mod settings;
 mod users;
 
 use crate::S3Address;
-use crate::form::{Form, Inputs, Outcome, Stop};
+use crate::form::{Form, FormError, Inputs, Outcome};
 use crate::route::Link;
 use crate::server::Site;
 use crate::session::Viewer;
@@ -19,7 +19,7 @@ use dfs_client::s3::{Endpoint, discover};
 use dfs_client::{Client, WallTime};
 use std::fmt::Display;
 
-type ActionResult = Result<Outcome, Stop>;
+type ActionResult = Result<Outcome, FormError>;
 
 /// A request for an action's form.
 #[derive(Clone, Copy)]

@@ -1,13 +1,14 @@
 //! Describes forms, and reads what was typed into them.
 //!
 //! One function both shows a form and carries it out. It declares the fields, which gives it their
-//! present values, and calls [`Form::submit`]. That call returns early unless the form was sent.
+//! present values, and calls [`Form::submit`]. Without [`Consent`], it returns
+//! [`Outcome::ShowForm`]. An error always means that something was refused.
 
 use crate::route::Route;
 use axum::body::{Body, to_bytes};
 use axum::http::request::Parts;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{ClientError, Deletion, FileName, NameBytes, ShellCommand, SnapshotError};
+use dfs_client::{ClientError, Deletion, FileName, NameBytes, ShellCommand};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::checksum::Digest;
 use dfs_core::wire::metadata::SettingDigest;
@@ -65,37 +66,34 @@ impl Inputs {
     }
 }
 
-/// What a form has done.
+/// What the browser does next.
 pub enum Outcome {
-    /// The browser goes back to the form's origin, which shows this message.
+    /// It shows the form, which was not sent or needs a confirmation. Nothing was changed.
+    ShowForm,
+    /// It goes back to the form's origin, which shows this message.
     Done(String),
-    /// The browser shows this once: a secret, or a list that is too long for a message.
-    Show(Html),
+    /// It shows this once: a secret, or a list that is too long for a message.
+    ShowResult(Html),
 }
 
-/// Why a form is shown, or shown again.
-pub enum Stop {
-    /// It was not sent, or it needs a confirmation.
-    Unsubmitted,
-    /// It was refused, because of the field with this key or as a whole.
-    Refused(Option<&'static str>, Failure),
+/// Whether the viewer has pressed a button, or ticked a box.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub enum Consent {
+    Given,
+    Missing,
 }
 
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Stop {
-        Stop::Refused(None, failure)
-    }
+/// Why a form was refused.
+pub struct FormError {
+    /// The key of the field that is at fault, if one is.
+    pub key: Option<&'static str>,
+    pub failure: Failure,
 }
 
-impl From<ClientError> for Stop {
-    fn from(error: ClientError) -> Stop {
-        Failure::from(error).into()
-    }
-}
-
-impl From<SnapshotError> for Stop {
-    fn from(error: SnapshotError) -> Stop {
-        Failure::from(error).into()
+impl<E: Into<Failure>> From<E> for FormError {
+    fn from(error: E) -> FormError {
+        FormError { key: None, failure: error.into() }
     }
 }
 
@@ -125,7 +123,7 @@ impl Field {
     pub fn parse<T, E: Display>(
         &self,
         parse: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<T, Stop> {
+    ) -> Result<T, FormError> {
         parse(self.value.trim())
             .map_err(|error| self.refuse(Failure::new(FailureKind::Usage, error)))
     }
@@ -134,12 +132,12 @@ impl Field {
     pub fn optional<T, E: Display>(
         &self,
         parse: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<Option<T>, Stop> {
+    ) -> Result<Option<T>, FormError> {
         if self.value.trim().is_empty() { Ok(None) } else { self.parse(parse).map(Some) }
     }
 
     /// Parses a whole number. An empty field is zero.
-    pub fn number<T: std::str::FromStr + Default>(&self) -> Result<T, Stop> {
+    pub fn number<T: std::str::FromStr + Default>(&self) -> Result<T, FormError> {
         Ok(self
             .optional(|text| text.parse().map_err(|_| "use a whole number, such as 7"))?
             .unwrap_or_default())
@@ -151,8 +149,8 @@ impl Field {
     }
 
     /// Shows a refusal beside the field.
-    pub fn refuse(&self, failure: impl Into<Failure>) -> Stop {
-        Stop::Refused(Some(self.key), failure.into())
+    pub fn refuse(&self, failure: impl Into<Failure>) -> FormError {
+        FormError { key: Some(self.key), failure: failure.into() }
     }
 
     /// Returns the value as an argument of a command, or `placeholder` while it is empty.
@@ -257,10 +255,14 @@ impl<'i> Form<'i> {
         self.add(key, label, default, Control::Choice(options))
     }
 
-    /// Adds the button. Returns [`Stop::Unsubmitted`] unless it was pressed.
+    /// Adds the button, and returns whether it was pressed. Fails if the form is outdated.
     ///
     /// An empty `command` is not shown.
-    pub fn submit(&mut self, button: &'static str, command: ShellCommand) -> Result<(), Stop> {
+    pub fn submit(
+        &mut self,
+        button: &'static str,
+        command: ShellCommand,
+    ) -> Result<Consent, FormError> {
         self.button = button;
         self.command = Some(command).filter(|command| *command != ShellCommand::default());
         if self.is_outdated {
@@ -269,7 +271,7 @@ impl<'i> Form<'i> {
                 .hint("nothing was saved; the form now shows the present state")
                 .into());
         }
-        if self.is_submitted { Ok(()) } else { Err(Stop::Unsubmitted) }
+        Ok(if self.is_submitted { Consent::Given } else { Consent::Missing })
     }
 
     /// Like [`Form::submit`], for a button that removes something.
@@ -277,24 +279,24 @@ impl<'i> Form<'i> {
         &mut self,
         button: &'static str,
         command: ShellCommand,
-    ) -> Result<(), Stop> {
+    ) -> Result<Consent, FormError> {
         self.is_destructive = true;
         self.submit(button, command)
     }
 
-    /// Shows the form again with `lines` and a box to tick, unless it was ticked for these values.
-    pub fn confirm(&mut self, label: &'static str, lines: Vec<String>) -> Result<(), Stop> {
+    /// Adds `lines` and a box to tick, unless there are none or it was ticked for these values.
+    pub fn confirm(&mut self, label: &'static str, lines: Vec<String>) -> Consent {
         let command = self.command.as_ref().map_or_default(ToString::to_string);
         let values = Digest::of(command.as_bytes()).to_string();
         if lines.is_empty() || self.inputs.text("confirmed") == values {
-            return Ok(());
+            return Consent::Given;
         }
         self.add("confirmed", label, "", Control::Confirmation(values, lines));
-        Err(Stop::Unsubmitted)
+        Consent::Missing
     }
 
     /// Asks before a setting deletes data.
-    pub fn confirm_deletions(&mut self, deletions: &[Deletion]) -> Result<(), Stop> {
+    pub fn confirm_deletions(&mut self, deletions: &[Deletion]) -> Consent {
         self.confirm(
             "Delete this data permanently",
             deletions.iter().flat_map(Deletion::lines).collect(),

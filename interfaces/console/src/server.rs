@@ -2,7 +2,7 @@
 
 use crate::access::{self, OneTimeToken};
 use crate::action::{Action, Call};
-use crate::form::{Form, Inputs, Outcome, Stop};
+use crate::form::{Form, Inputs, Outcome};
 use crate::listener::Address;
 use crate::page::{self, Context, notice};
 use crate::route::Route;
@@ -281,15 +281,15 @@ impl Site {
                     *session.notice.lock() = Some(message);
                     Redirect::to(&form.back.to_string()).into_response()
                 }
-                Ok(Outcome::Show(result)) => {
+                Ok(Outcome::ShowResult(result)) => {
                     html(StatusCode::OK, page::form::result(context, &form, result))
                 }
-                Err(stop @ Stop::Unsubmitted) => {
-                    html(StatusCode::OK, page::form::render(context, &form, &stop))
+                Ok(Outcome::ShowForm) => {
+                    html(StatusCode::OK, page::form::render(context, &form, None))
                 }
-                Err(stop) => html(
+                Err(error) => html(
                     StatusCode::UNPROCESSABLE_ENTITY,
-                    page::form::render(context, &form, &stop),
+                    page::form::render(context, &form, Some(&error)),
                 ),
             });
         }

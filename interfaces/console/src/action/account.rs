@@ -2,7 +2,7 @@
 
 use super::settings::RIGHTS;
 use super::{ActionResult, Call, done};
-use crate::form::{Form, Options, Outcome};
+use crate::form::{Consent, Form, Options, Outcome};
 use crate::listing::bucket_of;
 use crate::page::command::{command, copyable};
 use crate::page::element::facts;
@@ -33,7 +33,9 @@ pub async fn create_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         .optional("--only", only.given())
         .optional("--allow", allow.given().filter(|_| has_limits))
         .optional("--expires", expires.given());
-    form.submit("Create", create)?;
+    if form.submit("Create", create)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let paths = Vec::from_iter(only.optional(scope_path)?);
     let rights = has_limits.then_some(allow.parse(str::parse)?);
@@ -43,7 +45,7 @@ pub async fn create_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let endpoint = call.endpoint().await?.to_string();
     let credentials =
         Credentials::from(call.client.access_keys().create_limited(None, limits).await?);
-    Ok(Outcome::Show(html! {
+    Ok(Outcome::ShowResult(html! {
         p { "Copy the secret now. It is shown only once." }
         (facts([
             ("Endpoint", copyable("the endpoint", &endpoint)),
@@ -73,7 +75,10 @@ pub async fn revoke_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let subject = format!("the {kind} {name}");
     form.begin(format_args!("Revoke {}?", subject.trim_end()), Route::Keys);
     form.explain(format_args!("{effect} This cannot be undone."));
-    form.submit_removal("Revoke", ShellCommand::dfs("s3 key revoke").operand(id.as_str()))?;
+    let command = ShellCommand::dfs("s3 key revoke").operand(id.as_str());
+    if form.submit_removal("Revoke", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let owner = call.client.access_keys().revoke(&id).await?.user;
     if owner != call.viewer.name {
@@ -119,17 +124,18 @@ pub async fn share(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         "Anyone who has the link can download the file with this name, without signing in.",
     );
     let expires = form.choice("expires", "Valid for", "1d", LIFETIMES);
-    form.submit(
-        "Create link",
-        ShellCommand::dfs("s3 presign").operand(&object).optional("--expires", expires.given()),
-    )?;
+    let command =
+        ShellCommand::dfs("s3 presign").operand(&object).optional("--expires", expires.given());
+    if form.submit("Create link", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let (lifetime, endpoint) = (expires.parse(validity)?, call.endpoint().await?);
     let key = call.client.access_keys().create_link(&object, lifetime).await?;
     let expiry = key.info.expires.map_or_default(utc);
     let url =
         presign(Request::new("GET", &object), &endpoint, REGION, &key.into(), call.now(), lifetime);
-    Ok(Outcome::Show(html! {
+    Ok(Outcome::ShowResult(html! {
         p { "Copy the link now. It is shown only once, and works until " (expiry) " UTC." }
         (copyable("the link", &url))
         p { "You can revoke it under " a href=(Route::Keys) { "Keys" } "." }
@@ -140,14 +146,17 @@ pub async fn invite(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = &call.viewer.name;
     form.begin("Connect a computer", Route::Account);
     form.explain("An invitation lets one computer use the command line and mount your files. It replaces your previous invitation.");
-    form.submit("Create invitation", ShellCommand::dfs("invite user").operand(name))?;
+    let command = ShellCommand::dfs("invite user").operand(name);
+    if form.submit("Create invitation", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let invitation = call
         .client
         .joining()
         .invite(InvitedRole::User(name.clone()), 1, OWN_INVITATION_VALIDITY)
         .await?;
-    Ok(Outcome::Show(html! {
+    Ok(Outcome::ShowResult(html! {
         p { "Run this on the computer within " (span(OWN_INVITATION_VALIDITY)) ". It works once, so keep it to yourself." }
         (command(&ShellCommand::dfs("join").operand(invitation.reveal())))
     }))

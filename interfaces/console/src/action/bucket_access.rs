@@ -4,7 +4,7 @@
 
 use super::buckets::{begin, s3api};
 use super::{ActionResult, Call, done};
-use crate::form::{Form, Options};
+use crate::form::{Consent, Form, Options, Outcome};
 use dfs_client::audience::{self, describe_public_grant};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{EffectiveAccess, FileTarget, InodeId, Principal, Right, Rights, ShellCommand};
@@ -54,7 +54,10 @@ pub async fn set_access(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         "private" => make_private(call, form, bucket).await,
         "public" => make_public(call, form, &seen, &access).await,
         _ => {
-            form.submit("Save", ShellCommand::dfs("grants").path(bucket.name.as_str()))?;
+            let command = ShellCommand::dfs("grants").path(bucket.name.as_str());
+            if form.submit("Save", command)? == Consent::Missing {
+                return Ok(Outcome::ShowForm);
+            }
             done("nothing was changed")
         }
     }
@@ -67,11 +70,11 @@ fn strangers() -> Principal {
 async fn make_private(call: Call<'_>, form: &mut Form<'_>, bucket: &BucketInfo) -> ActionResult {
     let name = &bucket.name;
     let settings = "BlockPublicAcls=true,IgnorePublicAcls=true,BlockPublicPolicy=true,RestrictPublicBuckets=true";
-    form.submit(
-        "Save",
-        s3api("put-public-access-block", name.as_str())
-            .option("--public-access-block-configuration", settings),
-    )?;
+    let command = s3api("put-public-access-block", name.as_str())
+        .option("--public-access-block-configuration", settings);
+    if form.submit("Save", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let block = BucketChange::PublicAccess(Some(PublicAccessBlock::FULL));
     call.client.buckets().change(bucket.directory, block).await?;
@@ -92,10 +95,15 @@ async fn make_public(
     let bucket = &seen.info;
     let name = &bucket.name;
     let plan = plan_publication(access);
-    form.submit("Save", plan.as_ref().map_or_default(|plan| plan.command(bucket)))?;
+    let command = plan.as_ref().map_or_default(|plan| plan.command(bucket));
+    if form.submit("Save", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let plan = plan?;
-    form.confirm("Make the bucket public all the same", plan.warnings)?;
+    if form.confirm("Make the bucket public all the same", plan.warnings) == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     // Take rights before giving any, so that a failure leaves the bucket no more open than it was.
     if plan.deletes_policy {

@@ -1,7 +1,7 @@
 //! Creates, configures and removes buckets, and restores versions of objects.
 
 use super::{ActionResult, Call, done};
-use crate::form::{Form, Inputs, Options, Stop};
+use crate::form::{Consent, Form, FormError, Inputs, Options, Outcome};
 use crate::listing::parent;
 use crate::page::buckets::{describe, files_of};
 use crate::route::Route;
@@ -24,7 +24,11 @@ fn usage(error: impl std::fmt::Display) -> Failure {
 }
 
 /// Begins a form about an existing bucket.
-pub async fn begin(call: Call<'_>, form: &mut Form<'_>, title: &str) -> Result<FoundBucket, Stop> {
+pub async fn begin(
+    call: Call<'_>,
+    form: &mut Form<'_>,
+    title: &str,
+) -> Result<FoundBucket, FormError> {
     let name: BucketName = call.inputs.text("name").parse().map_err(usage)?;
     form.begin(format_args!("{title} {name}"), Route::Bucket(name.clone()));
     Ok(call.client.buckets().find(&name).await?)
@@ -44,7 +48,10 @@ pub async fn create(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     form.explain(format_args!("A bucket is a top-level folder that S3 clients can use. {start}"));
     let bucket =
         form.text("bucket", "Name", "", "3 to 63 lower-case letters, digits, hyphens and dots");
-    form.submit("Create", ShellCommand::dfs("s3 bucket create").operand(bucket.argument("NAME")))?;
+    let command = ShellCommand::dfs("s3 bucket create").operand(bucket.argument("NAME"));
+    if form.submit("Create", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let name = bucket.parse(str::parse::<BucketName>)?;
     let request = CreateBucket {
@@ -67,7 +74,10 @@ pub async fn accept(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         "This bucket belongs to {}, who can read and publish all files that you store in it.",
         bucket.owner
     ));
-    form.submit("Accept", ShellCommand::dfs("s3 bucket accept").operand(bucket.name.as_str()))?;
+    let command = ShellCommand::dfs("s3 bucket accept").operand(bucket.name.as_str());
+    if form.submit("Accept", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let request = AcceptBucket { name: bucket.name.directory(), for_everyone: false };
     call.client.buckets().accept(&request).await?;
@@ -77,10 +87,10 @@ pub async fn accept(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 pub async fn remove(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let bucket = begin(call, form, "Remove the bucket").await?.info;
     form.explain("The bucket must be empty. Its settings and its unfinished uploads are lost.");
-    form.submit_removal(
-        "Remove",
-        ShellCommand::dfs("s3 bucket remove").operand(bucket.name.as_str()),
-    )?;
+    let command = ShellCommand::dfs("s3 bucket remove").operand(bucket.name.as_str());
+    if form.submit_removal("Remove", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let buckets = call.client.buckets();
     if let Err(error) = buckets.remove(bucket.directory, BucketDirectory::Remove).await {
@@ -119,13 +129,17 @@ pub async fn set_versioning(call: Call<'_>, form: &mut Form<'_>) -> ActionResult
             "Enabled" => (Versioning::Enabled, "Enabled"),
             "Suspended" => (Versioning::Suspended, "Suspended"),
             _ => {
-                form.submit("Save", ShellCommand::default())?;
+                if form.submit("Save", ShellCommand::default())? == Consent::Missing {
+                    return Ok(Outcome::ShowForm);
+                }
                 return done("nothing was changed");
             }
         };
     let command = s3api("put-bucket-versioning", bucket.name.as_str())
         .option("--versioning-configuration", format!("Status={status}"));
-    form.submit("Save", command)?;
+    if form.submit("Save", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     call.client.edits().bucket(&seen, BucketChange::Versioning(versioning)).await?;
     done(format_args!("versioning is {}", status.to_lowercase()))
@@ -153,7 +167,10 @@ pub async fn add_rule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let days = form.text("days", "Delete files after this many days", "", "Empty to keep them");
     let older =
         form.text("older", "Delete old versions after this many days", "", "Empty to keep them");
-    form.submit_removal("Add rule", lifecycle_command(&bucket.name))?;
+    let command = lifecycle_command(&bucket.name);
+    if form.submit_removal("Add rule", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let positive = |text: &str| {
         text.parse().ok().filter(|days| *days > 0).ok_or("use a number of days, such as 30")
@@ -183,7 +200,10 @@ pub async fn remove_rule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let rule = rule.ok_or_else(|| Failure::new(FailureKind::NotFound, "there is no such rule"))?;
     form.based_on(SettingDigest::of(rule));
     form.explain(describe(rule));
-    form.submit_removal("Remove rule", lifecycle_command(&bucket.name))?;
+    let command = lifecycle_command(&bucket.name);
+    if form.submit_removal("Remove rule", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     call.client.edits().remove_lifecycle_rule(bucket.directory, rule).await?;
     done("removed the rule")
@@ -247,7 +267,10 @@ pub async fn restore_version(call: Call<'_>, form: &mut Form<'_>) -> ActionResul
         .option("--copy-source", source);
     // The AWS CLI ends the source's key at the first `?versionId=`, so it would copy another object.
     let is_ambiguous = key.contains("?versionId=");
-    form.submit("Restore", if is_ambiguous { ShellCommand::default() } else { command })?;
+    let command = if is_ambiguous { ShellCommand::default() } else { command };
+    if form.submit("Restore", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let copy = NewObject {
         key: ObjectKey::new(bucket.directory, key).map_err(usage)?,
@@ -272,7 +295,9 @@ pub async fn delete_version(call: Call<'_>, form: &mut Form<'_>) -> ActionResult
     let command = s3api("delete-object", name.components().next().unwrap_or_default())
         .option("--key", key.text())
         .option("--version-id", version.unwrap_or(ObjectVersion::Null).to_string());
-    form.submit_removal("Delete", command)?;
+    if form.submit_removal("Delete", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let deletion = [DeleteObject { key, version, condition: Default::default() }];
     for result in call.client.objects().delete(&deletion, Governance::Enforce).await? {

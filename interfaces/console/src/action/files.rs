@@ -1,7 +1,7 @@
 //! Makes, moves, deletes and restores files and directories.
 
 use super::{ActionResult, Call, done};
-use crate::form::Form;
+use crate::form::{Consent, Form, Outcome};
 use crate::listing::{self, SnapshotPath, child, name_of, parent};
 use crate::route::Route;
 use dfs_client::failure::{Failure, FailureKind};
@@ -31,7 +31,10 @@ pub async fn new_folder(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let folder = form.text("folder", "Name", "", "");
     let path = child(directory.as_ref(), &folder.path());
     let shown = path.as_ref().map_or(&b"NAME"[..], FileName::as_bytes);
-    form.submit("Create", ShellCommand::dfs("mkdir").path(shown))?;
+    let command = ShellCommand::dfs("mkdir").path(shown);
+    if form.submit("Create", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let path = path.map_err(|error| folder.refuse(error))?;
     let created = call.client.tree().make_new_directory(path, call.now()).await;
@@ -45,7 +48,10 @@ pub async fn rename(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let to = form.text("to", "New name", base, "");
     let path = child(directory.as_ref(), &to.path());
     let shown = path.as_ref().map_or(&b"NAME"[..], FileName::as_bytes);
-    form.submit("Rename", ShellCommand::dfs("move").path(&from).path(shown))?;
+    let command = ShellCommand::dfs("move").path(&from).path(shown);
+    if form.submit("Rename", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let path = path.map_err(|error| to.refuse(error))?;
     call.client
@@ -70,7 +76,10 @@ pub async fn move_into(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let destination =
         if to.path().is_empty() { Ok(start.cloned()) } else { child(start, &to.path()).map(Some) };
     let shown = listing::prefix(destination.as_ref().ok().and_then(Option::as_ref));
-    form.submit("Move", command_on("move", &names).path(shown))?;
+    let command = command_on("move", &names).path(shown);
+    if form.submit("Move", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let tree = call.client.tree();
     let destination = destination.map_err(|error| to.refuse(error))?;
@@ -119,7 +128,10 @@ pub async fn delete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         "Folders are deleted with everything in them. For a limited time, you can restore files from \
          the trash. In a bucket with versioning, they stay among its versions instead.",
     );
-    form.submit_removal("Delete", command_on("delete -r", &names))?;
+    let command = command_on("delete -r", &names);
+    if form.submit_removal("Delete", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     // Record all deletions as one operation, so that `undelete -r` undoes them together.
     let tree = call.client.tree().in_operation(OperationId(call.site.world.entropy.number()));
@@ -152,10 +164,13 @@ pub async fn undelete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
             form.begin("Undo the last deletion", Route::directory(name.clone()));
         }
         form.explain("This undoes the last deletion in the folder. No existing file is replaced.");
-        form.submit("Restore", ShellCommand::dfs("undelete -r").path(&name))?;
+        let command = ShellCommand::dfs("undelete -r").path(&name);
+        if form.submit("Restore", command)? == Consent::Missing {
+            return Ok(Outcome::ShowForm);
+        }
 
         let restoration =
-            tree.restore_all(name.prefix(), RestoreScope::LastOperation, |_, _| ()).await;
+            tree.trash().restore_all(name.prefix(), RestoreScope::LastOperation, |_, _| ()).await;
         let skipped = restoration.skipped_files().map_or_default(|text| format!("; {text}"));
         let warning = restoration.freed_early_warning().map_or_default(|text| format!("; {text}"));
         return done(restoration.summary(&name.prefix())? + &skipped + &warning);
@@ -180,12 +195,15 @@ pub async fn undelete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         Some(_) => ShellCommand::dfs("undelete").option("--id", id),
         None => ShellCommand::dfs("undelete").option("--name", &name),
     };
-    form.submit("Restore", command.path_option("--to", to.path()))?;
+    let command = command.path_option("--to", to.path());
+    if form.submit("Restore", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let new_name = child(None, &to.path()).map_err(|error| to.refuse(error))?;
     let restored = match target {
-        Some(target) => tree.restore_id(target, new_name, Replace::Never).await,
-        None => tree.restore(&name, new_name, Replace::Never).await.map(ListEntry::File),
+        Some(target) => tree.trash().restore_id(target, new_name, Replace::Never).await,
+        None => tree.trash().restore(&name, new_name, Replace::Never).await.map(ListEntry::File),
     };
     done(format_args!("restored {}", name_of(&restored.map_err(|error| to.refuse(error))?)))
 }
@@ -213,7 +231,9 @@ pub async fn restore_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResu
     } else {
         command.path_option("--to", to.path())
     };
-    form.submit("Restore", command)?;
+    if form.submit("Restore", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let new_name = child(None, &to.path()).map_err(|error| to.refuse(error))?;
     let snapshots = call.client.snapshots(directory);
@@ -227,10 +247,14 @@ pub async fn restore_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResu
             "{original} exists. This undoes {} to it.",
             count(changes, "later change", "later changes")
         );
-        form.confirm("Replace it; newer files go to the trash", vec![warning])?;
+        if form.confirm("Replace it; newer files go to the trash", vec![warning])
+            == Consent::Missing
+        {
+            return Ok(Outcome::ShowForm);
+        }
     }
 
     let rollback = snapshots.roll_back(&request, &|| ()).await.map_err(|error| to.refuse(error))?;
-    rollback.check().map_err(Failure::from)?;
+    rollback.check()?;
     done(format_args!("restored {new_name}"))
 }

@@ -1,7 +1,7 @@
 //! Changes the grants, the quota, the class and the snapshots of a directory.
 
 use super::{ActionResult, Call, done};
-use crate::form::{Form, Options, Stop};
+use crate::form::{Consent, Form, FormError, Options, Outcome};
 use crate::listing::{prefix, target};
 use crate::route::Route;
 use dfs_client::input::{byte_limit, principal_name};
@@ -27,7 +27,7 @@ fn begin(
     call: Call<'_>,
     form: &mut Form<'_>,
     title: &str,
-) -> Result<(Option<FileName>, NameBytes), Stop> {
+) -> Result<(Option<FileName>, NameBytes), FormError> {
     let name = call.inputs.name()?;
     let path = prefix(name.as_ref());
     form.begin(format_args!("{title} /{path}"), Route::Settings { name: name.clone() });
@@ -56,13 +56,13 @@ pub async fn grant(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let who = form.text("who", "Name", "", "Check the spelling: a grant also counts for somebody who gets the name later. The group everyone has all users, and anonymous has anybody on the network");
     let allow = form.choice("allow", "Rights", "list,read", RIGHTS);
     let option = principal_option(&kind.value);
-    form.submit(
-        "Give access",
-        ShellCommand::dfs("grant")
-            .path(path)
-            .option(option, who.argument("NAME"))
-            .optional("--allow", allow.given()),
-    )?;
+    let command = ShellCommand::dfs("grant")
+        .path(path)
+        .option(option, who.argument("NAME"))
+        .optional("--allow", allow.given());
+    if form.submit("Give access", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let principal = principal(&kind.value, who.parse(principal_name)?);
     // Only administrators may learn which users exist. On a dashboard, a user may have only a certificate.
@@ -90,15 +90,17 @@ pub async fn revoke(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     form.explain(format_args!(
         "The {principal} loses its grant here, but keeps any on folders above."
     ));
-    form.submit_removal(
-        "Withdraw",
-        ShellCommand::dfs("revoke").path(path).option(principal_option(kind), who),
-    )?;
+    let command = ShellCommand::dfs("revoke").path(path).option(principal_option(kind), who);
+    if form.submit_removal("Withdraw", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     if !call.viewer.is_admin && principal == Principal::User(call.viewer.name.clone()) {
         let warning =
             "This is your own grant. You may be locked out until an administrator helps you.";
-        form.confirm("Withdraw my own access", vec![warning.to_owned()])?;
+        if form.confirm("Withdraw my own access", vec![warning.to_owned()]) == Consent::Missing {
+            return Ok(Outcome::ShowForm);
+        }
     }
     call.client.grants().revoke(target(name.as_ref()), principal.clone(), Rights::ALL).await?;
     done(format_args!("{principal} no longer has a grant here"))
@@ -110,12 +112,20 @@ pub async fn quota(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let seen = tree.usage(target.clone()).await?.usage.quota;
     form.based_on(SettingDigest::of(&seen.bytes));
     let bytes = form.text("bytes", "Size limit", limit_text(seen.bytes), "Such as 100GiB, or none");
-    form.submit("Save", ShellCommand::dfs("quota").path(path).optional("--bytes", bytes.given()))?;
+    let command = ShellCommand::dfs("quota").path(path).optional("--bytes", bytes.given());
+    if form.submit("Save", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let change = QuotaChange { bytes: bytes.parse(byte_limit)?, files: LimitChange::Keep };
     let check = dfs_client::volume::check_quota_change(tree, target.clone(), change).await;
     check.map_err(|failure| bytes.refuse(failure))?;
-    form.confirm_deletions(tree.deletion_by_quota(target.clone(), change).await?.as_slice())?;
+    if form
+        .confirm_deletions(tree.trash().deletion_by_quota(target.clone(), change).await?.as_slice())
+        == Consent::Missing
+    {
+        return Ok(Outcome::ShowForm);
+    }
     call.client.edits().quota(target, seen, change).await.map_err(|error| bytes.refuse(error))?;
     done(format_args!("the quota is now: {}", seen.changed(change)))
 }
@@ -130,7 +140,10 @@ pub async fn class(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     form.based_on(SettingDigest::of(&seen));
     let present = seen.to_string();
     let class = form.choice("class", "Class", &present, CLASSES);
-    form.submit("Save", ShellCommand::dfs("class").path(path).operand(&class.value))?;
+    let command = ShellCommand::dfs("class").path(path).operand(&class.value);
+    if form.submit("Save", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     // Saving the present class would stop it from being inherited, and move files of other classes.
     if class.value == present {
@@ -180,12 +193,18 @@ pub async fn schedule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         fields.iter().fold(ShellCommand::dfs("snapshot schedule").path(path), |command, field| {
             command.option(&format!("--{}", field.key), field.argument("0"))
         });
-    form.submit("Save", command)?;
+    if form.submit("Save", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let [hourly, daily, weekly, monthly] = fields.map(|field| field.number());
     let new =
         SnapshotSchedule { hourly: hourly?, daily: daily?, weekly: weekly?, monthly: monthly? };
-    form.confirm_deletions(snapshots.deletion_by_schedule(old, new).await?.as_slice())?;
+    if form.confirm_deletions(snapshots.deletion_by_schedule(old, new).await?.as_slice())
+        == Consent::Missing
+    {
+        return Ok(Outcome::ShowForm);
+    }
     snapshots.edit_schedule(old, new).await?;
     done(format_args!("the schedule is now: {new}"))
 }
@@ -193,10 +212,11 @@ pub async fn schedule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 pub async fn take_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let (name, path) = begin(call, form, "Take a snapshot of")?;
     let snapshot = form.text("snapshot", "Name", "", "Such as before-upgrade");
-    form.submit(
-        "Take snapshot",
-        ShellCommand::dfs("snapshot create").path(path).operand(snapshot.argument("NAME")),
-    )?;
+    let command =
+        ShellCommand::dfs("snapshot create").path(path).operand(snapshot.argument("NAME"));
+    if form.submit("Take snapshot", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let created = call.client.snapshots(name).create(snapshot.value.trim()).await;
     done(format_args!(

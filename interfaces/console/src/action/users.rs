@@ -2,7 +2,7 @@
 
 use super::settings::limit_text;
 use super::{ActionResult, Call, done};
-use crate::form::{Form, Options, Outcome, Stop};
+use crate::form::{Consent, Form, FormError, Options, Outcome};
 use crate::listing::child;
 use crate::page::command::copyable;
 use crate::page::element::{self, facts};
@@ -20,7 +20,7 @@ use maud::{Html, html};
 const QUOTA_HINT: &str = "For the home folder and all buckets, such as 100GiB, or none";
 
 /// Begins a form about a user, and returns the user's name.
-fn begin(call: Call<'_>, form: &mut Form<'_>, title: &str) -> Result<String, Stop> {
+fn begin(call: Call<'_>, form: &mut Form<'_>, title: &str) -> Result<String, FormError> {
     let name = principal_name(call.inputs.text("name"))
         .map_err(|error| Failure::new(FailureKind::Usage, error))?;
     form.begin(format_args!("{title} {name}"), Route::User(name.clone()));
@@ -28,7 +28,7 @@ fn begin(call: Call<'_>, form: &mut Form<'_>, title: &str) -> Result<String, Sto
 }
 
 /// Gives a user a new password, and shows it.
-async fn show_password(call: Call<'_>, name: &str) -> Result<Html, Stop> {
+async fn show_password(call: Call<'_>, name: &str) -> Result<Html, FormError> {
     let password = call.client.sign_on().new_password(name).await?;
     Ok(html! {
         p { "Send the password to " (name) " over a secure channel. It is shown only once." }
@@ -54,7 +54,9 @@ pub async fn add(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     if has_password {
         command = command.and_then(ShellCommand::dfs("users password").operand(shown));
     }
-    form.submit("Add user", command)?;
+    if form.submit("Add user", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let (client, name, buckets_max) = (call.client, user.parse(principal_name)?, buckets.number()?);
     let change = QuotaChange::of_user(quota.optional(byte_limit)?.unwrap_or_default(), None);
@@ -66,9 +68,14 @@ pub async fn add(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         child(None, format!("{HOMES}/{name}").as_bytes()).map_err(|error| user.refuse(error))?;
     check_default_home(client, &home, None).await.map_err(|failure| user.refuse(failure))?;
     if settings.quota != Quota::default() {
-        let loss =
-            client.tree().deletion_by_quota(home.clone().into(), settings.quota.into()).await?;
-        form.confirm_deletions(loss.as_slice())?;
+        let loss = client
+            .tree()
+            .trash()
+            .deletion_by_quota(home.clone().into(), settings.quota.into())
+            .await?;
+        if form.confirm_deletions(loss.as_slice()) == Consent::Missing {
+            return Ok(Outcome::ShowForm);
+        }
     }
 
     client
@@ -79,7 +86,7 @@ pub async fn add(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     form.begin(format_args!("Added {name}"), Route::User(name.clone()));
     client.buckets().set_limit(&name, buckets_max).await?;
     if has_password {
-        Ok(Outcome::Show(show_password(call, &name).await?))
+        Ok(Outcome::ShowResult(show_password(call, &name).await?))
     } else {
         done(format_args!("added {name}"))
     }
@@ -92,13 +99,13 @@ pub async fn set_limits(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     form.based_on(SettingDigest::of(&(seen, user.buckets_max)));
     let quota = form.text("quota", "Quota", limit_text(seen.bytes), QUOTA_HINT);
     let buckets = form.text("buckets", "Buckets", user.buckets_max, "How many the user can own");
-    form.submit(
-        "Save",
-        ShellCommand::dfs("users set")
-            .operand(&name)
-            .optional("--quota", quota.given())
-            .optional("--buckets", buckets.given()),
-    )?;
+    let command = ShellCommand::dfs("users set")
+        .operand(&name)
+        .optional("--quota", quota.given())
+        .optional("--buckets", buckets.given());
+    if form.submit("Save", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let (limit, buckets_max) = (quota.parse(byte_limit)?, buckets.number()?);
     let edits = call.client.edits();
@@ -111,7 +118,11 @@ pub async fn set_limits(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
             quota: QuotaChange::of_user(limit, files),
             ..ChangeUser::default()
         };
-        form.confirm_deletions(&call.client.deletions_by_user_change(&change).await?)?;
+        if form.confirm_deletions(&call.client.deletions_by_user_change(&change).await?)
+            == Consent::Missing
+        {
+            return Ok(Outcome::ShowForm);
+        }
         edits.user_quota(seen, change).await.map_err(|error| quota.refuse(error))?;
     }
     if buckets_max != user.buckets_max {
@@ -124,11 +135,14 @@ pub async fn set_limits(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 pub async fn new_password(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = begin(call, form, "New password for")?;
     form.explain("The old password stops working, and the user is signed out everywhere. Access keys keep working.");
-    form.submit("Create password", ShellCommand::dfs("users password").operand(&name))?;
-    Ok(Outcome::Show(show_password(call, &name).await?))
+    let command = ShellCommand::dfs("users password").operand(&name);
+    if form.submit("Create password", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
+    Ok(Outcome::ShowResult(show_password(call, &name).await?))
 }
 
-async fn set_disabled(call: Call<'_>, name: &str, is_disabled: bool) -> Result<(), Stop> {
+async fn set_disabled(call: Call<'_>, name: &str, is_disabled: bool) -> Result<(), FormError> {
     let change = ChangeUser {
         name: name.to_owned(),
         is_disabled: Some(is_disabled),
@@ -145,13 +159,16 @@ fn departed(form: &mut Form<'_>, message: String, left: &[String]) -> ActionResu
     }
 
     form.title = message;
-    Ok(Outcome::Show(html! { ul { @for line in left { li { (element::name(line)) } } } }))
+    Ok(Outcome::ShowResult(html! { ul { @for line in left { li { (element::name(line)) } } } }))
 }
 
 pub async fn disable(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = begin(call, form, "Disable")?;
     form.explain("The user is signed out, and their mounts, keys and links stop working until you enable them again.");
-    form.submit_removal("Disable", ShellCommand::dfs("users disable").operand(&name))?;
+    let command = ShellCommand::dfs("users disable").operand(&name);
+    if form.submit_removal("Disable", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     set_disabled(call, &name, true).await?;
     let left = left_behind::describe(call.client, &name, Departure::Disabled).await;
@@ -160,7 +177,10 @@ pub async fn disable(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 
 pub async fn enable(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = begin(call, form, "Enable")?;
-    form.submit("Enable", ShellCommand::dfs("users enable").operand(&name))?;
+    let command = ShellCommand::dfs("users enable").operand(&name);
+    if form.submit("Enable", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
     set_disabled(call, &name, false).await?;
     done(format_args!("{name} is enabled"))
 }
@@ -174,7 +194,10 @@ pub async fn remove(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         form.explain(line);
     }
     let typed = form.text("typed", "Type the name to confirm", "", "");
-    form.submit_removal("Remove for good", ShellCommand::dfs("users remove").operand(&name))?;
+    let command = ShellCommand::dfs("users remove").operand(&name);
+    if form.submit_removal("Remove for good", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     typed.parse(|text| if text == name { Ok(()) } else { Err("this is not the user's name") })?;
     call.client.users().remove(&name).await?;
@@ -186,10 +209,10 @@ pub async fn join_group(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = begin(call, form, "Add a group for")?;
     let hint = "A new or existing group. The groups administrators, observers and snapshotters have special rights";
     let group = form.text("group", "Group", "", hint);
-    form.submit(
-        "Add to group",
-        ShellCommand::dfs("groups add").operand(group.argument("GROUP")).operand(&name),
-    )?;
+    let command = ShellCommand::dfs("groups add").operand(group.argument("GROUP")).operand(&name);
+    if form.submit("Add to group", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     let (group_name, users) = (group.parse(principal_name)?, [name]);
     let change =
@@ -205,10 +228,10 @@ pub async fn leave_group(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         "{name} loses the rights of the {}.",
         Principal::Group(group.to_owned())
     ));
-    form.submit_removal(
-        "Remove from group",
-        ShellCommand::dfs("groups remove").operand(group).operand(name),
-    )?;
+    let command = ShellCommand::dfs("groups remove").operand(group).operand(name);
+    if form.submit_removal("Remove from group", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     call.client.users().set_membership(group, &users, MembershipChange::Remove).await?;
     done(format_args!("removed {name} from {group}"))
@@ -223,7 +246,10 @@ pub async fn end_session(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         .map_err(|error| Failure::new(FailureKind::Usage, error))?;
     form.begin(format_args!("End session {id}?"), Route::Clients);
     form.explain("The mount loses its locks, and its programs get I/O errors.");
-    form.submit_removal("End session", ShellCommand::dfs("locks").option("--end", id.to_string()))?;
+    let command = ShellCommand::dfs("locks").option("--end", id.to_string());
+    if form.submit_removal("End session", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
 
     call.client.sessions().end(id).await?;
     done(format_args!("ended session {id}"))

@@ -4,7 +4,7 @@ use super::command::command;
 use super::element::{banner, button, main_button, name};
 use super::tone::Tone;
 use super::{Context, frame};
-use crate::form::{Control, Field, Form, Stop};
+use crate::form::{Control, Field, Form, FormError};
 use crate::route::Route;
 use dfs_client::failure::Failure;
 use maud::{Html, html};
@@ -27,11 +27,9 @@ fn page(context: Context<'_>, title: &str, back: &Route, content: Html) -> Html 
 }
 
 /// Renders a form with what was typed, and with the reason why it was refused, if it was.
-pub fn render(context: Context<'_>, form: &Form<'_>, stop: &Stop) -> Html {
-    let (refused_key, failure) = match stop {
-        Stop::Unsubmitted => (None, None),
-        Stop::Refused(key, failure) => (*key, Some(failure)),
-    };
+pub fn render(context: Context<'_>, form: &Form<'_>, error: Option<&FormError>) -> Html {
+    let refused_key = error.and_then(|error| error.key);
+    let failure = error.map(|error| &error.failure);
     let is_confirmation = |field: &&Field| matches!(field.control, Control::Confirmation(..));
     let first_key =
         form.fields.iter().find(is_confirmation).or(form.fields.first()).map(|field| field.key);

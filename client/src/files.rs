@@ -7,7 +7,7 @@
 //! `commit`, `holder_state`, `connection`, `transfer`, `tree`, `lease_holder`, `session`, `change`,
 //! `object`, `client`.
 //!
-//! Deliberately absent: administration, and advice that names a command.
+//! Deliberately absent: administration, and advice, except for the few refusals in `error`.
 
 pub(crate) mod change;
 pub(crate) mod client;

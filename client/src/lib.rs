@@ -53,7 +53,7 @@ pub use admin::secret_file;
 pub use files::cluster;
 pub use operator::{
     audience, diagnosis, failure, home, input, left_behind, local_file, mount_point, naming,
-    rate_limit, report, s3, volume, why,
+    operation, rate_limit, report, s3, why,
 };
 
 pub use admin::access::{Grants, MembershipChange, Users};
@@ -75,11 +75,11 @@ pub use admin::mirror::{
     RoundProgress, SourceVersions, TargetOptions,
 };
 pub use admin::references::{AppliedReplication, KeptCopies, ReferenceListing};
-pub use admin::restoring::{EarlierOperation, Restoration, RestoreScope, TrashTally};
 pub use admin::rollback::{IncompleteRollback, Rollback, RollbackRequest};
 pub use admin::selection::Selection;
 pub use admin::setting_edit::SettingEdits;
 pub use admin::sign_on::SignOn;
+pub use admin::trash::{EarlierOperation, Restoration, RestoreScope, Trash, TrashTally};
 pub use admin::verification::{
     AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport,
 };
@@ -90,7 +90,7 @@ pub use files::commit::{CommitTries, ContentCache, Preserve, Replace, StagedUplo
 pub use files::connection::leader_share::LeaderShare;
 pub use files::connection::threads::ThreadTraffic;
 pub use files::connection::waiter::Waiter;
-pub use files::error::{ClientError, ErrorKind, SourceChanged, TransferFailure};
+pub use files::error::{ClientError, ErrorKind, SourceChanged, TransferFailure, explain_refusal};
 pub use files::holder_state::{ChangeObserver, DeferredChange, LostChange};
 pub use files::lease_holder::{ChangeQueue, LeaseHolder, QueueSlot};
 pub use files::object::Objects;
@@ -110,11 +110,13 @@ pub use files::tree::listing::{ListedName, Listing, SnapshotCheck};
 pub use files::tree::snapshot::{SnapshotError, Snapshots};
 pub use files::tree::snapshot_usage::SnapshotUsage;
 
+pub use dfs_core::advice;
 pub use dfs_core::lease::delegation::{Confirmation, SubqueueId};
+pub use dfs_core::types::advice::{Advice, AdvicePart};
 pub use dfs_core::types::id::{InodeId, OperationId, Revision, SessionId};
 pub use dfs_core::types::name::{FileName, NameBytes};
 pub use dfs_core::types::range::ByteRange;
-pub use dfs_core::types::shell_command::ShellCommand;
+pub use dfs_core::types::shell_command::{PROGRAM, ShellCommand};
 pub use dfs_core::types::time::WallTime;
 pub use dfs_core::types::unit::ChunkSize;
 pub use dfs_core::wire::metadata::{

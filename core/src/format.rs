@@ -136,7 +136,7 @@ impl UnsupportedLevel {
             "release 0.3.0 and earlier cannot be upgraded: copy the files through a mount of that \
              release, as the changelog describes"
         } else {
-            "install an earlier release, and run `dfs-cli upgrade finalize` with it first"
+            "install an earlier release, and finalize the upgrade with it first"
         }
     }
 }

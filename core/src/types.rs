@@ -1,6 +1,7 @@
 //! The basic value types: ids, file names, sizes, times, byte ranges and checksums, the names
-//! of background tasks, and commands for a shell.
+//! of background tasks, commands for a shell, and advice.
 
+pub mod advice;
 pub mod backup;
 pub mod checksum;
 pub mod id;

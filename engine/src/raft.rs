@@ -67,6 +67,7 @@ pub use wire::{RAFT, reveals_state};
 
 use crate::disk::Disk;
 use crate::key_value::KeyValueStores;
+use dfs_core::advice;
 use dfs_core::format::{LevelRange, UnsupportedLevel};
 use dfs_core::types::id::NodeId;
 use dfs_transport::address::HostAddress;
@@ -137,7 +138,7 @@ pub enum RaftOpenError {
     #[error("this node's metadata cannot be opened: {0}")]
     Storage(#[source] io::Error),
     /// A recovery of this node's metadata was interrupted.
-    #[error("a recovery of this node's metadata was interrupted; run `dfs-cli meta recover` again")]
+    #[error("a recovery of this node's metadata was interrupted; {}", advice!("run {} again", "meta recover"))]
     RecoveryInterrupted,
     /// The data directory belongs to another metadata node.
     #[error(

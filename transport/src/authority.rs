@@ -15,6 +15,7 @@ pub use issuer::Issuer;
 use crate::identity::{InvalidName, PeerIdentity, TrustDomain, authority_domain, key_id};
 use crate::key::certificates_pem;
 use crate::world::World;
+use dfs_core::advice;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{KeyId, Role};
 use dfs_core::types::time::WallTime;
@@ -55,7 +56,7 @@ pub enum AuthorityError {
     )]
     NotAnAuthority,
     /// The authority is not a root, so it cannot sign intermediate authorities.
-    #[error("this is not a recovery key; `dfs-cli init` writes one")]
+    #[error("this is not a recovery key; {}", advice!("{} writes one", "init"))]
     NotARoot,
     /// The name in the certificate is not valid for a node or client.
     #[error(transparent)]

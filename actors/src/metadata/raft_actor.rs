@@ -12,6 +12,7 @@
 use crate::metadata::key_gate::KeyGate;
 use crate::metadata::revocation_follower::RevocationFollower;
 use crate::runtime::listener::{AdmittedRequest, Route};
+use dfs_core::advice;
 use dfs_core::types::task::TaskName;
 use dfs_engine::raft::{RAFT, RaftHandle};
 use dfs_metadata::{self as meta, Tick};
@@ -118,9 +119,12 @@ async fn until_unusable(raft: RaftHandle, endpoint: Endpoint) -> String {
         biased;
         failure = raft.failed() => format!("the Raft engine stopped: {failure}"),
         () = endpoint.outdated() => {
-            "the cluster's metadata was recovered without this node; move its data directory aside and keep it, \
-             then run `dfs-cli disks replace NODE` (without the service: --join)"
-                .to_owned()
+            advice!(
+                "the cluster's metadata was recovered without this node; move its data directory \
+                 aside and keep it, then run {} (without the service: --join)",
+                "disks replace NODE"
+            )
+            .to_string()
         }
     }
 }

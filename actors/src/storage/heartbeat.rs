@@ -33,6 +33,7 @@ use crate::storage::revocation_store::RevocationStore;
 use crate::storage::scrub_actor::ScrubHandle;
 use crate::storage::storage_node::StorageNode;
 use deletion::Deletion;
+use dfs_core::advice;
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::LEADER_ATTEMPT_MS;
 use dfs_core::model::refusal::Refusal;
@@ -170,6 +171,19 @@ impl HeartbeatError {
             HeartbeatError::Store(_) => true,
         }
     }
+}
+
+/// Returns the reason with which a node exits after a permanent refusal.
+fn exit_reason(refusal: &Refusal) -> String {
+    let step = match refusal {
+        Refusal::NodeRemoved => advice!("; to bring a storage node back, run {}", "nodes activate"),
+        Refusal::OtherStore => advice!(
+            "; mount that one, or if it is lost, run {} (without the service: --join)",
+            "disks replace NODE --keep-data"
+        ),
+        _ => advice!(""),
+    };
+    format!("the cluster refuses this node: {refusal}{step}")
 }
 
 /// The actor that registers this storage node with the metadata leader and sends heartbeats.
@@ -637,10 +651,9 @@ impl Actor for HeartbeatActor {
         let task_arguments = arguments.clone();
         let heartbeats = async move {
             match task_arguments.run(requests).await {
-                HeartbeatError::Call(CallError::Refused(refusal)) => task_arguments
-                    .refused
-                    .get_or_init(|| format!("the cluster refuses this node: {refusal}"))
-                    .clone(),
+                HeartbeatError::Call(CallError::Refused(refusal)) => {
+                    task_arguments.refused.get_or_init(|| exit_reason(&refusal)).clone()
+                }
                 error => error.to_string(),
             }
         };

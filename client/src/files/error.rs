@@ -2,6 +2,10 @@
 //!
 //! Each message is one line that says what is wrong. [`ErrorKind`] says what the caller can do.
 
+mod refusal;
+
+pub use refusal::explain_refusal;
+
 use crate::files::cluster::ClusterFileError;
 use dfs_core::health::maintenance::MaintenanceRisk;
 use dfs_core::limit::{EDITED_FILE_BYTES_MAX, STANDSTILL_ENDS_CONNECTIONS_MS};
@@ -619,8 +623,8 @@ fn describe_refusal(refusal: &Refusal) -> String {
         | Refusal::NotObserver { .. }
         | Refusal::UserExists { .. }
         | Refusal::UnknownUser { .. }
-        | Refusal::UserRemoved { .. } => refusal.to_string(),
-        _ => format!("the cluster refused the request: {refusal}"),
+        | Refusal::UserRemoved { .. } => explain_refusal(refusal).to_string(),
+        _ => format!("the cluster refused the request: {}", explain_refusal(refusal)),
     }
 }
 

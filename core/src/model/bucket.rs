@@ -7,7 +7,6 @@ use super::{
 use crate::limit::{BUCKET_ACCEPTANCES_MAX, BUCKET_NAME_BYTES, LIFECYCLE_RULES_MAX};
 use crate::types::id::InodeId;
 use crate::types::name::{FileName, NameBytes};
-use crate::types::shell_command::ShellCommand;
 use crate::types::time::{FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -597,7 +596,7 @@ pub enum BucketRefusal {
     )]
     NameReserved,
     /// The user may not enable object lock, or the bucket allows no retention of this length.
-    #[error("{}; an admin can change that with `dfs-cli users set --object-lock`", match days {
+    #[error("{}", match days {
         0 => "the user does not have permission to use object lock".to_owned(),
         days => format!("retention in this bucket can last {days} days at most"),
     })]
@@ -630,18 +629,13 @@ pub enum BucketRefusal {
     PublicRoot,
     /// A native write would enter a bucket that the caller may take for an ordinary directory.
     #[error(
-        "{} was created as a bucket, and its owner {} can read all files in it; to write there \
-         anyway, run `{}`",
+        "{} was created as a bucket, and its owner {} can read all files in it",
         .0.name,
-        .0.owner,
-        ShellCommand::dfs("s3 bucket accept").operand(.0.name.clone())
+        .0.owner
     )]
     NotAccepted(Box<ForeignBucket>),
     /// [`BUCKET_ACCEPTANCES_MAX`] users have accepted the bucket.
-    #[error(
-        "{BUCKET_ACCEPTANCES_MAX} users have accepted this bucket; an administrator can run \
-         `dfs-cli s3 bucket confirm` for all others"
-    )]
+    #[error("{BUCKET_ACCEPTANCES_MAX} users have accepted this bucket")]
     TooManyAcceptances,
     /// A rule or a tag has a character that no S3 response could show.
     #[error("rules and tags cannot contain control characters")]

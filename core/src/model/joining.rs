@@ -101,6 +101,16 @@ pub struct InvitationInfo {
     pub is_revoked: bool,
 }
 
+impl InvitationInfo {
+    /// Returns true if a user has made this invitation in the console, for one machine of their own.
+    #[must_use]
+    pub fn is_personal(&self) -> bool {
+        self.uses == 1
+            && self.by_key == KeyId::of_sign_in(&self.by)
+            && self.role == InvitedRole::User(self.by.clone())
+    }
+}
+
 /// Revokes an invitation. Users and hosts that already joined with it are not affected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeInvitation {
@@ -220,19 +230,16 @@ pub enum JoinRefusal {
     #[error("this cluster does not sign certificates: they come from an external authority")]
     NoIssuer,
     /// The metadata was recovered from a backup, which lacks the key of the issuer.
-    #[error("the cluster lost its signing key in a recovery; run `dfs-cli certs rotate`")]
+    #[error("the cluster lost its signing key in a recovery")]
     IssuerLost,
     /// The issuer is revoked, or was not signed by this cluster's root key.
     #[error("this is not the recovery key for this cluster")]
     ForeignIssuer,
     /// The current issuer cannot be revoked.
-    #[error("the cluster signs with this key; run `dfs-cli certs rotate` to replace it")]
+    #[error("the cluster signs with this key")]
     IssuerInUse,
     /// The cluster never certified this key, or its record was lost in a metadata recovery.
-    #[error(
-        "the cluster does not know this key; a user needs a new invitation, and a machine needs \
-         `dfs-cli certs renew --recovery-key FILE`"
-    )]
+    #[error("the cluster does not know this key")]
     UnknownKey,
     /// No host with this name has joined.
     #[error("the cluster does not know this host")]
@@ -241,9 +248,6 @@ pub enum JoinRefusal {
     #[error("{0} on this host is still in the cluster")]
     HostHasNode(NodeName),
     /// The host's record was lost in a recovery, and another host has taken its name.
-    #[error(
-        "another host has this name; change it in machine.toml, and run `dfs-cli certs renew \
-         --recovery-key FILE` again"
-    )]
+    #[error("another host has this name")]
     NameInUse,
 }

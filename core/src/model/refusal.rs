@@ -19,7 +19,6 @@ use crate::types::id::{Epoch, KeyId, NodeId, NodeName};
 use crate::types::name::NameBytes;
 use crate::types::position::LeaderTime;
 use crate::types::range::FileSpan;
-use crate::types::shell_command::ShellCommand;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -239,9 +238,7 @@ pub enum Refusal {
     #[error("this metadata node has metadata from before a recovery of the cluster")]
     Outdated,
     /// The metadata is an old copy: a storage node has seen committed changes that it lacks.
-    #[error(
-        "the metadata is an old copy that is missing committed changes; run `dfs-cli meta recover`"
-    )]
+    #[error("the metadata is an old copy that is missing committed changes")]
     RecoveryNeeded,
     /// The leader no longer has the rest of this backup of the metadata.
     #[error("the rest of this backup is no longer available; start a new one")]
@@ -279,10 +276,7 @@ pub enum Refusal {
     #[error("there is no such storage node")]
     UnknownNode,
     /// An operator removed this node. Its id is refused, whatever data its disk holds.
-    #[error(
-        "this node was removed from the cluster; to bring a storage node back, run `dfs-cli nodes \
-         activate`"
-    )]
+    #[error("this node was removed from the cluster")]
     NodeRemoved,
     /// Without this storage node, too few would remain for the default replication factor.
     #[error("{replication} copies need {replication} storage nodes, but only {left} would be left")]
@@ -304,10 +298,7 @@ pub enum Refusal {
         silent: Duration,
     },
     /// The storage node previously registered with a different data directory.
-    #[error(
-        "the node used a different disk before; mount that one, or if it is lost, run `dfs-cli \
-         disks replace NODE --keep-data` (without the service: --join)"
-    )]
+    #[error("the node used a different disk before")]
     OtherStore,
     /// The directory in which the path of a request starts was removed, or never existed.
     #[error("the directory no longer exists")]
@@ -433,10 +424,7 @@ pub enum Refusal {
         unsupported: UnsupportedLevel,
     },
     /// The request belongs to a release whose upgrade is not finalized.
-    #[error(
-        "this needs format level {needed}, but the cluster is at level {level}; see `dfs-cli \
-         upgrade status`"
-    )]
+    #[error("this needs format level {needed}, but the cluster is at level {level}")]
     LevelTooLow {
         /// The format level that the request needs.
         needed: FormatLevel,
@@ -466,11 +454,7 @@ pub enum Refusal {
     #[error("{0}")]
     HomeShared(Box<SharedHome>),
     /// The recovered metadata does not know the sender's key.
-    #[error(
-        "the cluster no longer recognises this key after its recovery; an administrator can run \
-         `{}`",
-        ShellCommand::dfs("certs admit").operand(.key.to_string())
-    )]
+    #[error("the cluster no longer recognises this key after its recovery")]
     KeyNotAdmitted {
         /// The key.
         key: KeyId,
@@ -489,10 +473,7 @@ pub enum Refusal {
         nodes: u32,
     },
     /// The removal of a host would revoke the key of the administrator who asks for it.
-    #[error(
-        "your own key was made on this host and would be revoked with it; use another \
-         administrator, which you can create with `dfs-cli certs admin`"
-    )]
+    #[error("your own key was made on this host and would be revoked with it")]
     OwnKeyOnHost,
     /// The key to be admitted was revoked, or its user was removed.
     #[error("the key {key} was revoked, or its user was removed")]

@@ -7,7 +7,6 @@ use crate::format::encoding;
 use crate::limit::{IDENTITY_BYTES_MAX, PROVIDER_BYTES_MAX, PROVIDERS_MAX};
 use crate::types::checksum::Digest;
 use crate::types::id::KeyId;
-use crate::types::shell_command::ShellCommand;
 use crate::types::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -230,12 +229,7 @@ pub enum SignOnRefusal {
     #[error("cannot use the provider: {0}")]
     Unreachable(String),
     /// Somebody else has, or had, the name or the home directory that a new user would get.
-    #[error(
-        "the name {user} is taken; an administrator can give you a user with `{}`",
-        ShellCommand::dfs("sign-on bind USER")
-            .option("--issuer", &.identity.issuer)
-            .option("--subject", &.identity.subject)
-    )]
+    #[error("the name {user} is taken")]
     NameTaken {
         /// The name.
         user: String,

@@ -276,8 +276,8 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 0,
         max: 1,
         relation: None,
-        about: "1 if large files are erasure coded; prefer `dfs-cli erasure on` and `off`, which \
-                run checks first",
+        about: "1 if large files are erasure coded; prefer the command for erasure coding, which \
+                runs checks first",
     },
     ClusterSetting {
         key: SettingKey::ErasureAfterMs,

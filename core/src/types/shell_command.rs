@@ -10,6 +10,9 @@ use std::fmt::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+/// The name of the command-line program. No other string in the product has it, except help texts.
+pub const PROGRAM: &str = "dfs-cli";
+
 /// A program and its arguments.
 ///
 /// Pass names and paths as they are, never as their displayed text, which contains escapes.
@@ -41,7 +44,12 @@ impl ShellCommand {
 
     /// Starts a `dfs-cli` command with fixed words, such as `nodes remove`.
     pub fn dfs(words: &'static str) -> ShellCommand {
-        ShellCommand::new("dfs-cli").words(words)
+        ShellCommand::new(PROGRAM).words(words)
+    }
+
+    /// Converts a literal argument of [`advice!`](crate::advice!).
+    pub fn advised(words: &'static str) -> ShellCommand {
+        if words.starts_with('-') { ShellCommand::new(words) } else { ShellCommand::dfs(words) }
     }
 
     /// Returns a lone option, for advice to add it to another command.
@@ -120,6 +128,12 @@ impl ShellCommand {
             None => next,
         }));
         self
+    }
+
+    /// Returns true if this is only a part of a command, and begins with an option.
+    #[must_use]
+    pub fn is_option(&self) -> bool {
+        matches!(self.arguments.first(), Some(Argument::Word(word)) if word.starts_with(b"-"))
     }
 
     /// Returns the program and its arguments in the order in which they are displayed.

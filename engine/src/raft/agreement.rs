@@ -7,6 +7,7 @@
 //! have made so far, and remembers its value after every [`CHECKPOINT_ENTRIES`] entries. The nodes
 //! compare these values when they introduce themselves to each other.
 
+use dfs_core::advice;
 use dfs_core::types::id::{NodeId, NodeName};
 use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +50,7 @@ impl KnownDigests {
             let name = NodeName::metadata(*outlier);
             tracing::error!(
                 name: "state_differs",
-                "{name} has diverged from the other metadata nodes; see `dfs-cli status`"
+                "{name} has diverged from the other metadata nodes; {}", advice!("see {}", "status")
             );
         }
     }

@@ -6,6 +6,7 @@ use super::state::RaftState;
 use super::types::{Applied, TypeConfig};
 use crate::audit::{self, AuditedChange};
 use crate::batcher::{BatchWaits, Batcher};
+use dfs_core::advice;
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::STATE_TIME_BEHIND_MAX_MS;
 use dfs_core::model::Signer;
@@ -253,7 +254,8 @@ impl LogWriter {
             return Ok(());
         }
 
-        tracing::error!("{witness} has seen newer metadata: {}", Refusal::RecoveryNeeded);
+        let advice = advice!("run {}", "meta recover");
+        tracing::error!("{witness} has seen newer metadata: {}; {advice}", Refusal::RecoveryNeeded);
         Err(Refusal::RecoveryNeeded)
     }
 }

@@ -9,6 +9,7 @@
 
 use crate::overload::slow_down;
 use dfs_client::{ClientError, TransferFailure};
+use dfs_client::{advice, explain_refusal};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::InvalidName;
 use dfs_core::wire::metadata::{BucketRefusal, SignOnRefusal, SnapshotRefusal};
@@ -108,7 +109,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         }
         // A bucket that has snapshots counts as not empty.
         Refusal::Snapshot(SnapshotRefusal::IsRoot) => s3_error!(BucketNotEmpty, "{refusal}"),
-        Refusal::SignOn(refusal) => of_sign_on(&refusal),
+        Refusal::SignOn(refusal) => of_sign_on(refusal),
         Refusal::UserDisabled { .. }
         | Refusal::UserPaused { .. }
         | Refusal::Snapshot(_)
@@ -152,7 +153,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         | Refusal::TooManyExtents { .. } => {
             s3_error!(InvalidRequest, "{refusal}")
         }
-        Refusal::LevelTooLow { .. } => s3_error!(NotImplemented, "{refusal}"),
+        Refusal::LevelTooLow { .. } => s3_error!(NotImplemented, "{}", explain_refusal(&refusal)),
         Refusal::Overloaded => slow_down(GatewayLimit::Leader),
         Refusal::TooManyUploads | Refusal::TrashFull | Refusal::DisksFullOfTrash { .. } => {
             s3_error!(SlowDown, "{refusal}")
@@ -170,14 +171,14 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         | Refusal::RecoveryNeeded
         | Refusal::Late { .. }
         | Refusal::KeyNotAdmitted { .. }
-        | Refusal::Revoked => unavailable(&refusal),
+        | Refusal::Revoked => unavailable(&explain_refusal(&refusal)),
         _ if refusal.is_retryable() && refusal != Refusal::Internal => unavailable(&refusal),
         _ => internal(&refusal),
     }
 }
 
 /// Converts the refusal of a provider's token into the codes of AWS STS.
-fn of_sign_on(refusal: &SignOnRefusal) -> S3Error {
+fn of_sign_on(refusal: SignOnRefusal) -> S3Error {
     let (code, status) = match refusal {
         SignOnRefusal::Expired => ("ExpiredTokenException", StatusCode::BAD_REQUEST),
         SignOnRefusal::Unreachable(_) => ("IDPCommunicationError", StatusCode::BAD_REQUEST),
@@ -186,7 +187,7 @@ fn of_sign_on(refusal: &SignOnRefusal) -> S3Error {
         | SignOnRefusal::Blocked => ("AccessDenied", StatusCode::FORBIDDEN),
         _ => ("InvalidIdentityToken", StatusCode::BAD_REQUEST),
     };
-    custom(code, status, refusal)
+    custom(code, status, explain_refusal(&Refusal::SignOn(refusal)))
 }
 
 /// Converts a refusal that concerns buckets, objects or access keys.
@@ -231,14 +232,14 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         }
     };
 
-    let advice = match refusal {
-        BucketRefusal::NoSuchBucket | BucketRefusal::NameTaken => {
-            "; if a directory has this name, an admin can make it a bucket with `dfs-cli s3 bucket \
-             adopt`"
-        }
-        _ => "",
+    let message = match refusal {
+        BucketRefusal::NoSuchBucket | BucketRefusal::NameTaken => advice!(
+            "{refusal}; if a directory has this name, an admin can make it a bucket with {}",
+            "s3 bucket adopt"
+        ),
+        _ => explain_refusal(&refusal.into()),
     };
-    S3Error::with_message(code, format!("{refusal}{advice}"))
+    S3Error::with_message(code, message.to_string())
 }
 
 /// Converts the error for an object key that is not a valid file name.

@@ -23,6 +23,7 @@ mod shape;
 mod stop;
 
 use crate::launcher::missing::Start;
+use dfs_client::explain_refusal;
 use dfs_machine::local::{Process, log_file};
 use dfs_machine::system::Linux;
 use dfs_machine::{Program, format};
@@ -347,7 +348,8 @@ impl Launcher {
         let removed =
             self.wait_until_ready(&client, vec![name], &starts, |_, failure| Err(failure)).await?;
         if !removed.is_empty() {
-            let message = format!("{name} is not in service: {}", Refusal::NodeRemoved);
+            let message =
+                format!("{name} is not in service: {}", explain_refusal(&Refusal::NodeRemoved));
             return Err(Failure::new(FailureKind::Other, message));
         }
 

@@ -5,6 +5,7 @@
 //! side reports its reason with one of the close codes below.
 
 use crate::endpoint::close_connection;
+use dfs_core::advice;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire;
@@ -28,10 +29,10 @@ pub enum CertificateFault {
     #[error("it was revoked")]
     Revoked,
     /// The certificate's issuer was revoked. The certificate can still be renewed.
-    #[error("its issuer was replaced, and it was not renewed; `dfs-cli certs renew` says why")]
+    #[error("its issuer was replaced, and it was not renewed; {}", advice!("{} says why", "certs renew"))]
     Superseded,
     /// The certificate belongs to a metadata node that was removed from the cluster.
-    #[error("its node was removed from the cluster; `dfs-cli meta add` adds it back")]
+    #[error("its node was removed from the cluster; {}", advice!("{} adds it back", "meta add"))]
     Removed,
     /// The role in the certificate does not allow this use: a client's certificate cannot be used
     /// by a server.

@@ -202,8 +202,7 @@ impl fmt::Display for MemberFault {
                 f.write_str("responds but is not storing log entries; see its log")
             }
             MemberFault::HasLostEntries => f.write_str(
-                "has committed changes that the leader is missing, and may hold the only copy; \
-                 keep its data directory and see `dfs-cli meta recover --help`",
+                "has committed changes that the leader is missing, and may hold the only copy",
             ),
             MemberFault::RunsTwice(address) => {
                 write!(f, "is running twice; stop the process at {address}, which has no vote")

@@ -184,7 +184,7 @@ impl FileSystem {
                 let parent = self.inode(directory).await?;
 
                 // During a series of file creations, prefetch the free space at the same time.
-                let creation = parent.state.lock().space.take_creation_run();
+                let creation = parent.state.lock().edit().take_creation_run();
                 let prefetch = self.volume.writing.space.prepare_creation(&parent, creation);
                 let inode =
                     self.volume.names.look_up(&parent, name, self.caller.thread, prefetch).await?;
@@ -233,15 +233,15 @@ impl FileSystem {
     }
 
     async fn current_attributes(&self, inode: &Arc<Inode>) -> Result<Attributes, Errno> {
-        let request = inode.state.lock().kernel.begin_request();
+        let request = inode.state.lock().kernel().begin_request();
         if self.volume.names.needs_current_attributes(inode) {
-            inode.state.lock().freshness.require_refresh_after(Instant::now());
+            inode.state.lock().require_refresh_after(Instant::now());
         }
         self.root.update(inode).await?;
         self.volume.kernel.drop_unnoticed_stale_pages(inode).await;
 
         drop(request);
-        inode.state.lock().kernel.handle_asked(self.caller.thread, Instant::now());
+        inode.state.lock().handle_asked(self.caller.thread, Instant::now());
         let mut attributes = self.volume.names.attributes(inode);
         if self.root.is_unconfirmed(attributes.number) {
             attributes.valid = Duration::ZERO;
@@ -272,7 +272,7 @@ impl FileSystem {
 
         // Only a direct read relies on the new size. Any other read meets the error itself.
         let result = self.volume.reading.announce_growth(&inode, attributes.size).await;
-        if inode.state.lock().handles.has_direct_reader() {
+        if inode.state.lock().handles().has_direct_reader() {
             result?;
         }
         Ok(attributes)
@@ -682,7 +682,7 @@ impl FileSystem {
             owner,
         );
         let file = self.create_file(&directory, name, attributes, flags).await?;
-        file.inode.state.lock().completion.begin(file.writer);
+        file.inode.state.lock().edit().begin_file(file.writer);
         let creator = Caller { user: owner.user, group: owner.group, ..self.caller };
         self.volume.names.record_opener(&file.inode, creator, flags | libc::O_CREAT);
 
@@ -740,7 +740,7 @@ impl FileSystem {
             .writing
             .create_nameless(&parent, attributes, flags, self.subqueue())
             .await?;
-        file.inode.state.lock().completion.begin(file.writer);
+        file.inode.state.lock().edit().begin_file(file.writer);
         Ok((
             self.volume.names.entry(&file.inode),
             self.volume.kernel.register_handle(file, self.caller),

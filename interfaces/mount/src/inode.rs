@@ -18,8 +18,8 @@ pub use write_lock::{UploadStream, WriteLock};
 
 use crate::interface::InodeNumber;
 use crate::limit::{INODE_OVERHEAD_BYTES, NAME_OVERHEAD_BYTES};
-use crate::state::{Access, InodeState};
-use dfs_client::{InodeId, SessionId};
+use crate::state::{Access, InodeState, SpaceEstimate};
+use dfs_client::{InodeId, SessionId, SubqueueId};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ impl Inode {
         // Each name is held in several places, so allow for four copies of it.
         INODE_OVERHEAD_BYTES
             + name_count * (NAME_OVERHEAD_BYTES + 4 * name_bytes)
-            + state.attributes.extended_memory_bytes()
+            + state.extended_memory_bytes()
     }
 
     /// Records that the mount drops this inode, although the kernel may keep it.
@@ -103,7 +103,7 @@ impl Inode {
 
     /// Returns true if the file has a handle.
     pub fn is_open(&self) -> bool {
-        self.state.lock().handles.is_open()
+        self.state.lock().handles().is_open()
     }
 
     /// Returns true if the file exists only in this mount so far.
@@ -134,7 +134,7 @@ impl Inode {
 
     /// Returns true if this is an implied directory that vanished when its last file was removed.
     pub fn is_vanished_directory(&self) -> bool {
-        self.state.lock().links.is_vanished_directory()
+        self.state.lock().links().is_vanished_directory()
     }
 
     /// Returns true if the file has changes that are not stored.
@@ -144,22 +144,41 @@ impl Inode {
 
     /// Returns true if a failed write-back must be repeated unchanged before any new change.
     pub fn has_unfinished_commit(&self) -> bool {
-        self.state.lock().pending.has_unfinished_commit()
+        self.state.lock().pending().has_unfinished_commit()
     }
 
     /// Returns the error of the last write-back if its changes wait for a retry.
     pub fn store_error(&self) -> Option<Errno> {
-        self.state.lock().pending.store_error()
+        self.state.lock().pending().store_error()
     }
 
     /// Returns the session under whose locks the pending changes were made, if any.
     pub fn pending_session(&self) -> Option<SessionId> {
-        self.state.lock().pending.session()
+        self.state.lock().pending().session()
     }
 
     /// Returns how often the file has lost changes.
     pub fn loss_count(&self) -> u32 {
-        self.state.lock().losses.count()
+        self.state.lock().loss_count()
+    }
+
+    pub fn has_writers(&self) -> bool {
+        self.state.lock().handles().has_writers()
+    }
+
+    /// Returns the subqueue in which the pending changes are stored.
+    pub fn subqueue(&self) -> SubqueueId {
+        self.state.lock().subqueue()
+    }
+
+    /// Returns the last known free space, even if it has expired.
+    pub fn space_estimate(&self) -> Option<SpaceEstimate> {
+        self.state.lock().space().estimate()
+    }
+
+    /// Lets the next writes rely on `estimate`.
+    pub fn adopt_estimate(&self, estimate: SpaceEstimate) {
+        self.state.lock().edit().adopt_estimate(estimate);
     }
 }
 

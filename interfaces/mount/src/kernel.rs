@@ -132,14 +132,14 @@ impl Kernel {
             self.mark_unverified(file.inode.id);
         }
 
-        let keeps_cache = file.inode.state.lock().kernel.can_keep_pages();
+        let keeps_cache = file.inode.state.lock().kernel().can_keep_pages();
         Opened { keeps_cache, is_direct: file.is_direct, handle: self.files.insert(file) }
     }
 
     /// Drops the handle of `file`.
     pub fn remove_handle(&self, handle: HandleNumber, file: &OpenFile) {
         self.files.remove(handle);
-        if !file.inode.state.lock().handles.has_several() {
+        if !file.inode.state.lock().handles().has_several() {
             self.unverified_files.lock().remove(file.inode.id);
         }
     }

@@ -86,12 +86,12 @@ impl Reading {
 
         // An invalidation would void the replies to other threads. If they use the file, leave its
         // outdated pages to the kernel, which drops them when this `open` returns.
-        if !inode.state.lock().kernel.is_contended(Instant::now()) {
+        if !inode.state.lock().kernel().is_contended(Instant::now()) {
             self.kernel.drop_outdated_cache(inode).await;
         }
         if flags & O_TRUNC != 0 {
             let lock = self.writing.losses.lock_inode(inode).await;
-            inode.state.lock().completion.begin(file.writer);
+            inode.state.lock().edit().begin_file(file.writer);
             self.writing.deferred.assign_subqueue(inode, file.subqueue);
             self.writing.truncate(inode, lock, 0, AttributeChange::default(), author).await?;
         }

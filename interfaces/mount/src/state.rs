@@ -1,13 +1,13 @@
 //! The cached state of one file or directory, and the rules for applying the cluster's replies to
 //! it.
 //!
-//! [`InodeState`] consists of parts with one job each. A part's fields are private to its file, and
-//! whatever concerns only one part is a method of that part. One mutex guards all parts, so each
-//! event is atomic. The rules that span several parts are grouped by their cause:
+//! [`InodeState`] consists of parts with one job each. A part's fields are private to its file.
+//! Other modules can read some parts, but change them only through the types below. One mutex
+//! guards all parts, so each event is atomic. The rules are grouped by their cause:
 //!
 //! | type | has the rules for |
 //! |---|---|
-//! | [`InodeState`] | replies to lookups, and changes of names and handles |
+//! | [`InodeState`] | replies to lookups, changes of names and handles, and what the kernel has cached |
 //! | [`Shown`](view::Shown) | what programs and the kernel see: the stored state with the pending changes |
 //! | [`Editor`](view::Editor) | the calls that add to the pending changes |
 //! | [`CommitPlanner`](view::CommitPlanner) | whether and how the pending changes can be stored |
@@ -89,19 +89,19 @@ pub struct InodeState {
     /// False if the cluster has refused the id of this new file.
     is_id_reserved: bool,
     lifecycle: Lifecycle,
-    pub attributes: CachedAttributes,
-    pub links: Links,
+    attributes: CachedAttributes,
+    links: Links,
     access: Access,
-    pub freshness: Freshness,
-    pub handles: HandleCounts,
-    pub pending: PendingChanges,
-    pub completion: Completion,
+    freshness: Freshness,
+    handles: HandleCounts,
+    pending: PendingChanges,
+    completion: Completion,
     write_back: WriteBackState,
-    pub deferral: Deferral,
-    pub losses: LossRecord,
-    pub space: InodeSpace,
-    pub kernel: KernelView,
-    pub substitution: Substitution,
+    deferral: Deferral,
+    losses: LossRecord,
+    space: InodeSpace,
+    kernel: KernelView,
+    substitution: Substitution,
 }
 
 impl InodeState {
@@ -154,7 +154,7 @@ impl InodeState {
             && info.commit.is_provisional()
         {
             state.adopt_attributes(info);
-            state.freshness.expire(asked_at);
+            state.expire(asked_at);
         }
         state
     }
@@ -180,6 +180,30 @@ impl InodeState {
 
     pub fn lifecycle(&self) -> &Lifecycle {
         &self.lifecycle
+    }
+
+    pub fn links(&self) -> &Links {
+        &self.links
+    }
+
+    pub fn handles(&self) -> &HandleCounts {
+        &self.handles
+    }
+
+    pub fn pending(&self) -> &PendingChanges {
+        &self.pending
+    }
+
+    pub fn completion(&self) -> &Completion {
+        &self.completion
+    }
+
+    pub fn space(&self) -> &InodeSpace {
+        &self.space
+    }
+
+    pub fn kernel(&self) -> &KernelView {
+        &self.kernel
     }
 
     pub fn is_directory(&self) -> bool {
@@ -242,7 +266,7 @@ impl InodeState {
         let is_about_this_file = match self.lifecycle.naming() {
             Naming::Cluster => match entry {
                 Some(ListEntry::File(info)) => !self.is_superseded(info),
-                _ => self.deferral.provisional_bytes().is_none(),
+                _ => self.provisional_bytes().is_none(),
             },
             Naming::Pending(_) => false,
             // The cluster may have the file after all: a commit that reported failure may have
@@ -261,7 +285,7 @@ impl InodeState {
 
         self.freshness.handle_reply(asked_at);
         if matches!(entry, ListEntry::File(info) if self.attributes.is_older_than(info.changed)) {
-            self.kernel.handle_remote_change(asked_at);
+            self.handle_remote_change(asked_at);
         }
 
         let cached_times = self.attributes.times();
@@ -287,12 +311,12 @@ impl InodeState {
 
         // Do not apply the reply if a concurrent lookup has already cached a later state.
         if self.attributes.has_changed_after(change_time) {
-            self.freshness.expire(now);
+            self.expire(now);
         } else {
             let revision = self.file().map(|file| file.info.revision());
             self.adopt_entry(entry);
             if self.file().map(|file| file.info.revision()) != revision {
-                self.kernel.handle_remote_change(now);
+                self.handle_remote_change(now);
             }
             self.freshness.handle_own_change(now);
         }
@@ -351,7 +375,7 @@ impl InodeState {
         }
 
         self.lifecycle.handle_content(content);
-        self.kernel.outdate_pages();
+        self.outdate_pages();
     }
 
     /// Adopts a file's state after its extents were merged or it was finished, which leaves its

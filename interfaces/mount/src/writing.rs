@@ -140,11 +140,7 @@ impl Writing {
         };
 
         // A default access control list overrides the umask: acl(5).
-        let umask = if directory.state.lock().attributes.has_extended(DEFAULT_ACL) {
-            0
-        } else {
-            caller.umask
-        };
+        let umask = if directory.state.lock().has_extended(DEFAULT_ACL) { 0 } else { caller.umask };
         let mode = Some((mode & !umask).into());
 
         // In a personal (single-user) mount, the cluster chooses the owner, as it does for

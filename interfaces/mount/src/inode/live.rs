@@ -107,9 +107,9 @@ impl LiveInodes {
     pub fn parent_of(&self, directory: &Inode) -> InodeId {
         let state = directory.state.lock();
         // In a snapshot, the parent is identified by its revision.
-        match state.links.past_parent() {
+        match state.links().past_parent() {
             Some(revision) => self.numbering.id(revision),
-            None => state.links.parent(),
+            None => state.links().parent(),
         }
     }
 
@@ -307,7 +307,7 @@ impl LiveInodes {
 
             // Forget the name if it is gone, or now refers to another inode.
             if entry.map(|entry| self.id_of(entry)) != Some(cached_inode.id) {
-                cached_inode.state.lock().freshness.expire(asked_at);
+                cached_inode.state.lock().expire(asked_at);
                 self.names.lock().retire(name);
             }
         }

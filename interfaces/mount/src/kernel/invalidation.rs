@@ -15,8 +15,8 @@ impl Kernel {
         let mut cached_numbers = Vec::new();
         for inode in inodes {
             let mut state = inode.state.lock();
-            state.freshness.doubt(now);
-            if state.kernel.revoke_attributes() {
+            state.doubt(now);
+            if state.revoke_attributes() {
                 cached_numbers.push(inode.number());
             }
         }
@@ -47,7 +47,7 @@ impl Kernel {
 
     /// Returns true if a stalled thread may still give the kernel outdated attributes of a file.
     pub fn may_get_old_reply(&self, inode: &Inode) -> bool {
-        let may_be_outdated = inode.state.lock().kernel.may_have_outdated_replies();
+        let may_be_outdated = inode.state.lock().kernel().may_have_outdated_replies();
         may_be_outdated && self.unhandled_replies.lock().may_contain(inode.id)
     }
 
@@ -56,9 +56,9 @@ impl Kernel {
     /// That voids the reply for `thread` too, so its `stat` asks again.
     pub async fn fence_old_replies(&self, inode: &Inode, thread: u32) {
         let has_old_reply = self.may_get_old_reply(inode);
-        inode.state.lock().kernel.restore_replies(has_old_reply);
+        inode.state.lock().restore_replies(has_old_reply);
 
-        let is_needed = || inode.state.lock().kernel.begin_fence(thread, Instant::now());
+        let is_needed = || inode.state.lock().begin_fence(thread, Instant::now());
         let Some(kernel) = self.cache.get().filter(|_| is_needed()).cloned() else { return };
 
         // Concurrent lookups share one invalidation. A second could void their next requests.
@@ -66,7 +66,7 @@ impl Kernel {
         if is_needed() {
             let number = inode.number();
             let _ = self.context.world.scope.blocking(move || kernel.drop_attributes(number)).await;
-            inode.state.lock().kernel.finish_fence();
+            inode.state.lock().finish_fence();
         }
     }
 
@@ -76,17 +76,17 @@ impl Kernel {
     pub async fn drop_outdated_cache(&self, inode: &Inode) {
         // Each change of content starts a new generation. Note the current one before blocking, so
         // that a change during the invalidation is not marked as handled.
-        let Some(generation) = inode.state.lock().kernel.missed_generation() else { return };
+        let Some(generation) = inode.state.lock().kernel().missed_generation() else { return };
         let Some(kernel) = self.cache.get().cloned() else { return };
 
         let number = inode.number();
         let _ = self.context.world.scope.blocking(move || kernel.drop_content(number)).await;
-        inode.state.lock().kernel.handle_pages_dropped(generation);
+        inode.state.lock().handle_pages_dropped(generation);
     }
 
     /// Makes the kernel write back a file's dirty pages, and drop all of them.
     pub async fn drop_cache(&self, inode: &Inode) {
-        inode.state.lock().kernel.outdate_pages();
+        inode.state.lock().outdate_pages();
         self.drop_outdated_cache(inode).await;
     }
 
@@ -113,7 +113,7 @@ impl Kernel {
     /// Drops outdated pages after a change through `file`, if any handle may use the cache.
     pub async fn update_cache(&self, file: &OpenFile) {
         // A direct handle bypasses the page cache, but the file's other handles may not.
-        if !file.is_direct || file.inode.state.lock().handles.has_several() {
+        if !file.is_direct || file.inode.state.lock().handles().has_several() {
             self.drop_outdated_cache(&file.inode).await;
         }
     }
@@ -126,7 +126,7 @@ impl Kernel {
         for file in self.open_files().iter().filter(|file| !file.is_direct) {
             // A flag is returned only if the file needs a job. It stays set while the job runs,
             // which prevents a second one.
-            if let Some(flag) = file.inode.state.lock().kernel.poll_drop_job(Instant::now()) {
+            if let Some(flag) = file.inode.state.lock().poll_drop_job(Instant::now()) {
                 let inode = Arc::clone(&file.inode);
                 jobs.add(flag.set_during(async move { self.drop_outdated_cache(&inode).await }));
             }

@@ -65,14 +65,14 @@ impl OpenFile {
         OpenFile {
             inode: Arc::clone(inode),
             is_writer,
-            writer: state.completion.add_writer(),
+            writer: state.edit().add_writer(),
             can_map: flags & O_ACCMODE == O_RDWR,
             is_direct,
             is_mapped: false.into(),
             has_loss_under_lock: false.into(),
             opener: 0,
             subqueue,
-            losses: state.losses.count(),
+            losses: state.loss_count(),
             history,
             has_lost_revision: false.into(),
             read_ahead: Default::default(),
@@ -109,7 +109,7 @@ impl OpenFile {
     /// A program must not read old bytes in place of the ones that it wrote.
     pub fn check_readable(&self) -> Result<(), Errno> {
         let state = self.inode.state.lock();
-        if state.links.is_gone() || state.has_obsolete_revision() {
+        if state.links().is_gone() || state.has_obsolete_revision() {
             return Err(Errno::STALE);
         }
         drop(state);
@@ -145,7 +145,7 @@ impl OpenFile {
 impl Drop for OpenFile {
     fn drop(&mut self) {
         let mut state = self.inode.state.lock();
-        state.completion.remove_writer(self.writer);
+        state.edit().remove_writer(self.writer);
         state.handle_released(self.is_writer, Instant::now());
     }
 }

@@ -94,7 +94,7 @@ impl Locks {
         }
 
         // The next holder truncates or removes the index, which may be the first sign of the loss.
-        let lost_size = || file.inode.state.lock().handles.lost_index_size();
+        let lost_size = || file.inode.state.lock().handles().lost_index_size();
         let is_wal_index = self
             .claims
             .find(file.inode.cluster_id())
@@ -120,7 +120,7 @@ impl Locks {
 
         if is_wal_index && let Some(log) = self.log_of(file.inode()) {
             let mut state = log.state.lock();
-            state.losses.record(Errno::IO);
+            state.record_loss(Errno::IO);
             state.handle_lost_lock(false);
             drop(state);
             inodes.push(log);

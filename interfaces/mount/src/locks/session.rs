@@ -232,7 +232,7 @@ impl Locks {
         let history = self.context.client.history();
         if *self.checked_history.lock() != history {
             for inode in files.values() {
-                inode.state.lock().freshness.expire(Instant::now());
+                inode.state.lock().expire(Instant::now());
             }
             for inode in files.values() {
                 // Ignore errors: the file stays expired, so the next `stat` or `open` asks

@@ -43,7 +43,7 @@ impl CachedInode {
     fn can_drop(&self) -> bool {
         let is_used =
             Arc::strong_count(&self.inode) > 1 || self.inode.number() == InodeNumber::ROOT;
-        !is_used && self.inode.state.lock().links.removals() == 0
+        !is_used && self.inode.state.lock().links().removals() == 0
     }
 }
 

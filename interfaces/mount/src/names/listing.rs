@@ -147,13 +147,13 @@ impl Listings {
     ) -> Result<HandleNumber, Errno> {
         let mut inode = self.names.inode(number, caller).await?;
 
-        let has_name = number != InodeNumber::ROOT && !inode.state.lock().links.is_nameless();
+        let has_name = number != InodeNumber::ROOT && !inode.state.lock().links().is_nameless();
         if has_name {
             self.names.refresh(&inode).await?;
             inode = self.names.follow(inode, caller).await?;
 
             let state = inode.state.lock();
-            if state.links.is_gone() && !state.links.is_vanished_directory() {
+            if state.links().is_gone() && !state.links().is_vanished_directory() {
                 return Err(Errno::STALE);
             }
         }
@@ -414,7 +414,7 @@ impl Listings {
                 {
                     kernel_lease = Some(granted);
                     name_valid = granted.validity;
-                    state.kernel.handle_kernel_lease(now);
+                    state.handle_kernel_lease(now);
                     self.names.live.cached_names.lock().insert(inode.id, entry_name.clone(), now);
                 }
             }

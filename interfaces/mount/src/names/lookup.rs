@@ -62,7 +62,7 @@ impl Names {
         inode: Arc<Inode>,
         caller: Caller,
     ) -> Result<Arc<Inode>, Errno> {
-        let Some(name) = inode.state.lock().links.implied_name() else { return Ok(inode) };
+        let Some(name) = inode.state.lock().links().implied_name() else { return Ok(inode) };
         if inode.state.lock().may_have_disappeared(Instant::now()) {
             self.refresh(&inode).await?;
         }
@@ -72,7 +72,7 @@ impl Names {
 
         // Look up the directory's name again in its parent, which may have been recreated too.
         let parent = Box::pin(self.follow(self.load(name.directory).await?, caller)).await?;
-        if parent.state.lock().links.is_gone() {
+        if parent.state.lock().links().is_gone() {
             return Ok(inode);
         }
 
@@ -141,7 +141,7 @@ impl Names {
         let can_restart = self.thread(thread).handle_open(inode.id);
         let is_in_doubt = self.context.settings.is_personal
             && flags & libc::O_TRUNC == 0
-            && inode.state.lock().kernel.is_contended(Instant::now());
+            && inode.state.lock().kernel().is_contended(Instant::now());
 
         match thread {
             0 => Ok(!is_in_doubt),
@@ -166,10 +166,10 @@ impl Names {
 
         // The kernel may prefer the reply to a later request, so that must not be older.
         let now = Instant::now();
-        if state.kernel.is_contended(now) {
-            state.freshness.require_refresh_after(now);
+        if state.kernel().is_contended(now) {
+            state.require_refresh_after(now);
         }
-        Some(state.kernel.begin_request())
+        Some(state.kernel().begin_request())
     }
 
     /// Looks up a name among the new files, under a lease, or in the cluster.
@@ -217,7 +217,7 @@ impl Names {
         // directories, and would fail the lookup (`__d_unalias` in `fs/dcache.c`).
         if let Some(ListEntry::Directory(info)) = &reply.entry
             && let Some(directory) = self.live.get(info.inode)
-            && directory.state.lock().links.parent() != info.parent
+            && directory.state.lock().links().parent() != info.parent
         {
             drop(self.moves.lock().await);
         }
@@ -432,7 +432,7 @@ impl Names {
         let asked_at = Instant::now();
 
         // Each direct read comes here, so it must not depend on the lease of a busy directory.
-        let reply = if inode.state.lock().handles.has_direct_reader() {
+        let reply = if inode.state.lock().handles().has_direct_reader() {
             self.context.leases.find_alone(id).await.map_err(errno)?
         } else {
             self.request_inode(id).await?

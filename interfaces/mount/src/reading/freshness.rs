@@ -68,7 +68,7 @@ impl Reading {
         self.kernel.drop_unnoticed_stale_pages(inode).await;
 
         self.kernel.fence_old_replies(inode, thread).await;
-        inode.state.lock().kernel.handle_asked(thread, Instant::now());
+        inode.state.lock().handle_asked(thread, Instant::now());
         Ok(())
     }
 
@@ -79,7 +79,7 @@ impl Reading {
             return;
         }
 
-        if inode.state.lock().handles.add_direct_reader() {
+        if inode.state.lock().add_direct_reader() {
             self.kernel.expire_attributes(std::slice::from_ref(inode)).await;
         }
     }
@@ -107,7 +107,7 @@ impl Reading {
         }
 
         // Fail only once, so that an unreadable end does not block the rest of the file.
-        inode.state.lock().handles.handle_kernel_size(size);
+        inode.state.lock().handle_kernel_size(size);
         last_byte.map(drop)
     }
 
@@ -174,11 +174,11 @@ impl Reading {
 
         // Mappings never check attributes, so also drop the cached pages of the files that have
         // changed.
-        files.retain(|inode| inode.state.lock().kernel.has_read());
+        files.retain(|inode| inode.state.lock().kernel().has_read());
         let unchanged_ids = self.find_unchanged(&files).await.unwrap_or_default();
         files.retain(|inode| {
             let state = inode.state.lock();
-            !unchanged_ids.contains(&state.id()) || state.kernel.has_outdated_pages()
+            !unchanged_ids.contains(&state.id()) || state.kernel().has_outdated_pages()
         });
 
         for inodes in files.chunks(UPDATED_FILES_MAX) {
@@ -202,7 +202,7 @@ impl Reading {
             let mut files = self.kernel.shared_open_files(|_| true);
             files.retain(|inode| {
                 let state = inode.state.lock();
-                state.kernel.has_read() && state.file().is_some()
+                state.kernel().has_read() && state.file().is_some()
             });
 
             let Some(unchanged_ids) = self.find_unchanged(&files).await else { continue };
@@ -275,8 +275,9 @@ impl Reading {
             return;
         }
 
-        files
-            .retain(|inode| !inode.id.is_in_snapshots() && !inode.state.lock().links.is_nameless());
+        files.retain(|inode| {
+            !inode.id.is_in_snapshots() && !inode.state.lock().links().is_nameless()
+        });
         files.truncate(REGAINED_LEASES_MAX);
         for inodes in files.chunks(UPDATED_FILES_MAX) {
             join_all(inodes.iter().map(|inode| self.context.leases.find(inode.cluster_id()))).await;

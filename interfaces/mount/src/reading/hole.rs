@@ -35,7 +35,7 @@ impl Reading {
 
         // The skipped hole may contain dirty mapped pages that the mount has not received yet.
         let hole = FileSpan::from(offset..next_offset.unwrap_or(size));
-        let may_be_mapped = hole.length > 0 && file.inode.state.lock().handles.has_writers();
+        let may_be_mapped = hole.length > 0 && file.inode.has_writers();
         if !may_be_mapped {
             return next_offset.ok_or(Errno::NXIO);
         }

@@ -35,7 +35,7 @@ impl Reading {
     pub async fn read(&self, file: &OpenFile, span: FileSpan) -> Result<Bytes, Errno> {
         let is_expired = {
             let mut state = file.inode.state.lock();
-            state.kernel.handle_read();
+            state.handle_read();
             state.is_expired()
         };
 
@@ -60,7 +60,7 @@ impl Reading {
         }
 
         // The cached revision was overwritten long ago, or was lost in a cluster recovery.
-        file.inode.state.lock().freshness.expire(Instant::now());
+        file.inode.state.lock().expire(Instant::now());
         self.confirm(&file.inode).await?;
 
         read().await
@@ -258,7 +258,7 @@ impl Reading {
         if inode.state.lock().has_obsolete_revision() {
             self.names.refresh(inode).await?;
         }
-        if let Some(target) = inode.state.lock().deferral.provisional_bytes() {
+        if let Some(target) = inode.state.lock().provisional_bytes() {
             return Ok(target.clone());
         }
 

@@ -71,29 +71,8 @@ impl CachedAttributes {
         }
     }
 
-    pub fn is_regular(&self) -> bool {
-        self.stored.file_type == FileType::Regular
-    }
-
     pub(super) fn extended(&self) -> &ExtendedAttributes {
         &self.extended
-    }
-
-    /// Returns the estimated memory of the extended attributes.
-    pub fn extended_memory_bytes(&self) -> usize {
-        2 * self.extended.bytes() + EXTENDED_OVERHEAD_BYTES * self.extended.0.len()
-    }
-
-    pub fn has_extended(&self, name: &str) -> bool {
-        self.extended.0.contains_key(name)
-    }
-
-    /// Returns the ctime that `fstat` has shown, which the next commit should store.
-    ///
-    /// Returns `None` if it is so old that an incremental backup could miss the change.
-    pub fn recent_change_time(&self, now: FileTime) -> Option<FileTime> {
-        let time = self.touched?;
-        (now.0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64).then_some(time)
     }
 
     /// Returns true if the stored ctime is later than `time`.
@@ -214,6 +193,28 @@ impl InodeState {
             // derives the stored one from it.
             self.attributes.stored.mode = self.shown().mode();
         }
+    }
+
+    pub fn is_regular(&self) -> bool {
+        self.attributes.stored.file_type == FileType::Regular
+    }
+
+    /// Returns the estimated memory of the extended attributes.
+    pub fn extended_memory_bytes(&self) -> usize {
+        2 * self.attributes.extended.bytes()
+            + EXTENDED_OVERHEAD_BYTES * self.attributes.extended.0.len()
+    }
+
+    pub fn has_extended(&self, name: &str) -> bool {
+        self.attributes.extended.0.contains_key(name)
+    }
+
+    /// Returns the ctime that `fstat` has shown, which the next commit should store.
+    ///
+    /// Returns `None` if it is so old that an incremental backup could miss the change.
+    pub fn recent_change_time(&self, now: FileTime) -> Option<FileTime> {
+        let time = self.attributes.touched?;
+        (now.0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64).then_some(time)
     }
 }
 
@@ -344,7 +345,7 @@ impl CommitPlanner<'_> {
             self.lifecycle.is_local() || change.modified.is_some() || sets_id
         } else {
             // A new mode also changes the access control list, and only the cluster can apply that.
-            let changes_acl = change.mode.is_some() && self.attributes.has_extended(ACCESS_ACL);
+            let changes_acl = change.mode.is_some() && self.has_extended(ACCESS_ACL);
             self.pending.has_unfinished_commit() || changes_acl
         }
     }
@@ -399,7 +400,7 @@ impl CommitTracker<'_> {
     pub fn handle_lost_entry(&mut self, now: Instant) {
         self.attributes.clear_touch();
         self.freshness.handle_entry_change(now);
-        self.freshness.expire(now);
+        self.expire(now);
     }
 
     /// Updates this directory's times after this mount changed an entry in the cluster.
@@ -418,7 +419,7 @@ impl CommitTracker<'_> {
             }
             Some(_) if is_shown => {}
             // The directory's new times are unknown, so they must be fetched again.
-            _ => self.freshness.expire(now),
+            _ => self.expire(now),
         }
     }
 }

@@ -41,23 +41,6 @@ pub struct Completion {
 }
 
 impl Completion {
-    /// Returns an id for a new handle.
-    pub fn add_writer(&mut self) -> WriterId {
-        self.last_writer.0 += 1;
-        self.last_writer
-    }
-
-    /// Forgets a handle that is gone.
-    pub fn remove_writer(&mut self, writer: WriterId) {
-        self.producers.remove(&writer);
-    }
-
-    /// Records that a handle creates or truncates the file.
-    pub fn begin(&mut self, writer: WriterId) {
-        self.producers.insert(writer, ProducerState::Active);
-        self.goal = CompletionGoal::Keep;
-    }
-
     /// Returns true if closing this handle can finish the file.
     pub fn is_producing(&self, writer: WriterId) -> bool {
         self.producers.get(&writer) == Some(&ProducerState::Active)
@@ -121,14 +104,14 @@ impl Editor<'_> {
     pub fn continue_file(&mut self, writer: WriterId) {
         let is_abandoned = self.plan().is_unfinished() && !self.completion.has_producer();
         if is_abandoned || self.completion.producers.contains_key(&writer) {
-            self.completion.begin(writer);
+            self.begin_file(writer);
         }
     }
 
     /// Records that a handle is about to set the file's size. The caller holds the write lock.
     pub fn resize_file(&mut self, writer: WriterId, size: u64) {
         if size == 0 || size < self.size() {
-            self.completion.begin(writer);
+            self.begin_file(writer);
         } else {
             self.continue_file(writer);
         }
@@ -177,6 +160,23 @@ impl Editor<'_> {
             && !self.links.is_gone();
         self.completion.goal =
             if needs_commit && can_commit { CompletionGoal::Finish } else { CompletionGoal::Keep };
+    }
+
+    /// Returns an id for a new handle.
+    pub fn add_writer(&mut self) -> WriterId {
+        self.completion.last_writer.0 += 1;
+        self.completion.last_writer
+    }
+
+    /// Forgets a handle that is gone.
+    pub fn remove_writer(&mut self, writer: WriterId) {
+        self.completion.producers.remove(&writer);
+    }
+
+    /// Records that a handle creates or truncates the file.
+    pub fn begin_file(&mut self, writer: WriterId) {
+        self.completion.producers.insert(writer, ProducerState::Active);
+        self.completion.goal = CompletionGoal::Keep;
     }
 }
 

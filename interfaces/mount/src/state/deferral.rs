@@ -39,36 +39,6 @@ struct ProvisionalContent {
 impl Deferral {
     pub(super) const NONE: Deferral =
         Deferral { subqueue: SubqueueId(0), queued_count: 0, content: None, created_at: None };
-
-    /// Returns the subqueue in which the pending changes are stored.
-    pub fn subqueue(&self) -> SubqueueId {
-        self.subqueue
-    }
-
-    pub fn set_subqueue(&mut self, subqueue: SubqueueId) {
-        self.subqueue = subqueue;
-    }
-
-    /// Returns the bytes of the file's provisional revision, if it has one.
-    pub fn provisional_bytes(&self) -> Option<&Bytes> {
-        self.content.as_ref().map(|content| &content.bytes)
-    }
-
-    pub fn set_created_at(&mut self, time: Option<Instant>) {
-        self.created_at = time;
-    }
-
-    /// Returns true for as long as a deferred creation of the file would have stayed in the queue.
-    ///
-    /// So its data and attributes share one commit, even if the creation itself had to wait.
-    pub fn is_just_created(&self, now: Instant) -> bool {
-        self.created_at.is_some_and(|time| now < time + CREATION_DELAY)
-    }
-
-    /// Counts a deferred change that affects this inode.
-    pub fn handle_queued(&mut self) {
-        self.queued_count += 1;
-    }
 }
 
 /// A commit with a file's whole content, or one without content that only finishes the file.
@@ -101,6 +71,36 @@ impl InodeState {
         has_old_revision
             || (self.deferral.queued_count > 0 && self.attributes.has_changed_after(info.changed))
     }
+
+    /// Returns the subqueue in which the pending changes are stored.
+    pub fn subqueue(&self) -> SubqueueId {
+        self.deferral.subqueue
+    }
+
+    pub fn set_subqueue(&mut self, subqueue: SubqueueId) {
+        self.deferral.subqueue = subqueue;
+    }
+
+    /// Returns the bytes of the file's provisional revision, if it has one.
+    pub fn provisional_bytes(&self) -> Option<&Bytes> {
+        self.deferral.content.as_ref().map(|content| &content.bytes)
+    }
+
+    pub fn set_created_at(&mut self, time: Option<Instant>) {
+        self.deferral.created_at = time;
+    }
+
+    /// Returns true for as long as a deferred creation of the file would have stayed in the queue.
+    ///
+    /// So its data and attributes share one commit, even if the creation itself had to wait.
+    pub fn is_just_created(&self, now: Instant) -> bool {
+        self.deferral.created_at.is_some_and(|time| now < time + CREATION_DELAY)
+    }
+
+    /// Counts a deferred change that affects this inode.
+    pub fn handle_queued(&mut self) {
+        self.deferral.queued_count += 1;
+    }
 }
 
 impl Shown<'_> {
@@ -124,7 +124,7 @@ impl Shown<'_> {
     /// Returns the first of the [parts](InodeState::parts) of a range, which must not be empty.
     pub fn first_part(&self, span: FileSpan) -> FilePart {
         let (part, location) = self.pending.dirty().first_part(span);
-        let Some(bytes) = self.deferral.provisional_bytes().filter(|_| location.is_none()) else {
+        let Some(bytes) = self.provisional_bytes().filter(|_| location.is_none()) else {
             return (part, location);
         };
 
@@ -226,7 +226,7 @@ impl CommitTracker<'_> {
     /// Expires the predicted attributes, because a deferred change was dropped.
     pub fn handle_discarded(&mut self, now: Instant) {
         self.deferral.queued_count -= 1;
-        self.freshness.expire(now);
+        self.expire(now);
     }
 
     /// Returns to the confirmed revision after a deferred commit was lost.

@@ -105,29 +105,6 @@ impl Freshness {
         let is_after_doubt = Some(asked_at) >= self.doubted_at;
         self.refreshed_at = is_after_doubt.then_some(asked_at);
     }
-
-    /// Expires the attributes after a recall, or the grant of a lock that may protect this file.
-    ///
-    /// Replies that are already in flight are still applied, but do not count as a refresh.
-    pub fn doubt(&mut self, now: Instant) {
-        self.require_refresh_after(now);
-        self.require_revalidation_after(now);
-    }
-
-    /// Makes `stat` ask the cluster, until a request from `now` or later has been answered.
-    pub fn require_refresh_after(&mut self, now: Instant) {
-        self.doubted_at = Some(now);
-        self.refreshed_at = None;
-    }
-
-    /// Invalidates the cached state, because the inode changed in the cluster before `time`.
-    pub fn expire(&mut self, time: Instant) {
-        // Ignore replies to earlier requests, and make both `stat` and `open` ask the cluster
-        // again.
-        self.ignore_replies_before(time);
-        self.refreshed_at = None;
-        self.require_revalidation_after(time);
-    }
 }
 
 impl InodeState {
@@ -190,9 +167,32 @@ impl InodeState {
         // `expire`.
         match validity {
             Validity::Current => self.freshness.known_since = now,
-            Validity::Undecided => self.freshness.expire(now),
+            Validity::Undecided => self.expire(now),
             Validity::Gone => {}
         }
         validity
+    }
+
+    /// Expires the attributes after a recall, or the grant of a lock that may protect this file.
+    ///
+    /// Replies that are already in flight are still applied, but do not count as a refresh.
+    pub fn doubt(&mut self, now: Instant) {
+        self.require_refresh_after(now);
+        self.freshness.require_revalidation_after(now);
+    }
+
+    /// Makes `stat` ask the cluster, until a request from `now` or later has been answered.
+    pub fn require_refresh_after(&mut self, now: Instant) {
+        self.freshness.doubted_at = Some(now);
+        self.freshness.refreshed_at = None;
+    }
+
+    /// Invalidates the cached state, because the inode changed in the cluster before `time`.
+    pub fn expire(&mut self, time: Instant) {
+        // Ignore replies to earlier requests, and make both `stat` and `open` ask the cluster
+        // again.
+        self.freshness.ignore_replies_before(time);
+        self.freshness.refreshed_at = None;
+        self.freshness.require_revalidation_after(time);
     }
 }

@@ -47,11 +47,6 @@ impl HandleCounts {
         self.has_direct_reader
     }
 
-    /// Records that a handle reads with `O_DIRECT`. Returns true if it is the first.
-    pub fn add_direct_reader(&mut self) -> bool {
-        !std::mem::replace(&mut self.has_direct_reader, true)
-    }
-
     /// Returns true if each read must ask for the attributes, so that it can be refused.
     pub(super) fn has_lost_lock(&self) -> bool {
         self.lost_lock.is_some()
@@ -62,11 +57,6 @@ impl HandleCounts {
     /// A page that is beyond the end or fails to load would kill SQLite with `SIGBUS`.
     pub fn lost_index_size(&self) -> Option<u64> {
         self.lost_lock?.mapped_size
-    }
-
-    /// Records that the kernel has raised its cached size to at least `size`.
-    pub fn handle_kernel_size(&mut self, size: u64) {
-        self.kernel_size = self.kernel_size.max(size);
     }
 }
 
@@ -105,7 +95,7 @@ impl InodeState {
     /// Records that no program has a lost lock on this file any more.
     pub fn forget_lost_lock(&mut self) {
         if self.handles.lost_lock.take().is_some_and(|lock| lock.mapped_size.is_some()) {
-            self.kernel.outdate_pages();
+            self.outdate_pages();
         }
     }
 
@@ -122,5 +112,15 @@ impl InodeState {
 
         self.handles.kernel_size = size;
         None
+    }
+
+    /// Records that a handle reads with `O_DIRECT`. Returns true if it is the first.
+    pub fn add_direct_reader(&mut self) -> bool {
+        !std::mem::replace(&mut self.handles.has_direct_reader, true)
+    }
+
+    /// Records that the kernel has raised its cached size to at least `size`.
+    pub fn handle_kernel_size(&mut self, size: u64) {
+        self.handles.kernel_size = self.handles.kernel_size.max(size);
     }
 }

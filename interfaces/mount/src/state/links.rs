@@ -134,10 +134,10 @@ impl InodeState {
     /// Handles a reply that the cluster no longer has the inode.
     pub(super) fn handle_gone(&mut self, asked_at: Instant) {
         if !self.links.is_gone {
-            self.kernel.outdate_pages();
+            self.outdate_pages();
         }
         self.links.is_gone = true;
-        self.freshness.expire(asked_at);
+        self.expire(asked_at);
     }
 
     /// Handles a reply that this directory does not exist.
@@ -165,13 +165,13 @@ impl InodeState {
             self.links.count = self.links.count.saturating_sub(1);
         }
 
-        self.freshness.expire(now);
+        self.expire(now);
     }
 
     /// Records that this mount moved the directory into `parent`.
     pub fn handle_moved(&mut self, parent: InodeId, now: Instant) {
         self.links.parent = parent;
-        self.freshness.expire(now);
+        self.expire(now);
     }
 
     /// Applies the reply to this mount's deletion of a file's name. Returns the new ctime.

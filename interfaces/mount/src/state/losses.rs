@@ -23,17 +23,6 @@ impl LossRecord {
     pub(super) fn forget_lost_name(&mut self) {
         self.includes_name = false;
     }
-
-    /// Makes the handles that are open now fail with `error`.
-    pub fn record(&mut self, error: Errno) {
-        self.count += 1;
-        self.error = error;
-    }
-
-    /// Returns how often changes were lost, for a later [`InodeState::check_losses`].
-    pub fn count(&self) -> u32 {
-        self.count
-    }
 }
 
 impl InodeState {
@@ -46,13 +35,24 @@ impl InodeState {
         let has_lost_name = self.losses.includes_name && self.lifecycle.is_unreachable();
         if has_new_loss || has_lost_name { Err(self.losses.error) } else { Ok(()) }
     }
+
+    /// Makes the handles that are open now fail with `error`.
+    pub fn record_loss(&mut self, error: Errno) {
+        self.losses.count += 1;
+        self.losses.error = error;
+    }
+
+    /// Returns how often changes were lost, for a later [`InodeState::check_losses`].
+    pub fn loss_count(&self) -> u32 {
+        self.losses.count
+    }
 }
 
 impl CommitTracker<'_> {
     /// Drops changes that could not be stored. They may or may not have taken effect.
     pub fn handle_lost(&mut self, cause: WriteBackError, now: Instant) {
         self.reset_to_stored(now);
-        self.losses.record(cause.into());
+        self.record_loss(cause.into());
         self.completion.handle_lost();
 
         // Unlink a new file or a draft. Otherwise a later commit would give it its name without the
@@ -73,9 +73,9 @@ impl CommitTracker<'_> {
     pub fn reset_to_stored(&mut self, now: Instant) {
         self.clear_pending();
         self.completion.handle_dropped();
-        self.kernel.outdate_pages();
+        self.outdate_pages();
         // The dropped bytes no longer count against a nearly full quota.
         self.space.expire_if_scarce(now);
-        self.freshness.expire(now);
+        self.expire(now);
     }
 }

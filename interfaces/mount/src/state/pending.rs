@@ -148,22 +148,6 @@ impl PendingChanges {
     pub(super) fn clear_set_id(&mut self) {
         self.attributes.clears_set_id = true;
     }
-
-    /// Counts bytes that are about to go to the temporary file. Returns that file if it exists.
-    pub fn begin_spill(&mut self, bytes: u64) -> Option<Arc<File>> {
-        self.spilled_bytes += bytes;
-        self.spill()
-    }
-
-    /// Keeps the temporary file until the changes are stored.
-    pub fn handle_spilled(&mut self, file: Arc<File>) {
-        self.spill = Some(file);
-    }
-
-    /// Records that an upload has taken over the written bytes.
-    pub fn handle_stream_started(&mut self) {
-        self.dirty.stream();
-    }
 }
 
 /// Where a write puts its bytes.
@@ -180,6 +164,22 @@ impl InodeState {
     pub(super) fn clear_pending(&mut self) {
         self.pending = PendingChanges::default();
         self.attributes.clear_touch();
+    }
+
+    /// Counts bytes that are about to go to the temporary file. Returns that file if it exists.
+    pub fn begin_spill(&mut self, bytes: u64) -> Option<Arc<File>> {
+        self.pending.spilled_bytes += bytes;
+        self.pending.spill()
+    }
+
+    /// Keeps the temporary file until the changes are stored.
+    pub fn handle_spilled(&mut self, file: Arc<File>) {
+        self.pending.spill = Some(file);
+    }
+
+    /// Records that an upload has taken over the written bytes.
+    pub fn handle_stream_started(&mut self) {
+        self.pending.dirty.stream();
     }
 }
 
@@ -250,12 +250,12 @@ impl Editor<'_> {
             self.freshness.require_revalidation_after(now);
         }
 
-        self.handles.handle_kernel_size(kernel_offset + (range.end - range.start));
+        self.handle_kernel_size(kernel_offset + (range.end - range.start));
 
         // The kernel's page cache is wrong if the write bypassed it, or landed at another offset
         // than the kernel expects.
         if is_direct || range.start != kernel_offset {
-            self.kernel.outdate_pages();
+            self.outdate_pages();
         }
 
         // Note whether more of this append may follow, so that a write-back does not cut it in two.
@@ -293,7 +293,7 @@ impl Editor<'_> {
     pub fn reshape_once(&mut self, change: Reshaping, author: Author, now: FileTime) {
         let on_failure = if self.has_changes() { OnFailure::Lose } else { OnFailure::Undo };
         self.reshape(change, author, now);
-        self.pending.set_failure_policy(on_failure);
+        self.commits().set_failure_policy(on_failure);
     }
 
     /// Marks a written range as dirty, and updates the modification time.

@@ -28,7 +28,7 @@ impl<'a> CommitPlanner<'a> {
     /// Returns true if a program relies on the pending changes that `error` has prevented.
     pub fn has_accepted_changes(&self, error: Errno) -> bool {
         // The call that creates a file is still waiting, and returns the error.
-        let is_awaited = !self.attributes.is_regular() || self.lifecycle.is_new();
+        let is_awaited = !self.is_regular() || self.lifecycle.is_new();
         let is_refused_empty = matches!(error, Errno::EXIST | Errno::DQUOT) && self.size() == 0;
 
         !is_awaited && !is_refused_empty
@@ -149,9 +149,9 @@ impl CommitTracker<'_> {
         let is_expected =
             previous == self.file().map(|base| base.info.revision()) && file.size == self.size();
         if !is_expected {
-            self.kernel.outdate_pages();
+            self.outdate_pages();
             if self.lifecycle.is_shared() {
-                self.kernel.handle_remote_change(now);
+                self.handle_remote_change(now);
             }
         }
         self.0.write_back.handle_stored(&self.0.pending, now);
@@ -187,7 +187,7 @@ impl CommitTracker<'_> {
     ) {
         self.handle_stored(committed, now);
         if was_undecided || self.freshness.was_invalidated_after(start) {
-            self.freshness.expire(now);
+            self.expire(now);
         }
     }
 

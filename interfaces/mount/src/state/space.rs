@@ -175,43 +175,6 @@ impl InodeSpace {
         })
     }
 
-    /// Lets the next writes rely on `estimate`.
-    pub fn adopt(&mut self, estimate: SpaceEstimate) {
-        self.estimate = Some(estimate);
-    }
-
-    /// Returns and resets this directory's record of consecutive file creations, as a lookup
-    /// begins.
-    pub fn take_creation_run(&mut self) -> CreationRun {
-        std::mem::take(&mut self.creation)
-    }
-
-    /// Saves this directory's free space estimate for its next new file, unless space is scarce.
-    ///
-    /// That file's first write then needs no request to the cluster.
-    pub fn expect_creation(&mut self) {
-        self.creation = match self.estimate {
-            Some(estimate) if !is_scarce(estimate.free) => CreationRun::Asked(estimate),
-            _ => CreationRun::None,
-        };
-    }
-
-    /// Expires the estimate, because the inode has moved and may be under other quotas.
-    pub fn expire(&mut self, now: Instant) {
-        if let Some(estimate) = &mut self.estimate {
-            estimate.expires = now;
-        }
-    }
-
-    /// Expires the estimate unless it was made after `time`.
-    pub fn expire_before(&mut self, time: Option<Instant>) {
-        if let Some((estimate, time)) = self.estimate.as_mut().zip(time)
-            && estimate.expires <= time + CACHE_TIME
-        {
-            estimate.expires = time;
-        }
-    }
-
     /// Expires the estimate if the quota is nearly full.
     ///
     /// Other machines may use up the remaining space at any time.
@@ -347,6 +310,43 @@ impl Editor<'_> {
         match std::mem::replace(&mut self.space.creation, CreationRun::Created(now)) {
             CreationRun::Asked(estimate) => Some(estimate),
             CreationRun::None | CreationRun::Created(_) => None,
+        }
+    }
+
+    /// Lets the next writes rely on `estimate`.
+    pub fn adopt_estimate(&mut self, estimate: SpaceEstimate) {
+        self.space.estimate = Some(estimate);
+    }
+
+    /// Returns and resets this directory's record of consecutive file creations, as a lookup
+    /// begins.
+    pub fn take_creation_run(&mut self) -> CreationRun {
+        std::mem::take(&mut self.space.creation)
+    }
+
+    /// Saves this directory's free space estimate for its next new file, unless space is scarce.
+    ///
+    /// That file's first write then needs no request to the cluster.
+    pub fn expect_creation(&mut self) {
+        self.space.creation = match self.space.estimate {
+            Some(estimate) if !is_scarce(estimate.free) => CreationRun::Asked(estimate),
+            _ => CreationRun::None,
+        };
+    }
+
+    /// Expires the estimate, because the inode has moved and may be under other quotas.
+    pub fn expire_estimate(&mut self, now: Instant) {
+        if let Some(estimate) = &mut self.space.estimate {
+            estimate.expires = now;
+        }
+    }
+
+    /// Expires the estimate unless it was made after `time`.
+    pub fn expire_estimate_before(&mut self, time: Option<Instant>) {
+        if let Some((estimate, time)) = self.space.estimate.as_mut().zip(time)
+            && estimate.expires <= time + CACHE_TIME
+        {
+            estimate.expires = time;
         }
     }
 }

@@ -327,7 +327,7 @@ mod tests {
 
         use RefreshStep::{Done, Fetch, Gone};
         assert_eq!(steps(&state), [Done, Done, Done, Gone]);
-        state.freshness.expire(now);
+        state.expire(now);
         assert_eq!(steps(&state), [Fetch, Fetch, Done, Gone]);
     }
 }

@@ -42,20 +42,6 @@ enum Difference {
     Owner,
 }
 
-impl Substitution {
-    /// Returns the version that a draft's programs opened, or published last.
-    pub fn checked_version(&self) -> Option<InodeId> {
-        self.checked_version
-    }
-
-    /// Fails with `ESTALE` if the kernel may assume another owner.
-    ///
-    /// The owner decides who may link the file, and rename or remove it in a sticky directory.
-    pub fn check_same_owner(&self) -> Result<(), Errno> {
-        if self.difference == Difference::Owner { Err(Errno::STALE) } else { Ok(()) }
-    }
-}
-
 impl Shown<'_> {
     /// Returns the inode's permissions. It belongs to `default_owner` if it has no owner.
     pub fn permissions(&self, default_owner: FileOwner) -> Permissions {
@@ -81,6 +67,18 @@ impl Shown<'_> {
         let is_checked = self.substitution.difference == Difference::Nothing
             || self.permissions(default_owner).is_controlled_by(user);
         if is_checked { Ok(()) } else { Err(Errno::STALE) }
+    }
+
+    /// Returns the version that a draft's programs opened, or published last.
+    pub fn checked_version(&self) -> Option<InodeId> {
+        self.substitution.checked_version
+    }
+
+    /// Fails with `ESTALE` if the kernel may assume another owner.
+    ///
+    /// The owner decides who may link the file, and rename or remove it in a sticky directory.
+    pub fn check_same_owner(&self) -> Result<(), Errno> {
+        if self.substitution.difference == Difference::Owner { Err(Errno::STALE) } else { Ok(()) }
     }
 }
 
@@ -117,7 +115,7 @@ impl CommitTracker<'_> {
         default_owner: FileOwner,
         credentials_of: impl Fn(Caller) -> Credentials,
     ) -> Result<(), Errno> {
-        if self.substitution.checked_version() == Some(file.inode) {
+        if self.substitution.checked_version == Some(file.inode) {
             return Ok(());
         }
         if file.attributes.file_type != FileType::Regular {

@@ -345,7 +345,7 @@ fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     assert!(write(&mut preallocated, 0));
 
     // The file grows to 1 GiB. The next write lies inside it, but continues the earlier stream.
-    state.pending.handle_stream_started();
+    state.handle_stream_started();
     state.commits().handle_stored(
         Committed { file: info(11, 1 << 30), previous: None, crowded: Vec::new(), object: None },
         now,
@@ -408,7 +408,7 @@ fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
 #[test]
 fn a_reply_from_before_a_lock_is_used_and_does_not_save_the_next_request() {
     let (mut state, now) = stored_file();
-    state.freshness.doubt(now + MOMENT);
+    state.doubt(now + MOMENT);
 
     // The reply to the older lookup reports commit 11 and 101 bytes.
     assert_eq!(state.handle_found(Some(&file(11, 101)), now), Current);
@@ -423,7 +423,7 @@ fn a_reply_from_before_a_lock_is_used_and_does_not_save_the_next_request() {
 fn pages_outlive_an_evicted_inode_only_if_the_revision_is_the_same() {
     let (mut state, now) = stored_file();
     assert_eq!(state.shown().revision_of_pages(), None);
-    state.kernel.handle_read();
+    state.handle_read();
     let revision = state.shown().revision_of_pages().unwrap();
 
     let keeps_pages = [10, 11].map(|commit| {
@@ -446,16 +446,16 @@ fn a_reply_from_before_a_remote_change_is_fenced_before_another_thread_gets_one(
 
     for (second_thread, is_contended) in [(7, false), (8, true)] {
         let (mut state, start) = stored_file();
-        state.kernel.handle_asked(7, start);
+        state.handle_asked(7, start);
         let cache_time = show(&mut state, start);
-        assert!(!state.kernel.begin_fence(second_thread, start));
+        assert!(!state.begin_fence(second_thread, start));
 
         // The first thread may be stalled for any time.
         let now = start + 10 * CONTENTION_TIME;
         state.handle_found(Some(&file(11, 101)), now);
-        assert_eq!(state.kernel.begin_fence(second_thread, now), is_contended);
-        state.kernel.finish_fence();
-        state.kernel.handle_asked(second_thread, now);
+        assert_eq!(state.begin_fence(second_thread, now), is_contended);
+        state.finish_fence();
+        state.handle_asked(second_thread, now);
         assert_eq!(show(&mut state, now).is_zero(), is_contended);
         assert!(!state.kernel.can_keep_pages());
 

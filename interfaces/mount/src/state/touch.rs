@@ -95,7 +95,7 @@ impl CommitTracker<'_> {
     pub fn handle_skipped_touch(&mut self, touch: FileTouch, now: Instant) {
         if self.attributes.times().changed == touch.expected_ctime {
             self.pending.touches.superseded = None;
-            self.freshness.expire(now);
+            self.expire(now);
         }
     }
 

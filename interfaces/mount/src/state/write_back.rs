@@ -106,16 +106,6 @@ impl WriteBackState {
 }
 
 impl PendingChanges {
-    /// Sets what happens to the pending changes if the next write-back, which a call awaits, fails.
-    pub fn set_failure_policy(&mut self, on_failure: OnFailure) {
-        self.store.on_failure = on_failure;
-    }
-
-    /// Takes the progress of the failed write-back that the caller must resume.
-    pub fn resume_write_back(&mut self) -> Option<WriteBackProgress> {
-        self.store.unfinished.take().map(|progress| *progress)
-    }
-
     /// Returns the error of the last write-back if its changes wait for a retry.
     pub fn store_error(&self) -> Option<Errno> {
         if let WriteBackSchedule::Retrying { error, .. } = self.store.schedule {
@@ -131,43 +121,6 @@ impl PendingChanges {
     /// the bytes.
     pub fn has_unfinished_commit(&self) -> bool {
         self.store.unfinished.is_some()
-    }
-
-    /// Schedules the retry of a failed write-back.
-    ///
-    /// Returns false if no retry is possible. The caller must then drop the changes.
-    pub fn handle_failed(
-        &mut self,
-        cause: WriteBackError,
-        progress: WriteBackProgress,
-        now: Instant,
-        random: u64,
-    ) -> bool {
-        let (since, failures) = match self.store.schedule {
-            WriteBackSchedule::Retrying { since, failures, .. } => (since, failures + 1),
-            WriteBackSchedule::Unplanned | WriteBackSchedule::Waiting { .. } => (now, 1),
-        };
-
-        let WriteBackError::Temporary(error) = cause else { return false };
-        if self.store.on_failure != OnFailure::Retry {
-            return false;
-        }
-
-        // Streamed bytes exist only in their upload, so they are gone if it did not finish.
-        let is_streamed = self.dirty().is_streamed();
-        let has_lost_bytes = is_streamed && progress.written.is_none();
-        if has_lost_bytes || now >= since + KEPT_TIME_MAX {
-            return false;
-        }
-
-        let due = now + STORE_BACKOFF.after(failures, random);
-        self.store.schedule = WriteBackSchedule::Retrying { since, due, failures, error };
-
-        // The retry must reuse this try's upload and request if the upload holds the only copy of
-        // the bytes, or if the commit may have taken effect.
-        let must_resume = is_streamed || progress.tries.is_undecided();
-        self.store.unfinished = if must_resume { Some(Box::new(progress)) } else { None };
-        true
     }
 
     /// Returns true if a failed write-back can be undone, so that only the waiting call fails.
@@ -235,6 +188,53 @@ impl CommitTracker<'_> {
     pub fn poll_write_back_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
         let is_due = !self.write_back.job.is_set() && self.poll_due(now);
         is_due.then_some(&mut self.write_back.job)
+    }
+
+    /// Schedules the retry of a failed write-back.
+    ///
+    /// Returns false if no retry is possible. The caller must then drop the changes.
+    pub fn handle_failed(
+        &mut self,
+        cause: WriteBackError,
+        progress: WriteBackProgress,
+        now: Instant,
+        random: u64,
+    ) -> bool {
+        let (since, failures) = match self.pending.store.schedule {
+            WriteBackSchedule::Retrying { since, failures, .. } => (since, failures + 1),
+            WriteBackSchedule::Unplanned | WriteBackSchedule::Waiting { .. } => (now, 1),
+        };
+
+        let WriteBackError::Temporary(error) = cause else { return false };
+        if self.pending.store.on_failure != OnFailure::Retry {
+            return false;
+        }
+
+        // Streamed bytes exist only in their upload, so they are gone if it did not finish.
+        let is_streamed = self.pending.dirty().is_streamed();
+        let has_lost_bytes = is_streamed && progress.written.is_none();
+        if has_lost_bytes || now >= since + KEPT_TIME_MAX {
+            return false;
+        }
+
+        let due = now + STORE_BACKOFF.after(failures, random);
+        self.pending.store.schedule = WriteBackSchedule::Retrying { since, due, failures, error };
+
+        // The retry must reuse this try's upload and request if the upload holds the only copy of
+        // the bytes, or if the commit may have taken effect.
+        let must_resume = is_streamed || progress.tries.is_undecided();
+        self.pending.store.unfinished = if must_resume { Some(Box::new(progress)) } else { None };
+        true
+    }
+
+    /// Sets what happens to the pending changes if the next write-back, which a call awaits, fails.
+    pub fn set_failure_policy(&mut self, on_failure: OnFailure) {
+        self.pending.store.on_failure = on_failure;
+    }
+
+    /// Takes the progress of the failed write-back that the caller must resume.
+    pub fn resume_write_back(&mut self) -> Option<WriteBackProgress> {
+        self.pending.store.unfinished.take().map(|progress| *progress)
     }
 }
 

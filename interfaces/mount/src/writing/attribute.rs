@@ -247,7 +247,7 @@ impl Writing {
         }
         self.names.check_user(inode, user)?;
 
-        let exists = inode.state.lock().attributes.has_extended(&change.name);
+        let exists = inode.state.lock().has_extended(&change.name);
         match must_exist {
             Some(true) if !exists => return Err(Errno::NODATA),
             Some(false) if exists => return Err(Errno::EXIST),

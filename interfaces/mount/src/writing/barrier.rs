@@ -28,7 +28,7 @@ impl Writing {
                 continue;
             }
 
-            let writer = inode.state.lock().pending.process;
+            let writer = inode.state.lock().pending().process;
             if self.may_be_related(process, file.opener) || self.may_be_related(process, writer) {
                 inodes.insert(inode.id, Arc::clone(inode));
             }
@@ -72,7 +72,7 @@ impl Writing {
         let mut outcome = Ok(());
         for inode in &inodes {
             // A stopped subqueue stores nothing, and reports its losses by itself.
-            let subqueue = inode.state.lock().deferral.subqueue();
+            let subqueue = inode.subqueue();
             if self.losses.check_subqueue(subqueue).is_ok() {
                 let lock = self.losses.lock_inode(inode).await;
                 let stored = Box::pin(self.write_back.store(inode, lock)).await.map(drop);
@@ -87,7 +87,7 @@ impl Writing {
     /// Returns false only if the cached names show that a file is outside `directory`.
     fn may_be_below(&self, inode: &Inode, directory: InodeId) -> bool {
         let live = &self.names.live;
-        if inode.state.lock().links.has_several() {
+        if inode.state.lock().links().has_several() {
             return true;
         }
 
@@ -101,5 +101,5 @@ impl Writing {
 /// Returns true if storing a file's writes shows them to other machines.
 fn is_seen_by_others(inode: &Inode) -> bool {
     let state = inode.state.lock();
-    !state.links.is_nameless() && !state.lifecycle().is_versioned()
+    !state.links().is_nameless() && !state.lifecycle().is_versioned()
 }

@@ -48,7 +48,7 @@ impl Writing {
         check_size(target_span.end())?;
 
         // A copy needs no commit of its own if its bytes can join the target's queued commit.
-        let is_queued = target.inode.state.lock().deferral.provisional_bytes().is_some();
+        let is_queued = target.inode.state.lock().provisional_bytes().is_some();
         if is_queued && target_span.end() <= u64::from(SMALL_FILE_BYTES_MAX) {
             return Err(CANNOT_SHARE);
         }
@@ -113,7 +113,7 @@ impl Writing {
         // Prefer the session of the pending changes, because the commit includes them.
         let session = inode.pending_session().or(session);
         let mut change = RangeCopy { writing: self, inode, range };
-        let subqueue = inode.state.lock().deferral.subqueue();
+        let subqueue = inode.subqueue();
         let writer = self
             .context
             .client
@@ -126,7 +126,7 @@ impl Writing {
         let mut state = inode.state.lock();
         let now = Instant::now();
         // Expire the cached state after an error, because the commit may still have taken effect.
-        let committed = outcome.inspect_err(|_| state.freshness.expire(now))?;
+        let committed = outcome.inspect_err(|_| state.expire(now))?;
 
         // Merge the extents only if the file did not grow. A growing file may be in the middle of a
         // series of copies, and a merge would rewrite the data that it shares with the source.
@@ -137,7 +137,7 @@ impl Writing {
         state.commits().handle_stored(committed, now);
         // Outdate the kernel's pages, because it does not drop them itself if the caller was
         // interrupted.
-        state.kernel.outdate_pages();
+        state.outdate_pages();
         Ok(())
     }
 }

@@ -110,8 +110,8 @@ impl DeferredChanges {
             if state.is_directory() { Some(inode.id) } else { name.map(|name| name.directory) };
 
         // By default, whatever can be lost has a handle that reports it.
-        let is_new = state.is_being_created() || state.deferral.is_just_created(Instant::now());
-        let is_new_and_open = is_new && state.handles.has_writers();
+        let is_new = state.is_being_created() || state.is_just_created(Instant::now());
+        let is_new_and_open = is_new && state.handles().has_writers();
         (self.context.writes_back() || is_new_and_open)
             && directory.is_some_and(|id| self.context.queue.is_delegated(id))
     }
@@ -121,7 +121,7 @@ impl DeferredChanges {
         let is_worthwhile = {
             // A commit that is awaited gains only from being folded into a queued one.
             let state = inode.state.lock();
-            let can_fold = state.deferral.provisional_bytes().is_some();
+            let can_fold = state.provisional_bytes().is_some();
             (durability == Durability::Queued || can_fold) && state.plan().has_small_replacement()
         };
         is_worthwhile && self.may_defer_changes(inode)
@@ -136,7 +136,7 @@ impl DeferredChanges {
     pub(super) fn subqueue_for(&self, inode: &Inode, own_subqueue: SubqueueId) -> SubqueueId {
         let state = inode.state.lock();
         if state.is_being_created() && !self.context.writes_back() {
-            state.deferral.subqueue()
+            state.subqueue()
         } else {
             own_subqueue
         }
@@ -145,7 +145,7 @@ impl DeferredChanges {
     /// Assigns a file's pending changes to the subqueue of a writer, which holds the write lock.
     pub fn assign_subqueue(&self, inode: &Inode, own_subqueue: SubqueueId) {
         let subqueue = self.subqueue_for(inode, own_subqueue);
-        inode.state.lock().deferral.set_subqueue(subqueue);
+        inode.state.lock().set_subqueue(subqueue);
     }
 
     /// Returns a namespace client for direct changes. Fails if the requester's subqueue has
@@ -250,7 +250,7 @@ impl DeferredChanges {
         let slot = self.context.queue.reserve(bytes).await;
 
         // Plan only now, because an earlier commit may have been confirmed or lost meanwhile.
-        let change_time = inode.state.lock().attributes.recent_change_time(self.context.now());
+        let change_time = inode.state.lock().recent_change_time(self.context.now());
         let mut state = inode.state.lock();
         if change_time.is_none() {
             state.edit().advance_pending_mtime(self.context.now());
@@ -258,9 +258,9 @@ impl DeferredChanges {
         let DeferredCommit { commit, content } = state.plan().deferred_commit()?;
         let path = state.plan().committed_path().cloned();
         let requester = Requester {
-            subqueue: state.deferral.subqueue(),
-            process: state.pending.process,
-            session: state.pending.session(),
+            subqueue: state.subqueue(),
+            process: state.pending().process,
+            session: state.pending().session(),
             operation: None,
         };
         let submitted = SubmittedChange {
@@ -317,7 +317,7 @@ impl DeferredChanges {
         let result = self.context.queue.defer(slot, change)?;
 
         for inode in inodes {
-            inode.state.lock().deferral.handle_queued();
+            inode.state.lock().handle_queued();
         }
         Some(result)
     }
@@ -325,7 +325,7 @@ impl DeferredChanges {
     /// Waits until the cluster knows the inode, revision and name that a file's upload refers to.
     pub(super) async fn wait_for_upload_target(&self, inode: &Inode) -> Result<(), ClientError> {
         let target = inode.state.lock().plan().charged_inode();
-        let is_provisional = inode.state.lock().deferral.provisional_bytes().is_some();
+        let is_provisional = inode.state.lock().provisional_bytes().is_some();
 
         // The target of a new file is its directory, where a queued change may free its name.
         if is_provisional || (self.context.writes_back() && inode.is_local()) {

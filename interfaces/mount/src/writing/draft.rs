@@ -92,7 +92,7 @@ impl Writing {
     ) -> Result<(), Errno> {
         // In a sticky directory, leave any version whose owner the kernel has not checked.
         let is_sticky = self.names.is_sticky(parent);
-        let expected = inode.state.lock().substitution.checked_version().filter(|_| is_sticky);
+        let expected = inode.state.lock().shown().checked_version().filter(|_| is_sticky);
         let has_version = inode.state.lock().lifecycle().replaced_path().is_some();
         let placeholder = inode.state.lock().lifecycle().placeholder();
 

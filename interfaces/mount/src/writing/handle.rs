@@ -112,9 +112,9 @@ impl Writing {
         space: Option<SpaceEstimate>,
     ) -> OpenFile {
         let file = OpenFile::new(inode, flags, subqueue, self.context.client.history());
-        inode.state.lock().deferral.set_subqueue(subqueue);
+        inode.state.lock().set_subqueue(subqueue);
         if let Some(estimate) = space {
-            inode.state.lock().space.adopt(estimate);
+            inode.adopt_estimate(estimate);
         }
         file
     }
@@ -152,7 +152,7 @@ impl Writing {
         durability: Durability,
     ) -> Result<(), Errno> {
         // The call reports a failure. A retry would later leave a lock file that nobody holds.
-        file.inode.state.lock().pending.set_failure_policy(OnFailure::Lose);
+        file.inode.state.lock().commits().set_failure_policy(OnFailure::Lose);
         self.store_open(file, StoreCause::Open, durability).await.and(self.losses.take_loss(file))
     }
 
@@ -165,7 +165,7 @@ impl Writing {
         // A delegation proves nothing here: it is revoked if the mount is cut off after this call.
         self.store_created(file, durability.max(self.deferred.close_durability())).await?;
 
-        file.inode.state.lock().deferral.set_created_at(Some(Instant::now()));
+        file.inode.state.lock().set_created_at(Some(Instant::now()));
         Ok(())
     }
 
@@ -174,7 +174,7 @@ impl Writing {
     /// If this reports lost changes, the next `fsync` reports them again.
     pub async fn flush(&self, file: &OpenFile, thread: u32) -> Result<(), Errno> {
         let is_draft = file.inode.is_draft();
-        let is_producing = file.inode.state.lock().completion.is_producing(file.writer);
+        let is_producing = file.inode.state.lock().completion().is_producing(file.writer);
         let kind = if is_draft || is_producing {
             self.kernel.classify_close(file, thread).await
         } else {
@@ -191,7 +191,7 @@ impl Writing {
 
         let durability = self.deferred.close_durability();
         let outcome = self.store_open(file, StoreCause::Close(kind), durability).await;
-        file.inode.state.lock().deferral.set_created_at(None);
+        file.inode.state.lock().set_created_at(None);
         outcome
     }
 
@@ -255,7 +255,7 @@ impl Writing {
             let mut lock = self.losses.lock_inode(&file.inode).await;
 
             // No `close` has finished the file if a mapping or another process outlasted it.
-            let was_producing = file.inode.state.lock().completion.is_producing(file.writer);
+            let was_producing = file.inode.state.lock().completion().is_producing(file.writer);
             if file.check().is_ok() {
                 file.inode.state.lock().edit().close_file(file.writer);
             }
@@ -263,7 +263,7 @@ impl Writing {
             // Otherwise write back only for the last writer or after memory-mapped writes. The kernel sends
             // this request after `close` returns, so the pending changes may belong to the next
             // program that opened the file.
-            let is_last_writer = file.inode.state.lock().handles.has_single_writer();
+            let is_last_writer = file.inode.state.lock().handles().has_single_writer();
             let awaits_retry = file.inode.store_error().is_some();
             let is_mapped = file.is_mapped.load(Ordering::Relaxed);
             let finishes = was_producing && !file.inode.is_draft();

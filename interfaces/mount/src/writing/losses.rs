@@ -164,7 +164,7 @@ impl Losses {
         cause: WriteBackError,
         progress: WriteBackProgress,
     ) {
-        if inode.state.lock().pending.can_undo(cause.into()) {
+        if inode.state.lock().pending().can_undo(cause.into()) {
             self.context.session.record_failure(inode.pending_session());
             inode.state.lock().commits().reset_to_stored(Instant::now());
             return;
@@ -176,7 +176,7 @@ impl Losses {
         let will_retry = {
             let mut state = inode.state.lock();
             state.plan().is_worth_retrying(can_retry_closed)
-                && state.pending.handle_failed(cause, progress, Instant::now(), jitter)
+                && state.commits().handle_failed(cause, progress, Instant::now(), jitter)
         };
 
         if !will_retry {
@@ -222,7 +222,7 @@ impl Losses {
             tracing::error!(file = inode.describe(), cause = %reason, "changes to a file were lost");
         }
 
-        let subqueue = inode.state.lock().deferral.subqueue();
+        let subqueue = inode.subqueue();
         if self.check_subqueue(subqueue) == Err(error) {
             self.keep_for_rescue(inode, "the file was closed while the queue was stopped");
         } else if is_accepted && needs_rescue {

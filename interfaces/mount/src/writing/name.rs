@@ -42,9 +42,8 @@ impl Writing {
         inode.state.lock().inherit_access(access, access.is_sealed());
 
         // It is also under the same quotas.
-        let estimate = parent.state.lock().space.estimate();
-        if let Some(estimate) = estimate {
-            inode.state.lock().space.adopt(estimate);
+        if let Some(estimate) = parent.space_estimate() {
+            inode.adopt_estimate(estimate);
         }
 
         self.names.live.record_name(name, Some(&inode), None);
@@ -63,7 +62,7 @@ impl Writing {
         let _lock = self.store_before_naming(inode).await?;
         let id = inode.cluster_id();
 
-        let is_first_name = inode.state.lock().links.is_nameless();
+        let is_first_name = inode.state.lock().links().is_nameless();
         if is_first_name {
             // Refuse to link a file that has ever lost changes, because other clients would see it
             // incomplete.
@@ -147,7 +146,7 @@ impl Writing {
         name: EntryName,
         requester: Requester,
     ) -> Result<(), Errno> {
-        inode.state.lock().substitution.check_same_owner()?;
+        inode.state.lock().shown().check_same_owner()?;
         let path = name.path()?;
         let expected = Some(inode.cluster_id());
 
@@ -267,7 +266,7 @@ impl Writing {
         self.names.live.cached_names.lock().handle_renamed(inode.id, &old, &new);
         {
             let mut state = inode.state.lock();
-            state.space.expire(now);
+            state.edit().expire_estimate(now);
             match reply {
                 MovedName::File(file) => _ = state.handle_changed(&ListEntry::File(file), now),
                 MovedName::Directory => state.handle_moved(new.directory, now),
@@ -289,7 +288,7 @@ impl Writing {
         inode: Option<&Inode>,
     ) -> Result<bool, Errno> {
         let Some(inode) = inode else { return Ok(false) };
-        inode.state.lock().substitution.check_same_owner()?;
+        inode.state.lock().shown().check_same_owner()?;
 
         let entry = self.names.request_name(name).await?.entry;
         let owner =
@@ -321,7 +320,7 @@ impl Writing {
         for ((name, inode), entry) in new_names.into_iter().zip(entries) {
             inode.state.lock().handle_changed(&entry, Instant::now());
             self.names.handle_relinked(&inode);
-            inode.state.lock().space.expire(Instant::now());
+            inode.state.lock().edit().expire_estimate(Instant::now());
             self.names.live.record_name(name, Some(&inode), None);
         }
         Ok(())
@@ -339,7 +338,7 @@ impl Writing {
         let losses = inode.loss_count();
         let lock = self.write_back.store_early(inode, self.losses.lock_inode(inode).await).await?;
         inode.state.lock().check_losses(losses)?;
-        inode.state.lock().substitution.check_same_owner()?;
+        inode.state.lock().shown().check_same_owner()?;
         Ok(lock)
     }
 }

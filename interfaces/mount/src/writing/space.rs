@@ -74,13 +74,12 @@ impl Space {
         };
 
         let last_recall = self.context.leases.last_recall();
-        if !directory.state.lock().space.can_share_estimate(last_recall, Instant::now()) {
+        if !directory.state.lock().space().can_share_estimate(last_recall, Instant::now()) {
             self.update_directory_space(&directory).await?;
         }
 
-        let estimate = directory.state.lock().space.estimate();
-        if let Some(estimate) = estimate {
-            inode.state.lock().space.adopt(estimate);
+        if let Some(estimate) = directory.space_estimate() {
+            inode.adopt_estimate(estimate);
         }
         Ok(())
     }
@@ -101,16 +100,16 @@ impl Space {
         let follows_creation = matches!(run, CreationRun::Created(time) if now < time + CACHE_TIME);
 
         if follows_creation && Box::pin(self.update_directory_space(directory)).await.is_ok() {
-            directory.state.lock().space.expect_creation();
+            directory.state.lock().edit().expect_creation();
         }
     }
 
     /// Returns the free space for new files in a directory. It can be a second old.
     pub(super) async fn space_in(&self, directory: &Inode) -> Result<Option<SpaceEstimate>, Errno> {
-        if !directory.state.lock().space.has_fresh_estimate(Instant::now()) {
+        if !directory.state.lock().space().has_fresh_estimate(Instant::now()) {
             self.update_directory_space(directory).await?;
         }
-        Ok(directory.state.lock().space.estimate())
+        Ok(directory.space_estimate())
     }
 
     /// Refreshes a directory's estimate. Delegated directories under the same quotas share one.
@@ -123,12 +122,12 @@ impl Space {
         if let Some(estimate) = shared_estimate
             && estimate.can_be_shared(self.context.leases.last_recall(), Instant::now())
         {
-            directory.state.lock().space.adopt(estimate);
+            directory.adopt_estimate(estimate);
             return Ok(());
         }
 
         self.update_space(directory).await?;
-        if let Some(estimate) = directory.state.lock().space.estimate() {
+        if let Some(estimate) = directory.space_estimate() {
             self.known_space.lock().share_estimate(ancestor, estimate, Instant::now());
         }
         Ok(())
@@ -141,7 +140,7 @@ impl Space {
         amount: QuotaAmount,
     ) -> Option<SpaceReservation> {
         // Do not rely on an estimate from before a recall, which may be due to a new quota.
-        directory.state.lock().space.expire_before(self.context.leases.last_recall());
+        directory.state.lock().edit().expire_estimate_before(self.context.leases.last_recall());
         let estimate = self.space_in(directory).await.ok()??;
 
         let known_space = self.known_space.lock();
@@ -170,7 +169,7 @@ impl Space {
             Ok(Err(_)) | Err(_) => SpaceEstimate::UNLIMITED,
         };
 
-        inode.state.lock().space.adopt(SpaceEstimate::new(free, settled, Instant::now()));
+        inode.adopt_estimate(SpaceEstimate::new(free, settled, Instant::now()));
         Ok(())
     }
 

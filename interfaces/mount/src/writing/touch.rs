@@ -36,7 +36,7 @@ impl Writing {
             let state = inode.state.lock();
             let Some(candidate) = state.plan().touch_candidate(now) else { continue };
             let id = state.id();
-            let subqueue = state.deferral.subqueue();
+            let subqueue = state.subqueue();
             drop(state);
 
             // A touch must not overtake the file's deferred changes, or follow lost ones.

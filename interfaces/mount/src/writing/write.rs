@@ -41,8 +41,7 @@ impl Writing {
         // Never refuse memory-mapped pages, because their program may have exited and would miss
         // the error. A symbolic link needs no check, because it is committed before its call
         // returns.
-        let can_refuse =
-            origin != WriteOrigin::Mapping && inode.state.lock().attributes.is_regular();
+        let can_refuse = origin != WriteOrigin::Mapping && inode.state.lock().is_regular();
         if can_refuse {
             file.check()?;
             self.check_write(inode, length).await?;
@@ -148,7 +147,7 @@ impl Writing {
             state.edit().add_write(write, self.context.now(), Instant::now());
             state.edit().reserve_space(&self.space.ledger);
             let Some(on_failure) = own_commit else { return Ok(()) };
-            state.pending.set_failure_policy(on_failure);
+            state.commits().set_failure_policy(on_failure);
         }
         self.write_back.store_early(inode, lock).await.map(drop)
     }

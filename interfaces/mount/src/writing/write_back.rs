@@ -125,7 +125,7 @@ impl WriteBack {
                     StoreStep::Skip => return Ok(lock),
                     StoreStep::Commit => {
                         state.edit().request_publication();
-                        break state.losses.count();
+                        break state.loss_count();
                     }
                 }
             }
@@ -159,7 +159,7 @@ impl WriteBack {
         durability: Durability,
     ) -> Result<WriteLock, Errno> {
         let known_losses = match &*inode.state.lock() {
-            state if state.plan().needs_commit() => state.losses.count(),
+            state if state.plan().needs_commit() => state.loss_count(),
             _ => return Ok(lock),
         };
 
@@ -175,13 +175,13 @@ impl WriteBack {
             let earlier_progress = {
                 // If a queued commit was lost meanwhile, it took the pending changes with it.
                 let mut state = inode.state.lock();
-                if state.losses.count() != known_losses && !state.has_reachable_changes() {
+                if state.loss_count() != known_losses && !state.has_reachable_changes() {
                     state.check_losses(known_losses)?;
                 }
 
                 // Resume a failed write-back with its request id, so that its commit takes effect
                 // only once.
-                state.pending.resume_write_back()
+                state.commits().resume_write_back()
             };
             let new_tries =
                 || CommitTries::new(RequestId(write_back.context.world.entropy.wide_number()));
@@ -289,7 +289,7 @@ impl WriteBack {
         let is_near_start = run.start < SHORT_STREAM_BYTES / 2;
         let has_small_chunks = Arc::<AtomicBool>::default();
         let source = PartSource { writes: Some(receiver), ..self.source(&state, &[run.into()]) };
-        state.pending.handle_stream_started();
+        state.handle_stream_started();
 
         let write_back = Arc::clone(self);
         let inode = Arc::clone(inode);

@@ -77,7 +77,7 @@ impl WriteBuffer {
 
         // Memory is full, so write to the inode's temporary (spill) file, which is created on first
         // use.
-        let spill = inode.state.lock().pending.begin_spill(bytes.len() as u64);
+        let spill = inode.state.lock().begin_spill(bytes.len() as u64);
         let directory = self.directory.clone();
         let write = move || {
             let file = match spill {
@@ -89,7 +89,7 @@ impl WriteBuffer {
 
         let file =
             self.spill_worker.run(write).await.map_err(errno)?.map_err(temporary_file_errno)?;
-        inode.state.lock().pending.handle_spilled(file);
+        inode.state.lock().handle_spilled(file);
         Ok(DirtyBytes::Spilled)
     }
 
@@ -108,7 +108,7 @@ impl WriteBuffer {
             base: state.base().and_then(|base| BaseReader::start(client, cache, base, &parts)),
             parts: parts.into(),
             spill: state
-                .pending
+                .pending()
                 .spill()
                 .map(|file| SpillReader { file, worker: self.spill_worker.clone() }),
             writes: None,
@@ -117,7 +117,7 @@ impl WriteBuffer {
 
     /// Counts the dirty ranges again. `files` are all files with pending changes.
     pub fn count_ranges(&self, files: &[Arc<Inode>]) {
-        let count = files.iter().map(|inode| inode.state.lock().pending.dirty().count()).sum();
+        let count = files.iter().map(|inode| inode.state.lock().pending().dirty().count()).sum();
         self.dirty_ranges.store(count, Ordering::Relaxed);
     }
 

@@ -82,7 +82,7 @@ impl Writing {
     fn files_being_written(&self) -> BTreeSet<InodeId> {
         let mut inodes = self.losses.changed_files();
         for file in &self.kernel.open_files() {
-            if file.inode.state.lock().handles.has_writers() {
+            if file.inode.has_writers() {
                 inodes.push(Arc::clone(&file.inode));
             }
         }

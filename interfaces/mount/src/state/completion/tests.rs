@@ -10,8 +10,8 @@ use tokio::time::Instant;
 /// Returns a new file, and the handle that has created it.
 fn new_file() -> (InodeState, WriterId) {
     let mut state = created(Creation::Plain);
-    let writer = state.completion.add_writer();
-    state.completion.begin(writer);
+    let writer = state.edit().add_writer();
+    state.edit().begin_file(writer);
     (state, writer)
 }
 
@@ -68,7 +68,7 @@ fn a_close_finishes_nothing_after_a_failed_write_or_a_loss() {
 fn only_a_handle_that_changes_a_dead_writers_file_finishes_it() {
     let (mut state, _) = stored_file();
     reply(&mut state, true);
-    let writer = state.completion.add_writer();
+    let writer = state.edit().add_writer();
     state.edit().close_file(writer);
     assert!(!state.plan().needs_commit());
 

@@ -28,7 +28,7 @@ fn defer(state: &mut InodeState, index: u64) -> FileInfo {
     let previous = state.file().map(|file| file.info.revision());
 
     let committed = Committed { file: file.clone(), previous, crowded: Vec::new(), object: None };
-    state.deferral.handle_queued();
+    state.handle_queued();
     state.commits().handle_deferred_commit(committed, content, Instant::now());
     file
 }
@@ -58,8 +58,8 @@ fn an_edit_of_a_queued_file_keeps_its_other_bytes_and_its_holes() {
 #[test]
 fn the_commit_that_finishes_a_queued_file_has_no_content() {
     let mut state = created(Creation::Exclusive);
-    let writer = state.completion.add_writer();
-    state.completion.begin(writer);
+    let writer = state.edit().add_writer();
+    state.edit().begin_file(writer);
     write(&mut state, 0, "abcd");
     let unfinished = defer(&mut state, 0);
 
@@ -70,14 +70,14 @@ fn the_commit_that_finishes_a_queued_file_has_no_content() {
     let file = FileInfo { is_unfinished: false.into(), ..unfinished.clone() };
     let previous = Some(file.revision());
     let committed = Committed { file, previous, crowded: Vec::new(), object: None };
-    state.deferral.handle_queued();
+    state.handle_queued();
     state.commits().handle_deferred_commit(committed, content, Instant::now());
-    assert_eq!(state.deferral.provisional_bytes().unwrap(), "abcd");
+    assert_eq!(state.provisional_bytes().unwrap(), "abcd");
 
     // The confirmation of the bytes does not undo the later commit.
     confirm(&mut state, &unfinished, 11);
     assert!(!state.plan().is_unfinished() && !state.plan().needs_commit());
-    assert!(state.deferral.provisional_bytes().is_none());
+    assert!(state.provisional_bytes().is_none());
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_lost_commit_returns_to_the_last_confirmed_revision() {
     write(&mut state, 0, "lost");
     defer(&mut state, 1);
     let file = confirm(&mut state, &creation, 11);
-    assert_eq!(state.deferral.provisional_bytes().unwrap(), "lost");
+    assert_eq!(state.provisional_bytes().unwrap(), "lost");
 
     state.commits().lose_provisional_content(Errno::DQUOT, Instant::now());
     assert_eq!(state.file().unwrap().info, file);
@@ -149,5 +149,5 @@ fn a_file_whose_creation_is_lost_never_gets_its_name() {
 
     state.commits().lose_provisional_content(Errno::IO, Instant::now());
     assert!(state.file().is_none() && !state.has_reachable_changes());
-    assert_eq!(state.check_losses(state.losses.count()), Err(Errno::IO));
+    assert_eq!(state.check_losses(state.loss_count()), Err(Errno::IO));
 }

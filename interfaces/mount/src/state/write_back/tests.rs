@@ -39,7 +39,7 @@ fn is_retried_after_failure(
     written: Option<StagedUpload>,
     now: Instant,
 ) -> bool {
-    state.pending.handle_failed(
+    state.commits().handle_failed(
         cause,
         WriteBackProgress { tries: CommitTries::new(RequestId(1)), written },
         now,
@@ -104,7 +104,7 @@ fn changes_are_kept_only_if_a_retry_can_store_them() {
         let (mut state, now) = stored_file();
         append(&mut state, 100);
         if is_streamed {
-            state.pending.handle_stream_started();
+            state.handle_stream_started();
         }
         (
             is_retried_after_failure(&mut state, cause, upload, now),

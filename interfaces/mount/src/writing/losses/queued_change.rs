@@ -111,7 +111,7 @@ impl Losses {
         }
 
         self.context.session.record_failure(inode.pending_session());
-        inode.state.lock().losses.record(error);
+        inode.state.lock().record_loss(error);
         if matches!(loss.change, Change::Commit(_)) {
             inode.state.lock().commits().lose_provisional_content(error, Instant::now());
         }
@@ -188,17 +188,17 @@ impl Losses {
         let size = inode.size();
         let state = inode.state.lock();
         let mut files = Vec::new();
-        if !state.attributes.is_regular() || state.links.is_nameless() {
+        if !state.is_regular() || state.links().is_nameless() {
             return files;
         }
 
-        if let Some(content) = state.deferral.provisional_bytes() {
+        if let Some(content) = state.provisional_bytes() {
             files.push(RescuedFile::whole(path.clone(), content.clone()));
         }
-        if state.pending.dirty().data_bytes() > 0 {
+        if state.pending().dirty().data_bytes() > 0 {
             path.as_mut_os_string().push(".partial");
             let parts = state.shown().parts((0..size).into());
-            files.push(RescuedFile { path, parts, spill: state.pending.spill() });
+            files.push(RescuedFile { path, parts, spill: state.pending().spill() });
         }
         files
     }
@@ -207,7 +207,7 @@ impl Losses {
     pub(super) fn keep_for_rescue(&self, inode: &Inode, reason: &str) {
         // Without write-back, a subqueue stands for a thread, but a rescue names a user.
         let subqueue = if self.context.writes_back() {
-            inode.state.lock().deferral.subqueue()
+            inode.subqueue()
         } else {
             SubqueueId(self.context.owner().user)
         };

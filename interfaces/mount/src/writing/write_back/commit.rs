@@ -37,13 +37,13 @@ impl WriteBack {
     ///
     /// The changes of an open file wait. Those of a closed file are lost with the queued ones.
     pub(super) fn check_commit_order(&self, inode: &Inode) -> Result<(), WriteBackError> {
-        let subqueue = inode.state.lock().deferral.subqueue();
+        let subqueue = inode.subqueue();
         let Err(error) = self.losses.check_subqueue(subqueue) else { return Ok(()) };
         if !self.context.writes_back() {
             return Err(WriteBackError::Temporary(error));
         }
 
-        if !inode.state.lock().handles.has_writers() {
+        if !inode.has_writers() {
             return Err(WriteBackError::Final(error));
         }
 
@@ -62,7 +62,7 @@ impl WriteBack {
         progress: &mut WriteBackProgress,
     ) -> Result<(), WriteBackError> {
         let path = inode.state.lock().plan().committed_path().cloned();
-        let subqueue = inode.state.lock().deferral.subqueue();
+        let subqueue = inode.subqueue();
         let session = inode.pending_session();
         let writer = self
             .context
@@ -72,8 +72,7 @@ impl WriteBack {
             .in_subqueue(subqueue)
             .with_time_limit(self.context.settings.timeout);
 
-        let recent_change_time =
-            inode.state.lock().attributes.recent_change_time(self.context.now());
+        let recent_change_time = inode.state.lock().recent_change_time(self.context.now());
         let writer = recent_change_time.map_or(writer, |time| writer.changed_at(time));
 
         // An earlier try is undecided if it may have taken effect. It must then be repeated
@@ -136,7 +135,7 @@ impl PendingCommit<'_> {
                 }
                 self.check_late_changes(&file).await?;
                 self.inode.state.lock().commits().handle_conflict(file);
-                self.inode.state.lock().kernel.handle_remote_change(Instant::now());
+                self.inode.state.lock().handle_remote_change(Instant::now());
                 Ok(())
             }
             Some(ListEntry::Directory(_)) => Err(Errno::ISDIR),
@@ -177,7 +176,7 @@ impl PendingCommit<'_> {
             _ => return Ok(()),
         };
         let is_late = self.inode.state.lock().plan().is_late_publication();
-        let known_version = self.inode.state.lock().substitution.checked_version();
+        let known_version = self.inode.state.lock().shown().checked_version();
 
         let old_version =
             match self.write_back.context.client.tree().find(FileTarget::Path(path)).await? {

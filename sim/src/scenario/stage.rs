@@ -1,47 +1,50 @@
 //! The steps from which scripted scenarios are built.
 //!
-//! Each step is a method of [`Stage`] that changes the cluster or checks a requirement. A step that
-//! fails ends the scenario: it records the failure and never returns.
+//! A step changes the cluster or checks a requirement. A step that fails ends the scenario: it
+//! records the failure and never returns.
+//!
+//! The common steps are methods of [`Stage`]. The steps for one subject, such as clocks, are
+//! functions in a public module, and take the stage as their first argument.
 
-mod backup;
-mod backup_retention;
-mod budget;
-mod catch_up;
-mod certificates;
-mod classes;
-mod clock;
-mod conversion;
+pub mod backup;
+pub mod backup_retention;
+pub mod budget;
+pub mod catch_up;
+pub mod certificates;
+pub mod classes;
+pub mod clock;
+pub mod conversion;
 mod copies;
-mod cost;
-mod delegation;
+pub mod cost;
+pub mod delegation;
 mod fault;
-mod flushes;
-mod growth;
+pub mod flushes;
+pub mod growth;
 mod history;
-mod lease;
+pub mod lease;
 mod lock;
-mod losses;
+pub mod losses;
 mod metadata;
 mod mount;
-mod mount_panic;
+pub mod mount_panic;
 mod nodes;
-mod objects;
+pub mod objects;
 mod operation;
 mod operator;
-mod packets;
-mod policy;
-mod race;
-mod read_rate;
-mod references;
-mod repair;
-mod repair_cost;
-mod retirement;
-mod salvage;
-mod sparse;
-mod task_panic;
-mod tenants;
-mod trash;
-mod upgrade;
+pub mod packets;
+pub mod policy;
+pub mod race;
+pub mod read_rate;
+pub mod references;
+pub mod repair;
+pub mod repair_cost;
+pub mod retirement;
+pub mod salvage;
+pub mod sparse;
+pub mod task_panic;
+pub mod tenants;
+pub mod trash;
+pub mod upgrade;
 
 pub use cost::CostSheet;
 pub use delegation::Losses;

@@ -4,6 +4,15 @@ use super::space::minutes;
 use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
 use crate::cluster::fault::FaultKind::Stop;
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Leader, Metadata, Storage};
+use crate::scenario::stage::backup::{
+    damage_backups, damage_backups_at, expect_restore_points, recover_after_each_mishap,
+    recover_backup_of,
+};
+use crate::scenario::stage::backup_retention::{
+    expect_backup_dropped, expect_backup_kept, expect_backup_named,
+    expect_freed_after_intact_backups, first_history_backup, newest_backup, pad_backups,
+    read_unchecked, recover_held_backup, upload_unchecked,
+};
 use dfs_core::settings::SettingKey::BackupIntervalMs;
 use dfs_core::types::id::{NodeId, NodeName};
 use dfs_core::wire::metadata::{ClusterSummary, Health};
@@ -49,10 +58,10 @@ async fn chains_continue(stage: &Stage<'_>) {
     let old_leader = stage.inject(Stop, Leader).await;
     stage.upload("d", kib(20)).await;
     stage.wait(seconds(12)).await;
-    stage.expect_restore_points(AllStorage, 5).await;
+    expect_restore_points(stage, AllStorage, 5).await;
 
     stage.recover(old_leader).await;
-    stage.recover_backup_of(NodeName::storage(NodeId(1)), Metadata(1)).await;
+    recover_backup_of(stage, NodeName::storage(NodeId(1)), Metadata(1)).await;
     stage.read_back("d").await;
 }
 
@@ -61,14 +70,14 @@ async fn damaged_backup(stage: &Stage<'_>) {
     stage.upload("a", kib(20)).await;
     stage.wait(seconds(20)).await;
 
-    stage.damage_backups(AllStorage).await;
+    damage_backups(stage, AllStorage).await;
     stage.wait(seconds(30)).await;
-    stage.expect_restore_points(AllStorage, 1).await;
+    expect_restore_points(stage, AllStorage, 1).await;
 }
 
 async fn chain_recoveries(stage: &Stage<'_>) {
     stage.upload("a", kib(20)).await;
-    stage.recover_after_each_mishap().await;
+    recover_after_each_mishap(stage).await;
     stage.read_back("a").await;
 }
 
@@ -78,7 +87,7 @@ async fn take_outdated_backup(stage: &Stage<'_>) -> Vec<u8> {
     stage.upload("old", kib(20)).await;
     let backup = stage.read_backup().await;
 
-    stage.upload_unchecked("new").await;
+    upload_unchecked(stage, "new").await;
     stage.wait(seconds(15)).await;
     backup
 }
@@ -88,30 +97,30 @@ async fn newer_backup(stage: &Stage<'_>) {
     stage.recover_backup(Metadata(1), &outdated).await;
     stage.expect_quarantined(AllStorage, 1).await;
     stage.wait(seconds(15)).await;
-    let newer = stage.first_history_backup(1).await;
-    stage.expect_backup_named(newer).await;
+    let newer = first_history_backup(stage, 1).await;
+    expect_backup_named(stage, newer).await;
 
     let old_leader = stage.inject(Stop, Leader).await;
-    stage.expect_backup_named(newer).await;
+    expect_backup_named(stage, newer).await;
     stage.recover(old_leader).await;
     stage.until_healthy().await;
 
     // The same backup starts a sibling of the history that has just run.
     stage.inject(Stop, AllMetadata).await;
     stage.wait(seconds(5)).await;
-    let sibling = stage.newest_backup(2).await;
+    let sibling = newest_backup(stage, 2).await;
     stage.recover_backup(Metadata(2), &outdated).await;
-    stage.expect_backup_named(sibling).await;
-    stage.expect_backup_named(newer).await;
+    expect_backup_named(stage, sibling).await;
+    expect_backup_named(stage, newer).await;
 
-    stage.recover_held_backup(newer, Metadata(1)).await;
-    stage.read_unchecked("new").await;
+    recover_held_backup(stage, newer, Metadata(1)).await;
+    read_unchecked(stage, "new").await;
 
     // The other histories' backups stay until the operator abandons them.
-    stage.expect_backup_named(sibling).await;
+    expect_backup_named(stage, sibling).await;
     stage.discard_unknown_chunks().await;
-    stage.expect_backup_dropped(sibling).await;
-    stage.expect_backup_dropped(newer).await;
+    expect_backup_dropped(stage, sibling).await;
+    expect_backup_dropped(stage, newer).await;
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
 }
 
@@ -125,8 +134,8 @@ async fn returning_backup(stage: &Stage<'_>) {
     stage.wait(seconds(15)).await;
     stage.recover_backup(Metadata(1), &outdated).await;
     stage.expect_quarantined(AllStorage, 1).await;
-    let newest = stage.first_history_backup(1).await;
-    let abandoned = stage.first_history_backup(2).await;
+    let newest = first_history_backup(stage, 1).await;
+    let abandoned = first_history_backup(stage, 2).await;
 
     // Discard under a leader that has never heard from node 1.
     stage.inject(Stop, Storage(1)).await;
@@ -140,13 +149,13 @@ async fn returning_backup(stage: &Stage<'_>) {
     // Wait for the node's first inventory, which would delete discarded chunks.
     stage.recover(Storage(1)).await;
     stage.wait(minutes(16)).await;
-    stage.expect_backup_named(newest).await;
+    expect_backup_named(stage, newest).await;
     stage.expect_chunk_count(Storage(1), 2).await;
-    stage.expect_backup_dropped(abandoned).await;
+    expect_backup_dropped(stage, abandoned).await;
 
     stage.discard_unknown_chunks().await;
     stage.expect_chunk_count(AllStorage, 1).await;
-    stage.expect_backup_dropped(newest).await;
+    expect_backup_dropped(stage, newest).await;
 }
 
 async fn former_holder(stage: &Stage<'_>) {
@@ -155,14 +164,14 @@ async fn former_holder(stage: &Stage<'_>) {
 
     // Node 4 takes over from node 1.
     stage.inject(Stop, Storage(1)).await;
-    let replaced = stage.newest_backup(1).await;
+    let replaced = newest_backup(stage, 1).await;
     stage.wait(minutes(1)).await;
     stage.recover(Storage(1)).await;
-    stage.expect_backup_dropped(replaced).await;
+    expect_backup_dropped(stage, replaced).await;
 
     // Node 1 takes over from node 2, and then has the only newer backup.
     stage.inject(Stop, Storage(2)).await;
-    let needed = stage.newest_backup(2).await;
+    let needed = newest_backup(stage, 2).await;
     stage.wait(minutes(1)).await;
     for node in [3, 4] {
         stage.delete_backups(Storage(node)).await;
@@ -170,7 +179,7 @@ async fn former_holder(stage: &Stage<'_>) {
     }
     stage.wait(seconds(20)).await;
     stage.recover(Storage(2)).await;
-    stage.expect_backup_kept(needed).await;
+    expect_backup_kept(stage, needed).await;
 }
 
 /// Deletes the files `a` and `b`, fills the backups, and postpones their next check by a day.
@@ -182,7 +191,7 @@ async fn fill_backups(stage: &Stage<'_>, bytes: u64) {
     }
 
     stage.change_settings(&[(BackupIntervalMs, 5_000)]).await;
-    stage.pad_backups(bytes).await;
+    pad_backups(stage, bytes).await;
     stage.wait(seconds(30)).await;
     stage.change_settings(&[(BackupIntervalMs, 24 * 60 * 60 * 1000)]).await;
     stage.wait(minutes(2)).await;
@@ -190,20 +199,20 @@ async fn fill_backups(stage: &Stage<'_>, bytes: u64) {
 
 async fn damage_while_running(stage: &Stage<'_>) {
     fill_backups(stage, kib(1280)).await;
-    stage.damage_backups(AllStorage).await;
+    damage_backups(stage, AllStorage).await;
     stage.purge("a").await;
-    stage.expect_freed_after_intact_backups(2).await;
+    expect_freed_after_intact_backups(stage, 2).await;
 }
 
 async fn damage_while_offline(stage: &Stage<'_>) {
     // The backups are larger than a page of their check, and the damage is in the second page.
     fill_backups(stage, mib(22)).await;
     stage.inject(Stop, AllStorage).await;
-    stage.damage_backups_at(AllStorage, 97).await;
+    damage_backups_at(stage, AllStorage, 97).await;
     stage.purge("a").await;
     stage.wait(minutes(3)).await;
     stage.recover(AllStorage).await;
-    stage.expect_freed_after_intact_backups(2).await;
+    expect_freed_after_intact_backups(stage, 2).await;
 
     // Intact backups permit deletions again soon after a start.
     stage.wait(seconds(30)).await;

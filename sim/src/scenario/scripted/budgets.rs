@@ -4,6 +4,7 @@
 
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::scenario::stage::Nodes::AllStorage;
+use crate::scenario::stage::budget::check_budgets;
 use crate::workload::budget::FULL_TREE_FILES;
 use dfs_core::wire::metadata::DelegationMode::{NewFiles, WriteBack};
 
@@ -65,48 +66,48 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 async fn small_tree(stage: &Stage<'_>) {
     let pauses = [milliseconds(1500)];
-    stage.check_budgets(async |test| test.read_project(100, &pauses).await).await;
+    check_budgets(stage, async |test| test.read_project(100, &pauses).await).await;
 }
 
 async fn full_tree(stage: &Stage<'_>) {
     let pauses = [milliseconds(1500), seconds(60)];
-    stage.check_budgets(async |test| test.read_project(FULL_TREE_FILES, &pauses).await).await;
+    check_budgets(stage, async |test| test.read_project(FULL_TREE_FILES, &pauses).await).await;
 }
 
 async fn lone_writer(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.write_alone(60).await).await;
+    check_budgets(stage, async |test| test.write_alone(60).await).await;
 }
 
 async fn small_writes(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.write_project(100, NewFiles).await).await;
+    check_budgets(stage, async |test| test.write_project(100, NewFiles).await).await;
 }
 
 async fn full_writes(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.write_project(FULL_TREE_FILES, NewFiles).await).await;
+    check_budgets(stage, async |test| test.write_project(FULL_TREE_FILES, NewFiles).await).await;
 }
 
 async fn small_write_back(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.write_project(100, WriteBack).await).await;
+    check_budgets(stage, async |test| test.write_project(100, WriteBack).await).await;
 }
 
 async fn full_write_back(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.write_project(FULL_TREE_FILES, WriteBack).await).await;
+    check_budgets(stage, async |test| test.write_project(FULL_TREE_FILES, WriteBack).await).await;
 }
 
 async fn synced_writes(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.write_and_sync().await).await;
+    check_budgets(stage, async |test| test.write_and_sync().await).await;
 }
 
 async fn sqlite_undelegated(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.commit_without_delegation().await).await;
+    check_budgets(stage, async |test| test.commit_without_delegation().await).await;
 }
 
 async fn slow_disk(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.write_beside_slow_disk().await).await;
+    check_budgets(stage, async |test| test.write_beside_slow_disk().await).await;
 }
 
 async fn late_replicas_lost(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.leave_replicas_late().await).await;
+    check_budgets(stage, async |test| test.leave_replicas_late().await).await;
     stage.blackout().await;
     stage.recover_all().await;
 
@@ -120,51 +121,51 @@ async fn late_replicas_lost(stage: &Stage<'_>) {
 }
 
 async fn turns(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.take_turns(50, 1).await).await;
+    check_budgets(stage, async |test| test.take_turns(50, 1).await).await;
 }
 
 async fn long_turns(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.take_turns(6, 10).await).await;
+    check_budgets(stage, async |test| test.take_turns(6, 10).await).await;
 }
 
 async fn hundred_readers(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.write_among_readers(100).await).await;
+    check_budgets(stage, async |test| test.write_among_readers(100).await).await;
 }
 
 async fn hundred_mounts(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.share_client_file(100).await).await;
+    check_budgets(stage, async |test| test.share_client_file(100).await).await;
 }
 
 async fn unused_mount(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.leave_mount_unused().await).await;
+    check_budgets(stage, async |test| test.leave_mount_unused().await).await;
 }
 
 async fn read_storm(stage: &Stage<'_>) {
     // Simulated HDDs have no page cache, which would serve these reads without any delay.
     stage.use_hdds(AllStorage).await;
-    stage.check_budgets(async |test| test.read_all_at_once(200).await).await;
+    check_budgets(stage, async |test| test.read_all_at_once(200).await).await;
 }
 
 async fn eight_streams(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.stream_files(8).await).await;
+    check_budgets(stage, async |test| test.stream_files(8).await).await;
 }
 
 async fn paused_readers(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.pause_readers(100).await).await;
+    check_budgets(stage, async |test| test.pause_readers(100).await).await;
 }
 
 async fn shuffled(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.read_beyond_caches().await).await;
+    check_budgets(stage, async |test| test.read_beyond_caches().await).await;
 }
 
 async fn scattered(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.use_edited_file().await).await;
+    check_budgets(stage, async |test| test.use_edited_file().await).await;
 }
 
 async fn short_reads(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.read_scattered_pages().await).await;
+    check_budgets(stage, async |test| test.read_scattered_pages().await).await;
 }
 
 async fn no_holders(stage: &Stage<'_>) {
-    stage.check_budgets(async |test| test.work_without_holders().await).await;
+    check_budgets(stage, async |test| test.work_without_holders().await).await;
 }

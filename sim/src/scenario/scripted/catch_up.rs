@@ -4,6 +4,12 @@ use super::member_copies::roles;
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, HungSync, Pause, PowerCut, Stop};
 use crate::scenario::stage::Nodes;
+use crate::scenario::stage::catch_up::{
+    expect_members_sent_at_most, grow_metadata, reboot_if_allowed, take_raft_snapshot,
+    until_members_sent,
+};
+use crate::scenario::stage::packets::set_link;
+use crate::scenario::stage::retirement::{ask_for_maintenance, ask_for_reboot};
 use crate::world::network::Link;
 use dfs_core::wire::metadata::ClusterSummary;
 use dfs_core::wire::problem::ProblemKind;
@@ -48,19 +54,19 @@ fn slow_link(kilobits: u64) -> Link {
 /// Stops `follower` until the leader has purged the entries that it lacks.
 async fn miss_the_log(stage: &Stage<'_>, follower: Nodes) {
     stage.inject(PowerCut, follower).await;
-    stage.grow_metadata("large", MISSED_BYTES).await;
+    grow_metadata(stage, "large", MISSED_BYTES).await;
     stage.churn("churn", 300).await;
     stage.cut_log(follower).await;
 }
 
 /// Starts `follower` behind a slow link. The maintenance of `other` must wait for it.
 async fn expect_maintenance_to_wait(stage: &Stage<'_>, follower: Nodes, other: Nodes) {
-    stage.set_link(follower, slow_link(1_000)).await;
+    set_link(stage, follower, slow_link(1_000)).await;
     stage.recover(follower).await;
     for _ in 0..2 {
         stage.wait(seconds(1)).await;
         stage.expect_status("all respond", |status| status.metadata_responding == 3).await;
-        stage.reboot_if_allowed(&[other], "early", 0..=0).await;
+        reboot_if_allowed(stage, &[other], "early", 0..=0).await;
     }
 
     let is_catching_up = |status: &ClusterSummary| {
@@ -70,7 +76,7 @@ async fn expect_maintenance_to_wait(stage: &Stage<'_>, follower: Nodes, other: N
     stage.expect_status_for(seconds(5), "it is catching up", is_catching_up).await;
 
     stage.expect_status("it has caught up", |status| status.metadata_troubled.is_empty()).await;
-    stage.reboot_if_allowed(&[other], "late", 1..=1).await;
+    reboot_if_allowed(stage, &[other], "late", 1..=1).await;
 }
 
 async fn awaits_snapshot(stage: &Stage<'_>) {
@@ -82,14 +88,14 @@ async fn awaits_snapshot(stage: &Stage<'_>) {
 async fn awaits_log(stage: &Stage<'_>) {
     let [_, second, third] = roles(stage).await;
     stage.inject(PowerCut, third).await;
-    stage.grow_metadata("large", 2 * MISSED_BYTES).await;
+    grow_metadata(stage, "large", 2 * MISSED_BYTES).await;
     expect_maintenance_to_wait(stage, third, second).await;
 }
 
 async fn sees_hung_disk(stage: &Stage<'_>) {
     let [_, second, third] = roles(stage).await;
     stage.inject(HungSync, third).await;
-    stage.reboot_if_allowed(&[second], "a", 0..=0).await;
+    reboot_if_allowed(stage, &[second], "a", 0..=0).await;
 }
 
 async fn after_restart(stage: &Stage<'_>) {
@@ -98,7 +104,7 @@ async fn after_restart(stage: &Stage<'_>) {
     let churn = stage.churn("churn", 600).spawn();
     let all_count = |status: &ClusterSummary| status.metadata_troubled.is_empty();
     stage.expect_status_for(seconds(7), "all metadata nodes count", all_count).await;
-    stage.reboot_if_allowed(&[second, third], "both", 0..=1).await;
+    reboot_if_allowed(stage, &[second, third], "both", 0..=1).await;
     churn.await;
 
     // After a short outage, the status still shows the heartbeats of the old process. The slow
@@ -106,11 +112,11 @@ async fn after_restart(stage: &Stage<'_>) {
     stage.until_healthy().await;
     stage.inject(Crash, third).await;
     stage.wait(Duration::from_millis(1_600)).await;
-    stage.set_link(third, slow_link(100)).await;
+    set_link(stage, third, slow_link(100)).await;
     stage.recover(third).await;
 
     stage.expect_status("all respond", |status| status.metadata_responding == 3).await;
-    stage.ask_for_reboot(second, None).await;
+    ask_for_reboot(stage, second, None).await;
 }
 
 /// The leader fails twice while it sends a snapshot, the second time for good.
@@ -118,16 +124,16 @@ async fn outlasts_elections(stage: &Stage<'_>) {
     let [leader, _, third] = roles(stage).await;
     miss_the_log(stage, third).await;
 
-    let start = stage.until_members_sent(third, 0).await;
-    stage.set_link(third, slow_link(2_000)).await;
+    let start = until_members_sent(stage, third, 0).await;
+    set_link(stage, third, slow_link(2_000)).await;
     stage.recover(third).await;
 
-    stage.until_members_sent(third, start + SNAPSHOT_BYTES * 85 / 100).await;
+    until_members_sent(stage, third, start + SNAPSHOT_BYTES * 85 / 100).await;
     stage.inject(Stop, leader).await;
     stage.wait(seconds(3)).await;
     stage.recover(leader).await;
 
-    stage.until_members_sent(third, start + SNAPSHOT_BYTES * 95 / 100).await;
+    until_members_sent(stage, third, start + SNAPSHOT_BYTES * 95 / 100).await;
     stage.inject(PowerCut, Nodes::Leader).await;
 
     // The write needs the follower.
@@ -136,7 +142,7 @@ async fn outlasts_elections(stage: &Stage<'_>) {
     // A new leader may first probe the follower's log, with up to all the large entries. Only the
     // last one leads for long enough to finish that.
     let bytes_max = SNAPSHOT_BYTES * 140 / 100 + MISSED_BYTES;
-    stage.expect_members_sent_at_most(third, start + bytes_max).await;
+    expect_members_sent_at_most(stage, third, start + bytes_max).await;
 }
 
 /// The connection breaks twice. The second time, the leader takes a newer snapshot meanwhile.
@@ -145,26 +151,26 @@ async fn outlasts_outages(stage: &Stage<'_>) {
     miss_the_log(stage, third).await;
 
     // Let the leader's attempt to send its earlier snapshot time out.
-    stage.take_raft_snapshot().await;
+    take_raft_snapshot(stage).await;
     stage.wait(seconds(15)).await;
 
-    let start = stage.until_members_sent(third, 0).await;
-    stage.set_link(third, slow_link(2_000)).await;
+    let start = until_members_sent(stage, third, 0).await;
+    set_link(stage, third, slow_link(2_000)).await;
     stage.recover(third).await;
 
     for percent in [50, 90] {
-        stage.until_members_sent(third, start + SNAPSHOT_BYTES * percent / 100).await;
+        until_members_sent(stage, third, start + SNAPSHOT_BYTES * percent / 100).await;
         stage.inject(Pause, third).await;
         if percent > 50 {
             stage.upload_many("meanwhile", 3, 0).await;
-            stage.take_raft_snapshot().await;
+            take_raft_snapshot(stage).await;
         }
         stage.wait(seconds(70)).await;
         stage.recover(third).await;
     }
 
     stage.until_healthy().await;
-    stage.expect_members_sent_at_most(third, start + SNAPSHOT_BYTES * 170 / 100).await;
+    expect_members_sent_at_most(stage, third, start + SNAPSHOT_BYTES * 170 / 100).await;
 }
 
 /// The leader knows that the node has stopped, and needs a moment to hear from its new process.
@@ -173,16 +179,16 @@ async fn after_storage_restart(stage: &Stage<'_>) {
     stage.until_healthy().await;
 
     let node = stage.inject(Stop, Nodes::Storage(1)).await;
-    stage.set_link(node, slow_link(100)).await;
+    set_link(stage, node, slow_link(100)).await;
     stage.recover(node).await;
-    stage.ask_for_maintenance(Nodes::Storage(2), 1, None).await;
+    ask_for_maintenance(stage, Nodes::Storage(2), 1, None).await;
 }
 
 async fn commits_nothing(stage: &Stage<'_>) {
     let [_, second, third] = roles(stage).await;
     stage.inject(PowerCut, third).await;
-    stage.grow_metadata("large", MISSED_BYTES).await;
-    stage.set_link(third, slow_link(1_000)).await;
+    grow_metadata(stage, "large", MISSED_BYTES).await;
+    set_link(stage, third, slow_link(1_000)).await;
     stage.recover(third).await;
     stage.expect_status("all respond", |status| status.metadata_responding == 3).await;
 

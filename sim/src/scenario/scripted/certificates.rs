@@ -3,6 +3,9 @@
 use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{PowerCut, Stop};
 use crate::scenario::stage::Nodes::{Follower, Leader, Metadata, Storage};
+use crate::scenario::stage::certificates::{
+    pass_days, renew_with_clock_ahead, renew_with_root, rotate_issuer, until_renewed,
+};
 use dfs_core::wire::metadata::Health;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -35,8 +38,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 /// Gives the cluster an issuer, waits until all nodes use it, and uploads a file.
 async fn set_up(stage: &Stage<'_>) {
-    stage.rotate_issuer().await;
-    stage.until_renewed().await;
+    rotate_issuer(stage).await;
+    until_renewed(stage).await;
     stage.upload("first", kib(300)).await;
 }
 
@@ -45,10 +48,10 @@ async fn three_years(stage: &Stage<'_>) {
     set_up(stage).await;
 
     // Switch two machines off just before their first renewal.
-    stage.pass_days(119).await;
+    pass_days(stage, 119).await;
     let offline_nodes =
         [stage.inject(Stop, Storage(1)).await, stage.inject(PowerCut, Follower).await];
-    stage.pass_days(183).await;
+    pass_days(stage, 183).await;
     for node in offline_nodes {
         stage.recover(node).await;
     }
@@ -56,9 +59,9 @@ async fn three_years(stage: &Stage<'_>) {
 
     for year in 2..=3 {
         // Start further outages at different ages of the certificates.
-        stage.pass_days(215).await;
+        pass_days(stage, 215).await;
         stage.inject(Stop, Storage(year)).await;
-        stage.pass_days(183).await;
+        pass_days(stage, 183).await;
 
         // Restart all nodes, because open connections would hide an invalid certificate.
         stage.blackout().await;
@@ -76,21 +79,21 @@ async fn off_for_a_year(stage: &Stage<'_>) {
 
     stage.inject(Stop, Storage(1)).await;
     stage.inject(Stop, Metadata(3)).await;
-    stage.pass_days(380).await;
+    pass_days(stage, 380).await;
 
     // The storage node cannot rejoin until the root key renews its expired certificate.
     stage.recover_all().await;
     stage.expect_health_for(seconds(20), Storage(1), &[Health::Dead]).await;
-    stage.renew_with_root(Storage(1)).await;
+    renew_with_root(stage, Storage(1)).await;
 
     stage.until_healthy().await;
-    stage.until_renewed().await;
+    until_renewed(stage).await;
 }
 
 /// A certificate that was renewed while the clock was 200 days ahead still works afterwards.
 async fn renewed_ahead(stage: &Stage<'_>) {
     set_up(stage).await;
-    stage.renew_with_clock_ahead(Follower, 200).await;
+    renew_with_clock_ahead(stage, Follower, 200).await;
 
     // Restart all nodes, because open connections would hide an invalid certificate.
     stage.blackout().await;
@@ -107,14 +110,14 @@ async fn rotation(stage: &Stage<'_>) {
     for round in 0..2 {
         stage.wait(seconds(5)).await;
         let upload = stage.upload(&format!("during-{round}"), mib(6)).spawn();
-        stage.rotate_issuer().await;
+        rotate_issuer(stage).await;
         upload.await;
-        stage.until_renewed().await;
+        until_renewed(stage).await;
     }
 
     stage.recover_all().await;
     stage.within(seconds(20)).until_healthy().await;
-    stage.until_renewed().await;
+    until_renewed(stage).await;
 }
 
 /// A follower that was offline while the issuer was replaced can still form a majority.
@@ -123,8 +126,8 @@ async fn rotation_missed(stage: &Stage<'_>) {
 
     let offline_node = stage.inject(PowerCut, Follower).await;
     stage.wait(seconds(5)).await;
-    stage.rotate_issuer().await;
-    stage.until_renewed().await;
+    rotate_issuer(stage).await;
+    until_renewed(stage).await;
 
     // A majority now needs the follower that missed the rotation.
     stage.inject(PowerCut, Leader).await;
@@ -138,11 +141,11 @@ async fn rotation_lost(stage: &Stage<'_>) {
     stage.until_healthy().await;
     let backup = stage.read_backup().await;
 
-    stage.rotate_issuer().await;
-    stage.until_renewed().await;
+    rotate_issuer(stage).await;
+    until_renewed(stage).await;
     stage.read_back("first").await;
 
     stage.recover_backup(Metadata(1), &backup).await;
-    stage.rotate_issuer().await;
-    stage.until_renewed().await;
+    rotate_issuer(stage).await;
+    until_renewed(stage).await;
 }

@@ -6,6 +6,7 @@ use super::space::minutes;
 use super::{ScriptedScenario, Stage, mib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, PowerCut};
 use crate::scenario::stage::Nodes::{Leader, Storage};
+use crate::scenario::stage::classes::{add_disks, set_class, until_classes_settle};
 use dfs_core::model::BalanceState;
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::placement::class::DiskClass::{Hdd, Ssd};
@@ -56,34 +57,34 @@ async fn expect_wrong_bytes(stage: &Stage<'_>, bytes: [u64; 2]) {
 }
 
 async fn first_ssd(stage: &Stage<'_>) {
-    stage.add_disks(Hdd, ALL_HOSTS).await;
+    add_disks(stage, Hdd, ALL_HOSTS).await;
     upload_files(stage).await;
     for node in 1..=3 {
         stage.leave_space(Storage(node), 0).await;
     }
 
     // The chunks must stay on three hosts, so the SSD gets one replica of each small file.
-    stage.add_disks(Ssd, &[1]).await;
-    stage.until_classes_settle().await;
+    add_disks(stage, Ssd, &[1]).await;
+    until_classes_settle(stage).await;
     expect_counts(stage, &[32, 42, 42, 10]).await;
     expect_wrong_bytes(stage, [0, 2000]).await;
 
-    stage.add_disks(Ssd, &[2, 3]).await;
+    add_disks(stage, Ssd, &[2, 3]).await;
     stage.upload("large/spilled", mib(2)).await;
-    stage.until_classes_settle().await;
+    until_classes_settle(stage).await;
     expect_counts(stage, &[32, 32, 32, 42, 42, 42]).await;
 
     for node in 1..=3 {
         stage.leave_space(Storage(node), mib(60_000)).await;
     }
-    stage.until_classes_settle().await;
+    until_classes_settle(stage).await;
     expect_counts(stage, &[64, 64, 64, 10, 10, 10]).await;
     expect_wrong_bytes(stage, [0, 0]).await;
 }
 
 async fn one_host_of_ssds(stage: &Stage<'_>) {
-    stage.add_disks(Hdd, ALL_HOSTS).await;
-    stage.add_disks(Ssd, &[4]).await;
+    add_disks(stage, Hdd, ALL_HOSTS).await;
+    add_disks(stage, Ssd, &[4]).await;
     for node in 1..=4 {
         stage.leave_space(Storage(node), mib(900)).await;
     }
@@ -97,8 +98,8 @@ async fn one_host_of_ssds(stage: &Stage<'_>) {
 }
 
 async fn last_ssd_lost(stage: &Stage<'_>) {
-    stage.add_disks(Hdd, ALL_HOSTS).await;
-    stage.add_disks(Ssd, &[1]).await;
+    add_disks(stage, Hdd, ALL_HOSTS).await;
+    add_disks(stage, Ssd, &[1]).await;
     upload_files(stage).await;
     expect_counts(stage, &[32, 42, 42, 10]).await;
 
@@ -107,7 +108,7 @@ async fn last_ssd_lost(stage: &Stage<'_>) {
     stage.wait(minutes(1)).await;
     stage.expect_repaired("small/0", 3, Storage(4)).await;
     stage.expect_chunk_count(Storage(1), 43).await;
-    stage.until_classes_settle().await;
+    until_classes_settle(stage).await;
     stage
         .expect_status_for(minutes(3), "the balancer is idle", |status| {
             (status.repair.balance.state, status.repair.balance.moves)
@@ -116,15 +117,15 @@ async fn last_ssd_lost(stage: &Stage<'_>) {
         .await;
 
     stage.recover(Storage(4)).await;
-    stage.until_classes_settle().await;
+    until_classes_settle(stage).await;
     expect_counts(stage, &[32, 43, 43, 11]).await;
 }
 
 async fn first_hdd(stage: &Stage<'_>) {
-    stage.add_disks(Ssd, ALL_HOSTS).await;
+    add_disks(stage, Ssd, ALL_HOSTS).await;
     upload_files(stage).await;
 
-    stage.add_disks(Hdd, ALL_HOSTS).await;
+    add_disks(stage, Hdd, ALL_HOSTS).await;
     stage.expect_status("copies move", |status| status.repair.balance.moves > 0).await;
     stage.wait(seconds(3)).await;
     stage.inject(PowerCut, Storage(4)).await;
@@ -132,38 +133,38 @@ async fn first_hdd(stage: &Stage<'_>) {
     stage.wait(seconds(5)).await;
     stage.recover_all().await;
 
-    stage.until_classes_settle().await;
+    until_classes_settle(stage).await;
     expect_counts(stage, &[10, 10, 10, 32, 32, 32]).await;
 
     // Swap the classes. Later files inherit them.
-    stage.set_class("small", ClassPreference::Hdd).await;
-    stage.set_class("large", ClassPreference::Ssd).await;
+    set_class(stage, "small", ClassPreference::Hdd).await;
+    set_class(stage, "large", ClassPreference::Ssd).await;
     stage.upload("small/late", 100).await;
 
     // The search begins at once, and does not wait for the balancer's next pass.
     stage.within(seconds(30)).expect_chunks("copies move", |chunks| chunks[0] > 10).await;
-    stage.until_classes_settle().await;
+    until_classes_settle(stage).await;
     expect_counts(stage, &[32, 32, 32, 11, 11, 11]).await;
     expect_wrong_bytes(stage, [0, 0]).await;
 }
 
 async fn ssds_spill(stage: &Stage<'_>) {
-    stage.add_disks(Ssd, ALL_HOSTS).await;
-    stage.add_disks(Hdd, ALL_HOSTS).await;
+    add_disks(stage, Ssd, ALL_HOSTS).await;
+    add_disks(stage, Hdd, ALL_HOSTS).await;
     for node in 1..=3 {
         stage.leave_space(Storage(node), mib(32)).await;
     }
     stage.wait(seconds(10)).await;
 
     upload_files(stage).await;
-    stage.until_classes_settle().await;
+    until_classes_settle(stage).await;
     expect_counts(stage, &[0, 0, 0, 42, 42, 42]).await;
     expect_wrong_bytes(stage, [0, 3000]).await;
 
     for node in 1..=3 {
         stage.leave_space(Storage(node), mib(60_000)).await;
     }
-    stage.until_classes_settle().await;
+    until_classes_settle(stage).await;
     expect_counts(stage, &[10, 10, 10, 32, 32, 32]).await;
     stage
         .expect_status("each replica moved once", |status| status.repair.balance.moves == 30)

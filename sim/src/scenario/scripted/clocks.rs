@@ -3,6 +3,11 @@
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, Pause};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Leader};
+use crate::scenario::stage::clock::{
+    add_expiring_objects, expect_change_outlasts_pause, expect_clocks_disagree,
+    expect_correct_time, expect_date_passed, expect_nothing_expired, expect_scheduled_snapshots,
+    expect_wrong_clock_fault, schedule_snapshots, set_clock_error,
+};
 use dfs_core::model::SnapshotSchedule;
 use std::time::Duration;
 
@@ -49,75 +54,75 @@ async fn all_nodes_pause(stage: &Stage<'_>) {
     pause(PAUSE_TIME).await;
     resume().await;
     stage.upload("after", kib(1)).await;
-    stage.expect_correct_time().await;
+    expect_correct_time(stage).await;
 
     // The client uses a time from before the pause, and is then paused too.
     stage.upload("before-again", kib(1)).await;
     pause(Duration::ZERO).await;
-    stage.expect_change_outlasts_pause(PAUSE_TIME, resume()).await;
-    stage.expect_correct_time().await;
+    expect_change_outlasts_pause(stage, PAUSE_TIME, resume()).await;
+    expect_correct_time(stage).await;
     stage.until_healthy().await;
 }
 
 async fn only_clock_is_wrong(stage: &Stage<'_>) {
     let schedule = SnapshotSchedule { hourly: 1, monthly: 2, ..SnapshotSchedule::default() };
-    stage.schedule_snapshots(schedule).await;
-    stage.expect_scheduled_snapshots(1).await;
-    let objects = stage.add_expiring_objects().await;
+    schedule_snapshots(stage, schedule).await;
+    expect_scheduled_snapshots(stage, 1).await;
+    let objects = add_expiring_objects(stage).await;
 
     // By the clock, each of these snapshots is the first of a month.
     for days in [-TWENTY_YEARS, TWENTY_YEARS, 0] {
-        stage.set_clock_error(AllMetadata, days).await;
+        set_clock_error(stage, AllMetadata, days).await;
         stage.wait(SNAPSHOT_TIME).await;
     }
 
-    stage.expect_scheduled_snapshots(4).await;
-    stage.expect_date_passed(&objects).await;
+    expect_scheduled_snapshots(stage, 4).await;
+    expect_date_passed(stage, &objects).await;
 }
 
 async fn one_clock_is_wrong(stage: &Stage<'_>) {
-    let objects = stage.add_expiring_objects().await;
-    let leader = stage.set_clock_error(Leader, TWO_MONTHS).await;
+    let objects = add_expiring_objects(stage).await;
+    let leader = set_clock_error(stage, Leader, TWO_MONTHS).await;
     stage.wait(PASS_TIME).await;
-    stage.expect_nothing_expired(&objects).await;
-    stage.expect_clocks_disagree(true).await;
-    stage.set_clock_error(leader, 0).await;
-    stage.expect_clocks_disagree(false).await;
+    expect_nothing_expired(stage, &objects).await;
+    expect_clocks_disagree(stage, true).await;
+    set_clock_error(stage, leader, 0).await;
+    expect_clocks_disagree(stage, false).await;
 
-    let follower = stage.set_clock_error(Follower, -TWO_MONTHS).await;
-    stage.expect_clocks_disagree(true).await;
-    stage.set_clock_error(follower, 0).await;
-    stage.expect_clocks_disagree(false).await;
+    let follower = set_clock_error(stage, Follower, -TWO_MONTHS).await;
+    expect_clocks_disagree(stage, true).await;
+    set_clock_error(stage, follower, 0).await;
+    expect_clocks_disagree(stage, false).await;
 
     // A bare majority with one slow clock keeps the time.
     let stopped = stage.inject(Crash, Follower).await;
-    let leader = stage.set_clock_error(Leader, -TWO_MONTHS).await;
+    let leader = set_clock_error(stage, Leader, -TWO_MONTHS).await;
     stage.wait(seconds(70)).await;
-    stage.expect_correct_time().await;
-    stage.set_clock_error(leader, 0).await;
+    expect_correct_time(stage).await;
+    set_clock_error(stage, leader, 0).await;
     stage.recover(stopped).await;
     stage.until_healthy().await;
 
     // A node whose clock is years ahead rejects the certificates of others, even after a restart.
     for (nodes, days) in [(Follower, -TWENTY_YEARS), (Leader, TWENTY_YEARS)] {
-        let node = stage.set_clock_error(nodes, days).await;
+        let node = set_clock_error(stage, nodes, days).await;
         stage.wait(seconds(15)).await;
         stage.inject(Crash, node).await;
         stage.recover(node).await;
         stage.upload(&format!("at{days}"), kib(1)).await;
         if days > 0 {
-            stage.expect_wrong_clock_fault().await;
+            expect_wrong_clock_fault(stage).await;
         }
 
-        stage.set_clock_error(node, 0).await;
+        set_clock_error(stage, node, 0).await;
         stage.until_healthy().await;
     }
-    stage.expect_nothing_expired(&objects).await;
+    expect_nothing_expired(stage, &objects).await;
 
     // The date comes when most clocks say so. A new leader begins a lifecycle pass at once.
-    stage.set_clock_error(AllMetadata, TWO_MONTHS).await;
+    set_clock_error(stage, AllMetadata, TWO_MONTHS).await;
     let leader = stage.inject(Crash, Leader).await;
     stage.wait(PASS_TIME).await;
     stage.recover(leader).await;
-    stage.expect_date_passed(&objects).await;
+    expect_date_passed(stage, &objects).await;
 }

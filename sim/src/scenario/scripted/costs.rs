@@ -4,6 +4,9 @@ use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::Crash;
 use crate::scenario::stage::CostSheet;
 use crate::scenario::stage::Nodes::{Holder, Leader};
+use crate::scenario::stage::cost::{
+    add_background_files, compare_costs, expect_audit_despite, measure_commands, verify_replicas,
+};
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::settings::SettingKey;
 
@@ -28,13 +31,13 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 async fn costs_at_two_sizes(stage: &Stage<'_>) {
     stage.change_settings(&[(SettingKey::BackupIntervalMs, 5_000)]).await;
 
-    stage.add_background_files(0..FEW_FILES).await;
+    add_background_files(stage, 0..FEW_FILES).await;
     let small_costs = measure_jobs(stage, "small").await;
 
-    stage.add_background_files(FEW_FILES..MANY_FILES).await;
+    add_background_files(stage, FEW_FILES..MANY_FILES).await;
     let large_costs = measure_jobs(stage, "large").await;
 
-    stage.compare_costs(&small_costs, &large_costs, MANY_FILES - FEW_FILES).await;
+    compare_costs(stage, &small_costs, &large_costs, MANY_FILES - FEW_FILES).await;
 }
 
 /// Measures the commands, and the tasks in several situations. `name` is new in each call.
@@ -57,27 +60,27 @@ async fn measure_jobs(stage: &Stage<'_>, name: &'static str) -> CostSheet {
 
     let damage = async {
         stage.flip_bit(name, 0, Holder(name, 0, 0)).await;
-        stage.verify_replicas(name).await;
+        verify_replicas(stage, name).await;
     };
     costs.measure_tasks("after damage", damage).await;
 
     costs.measure_tasks("after an election", replace_leader(stage)).await;
 
     stage.until_healthy().await;
-    stage.measure_commands(&mut costs, name).await;
+    measure_commands(stage, &mut costs, name).await;
     costs
 }
 
 async fn scan_under_elections(stage: &Stage<'_>) {
     // A pass has three pages, and takes ten seconds.
     let files = 2 * REPAIR_PAGE_MAX as u64 + 1;
-    stage.add_background_files(0..files).await;
+    add_background_files(stage, 0..files).await;
 
     let short_term = async || {
         replace_leader(stage).await;
         stage.wait(seconds(4)).await;
     };
-    stage.expect_audit_despite(files, short_term).await;
+    expect_audit_despite(stage, files, short_term).await;
 }
 
 async fn replace_leader(stage: &Stage<'_>) {

@@ -13,6 +13,7 @@ mod revocation;
 
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::Unplug;
+use crate::scenario::stage::delegation::rival::store_directory;
 use crate::scenario::stage::{HOLDER_USER, Nodes};
 use crate::workload::mount::{Access, Call, Descriptor, Program};
 use dfs_core::wire::metadata::DelegationMode::{self, NewFiles, WriteBack};
@@ -55,8 +56,8 @@ fn in_both_modes(
 /// Creates `/d1` and `/d2`, and returns a program in the holder's mount and one in a peer's.
 async fn start<'s>(stage: &Stage<'s>, mode: DelegationMode) -> [Program<'s>; 2] {
     stage.admit_holder().await;
-    stage.store_directory("/d1").await;
-    stage.store_directory("/d2").await;
+    store_directory(stage, "/d1").await;
+    store_directory(stage, "/d2").await;
 
     let holder = stage.by_user(HOLDER_USER).mount_in_mode(Some(mode)).await;
     [holder, stage.by_user(2).mount_in_mode(Some(mode)).await]

@@ -4,6 +4,7 @@ use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{OlderDisk, PowerCut};
 use crate::cluster::operator::Hazard;
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Storage};
+use crate::scenario::stage::backup::recover_as_advised;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
@@ -47,6 +48,6 @@ async fn backup_is_recovered(stage: &Stage<'_>) {
     stage.churn("churn", 40).await;
     for hazard in [Hazard::None, Hazard::DamagedBackup] {
         let is_asked = false;
-        stage.recover_as_advised(hazard, 0, is_asked).await;
+        recover_as_advised(stage, hazard, 0, is_asked).await;
     }
 }

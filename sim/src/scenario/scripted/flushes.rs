@@ -3,6 +3,9 @@
 use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::PowerCut;
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Storage};
+use crate::scenario::stage::flushes::{
+    expect_flushes, expect_segment_writes, upload_default_chunks,
+};
 use crate::workload::mount::Access;
 use crate::workload::mount::Call::{Close, Open, Sync, Write, WriteFile};
 use crate::workload::mount::Interface::MountA;
@@ -34,8 +37,8 @@ async fn write_blocks<'s>(stage: &Stage<'s>, tree: &mut SharedTree<'s>, first: u
 
 async fn budget_flushes(stage: &Stage<'_>) {
     // A record adds a page at each end of a chunk. No zeros are allowed beyond that.
-    let upload = stage.upload_default_chunks("large", mib(5));
-    stage.expect_segment_writes(3 * (mib(5) + 2 * kib(8)), upload).await;
+    let upload = upload_default_chunks(stage, "large", mib(5));
+    expect_segment_writes(stage, 3 * (mib(5) + 2 * kib(8)), upload).await;
 
     let mut tree = stage.mount().await;
     let prepare = [
@@ -47,11 +50,11 @@ async fn budget_flushes(stage: &Stage<'_>) {
     // The first 32 writes earn the first zeros. Each later one flushes three data disks and three
     // Raft logs. The rest is for the zeros, checkpoints and the leader's own entries.
     write_blocks(stage, &mut tree, 0, 40).await;
-    stage.expect_flushes(64 * 7, write_blocks(stage, &mut tree, 40, 64)).await;
+    expect_flushes(stage, 64 * 7, write_blocks(stage, &mut tree, 40, 64)).await;
     stage.call(&mut tree, MountA, [Close(1)]).await;
 
     stage.wait(seconds(1)).await;
-    stage.expect_segment_writes(0, stage.wait(seconds(15))).await;
+    expect_segment_writes(stage, 0, stage.wait(seconds(15))).await;
     stage.unmount(tree).await;
 }
 
@@ -80,7 +83,7 @@ async fn power_lost_over_zeros(stage: &Stage<'_>) {
 async fn copy_on_write_disks(stage: &Stage<'_>) {
     stage.use_copy_on_write(AllMetadata).await;
     stage.use_copy_on_write(AllStorage).await;
-    stage.expect_segment_writes(3 * 8 * kib(64), upload_in_turn(stage, "small", 8)).await;
+    expect_segment_writes(stage, 3 * 8 * kib(64), upload_in_turn(stage, "small", 8)).await;
 
     stage.blackout().await;
     stage.recover_all().await;

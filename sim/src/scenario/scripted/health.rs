@@ -5,6 +5,7 @@ use crate::cluster::fault::FaultKind::{
     Crash, CutOff, Isolate, Pause, PowerCut, SlowDisk, Stop, Unplug,
 };
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Leader, Storage};
+use crate::scenario::stage::repair::expect_honest_status;
 use dfs_core::wire::metadata::{ClusterSummary, Health};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -263,7 +264,7 @@ async fn status_in_trouble(stage: &Stage<'_>) {
 
     // Slow repair down, and check that the status counts the missing replicas meanwhile.
     stage.inject(SlowDisk, AllStorage).await;
-    stage.expect_honest_status(seconds(20), "a").await;
+    expect_honest_status(stage, seconds(20), "a").await;
     stage.expect_repaired("a", 3, Storage(1)).await;
 
     stage.inject(PowerCut, Storage(2)).await;
@@ -278,7 +279,7 @@ async fn status_in_trouble(stage: &Stage<'_>) {
             is_still_counting,
         )
         .await;
-    stage.expect_honest_status(seconds(30), "a").await;
+    expect_honest_status(stage, seconds(30), "a").await;
     stage.expect_repaired("a", 3, Storage(2)).await;
 
     stage.recover_all().await;

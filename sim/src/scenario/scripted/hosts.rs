@@ -4,6 +4,9 @@ use super::space::minutes;
 use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{EmptyDisk, PowerCut, SlowLink, StallingDisk, Unplug};
 use crate::scenario::stage::Nodes::{Host, Storage};
+use crate::scenario::stage::certificates::rotate_issuer;
+use crate::scenario::stage::conversion::expect_timely_conversion;
+use crate::scenario::stage::growth::{grow_during_uploads, init_with_one_disk};
 use dfs_core::model::WaitReason;
 use dfs_core::settings::SettingKey::{
     BackupIntervalMs, Erasure, ErasureAfterMs, HeartbeatIntervalMs, HostRepairDelayMs,
@@ -264,13 +267,13 @@ async fn photos_coded(stage: &Stage<'_>) {
 
     // Each photo has two data chunks, so it gets 2 MiB of parity and costs 2.5 MiB of the budget.
     // Six disks send that in 13 s. Two orders per disk and heartbeat would take more than 20 s.
-    stage.expect_timely_conversion(seconds(20)).await;
+    expect_timely_conversion(stage, seconds(20)).await;
 }
 
 /// A cluster grows from one disk to three hosts without failing an upload.
 async fn growth(stage: &Stage<'_>) {
     // Give the cluster a certificate issuer, so that new hosts can join.
-    stage.rotate_issuer().await;
-    stage.init_with_one_disk().await;
-    stage.grow_during_uploads().await;
+    rotate_issuer(stage).await;
+    init_with_one_disk(stage).await;
+    grow_during_uploads(stage).await;
 }

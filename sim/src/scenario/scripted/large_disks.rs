@@ -3,6 +3,9 @@
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, OlderDisk, Stop};
 use crate::scenario::stage::Nodes::{AllStorage, Leader, Storage};
+use crate::scenario::stage::losses::expect_inventory_pending;
+use crate::scenario::stage::packets::set_link;
+use crate::scenario::stage::read_rate::expect_read_rate;
 use crate::world::network::Link;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -20,9 +23,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 async fn hdd_large_reads(stage: &Stage<'_>) {
     stage.use_hdds(AllStorage).await;
     let fast_link = Link { bandwidth: 1_250_000_000, queue_bytes: 16 << 20, ..Link::default() };
-    stage.set_link(AllStorage, fast_link).await;
+    set_link(stage, AllStorage, fast_link).await;
 
-    stage.expect_read_rate("large", 32, 120_000_000).await;
+    expect_read_rate(stage, "large", 32, 120_000_000).await;
 }
 
 async fn clean_stop_of_older_disk(stage: &Stage<'_>) {
@@ -48,5 +51,5 @@ async fn disk_checks_after_blackout(stage: &Stage<'_>) {
     stage.within(seconds(20)).read("old/0").await;
     stage.inject(Crash, Leader).await;
     stage.within(seconds(20)).upload("new", kib(100)).await;
-    stage.expect_inventory_pending(&[]).await;
+    expect_inventory_pending(stage, &[]).await;
 }

@@ -5,6 +5,12 @@
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{BadLink, Crash, CutOff, Pause, Unplug};
 use crate::scenario::stage::Nodes::{AllStorage, Leader, Metadata, User};
+use crate::scenario::stage::lease::{
+    add_subjects, change_subject, create_hot_tree, expect_ban, expect_uncached, keep_versions_of,
+    misbehave, race_first_read, race_lookups, read_subject, start_program_in, steal_holder_id,
+    switch_leases, unmount_hot, warm_up,
+};
+use crate::scenario::stage::packets::set_link;
 use crate::workload::mount::hot::ChangeKind::{Append, MoveDirectory, Recreate, Regrant, Rename};
 use crate::workload::mount::hot::HotMount::{Guest, Holder, Peer, Plain};
 use crate::workload::mount::hot::{
@@ -77,21 +83,21 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 ///
 /// The clock of `Holder` is as slow as leases allow.
 async fn start_warm<'s>(stage: &Stage<'s>) -> (HotTree<'s>, Subject) {
-    let tree = stage.create_hot_tree().await;
-    let [subject] = stage.add_subjects(&tree, [Rename]).await;
+    let tree = create_hot_tree(stage).await;
+    let [subject] = add_subjects(stage, &tree, [Rename]).await;
 
     tree.set_clock_rate(Holder, *CLOCK_RATES_PERCENT.start());
-    stage.warm_up(&tree, &subject).await;
+    warm_up(stage, &tree, &subject).await;
     (tree, subject)
 }
 
 /// Makes each change with each writer, just after a listing has filled a kernel (rules 2, 5, 8).
 async fn recalled(stage: &Stage<'_>) {
     // Writers often reconnect to storage nodes here, and a lost handshake would cost them 300 ms.
-    stage.set_link(AllStorage, Link::default()).await;
+    set_link(stage, AllStorage, Link::default()).await;
 
-    let tree = stage.create_hot_tree().await;
-    let subjects = stage.add_subjects(&tree, ChangeKind::ALL).await;
+    let tree = create_hot_tree(stage).await;
+    let subjects = add_subjects(stage, &tree, ChangeKind::ALL).await;
     // A fast clock shortens the holder's wait for its kernel.
     tree.set_clock_rate(Holder, *CLOCK_RATES_PERCENT.end());
 
@@ -99,10 +105,10 @@ async fn recalled(stage: &Stage<'_>) {
     for turn in 0..Rename.writers().len() {
         for subject in &subjects {
             let writers = subject.kind.writers();
-            stage.warm_up(&tree, subject).await;
+            warm_up(stage, &tree, subject).await;
             let recalls_names = matches!(subject.kind, MoveDirectory | Regrant);
             let times = if recalls_names { AFTER_NAMES } else { PROMPTLY };
-            stage.change_subject(&tree, writers[turn % writers.len()], subject, times).await;
+            change_subject(stage, &tree, writers[turn % writers.len()], subject, times).await;
             stage.wait(KERNEL_LEASE_PAUSE).await;
         }
         stage.wait(BUSY_LEASE_TIME).await;
@@ -111,33 +117,33 @@ async fn recalled(stage: &Stage<'_>) {
 
 /// Lets changes overtake reads in the leader, and recalls overtake lost replies (rules 1, 5).
 async fn races(stage: &Stage<'_>) {
-    let tree = stage.create_hot_tree().await;
-    let subjects = stage.add_subjects(&tree, [Rename; 60]).await;
+    let tree = create_hot_tree(stage).await;
+    let subjects = add_subjects(stage, &tree, [Rename; 60]).await;
 
     for (index, subject) in subjects.iter().enumerate() {
         if index == subjects.len() / 3 {
             stage.inject(BadLink, Leader).await;
         }
-        stage.race_first_read(&tree, subject).await;
+        race_first_read(stage, &tree, subject).await;
     }
 }
 
 /// Starts lookups after a change is acknowledged, while earlier ones still wait for their replies.
 async fn lookups_overlap(stage: &Stage<'_>) {
-    let tree = stage.create_hot_tree().await;
-    let [subject] = stage.add_subjects(&tree, [Append]).await;
-    stage.read_subject(&tree, Plain, &subject).await;
+    let tree = create_hot_tree(stage).await;
+    let [subject] = add_subjects(stage, &tree, [Append]).await;
+    read_subject(stage, &tree, Plain, &subject).await;
 
     for _ in 0..20 {
-        stage.race_lookups(&tree, &subject).await;
+        race_lookups(stage, &tree, &subject).await;
     }
 }
 
 /// Each creation waits for the other mount, whose kernel has names of the same directory.
 async fn recall_each_other(stage: &Stage<'_>) {
     let (tree, subject) = start_warm(stage).await;
-    let mut first = stage.start_program_in(&tree, Holder).await;
-    let mut second = stage.start_program_in(&tree, Peer).await;
+    let mut first = start_program_in(stage, &tree, Holder).await;
+    let mut second = start_program_in(stage, &tree, Peer).await;
     let path = |name: &str| format!("{}/{name}", subject.directory);
     let create = |name: &str| {
         [
@@ -164,14 +170,14 @@ async fn holder_cut_off(stage: &Stage<'_>) {
 
     for writer in [Writer::Retry, Writer::Rival, Writer::Mount(Peer)] {
         stage.inject(Unplug, User(1)).await;
-        stage.change_subject(&tree, writer, &subject, AT_EXPIRY).await;
+        change_subject(stage, &tree, writer, &subject, AT_EXPIRY).await;
         stage.recover(User(1)).await;
         stage.wait(BUSY_LEASE_TIME).await;
-        stage.warm_up(&tree, &subject).await;
+        warm_up(stage, &tree, &subject).await;
 
         // Continue with a new mount, because a second delay would get this one banned.
-        stage.unmount_hot(&tree, Holder).await;
-        stage.warm_up(&tree, &subject).await;
+        unmount_hot(stage, &tree, Holder).await;
+        warm_up(stage, &tree, &subject).await;
     }
 }
 
@@ -183,28 +189,28 @@ async fn renewal_is_late(stage: &Stage<'_>) {
     stage.mute(User(1), Metadata(1)).await;
     stage.wait(LEASE_RENEWAL_WAIT + milliseconds(50)).await;
     stage.inject(Unplug, User(1)).await;
-    stage.change_subject(&tree, Writer::Client, &subject, seconds(1)..AT_EXPIRY.end).await;
+    change_subject(stage, &tree, Writer::Client, &subject, seconds(1)..AT_EXPIRY.end).await;
 }
 
 /// Only the first change waits for a frozen holder, whose first reads afterwards are fresh.
 async fn holder_frozen(stage: &Stage<'_>) {
-    let tree = stage.create_hot_tree().await;
-    let [first, second] = stage.add_subjects(&tree, [Recreate, Append]).await;
-    stage.warm_up(&tree, &first).await;
-    stage.warm_up(&tree, &second).await;
+    let tree = create_hot_tree(stage).await;
+    let [first, second] = add_subjects(stage, &tree, [Recreate, Append]).await;
+    warm_up(stage, &tree, &first).await;
+    warm_up(stage, &tree, &second).await;
 
     stage.inject(Pause, User(1)).await;
     let unrelated_read = async {
         stage.wait(milliseconds(200)).await;
-        stage.within(PROMPTLY.end).read_subject(&tree, Plain, &second).await;
+        read_subject(&stage.within(PROMPTLY.end), &tree, Plain, &second).await;
     };
-    let change = stage.change_subject(&tree, Writer::Client, &first, AT_EXPIRY);
+    let change = change_subject(stage, &tree, Writer::Client, &first, AT_EXPIRY);
     tokio::join!(biased; change, unrelated_read);
-    stage.change_subject(&tree, Writer::Client, &second, PROMPTLY).await;
+    change_subject(stage, &tree, Writer::Client, &second, PROMPTLY).await;
 
     stage.recover(User(1)).await;
-    stage.read_subject(&tree, Holder, &second).await;
-    stage.read_subject(&tree, Holder, &first).await;
+    read_subject(stage, &tree, Holder, &second).await;
+    read_subject(stage, &tree, Holder, &first).await;
 }
 
 /// Changes a new subject that a hostile mount has leased. That must take one term at most.
@@ -214,18 +220,18 @@ async fn change_despite<'s>(
     mount: MountId,
     misconduct: Misconduct,
 ) {
-    let [subject] = stage.add_subjects(tree, [Rename]).await;
+    let [subject] = add_subjects(stage, tree, [Rename]).await;
     let change = async {
         stage.wait(milliseconds(500)).await;
-        stage.change_subject(tree, Writer::Client, &subject, WITHIN_A_TERM).await;
+        change_subject(stage, tree, Writer::Client, &subject, WITHIN_A_TERM).await;
     };
-    tokio::join!(biased; stage.misbehave(tree, mount, &subject, misconduct), change);
+    tokio::join!(biased; misbehave(stage, tree, mount, &subject, misconduct), change);
 }
 
 /// No renewal postpones a recall (rule 4).
 async fn holders_hostile(stage: &Stage<'_>) {
     let (tree, subject) = start_warm(stage).await;
-    stage.steal_holder_id(&tree, &subject).await;
+    steal_holder_id(stage, &tree, &subject).await;
 
     for (misconduct, number) in Misconduct::ALL.into_iter().zip(1..) {
         change_despite(stage, &tree, MountId(number), misconduct).await;
@@ -234,28 +240,28 @@ async fn holders_hostile(stage: &Stage<'_>) {
 
 /// Two ignored recalls ban a mount, and four ban its user. Its mounts keep working.
 async fn bans(stage: &Stage<'_>) {
-    let tree = stage.create_hot_tree().await;
-    let [subject] = stage.add_subjects(&tree, [Rename]).await;
+    let tree = create_hot_tree(stage).await;
+    let [subject] = add_subjects(stage, &tree, [Rename]).await;
 
     for mount in [MountId(1), MountId(2)] {
         for is_banned in [false, true] {
             change_despite(stage, &tree, mount, Misconduct::NeverAcknowledges).await;
-            stage.expect_ban(&tree, mount, is_banned).await;
+            expect_ban(stage, &tree, mount, is_banned).await;
         }
     }
 
     // Each ban has cut a wait short, so the user reaches its own limit only with a third mount.
-    stage.expect_ban(&tree, MountId(3), false).await;
+    expect_ban(stage, &tree, MountId(3), false).await;
     change_despite(stage, &tree, MountId(3), Misconduct::NeverAcknowledges).await;
 
     let new_mount = MountId(4);
-    stage.expect_ban(&tree, new_mount, true).await;
+    expect_ban(stage, &tree, new_mount, true).await;
     stage.expect_events(&["were denied read leases"]).await;
-    stage.read_subject(&tree, Guest, &subject).await;
+    read_subject(stage, &tree, Guest, &subject).await;
 
     stage.wait(LEASE_BAN_TIME).await;
-    stage.expect_ban(&tree, new_mount, false).await;
-    stage.warm_up(&tree, &subject).await;
+    expect_ban(stage, &tree, new_mount, false).await;
+    warm_up(stage, &tree, &subject).await;
 }
 
 /// A new leader waits for the holders of the old one, but no longer than it must (rule 7).
@@ -263,15 +269,15 @@ async fn fail_over(stage: &Stage<'_>) {
     let (tree, subject) = start_warm(stage).await;
     stage.inject(Crash, Leader).await;
     let time_max = seconds(2) + KERNEL_LEASE_MAX;
-    stage.change_subject(&tree, Writer::Client, &subject, Duration::ZERO..time_max).await;
+    change_subject(stage, &tree, Writer::Client, &subject, Duration::ZERO..time_max).await;
 
     stage.recover_all().await;
     stage.until_healthy().await;
-    stage.warm_up(&tree, &subject).await;
+    warm_up(stage, &tree, &subject).await;
 
     stage.inject(Unplug, User(1)).await;
     stage.inject(Crash, Leader).await;
-    stage.change_subject(&tree, Writer::Client, &subject, READ_LEASE_TERM..seconds(5)).await;
+    change_subject(stage, &tree, Writer::Client, &subject, READ_LEASE_TERM..seconds(5)).await;
 }
 
 /// The holder reaches only the old leader, while the others elect a new one (rule 6).
@@ -284,27 +290,27 @@ async fn leader_deposed(stage: &Stage<'_>) {
 
     stage.inject(CutOff, old_leader).await;
     stage.mute(User(2), old_leader).await;
-    stage.change_subject(&tree, Writer::Client, &subject, READ_LEASE_TERM..seconds(10)).await;
+    change_subject(stage, &tree, Writer::Client, &subject, READ_LEASE_TERM..seconds(10)).await;
 }
 
 /// A change waits for a killed mount, but not for one that was unmounted.
 async fn end(stage: &Stage<'_>) {
     let (tree, subject) = start_warm(stage).await;
-    stage.unmount_hot(&tree, Holder).await;
-    stage.change_subject(&tree, Writer::Client, &subject, PROMPTLY).await;
+    unmount_hot(stage, &tree, Holder).await;
+    change_subject(stage, &tree, Writer::Client, &subject, PROMPTLY).await;
 
-    stage.warm_up(&tree, &subject).await;
+    warm_up(stage, &tree, &subject).await;
     tree.kill(Holder);
-    stage.change_subject(&tree, Writer::Client, &subject, AT_EXPIRY).await;
+    change_subject(stage, &tree, Writer::Client, &subject, AT_EXPIRY).await;
 }
 
 /// Changes above a leased directory decide whether its files can be opened.
 async fn follow_rights(stage: &Stage<'_>) {
-    let tree = stage.create_hot_tree().await;
-    let [readable, other] = stage.add_subjects(&tree, [Regrant, Append]).await;
-    let mut admin = stage.start_program_in(&tree, Plain).await;
-    let mut guest = stage.start_program_in(&tree, Guest).await;
-    stage.warm_up(&tree, &readable).await;
+    let tree = create_hot_tree(stage).await;
+    let [readable, other] = add_subjects(stage, &tree, [Regrant, Append]).await;
+    let mut admin = start_program_in(stage, &tree, Plain).await;
+    let mut guest = start_program_in(stage, &tree, Guest).await;
+    warm_up(stage, &tree, &readable).await;
 
     // The guest works two levels below its grant, and the upper level moves away.
     let upper = format!("{}/d-upper", readable.directory);
@@ -322,9 +328,9 @@ async fn follow_rights(stage: &Stage<'_>) {
     stage.expect_error(&mut guest, [read()], Errno::ACCESS).await;
 
     // Versioning forbids changes in place.
-    let mut editor = stage.start_program_in(&tree, Holder).await;
-    stage.warm_up(&tree, &other).await;
-    stage.keep_versions_of(&tree).await;
+    let mut editor = start_program_in(stage, &tree, Holder).await;
+    warm_up(stage, &tree, &other).await;
+    keep_versions_of(stage, &tree).await;
     stage
         .expect_error(&mut editor, [Call::Open(1, other.path(1), Access::UPDATE)], Errno::PERM)
         .await;
@@ -334,52 +340,52 @@ async fn follow_rights(stage: &Stage<'_>) {
 async fn after_recovery(stage: &Stage<'_>) {
     let (tree, subject) = start_warm(stage).await;
     let backup = stage.read_backup().await;
-    stage.change_subject(&tree, Writer::Client, &subject, PROMPTLY).await;
-    stage.warm_up(&tree, &subject).await;
+    change_subject(stage, &tree, Writer::Client, &subject, PROMPTLY).await;
+    warm_up(stage, &tree, &subject).await;
 
     stage.recover_backup(Metadata(1), &backup).await;
     subject.rewind();
     for mount in [Holder, Peer, Plain] {
-        stage.read_subject(&tree, mount, &subject).await;
+        read_subject(stage, &tree, mount, &subject).await;
     }
 
-    stage.warm_up(&tree, &subject).await;
-    stage.change_subject(&tree, Writer::Client, &subject, PROMPTLY).await;
+    warm_up(stage, &tree, &subject).await;
+    change_subject(stage, &tree, Writer::Client, &subject, PROMPTLY).await;
 }
 
 /// Leases that exist still count after the setting is turned off.
 async fn switched(stage: &Stage<'_>) {
-    let tree = stage.create_hot_tree().await;
-    let [subject] = stage.add_subjects(&tree, [Rename]).await;
-    stage.warm_up(&tree, &subject).await;
+    let tree = create_hot_tree(stage).await;
+    let [subject] = add_subjects(stage, &tree, [Rename]).await;
+    warm_up(stage, &tree, &subject).await;
 
     stage.inject(Unplug, User(1)).await;
-    stage.switch_leases(false).await;
-    stage.change_subject(&tree, Writer::Client, &subject, WITHIN_A_TERM).await;
+    switch_leases(stage, false).await;
+    change_subject(stage, &tree, Writer::Client, &subject, WITHIN_A_TERM).await;
     stage.recover(User(1)).await;
     stage.wait(BUSY_LEASE_TIME).await;
-    stage.expect_uncached(&tree, &subject).await;
+    expect_uncached(stage, &tree, &subject).await;
 
-    stage.switch_leases(true).await;
-    stage.warm_up(&tree, &subject).await;
+    switch_leases(stage, true).await;
+    warm_up(stage, &tree, &subject).await;
 }
 
 /// The holder's clock misses a pause, so only the reply to its lock can end its leases in time.
 async fn clock_stopped(stage: &Stage<'_>) {
     let (tree, subject) = start_warm(stage).await;
-    let mut program = stage.start_program_in(&tree, Holder).await;
+    let mut program = start_program_in(stage, &tree, Holder).await;
     stage.execute(&mut program, [Call::Open(1, "/lock".into(), Access::CREATE)]).await;
     stage.lock(&program, 1, &LockCall::FLOCK).await;
     stage.lock(&program, 1, &LockCall::FLOCK.unlock()).await;
-    stage.warm_up(&tree, &subject).await;
+    warm_up(stage, &tree, &subject).await;
 
     tree.set_clock_rate(Holder, 0);
     stage.inject(Pause, User(1)).await;
     stage.inject(Unplug, User(1)).await;
-    stage.change_subject(&tree, Writer::Client, &subject, AT_EXPIRY).await;
+    change_subject(stage, &tree, Writer::Client, &subject, AT_EXPIRY).await;
 
     tree.set_clock_rate(Holder, 100);
     stage.recover(User(1)).await;
     stage.lock(&program, 1, &LockCall::FLOCK).await;
-    stage.read_subject(&tree, Holder, &subject).await;
+    read_subject(stage, &tree, Holder, &subject).await;
 }

@@ -3,6 +3,9 @@
 use super::{ScriptedScenario, Stage, mib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::Crash;
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage};
+use crate::scenario::stage::mount_panic::{
+    panic_in_mount, restart_in_mount, stop_failed_mount, until_mount_fails,
+};
 use crate::workload::mount::Call::{Close, Idle, Open, ReadFile, Sync, Write, WriteFile};
 use crate::workload::mount::{Access, Descriptor, LockCall, Program};
 use dfs_core::types::task::TaskName;
@@ -104,7 +107,7 @@ async fn expect_failure<'s>(
     observer: &mut Program<'s>,
     task: TaskName,
 ) {
-    stage.stop_failed_mount(writer, task).await;
+    stop_failed_mount(stage, writer, task).await;
     stage.lock(observer, LOCKED, FLOCK).await;
     stage.expect_text(observer, ReadFile("locked".into()), "new").await;
 
@@ -123,7 +126,7 @@ async fn loops_panic(stage: &Stage<'_>) {
     // Alternate the text, so that each iteration proves a new write-back.
     for (task, text) in loops.zip(["one", "two"].into_iter().cycle()) {
         stage.execute(&mut writer, [Write(LOCKED, 0, text.into())]).await;
-        stage.restart_in_mount(&writer, *task).await;
+        restart_in_mount(stage, &writer, *task).await;
 
         // Wait longer than the session's lease, to show that the mount still renews it.
         stage.wait(seconds(40)).await;
@@ -141,8 +144,8 @@ async fn jobs_panic(stage: &Stage<'_>) {
     stage.inject(Crash, AllStorage).await;
     stage.fail_to_lock(&writer, LOCKED, &FLOCK.unlock(), Errno::IO).await;
     stage.wait(seconds(5)).await;
-    stage.restart_in_mount(&writer, TaskName::MountTimer).await;
-    stage.restart_in_mount(&writer, TaskName::ClaimRetry).await;
+    restart_in_mount(stage, &writer, TaskName::MountTimer).await;
+    restart_in_mount(stage, &writer, TaskName::ClaimRetry).await;
 
     stage.recover(AllStorage).await;
     stage.lock(&observer, LOCKED, &FLOCK.waiting(seconds(120))).await;
@@ -158,11 +161,11 @@ async fn renewal_keeps_panicking(stage: &Stage<'_>) {
     let [mut writer, mut observer] = start_with_dirty_data(stage).await;
     // Use up the allowed restarts, so that the next panic is fatal.
     for _ in 0..Intensity::DEFAULT.restarts {
-        stage.restart_in_mount(&writer, TaskName::SessionRenewal).await;
+        restart_in_mount(stage, &writer, TaskName::SessionRenewal).await;
     }
 
-    stage.panic_in_mount(&writer, TaskName::SessionRenewal).await;
-    stage.until_mount_fails(&writer).await;
+    panic_in_mount(stage, &writer, TaskName::SessionRenewal).await;
+    until_mount_fails(stage, &writer).await;
     expect_failure(stage, &mut writer, &mut observer, TaskName::SessionRenewal).await;
 }
 
@@ -183,7 +186,7 @@ async fn write_back_panics(stage: &Stage<'_>) {
         stage.deliver_replies(AllStorage).await;
         stage.wait(seconds(3)).await;
         stage.expect_text(&mut observer, ReadFile("victim".into()), "older").await;
-        stage.panic_in_mount(&bystander, TaskName::FileStore).await;
+        panic_in_mount(stage, &bystander, TaskName::FileStore).await;
     };
     tokio::join!(biased; stage.expect_error(&mut writer, [Sync(VICTIM)], Errno::IO), panic_after_commit);
     stage.deliver_replies(AllMetadata).await;
@@ -199,8 +202,8 @@ async fn upload_panics(stage: &Stage<'_>) {
     // Write enough data to start a streaming upload.
     stage.execute(&mut writer, [Write(VICTIM, 0, vec![1; mib(5) as usize].into())]).await;
 
-    stage.panic_in_mount(&writer, TaskName::StreamUpload).await;
-    stage.until_mount_fails(&writer).await;
+    panic_in_mount(stage, &writer, TaskName::StreamUpload).await;
+    until_mount_fails(stage, &writer).await;
 
     expect_failure(stage, &mut writer, &mut observer, TaskName::StreamUpload).await;
     stage.expect_text(&mut observer, ReadFile("victim".into()), "old").await;
@@ -213,7 +216,7 @@ async fn spill_panics(stage: &Stage<'_>) {
     stage
         .execute(&mut writer, [Close(VICTIM), Open(VICTIM, "victim".into(), Access::UPDATE)])
         .await;
-    stage.panic_in_mount(&writer, TaskName::Spill).await;
+    panic_in_mount(stage, &writer, TaskName::Spill).await;
 
     // Leave gaps, so that the bytes fill the memory instead of starting an upload.
     let writes =
@@ -230,7 +233,7 @@ async fn release_panics(stage: &Stage<'_>) {
 
     // `close` fails here because, unlike Linux, the simulated kernel reports errors from FUSE
     // release.
-    stage.panic_in_mount(&writer, TaskName::FileRelease).await;
+    panic_in_mount(stage, &writer, TaskName::FileRelease).await;
     stage.expect_error(&mut writer, [Close(LOCKED)], Errno::IO).await;
 
     expect_failure(stage, &mut writer, &mut observer, TaskName::FileRelease).await;
@@ -241,7 +244,7 @@ async fn stop_panics(stage: &Stage<'_>) {
     let [mut writer, mut observer] = start_with_dirty_data(stage).await;
 
     // Arm the panic. It fires when `expect_failure` stops the mount.
-    stage.panic_in_mount(&writer, TaskName::FinalStore).await;
+    panic_in_mount(stage, &writer, TaskName::FinalStore).await;
     expect_failure(stage, &mut writer, &mut observer, TaskName::FinalStore).await;
 }
 
@@ -253,8 +256,8 @@ async fn fails_with_draft(stage: &Stage<'_>) {
         [Idle, Open(VICTIM, "draft".into(), Access::REWRITE), Write(VICTIM, 0, "half".into())];
     stage.execute(&mut writer, calls).await;
 
-    stage.panic_in_mount(&writer, TaskName::FinalStore).await;
-    stage.stop_failed_mount(&writer, TaskName::FinalStore).await;
+    panic_in_mount(stage, &writer, TaskName::FinalStore).await;
+    stop_failed_mount(stage, &writer, TaskName::FinalStore).await;
 
     stage.expect_error(&mut writer, [Write(VICTIM, 4, "rest".into())], Errno::IO).await;
     stage.expect_error(&mut writer, [Close(VICTIM)], Errno::IO).await;

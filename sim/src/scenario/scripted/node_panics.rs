@@ -4,6 +4,8 @@ use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, CutOff, EmptyDisk, Isolate};
 use crate::cluster::task_panic::{Reaction, reaction_to, tasks_of};
 use crate::scenario::stage::Nodes::{self, AllStorage, Follower, Holder, Leader, Storage};
+use crate::scenario::stage::certificates::{rotate_issuer, until_renewed};
+use crate::scenario::stage::task_panic::{expect_panic, inject_panic, panic_in_client};
 use dfs_core::settings::SettingKey;
 use dfs_core::types::id::Role;
 use dfs_core::types::task::TaskName;
@@ -68,8 +70,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 /// Makes each regular task of `role` panic on `nodes`, and then checks that repair works.
 async fn panic_in_each_task(stage: &Stage<'_>, role: Role, nodes: Nodes) {
-    stage.rotate_issuer().await;
-    stage.until_renewed().await;
+    rotate_issuer(stage).await;
+    until_renewed(stage).await;
     stage.upload("first", kib(300)).await;
 
     // Inject the fatal panics first, so that the final repair runs on restarted actors instead of a
@@ -79,9 +81,9 @@ async fn panic_in_each_task(stage: &Stage<'_>, role: Role, nodes: Nodes) {
         tasks.partition(|task| reaction_to(*task) == Reaction::Exits);
 
     for task in fatal_tasks {
-        let node = stage.inject_panic(task, nodes).await;
+        let node = inject_panic(stage, task, nodes).await;
         stage.upload_many(task.as_str(), 8, kib(20)).await;
-        stage.expect_panic(task, node).await;
+        expect_panic(stage, task, node).await;
 
         stage.recover(node).await;
         stage.until_healthy().await;
@@ -92,9 +94,9 @@ async fn panic_in_each_task(stage: &Stage<'_>, role: Role, nodes: Nodes) {
 
     // Make each task panic twice. The second panic proves that the task was restarted.
     for task in restartable_tasks.into_iter().flat_map(|task| [task; 2]) {
-        let node = stage.inject_panic(task, nodes).await;
+        let node = inject_panic(stage, task, nodes).await;
         stage.overwrite("first", kib(20)).await;
-        stage.expect_panic(task, node).await;
+        expect_panic(stage, task, node).await;
         // Space the panics out, so that they stay within the supervisor's restart limit.
         stage.wait(Intensity::DEFAULT.within / 4).await;
     }
@@ -111,8 +113,8 @@ async fn panics_in_repair(stage: &Stage<'_>) {
     for (task, nodes) in [(RepairScan, Leader), (Replication, AllStorage)] {
         // Crash the first holder of chunk 0, so that repair runs the task.
         let lost_node = stage.inject(Crash, Holder("file", 0, 0)).await;
-        let nodes = stage.inject_panic(task, nodes).await;
-        stage.expect_panic(task, nodes).await;
+        let nodes = inject_panic(stage, task, nodes).await;
+        expect_panic(stage, task, nodes).await;
 
         stage.expect_repaired("file", 3, lost_node).await;
         stage.recover(lost_node).await;
@@ -124,10 +126,10 @@ async fn panics_in_repair(stage: &Stage<'_>) {
 /// A partitioned node gets its replicas later, although the tasks that wait for it panic.
 async fn panics_in_a_partition(stage: &Stage<'_>) {
     for task in [ReplicationTimer, PeerProbe] {
-        stage.inject_panic(task, AllStorage).await;
+        inject_panic(stage, task, AllStorage).await;
         let target = stage.inject(CutOff, Storage(3)).await;
         stage.upload(task.as_str(), kib(300)).await;
-        stage.expect_panic(task, AllStorage).await;
+        expect_panic(stage, task, AllStorage).await;
 
         stage.recover(target).await;
         stage.expect_copies(task.as_str(), 3).await;
@@ -141,9 +143,9 @@ async fn panics_in_backups(stage: &Stage<'_>) {
     // A node checks a backup only after fetching it, so each panic proves that backups continued
     // after the previous one.
     for task in [BackupFetch, BackupCheck, BackupFetch] {
-        let node = stage.inject_panic(task, Storage(1)).await;
+        let node = inject_panic(stage, task, Storage(1)).await;
         stage.overwrite("file", kib(20)).await;
-        stage.expect_panic(task, node).await;
+        expect_panic(stage, task, node).await;
     }
 }
 
@@ -151,9 +153,9 @@ async fn panics_in_backups(stage: &Stage<'_>) {
 async fn panic_in_coding(stage: &Stage<'_>) {
     stage.upload("file", mib(2)).await;
 
-    let leader = stage.inject_panic(CodingProgress, Leader).await;
+    let leader = inject_panic(stage, CodingProgress, Leader).await;
     stage.change_settings(&[(SettingKey::Erasure, 1), (SettingKey::ErasureAfterMs, 0)]).await;
-    stage.expect_panic(CodingProgress, leader).await;
+    expect_panic(stage, CodingProgress, leader).await;
 
     // The replicas occupy only three of the six nodes, so a chunk on every node proves that the
     // file was coded.
@@ -173,9 +175,9 @@ async fn panic_in_a_drain(stage: &Stage<'_>) {
         stage.expect_verified(&file, "all replicas are read", |_| true).await;
     };
 
-    let leader = stage.inject_panic(AutomaticDrain, Leader).await;
+    let leader = inject_panic(stage, AutomaticDrain, Leader).await;
     cause_error().await;
-    stage.expect_panic(AutomaticDrain, leader).await;
+    expect_panic(stage, AutomaticDrain, leader).await;
     stage.expect_repaired("file", 3, None).await;
 
     // Cause another error, because the restarted actor, like a new leader, counts only new errors.
@@ -192,15 +194,15 @@ async fn panic_while_joining(stage: &Stage<'_>) {
     stage.inject(Isolate, node).await;
     stage.undo(EmptyDisk, node).await;
 
-    stage.inject_panic(ClusterId, node).await;
-    stage.expect_panic(ClusterId, node).await;
+    inject_panic(stage, ClusterId, node).await;
+    expect_panic(stage, ClusterId, node).await;
 }
 
 /// An upload completes although the thread that writes one of its replicas panics.
 async fn panic_while_writing(stage: &Stage<'_>) {
-    let node = stage.inject_panic(ChunkWrites, Storage(1)).await;
+    let node = inject_panic(stage, ChunkWrites, Storage(1)).await;
     stage.upload("file", mib(3)).await;
-    stage.expect_panic(ChunkWrites, node).await;
+    expect_panic(stage, ChunkWrites, node).await;
 
     stage.recover(node).await;
     stage.expect_copies("file", 3).await;
@@ -209,7 +211,7 @@ async fn panic_while_writing(stage: &Stage<'_>) {
 /// A client restarts its own background tasks. A task's second panic proves its restart.
 async fn panics_in_a_client(stage: &Stage<'_>) {
     for task in [ClientUpkeep, ClientUpkeep, CertificateExpiry] {
-        stage.panic_in_client(task).await;
+        panic_in_client(stage, task).await;
         stage.overwrite("file", kib(20)).await;
     }
 }
@@ -221,7 +223,7 @@ async fn endless_panics(stage: &Stage<'_>) {
     stage.excuse(leader).await;
 
     for _ in 0..=Intensity::DEFAULT.restarts {
-        stage.inject_panic(SessionExpiry, leader).await;
+        inject_panic(stage, SessionExpiry, leader).await;
         stage.wait(seconds(1)).await;
     }
 

@@ -5,6 +5,7 @@ use super::space::{SOON, minutes};
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, CutOff, EmptyDisk, PowerCut};
 use crate::scenario::stage::Nodes::{Holder, Leader, Storage};
+use crate::scenario::stage::classes::add_disks;
 use dfs_core::placement::class::DiskClass;
 use dfs_core::settings::SettingKey::{Replication, WarnIfShrunk};
 use dfs_core::wire::metadata::Health;
@@ -157,7 +158,7 @@ async fn shrunk_to_one_disk(stage: &Stage<'_>) {
 
 /// Removes the second of two hosts. The first has enough disks for all replicas.
 async fn shrunk_to_one_host(stage: &Stage<'_>) {
-    stage.add_disks(DiskClass::Ssd, &[1, 1, 1, 2]).await;
+    add_disks(stage, DiskClass::Ssd, &[1, 1, 1, 2]).await;
     stage.upload("a", kib(100)).await;
     stage.expect_copies("a", 3).await;
 

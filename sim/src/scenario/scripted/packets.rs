@@ -3,6 +3,9 @@
 use super::{ScriptedScenario, Stage, mib, milliseconds, scripted, seconds};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, User};
 use crate::scenario::stage::Packets;
+use crate::scenario::stage::packets::{
+    compare_packets, degrade_link_during_transfers, expect_fair_shares, expect_speed, set_link,
+};
 use crate::world::network::Link;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -54,7 +57,7 @@ fn firewall() -> Link {
 /// Turns off the packet loss that scenarios usually have.
 async fn clean_links(stage: &Stage<'_>) {
     for nodes in [AllMetadata, AllStorage] {
-        stage.set_link(nodes, Link::default()).await;
+        set_link(stage, nodes, Link::default()).await;
     }
 }
 
@@ -66,9 +69,9 @@ async fn large_packets(stage: &Stage<'_>) {
     for (name, link) in
         [("no fault", Link::default()), ("an MTU of 1280", tunnel()), ("repetitions", duplicating)]
     {
-        stage.set_link(AllStorage, link).await;
+        set_link(stage, AllStorage, link).await;
         let rounds = 1;
-        stage.compare_packets(name, mib(64), rounds, Packets::Large).await;
+        compare_packets(stage, name, mib(64), rounds, Packets::Large).await;
     }
 }
 
@@ -85,8 +88,8 @@ async fn large_packets_on_bad_links(stage: &Stage<'_>) {
         ("reordering", Link { reorder_ppm: 10_000, ..Link::default() }, 2),
         ("a firewall", firewall(), 1),
     ] {
-        stage.set_link(AllStorage, link).await;
-        stage.compare_packets(name, mib(32), rounds, Packets::Small).await;
+        set_link(stage, AllStorage, link).await;
+        compare_packets(stage, name, mib(32), rounds, Packets::Small).await;
     }
 }
 
@@ -99,15 +102,15 @@ async fn large_packets_end(stage: &Stage<'_>) {
     let cases =
         [(lossy(10_000), 2), (lossy(50_000), 2), (slow(), 4), (tunnel(), 2), (firewall(), 7)];
     for (bad_link, limit_s) in cases {
-        stage
-            .degrade_link_during_transfers(
-                AllStorage,
-                Link::default(),
-                bad_link,
-                mib(52),
-                seconds(limit_s),
-            )
-            .await;
+        degrade_link_during_transfers(
+            stage,
+            AllStorage,
+            Link::default(),
+            bad_link,
+            mib(52),
+            seconds(limit_s),
+        )
+        .await;
     }
 }
 
@@ -117,15 +120,15 @@ async fn large_packets_end_between_nodes(stage: &Stage<'_>) {
 
     // Each link degrades during transfers of 72 MiB, which then have 7 s to fall back.
     for bad_link in [lossy(10_000), firewall()] {
-        stage
-            .degrade_link_during_transfers(
-                AllStorage,
-                Link::default(),
-                bad_link,
-                mib(72),
-                seconds(7),
-            )
-            .await;
+        degrade_link_during_transfers(
+            stage,
+            AllStorage,
+            Link::default(),
+            bad_link,
+            mib(72),
+            seconds(7),
+        )
+        .await;
 
         // Wait until the storage nodes try large packets again.
         stage.wait(seconds(70)).await;
@@ -139,32 +142,32 @@ async fn large_packets_share(stage: &Stage<'_>) {
     // CUBIC is fair only on average over many losses. This queue overflows a few times a second.
     // One of 700 kB would take five seconds, and the shares would only show who started first.
     let link = Link { bandwidth: 20_000_000, queue_bytes: 150_000, ..Link::default() };
-    stage.set_link(AllStorage, link).await;
-    stage.expect_fair_shares(mib(320), seconds(16)).await;
+    set_link(stage, AllStorage, link).await;
+    expect_fair_shares(stage, mib(320), seconds(16)).await;
 }
 
 /// Checks that transfers reach 100 MiB/s over a link of 2.5 Gbit/s with a round trip of 80 ms.
 async fn long_distance(stage: &Stage<'_>) {
     let link = Link { bandwidth: 312_500_000, queue_bytes: 8 << 20, ..distant() };
     for nodes in [User(1), AllStorage] {
-        stage.set_link(nodes, link).await;
+        set_link(stage, nodes, link).await;
     }
 
     let thread_bytes_min = 0;
-    stage.expect_speed(mib(384), 100.0, thread_bytes_min).await;
+    expect_speed(stage, mib(384), 100.0, thread_bytes_min).await;
 }
 
 /// Checks that a transfer reaches 90 MiB/s, and that each of two threads moves at least a third.
 async fn two_threads(stage: &Stage<'_>) {
     // Use 10 Gbit/s, because a second thread only helps if the link is not the bottleneck.
     for nodes in [User(1), AllStorage] {
-        stage
-            .set_link(
-                nodes,
-                Link { bandwidth: 1_250_000_000, queue_bytes: 16 << 20, ..Link::default() },
-            )
-            .await;
+        set_link(
+            stage,
+            nodes,
+            Link { bandwidth: 1_250_000_000, queue_bytes: 16 << 20, ..Link::default() },
+        )
+        .await;
     }
 
-    stage.expect_speed(mib(160), 90.0, mib(160) / 3).await;
+    expect_speed(stage, mib(160), 90.0, mib(160) / 3).await;
 }

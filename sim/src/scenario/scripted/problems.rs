@@ -7,6 +7,7 @@ use super::member_copies::roles;
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk, OlderDisk, PowerCut};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Host, Leader, Storage};
+use crate::scenario::stage::retirement::{ask_for_maintenance, ask_for_reboot, cancel_reboot};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::settings::SettingKey::{
     BackupIntervalMs, RebalanceMibPerS, Replication, WriteDomainsMax,
@@ -122,7 +123,7 @@ async fn older_disks_are_not_counted(stage: &Stage<'_>) {
     }
     stage.inject(Crash, Leader).await;
     stage.recover_all().await;
-    stage.ask_for_maintenance(Storage(3), 0, Some("no copy")).await;
+    ask_for_maintenance(stage, Storage(3), 0, Some("no copy")).await;
 
     // As soon as the status says that two disks can fail, they can.
     let survives_two_disks = |status: &ClusterSummary| {
@@ -228,20 +229,20 @@ async fn maintenance_keeps_the_majority(stage: &Stage<'_>) {
     let [leader, second, third] = roles(stage).await;
 
     // Only one node at a time may be in maintenance.
-    stage.ask_for_reboot(second, None).await;
-    stage.ask_for_reboot(third, Some("the cluster would stop")).await;
-    stage.cancel_reboot(second).await;
+    ask_for_reboot(stage, second, None).await;
+    ask_for_reboot(stage, third, Some("the cluster would stop")).await;
+    cancel_reboot(stage, second).await;
 
     // Ask right after the crash, before the leader has noticed it.
     stage.inject(Crash, third).await;
-    stage.ask_for_reboot(second, Some("the cluster would stop")).await;
-    stage.ask_for_reboot(leader, Some("the cluster would stop")).await;
+    ask_for_reboot(stage, second, Some("the cluster would stop")).await;
+    ask_for_reboot(stage, leader, Some("the cluster would stop")).await;
     // The crashed node is down anyway, so its own maintenance is granted.
-    stage.ask_for_reboot(third, None).await;
+    ask_for_reboot(stage, third, None).await;
 
     stage.recover(third).await;
     stage.until_healthy().await;
-    stage.cancel_reboot(third).await;
+    cancel_reboot(stage, third).await;
 
     // A node with a full disk does not count towards the majority that uploads need.
     stage.inject(FullDisk, third).await;
@@ -250,5 +251,5 @@ async fn maintenance_keeps_the_majority(stage: &Stage<'_>) {
             status.has(ProblemKind::MetadataDisksFull)
         })
         .await;
-    stage.ask_for_reboot(second, Some("uploads would be refused")).await;
+    ask_for_reboot(stage, second, Some("uploads would be refused")).await;
 }

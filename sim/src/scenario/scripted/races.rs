@@ -2,6 +2,10 @@
 
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::Unplug;
+use crate::scenario::stage::delegation::rival::store_directory;
+use crate::scenario::stage::race::{
+    prepare_locker, race_lock_files, race_old_paths, race_renames, start_races,
+};
 use crate::scenario::stage::{Nodes, return_time};
 use crate::workload::mount::Call::{
     ChangeDirectory, Identify, List, MakeDirectory, Rename, Unlink, WriteFile,
@@ -65,8 +69,8 @@ fn with_all_options(
 }
 
 async fn old_path_is_gone(stage: &Stage<'_>, options: MountOptions) {
-    let mut races = stage.start_races(options).await;
-    stage.race_old_paths(&races, 60).await;
+    let mut races = start_races(stage, options).await;
+    race_old_paths(stage, &races, 60).await;
 
     // A mount that hears no recall must stop using the name before the rename returns.
     let list = || List("/d-old".into());
@@ -84,7 +88,7 @@ async fn old_path_is_gone(stage: &Stage<'_>, options: MountOptions) {
 /// The victim gets the reply to its `mkdir` while a lookup from after the rename is in flight.
 async fn late_mkdir_reply(stage: &Stage<'_>) {
     for round in 1..=6 {
-        let mut races = stage.start_races(MountOptions::NoLeases).await;
+        let mut races = start_races(stage, MountOptions::NoLeases).await;
         let path = format!("/d-{round}");
         let mut maker = races.victim.spawn();
 
@@ -118,20 +122,20 @@ async fn late_mkdir_reply(stage: &Stage<'_>) {
 }
 
 async fn one_rename_wins(stage: &Stage<'_>, options: MountOptions) {
-    let mut races = stage.start_races(options).await;
-    stage.race_renames(&mut races, 80).await;
+    let mut races = start_races(stage, options).await;
+    race_renames(stage, &mut races, 80).await;
 }
 
 async fn renames_in_containers(stage: &Stage<'_>) {
-    let mut races = stage.start_races(MountOptions::Default).await;
+    let mut races = start_races(stage, MountOptions::Default).await;
     races.victim = races.victim.spawn_in_container();
     races.rival = races.rival.spawn_in_container();
-    stage.race_renames(&mut races, 80).await;
+    race_renames(stage, &mut races, 80).await;
 }
 
 /// The victim's kernel has an entry for one of the names, and its mount has evicted the inode.
 async fn renames_after_eviction(stage: &Stage<'_>) {
-    stage.store_directory("").await;
+    store_directory(stage, "").await;
     let mut victim = stage.mount_with_cache(128 * 1024).await;
     let mut rival = stage.by_user(2).mount_in_mode(None).await;
     let create = |path: &str| WriteFile(path.into(), "".into());
@@ -161,7 +165,7 @@ async fn renames_after_eviction(stage: &Stage<'_>) {
 
 /// The victim's kernel still has the new name, as that of a directory which its mount saw move.
 async fn renames_after_unseen_move(stage: &Stage<'_>) {
-    stage.store_directory("").await;
+    store_directory(stage, "").await;
     let mut victim = stage.mount_in_mode(None).await;
     let mut rival = stage.by_user(2).mount_in_mode(None).await;
     let calls = [MakeDirectory("/d-old".into()), WriteFile("/job".into(), "".into())];
@@ -201,7 +205,7 @@ async fn abandon_listing(program: &Program<'_>, name: &str) -> Result<(), Errno>
 
 /// The mount cannot know that the kernel has no entry for the new name, and refuses its lookup.
 async fn evicted_name_is_reused(stage: &Stage<'_>) {
-    stage.store_directory("").await;
+    store_directory(stage, "").await;
     let mut follower = stage.mount_with_cache(32 * 1024).await;
     let mut renamer = stage.by_user(2).mount_in_mode(None).await;
     let create = |path: &str| WriteFile(path.into(), "text".into());
@@ -223,8 +227,8 @@ async fn one_lock_file_wins(stage: &Stage<'_>, options: MountOptions) {
 
     for habit in Habit::ALL {
         // Use new mounts, because one that has lost a delegation may get no other.
-        let races = stage.start_races(options).await;
-        let locker = stage.prepare_locker(&races, habit).await;
+        let races = start_races(stage, options).await;
+        let locker = prepare_locker(stage, &races, habit).await;
         stage.expect_delegations(options.delegations().iter().count()).await;
 
         stage.inject(Unplug, VICTIM).await;
@@ -232,7 +236,7 @@ async fn one_lock_file_wins(stage: &Stage<'_>, options: MountOptions) {
             stage.wait(cut_time).await;
             stage.recover(VICTIM).await;
         };
-        tokio::join!(biased; stage.race_lock_files(&races, locker, milliseconds(300)), reconnect);
+        tokio::join!(biased; race_lock_files(stage, &races, locker, milliseconds(300)), reconnect);
         races.unmount().await;
     }
 }

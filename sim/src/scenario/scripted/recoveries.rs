@@ -3,6 +3,7 @@
 use super::{ScriptedScenario, Stage, scripted};
 use crate::cluster::operator::Hazard;
 use crate::scenario::stage::Nodes::Storage;
+use crate::scenario::stage::backup::recover_as_advised;
 
 const ASKS: bool = true;
 const CHOOSES: bool = false;
@@ -22,9 +23,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 }
 
 async fn finds_newest(stage: &Stage<'_>) {
-    stage.recover_as_advised(Hazard::None, 0, CHOOSES).await;
-    stage.recover_as_advised(Hazard::OutdatedHolder, 0, ASKS).await;
-    stage.recover_as_advised(Hazard::SilentHolder, 0, ASKS).await;
+    recover_as_advised(stage, Hazard::None, 0, CHOOSES).await;
+    recover_as_advised(stage, Hazard::OutdatedHolder, 0, ASKS).await;
+    recover_as_advised(stage, Hazard::SilentHolder, 0, ASKS).await;
 }
 
 async fn rejects_forgery(stage: &Stage<'_>) {
@@ -34,13 +35,13 @@ async fn rejects_forgery(stage: &Stage<'_>) {
 
     // Whichever backup the recovery tries first, it must not be satisfied with the forgery.
     for victim in [1, 0] {
-        stage.recover_as_advised(Hazard::ForgedTwin, victim, CHOOSES).await;
+        recover_as_advised(stage, Hazard::ForgedTwin, victim, CHOOSES).await;
     }
-    stage.recover_as_advised(Hazard::ForgedNewer, 0, ASKS).await;
-    stage.recover_as_advised(Hazard::DamagedBackup, 0, CHOOSES).await;
+    recover_as_advised(stage, Hazard::ForgedNewer, 0, ASKS).await;
+    recover_as_advised(stage, Hazard::DamagedBackup, 0, CHOOSES).await;
 }
 
 async fn compares_survivor(stage: &Stage<'_>) {
-    stage.recover_as_advised(Hazard::Survivor, 0, CHOOSES).await;
-    stage.recover_as_advised(Hazard::OutdatedSurvivor, 0, CHOOSES).await;
+    recover_as_advised(stage, Hazard::Survivor, 0, CHOOSES).await;
+    recover_as_advised(stage, Hazard::OutdatedSurvivor, 0, CHOOSES).await;
 }

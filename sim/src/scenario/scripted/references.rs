@@ -5,6 +5,12 @@ use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk};
 use crate::scenario::stage::BucketKind;
 use crate::scenario::stage::Nodes::{AllStorage, Storage};
+use crate::scenario::stage::losses::restore_bits;
+use crate::scenario::stage::references::{
+    abandon, add_bucket, damage_reference, delete_snapshots, expect_blob_replicas,
+    expect_drain_to_wait, expect_fsck_to_name, expect_redundancy, expect_verify_to_name, holder_of,
+    lock_version, make_reference, read_in_snapshot, read_version, replicate_bucket,
+};
 use dfs_core::settings::SettingKey;
 use dfs_core::wire::metadata::NodeMode::{Active, Draining, Removed};
 use dfs_core::wire::metadata::{ClusterSummary, Health, ReferenceFate, ReferenceKind};
@@ -47,29 +53,29 @@ const LONG_LEASE: &[(SettingKey, u64)] = &[(SettingKey::SessionLeaseMs, 600_000)
 async fn every_reference_damaged(stage: &Stage<'_>) {
     stage.change_settings(LONG_LEASE).await;
     // Both buckets have three replicas, and only `vault` has versioning.
-    let vault = stage.add_bucket("vault", BucketKind::Versioned, 3).await;
-    let plain = stage.add_bucket("plain", BucketKind::Plain, 3).await;
+    let vault = add_bucket(stage, "vault", BucketKind::Versioned, 3).await;
+    let plain = add_bucket(stage, "plain", BucketKind::Plain, 3).await;
 
     let mut references = Vec::new();
     for kind in ReferenceKind::ALL {
         let bucket = match kind {
             ReferenceKind::OlderVersion => vault,
-            ReferenceKind::Snapshot => stage.add_bucket("past", BucketKind::Plain, 3).await,
+            ReferenceKind::Snapshot => add_bucket(stage, "past", BucketKind::Plain, 3).await,
             _ => plain,
         };
-        references.push(stage.make_reference(kind, bucket, kind.key()).await);
+        references.push(make_reference(stage, kind, bucket, kind.key()).await);
     }
 
     for reference in &references {
-        stage.expect_blob_replicas(reference, 3, None).await;
+        expect_blob_replicas(stage, reference, 3, None).await;
     }
-    stage.expect_verify_to_name(&[]).await;
+    expect_verify_to_name(stage, &[]).await;
 
     for reference in &references {
-        stage.damage_reference(reference).await;
+        damage_reference(stage, reference).await;
     }
-    stage.expect_verify_to_name(&references).await;
-    stage.expect_fsck_to_name(&references).await;
+    expect_verify_to_name(stage, &references).await;
+    expect_fsck_to_name(stage, &references).await;
     // Six of the eight lost chunks count. Those of the trash and of overwritten bytes do not.
     stage
         .expect_status("all but the trash and the displaced bytes raise the alarm", |status| {
@@ -87,55 +93,55 @@ async fn every_reference_damaged(stage: &Stage<'_>) {
             }
             ReferenceKind::Snapshot => ReferenceFate::InSnapshot,
         };
-        stage.abandon(reference, fate).await;
+        abandon(stage, reference, fate).await;
     }
 
     // Only the bytes that an in-place edit displaced are still reported.
     references.retain(|reference| reference.role.kind() == ReferenceKind::Displaced);
-    stage.expect_verify_to_name(&references).await;
+    expect_verify_to_name(stage, &references).await;
     stage.expect_status("the alarm ends", |status| status.repair.chunks_unavailable == 0).await;
 
-    stage.restore_bits(AllStorage).await;
+    restore_bits(stage, AllStorage).await;
 }
 
 /// Checks that a bucket's new replication also applies to its older versions, parts and trash.
 async fn references_follow_replication(stage: &Stage<'_>) {
     stage.change_settings(LONG_LEASE).await;
     // `thin` has versioning and starts with one replica. `thick` has none, and starts with four.
-    let thin = stage.add_bucket("thin", BucketKind::Versioned, 1).await;
-    let thick = stage.add_bucket("thick", BucketKind::Plain, 4).await;
+    let thin = add_bucket(stage, "thin", BucketKind::Versioned, 1).await;
+    let thick = add_bucket(stage, "thick", BucketKind::Plain, 4).await;
 
     let mut references = Vec::new();
     for kind in [ReferenceKind::OlderVersion, ReferenceKind::Part] {
-        references.push(stage.make_reference(kind, thin, kind.key()).await);
+        references.push(make_reference(stage, kind, thin, kind.key()).await);
     }
-    stage.replicate_bucket("thin", 4).await;
+    replicate_bucket(stage, "thin", 4).await;
     for reference in &references {
-        stage.expect_blob_replicas(reference, 4, None).await;
+        expect_blob_replicas(stage, reference, 4, None).await;
     }
 
     for kind in
         [ReferenceKind::Part, ReferenceKind::Held, ReferenceKind::Trash, ReferenceKind::Displaced]
     {
-        references.push(stage.make_reference(kind, thick, kind.key()).await);
+        references.push(make_reference(stage, kind, thick, kind.key()).await);
     }
-    stage.replicate_bucket("thick", 3).await;
+    replicate_bucket(stage, "thick", 3).await;
 
     // The drain cannot finish while the bucket `thin` needs a replica on each of the four nodes.
     let node = stage.set_mode(Storage(4), Draining).await;
     stage.wait(seconds(5)).await;
-    stage.expect_drain_to_wait(node, &references[0]).await;
+    expect_drain_to_wait(stage, node, &references[0]).await;
 
     // With three replicas, all data fits on the nodes other than node 4.
-    stage.replicate_bucket("thin", 3).await;
+    replicate_bucket(stage, "thin", 3).await;
     stage.within(seconds(60)).until_drained(node).await;
     for reference in &references {
-        stage.expect_blob_replicas(reference, 3, Some(4)).await;
+        expect_blob_replicas(stage, reference, 3, Some(4)).await;
     }
 
     stage.inject(EmptyDisk, node).await;
     stage.set_mode(node, Removed).await;
-    stage.read_version(&references[0]).await;
+    read_version(stage, &references[0]).await;
     stage.set_mode(node, Active).await;
 }
 
@@ -143,8 +149,8 @@ async fn references_follow_replication(stage: &Stage<'_>) {
 /// drain.
 async fn snapshot_outlives_disks(stage: &Stage<'_>) {
     let replicas = 3;
-    let bucket = stage.add_bucket("past", BucketKind::Plain, replicas).await;
-    let file = stage.make_reference(ReferenceKind::Snapshot, bucket, "gone").await;
+    let bucket = add_bucket(stage, "past", BucketKind::Plain, replicas).await;
+    let file = make_reference(stage, ReferenceKind::Snapshot, bucket, "gone").await;
     stage.wait(minutes(20)).await;
 
     // Wipe three disks in turn. Repair must restore the third replica each time.
@@ -152,15 +158,15 @@ async fn snapshot_outlives_disks(stage: &Stage<'_>) {
         let node = stage.inject(EmptyDisk, Storage(id)).await;
         stage.recover(node).await;
         stage.wait(minutes(1)).await;
-        stage.expect_blob_replicas(&file, 3, None).await;
+        expect_blob_replicas(stage, &file, 3, None).await;
     }
 
     // Drain a holder. The file must then have three replicas on the other nodes.
-    let node = stage.set_mode(stage.holder_of(&file).await, Draining).await;
+    let node = stage.set_mode(holder_of(stage, &file).await, Draining).await;
     stage.within(seconds(60)).until_drained(node).await;
     let Storage(id) = node else { unreachable!("a holder is a storage node") };
-    stage.expect_blob_replicas(&file, 3, Some(id)).await;
-    stage.read_in_snapshot(&file).await;
+    expect_blob_replicas(stage, &file, 3, Some(id)).await;
+    read_in_snapshot(stage, &file).await;
 
     stage.set_mode(node, Active).await;
 }
@@ -168,8 +174,8 @@ async fn snapshot_outlives_disks(stage: &Stage<'_>) {
 /// Checks that full disks leave snapshots intact, and that refusals mention the space they use.
 async fn disks_full_of_snapshots(stage: &Stage<'_>) {
     let replicas = 3;
-    let bucket = stage.add_bucket("past", BucketKind::Plain, replicas).await;
-    let file = stage.make_reference(ReferenceKind::Snapshot, bucket, "gone").await;
+    let bucket = add_bucket(stage, "past", BucketKind::Plain, replicas).await;
+    let file = make_reference(stage, ReferenceKind::Snapshot, bucket, "gone").await;
 
     stage.inject(FullDisk, AllStorage).await;
     stage.wait(minutes(20)).await;
@@ -183,8 +189,8 @@ async fn disks_full_of_snapshots(stage: &Stage<'_>) {
     };
     stage.expect_status("the refusal says what snapshots keep", names_snapshots).await;
 
-    stage.read_in_snapshot(&file).await;
-    stage.delete_snapshots().await;
+    read_in_snapshot(stage, &file).await;
+    delete_snapshots(stage).await;
     stage.recover_all().await;
 }
 
@@ -192,23 +198,23 @@ async fn disks_full_of_snapshots(stage: &Stage<'_>) {
 /// abandoned.
 async fn lost_version_abandoned(stage: &Stage<'_>) {
     // The bucket has versioning and one replica. The version has three chunks.
-    let vault = stage.add_bucket("vault", BucketKind::Versioned, 1).await;
-    let version = stage.make_reference(ReferenceKind::OlderVersion, vault, "db").await;
-    stage.lock_version(&version).await;
+    let vault = add_bucket(stage, "vault", BucketKind::Versioned, 1).await;
+    let version = make_reference(stage, ReferenceKind::OlderVersion, vault, "db").await;
+    lock_version(stage, &version).await;
 
     // Add replicas to the current version, so that only the older version depends on a single node.
     stage.set_replication("vault/db", 3).await;
     stage.expect_copies("vault/db", 3).await;
 
     // The version does not count as lost while its node is only suspect.
-    let node = stage.inject(Crash, stage.holder_of(&version).await).await;
+    let node = stage.inject(Crash, holder_of(stage, &version).await).await;
     stage.expect_health(node, Health::Suspect).await;
-    stage.abandon(&version, ReferenceFate::NotLost).await;
+    abandon(stage, &version, ReferenceFate::NotLost).await;
 
     stage.expect_health(node, Health::Dead).await;
     stage.set_mode(node, Draining).await;
     stage.wait(minutes(1)).await;
-    stage.expect_drain_to_wait(node, &version).await;
+    expect_drain_to_wait(stage, node, &version).await;
     stage
         .expect_status("the version raises the alarm", |status| {
             status.repair.chunks_unavailable == 3
@@ -216,15 +222,15 @@ async fn lost_version_abandoned(stage: &Stage<'_>) {
         .await;
 
     // Abandon the version. Its lock prevents its deletion, but the drain stops waiting for it.
-    stage.abandon(&version, ReferenceFate::Locked).await;
+    abandon(stage, &version, ReferenceFate::Locked).await;
     stage.within(seconds(30)).until_drained(node).await;
     stage.expect_status("the alarm ends", |status| status.repair.chunks_unavailable == 0).await;
 
     // When the node returns, its replicas make the abandoned version readable again.
     stage.recover(node).await;
     let Storage(id) = node else { unreachable!("a holder is a storage node") };
-    stage.expect_blob_replicas(&version, 1, Some(id)).await;
-    stage.read_version(&version).await;
+    expect_blob_replicas(stage, &version, 1, Some(id)).await;
+    read_version(stage, &version).await;
     stage.set_mode(node, Active).await;
 }
 
@@ -239,9 +245,9 @@ async fn copies_fall_with_reference(stage: &Stage<'_>) {
     stage.copy("shared", "wide").await;
     stage.set_replication("wide", 3).await;
     // The replaced file is in the trash, and still asks for four replicas.
-    stage.expect_redundancy("shared", 4).await;
+    expect_redundancy(stage, "shared", 4).await;
 
     stage.purge("wide").await;
     stage.wait(minutes(3)).await;
-    stage.expect_redundancy("shared", 3).await;
+    expect_redundancy(stage, "shared", 3).await;
 }

@@ -8,6 +8,7 @@ use crate::cluster::fault::FaultKind::{
 use crate::scenario::stage::Nodes::{
     AllMetadata, AllStorage, Holder, Leader, Metadata, NonHolder, Storage,
 };
+use crate::scenario::stage::repair::expect_fewest_first;
 use dfs_core::settings::SettingKey::HostRepairDelayMs;
 use dfs_core::wire::metadata::Health;
 
@@ -147,7 +148,7 @@ async fn fewest_first(stage: &Stage<'_>) {
 
     // `early_percent_max` is the tolerance for less urgent chunks that are repaired out of turn.
     let early_percent_max = 40;
-    stage.expect_fewest_first("many/", early_percent_max).await;
+    expect_fewest_first(stage, "many/", early_percent_max).await;
     stage.read_back("many/7").await;
 }
 

@@ -3,6 +3,11 @@
 use super::{ScriptedScenario, Stage, scripted, seconds};
 use crate::cluster::fault::FaultKind::{EmptyDisk, PowerCut};
 use crate::scenario::stage::Nodes::{self, AllMetadata, AllStorage, Holder, NonHolder, Storage};
+use crate::scenario::stage::cost::add_background_files;
+use crate::scenario::stage::repair_cost::{
+    add_large_chunk, delay_disks, expect_copies_per_step, expect_no_failed_heartbeats,
+    expect_repair_speed, measure_repair, with_clients,
+};
 use dfs_core::settings::SettingKey::{
     HeartbeatIntervalMs, HostRepairDelayMs, RebalanceMinMib, RepairShare,
 };
@@ -45,7 +50,7 @@ async fn replace_disks(stage: &Stage<'_>, nodes: &[u64]) {
 
 async fn budget_repair(stage: &Stage<'_>) {
     stage.change_settings(&[(HostRepairDelayMs, 0)]).await;
-    stage.add_background_files(0..800).await;
+    add_background_files(stage, 0..800).await;
     stage.until_healthy().await;
 
     stage.inject(PowerCut, Storage(7)).await;
@@ -56,18 +61,19 @@ async fn budget_repair(stage: &Stage<'_>) {
     let is_verified = |repair: &RepairSummary| {
         has_all_replicas(repair) && repair.copies_made > 500 && repair.verifies_under_way == 0
     };
-    let cost = stage.measure_repair("the host is repaired", is_verified).await;
-    stage.expect_copies_per_step(cost, 20).await;
+    let cost = measure_repair(stage, "the host is repaired", is_verified).await;
+    expect_copies_per_step(stage, cost, 20).await;
 }
 
 async fn budget_moves(stage: &Stage<'_>) {
     stage.change_settings(&[(RebalanceMinMib, 0)]).await;
-    stage.add_background_files(0..800).await;
+    add_background_files(stage, 0..800).await;
     stage.until_healthy().await;
 
     stage.set_mode(Storage(4), NodeMode::Draining).await;
-    let cost = stage.measure_repair("the node is drained", |repair| repair.copies_made > 500).await;
-    stage.expect_copies_per_step(cost, 20).await;
+    let cost =
+        measure_repair(stage, "the node is drained", |repair| repair.copies_made > 500).await;
+    expect_copies_per_step(stage, cost, 20).await;
 
     // An empty disk joins in its place.
     stage.wait(seconds(5)).await;
@@ -76,35 +82,35 @@ async fn budget_moves(stage: &Stage<'_>) {
     stage.set_mode(Storage(4), NodeMode::Active).await;
     let has_moved =
         |repair: &RepairSummary| repair.balance.moves > 200 && repair.copies_under_way == 0;
-    let cost = stage.measure_repair("the disks are rebalanced", has_moved).await;
-    stage.expect_copies_per_step(cost, 10).await;
+    let cost = measure_repair(stage, "the disks are rebalanced", has_moved).await;
+    expect_copies_per_step(stage, cost, 10).await;
 }
 
 async fn throttled_repair(stage: &Stage<'_>) {
     // Simulated nodes need no CPU time, so only a tiny share makes the pauses stand out.
     stage.change_settings(&[(RepairShare, 1), (HeartbeatIntervalMs, 1000)]).await;
-    stage.add_background_files(0..1200).await;
+    add_background_files(stage, 0..1200).await;
     stage.wait(seconds(30)).await;
 
     replace_disks(stage, &[3]).await;
-    let idle = stage.measure_repair("repair without clients", has_all_replicas).await;
+    let idle = measure_repair(stage, "repair without clients", has_all_replicas).await;
     stage.wait(seconds(5)).await;
 
     let repair = async {
         replace_disks(stage, &[3]).await;
-        stage.measure_repair("repair with clients", has_all_replicas).await
+        measure_repair(stage, "repair with clients", has_all_replicas).await
     };
-    let throttled = stage.with_clients(repair).await;
-    stage.expect_repair_speed(throttled, idle, 1..40).await;
+    let throttled = with_clients(stage, repair).await;
+    expect_repair_speed(stage, throttled, idle, 1..40).await;
     stage.until_healthy().await;
 
     let repair = async {
         replace_disks(stage, &[2, 3]).await;
         let has_second_replicas = |repair: &RepairSummary| repair.lacking.0[1] == 0;
-        stage.measure_repair("urgent repair with clients", has_second_replicas).await
+        measure_repair(stage, "urgent repair with clients", has_second_replicas).await
     };
-    let urgent = stage.with_clients(repair).await;
-    stage.expect_repair_speed(urgent, idle, 50..1000).await;
+    let urgent = with_clients(stage, repair).await;
+    expect_repair_speed(stage, urgent, idle, 50..1000).await;
 }
 
 async fn bad_chunks_in_order(stage: &Stage<'_>) {
@@ -121,8 +127,8 @@ async fn bad_chunks_in_order(stage: &Stage<'_>) {
     // A node that has failed with a chunk is avoided for a minute.
     replace_disks(stage, &[3]).await;
     let has_copied_all = |repair: &RepairSummary| repair.copies_made >= 120;
-    let cost = stage.within(seconds(15)).measure_repair("all are copied", has_copied_all).await;
-    stage.expect_copies_per_step(cost, 4).await;
+    let cost = measure_repair(&stage.within(seconds(15)), "all are copied", has_copied_all).await;
+    expect_copies_per_step(stage, cost, 4).await;
 
     // Read from the new disk alone.
     stage.inject(PowerCut, Storage(1)).await;
@@ -134,7 +140,7 @@ async fn bad_chunks_in_order(stage: &Stage<'_>) {
 
 async fn repair_with_narrow_leader(stage: &Stage<'_>) {
     stage.change_settings(&[(HostRepairDelayMs, 0)]).await;
-    stage.add_background_files(0..5000).await;
+    add_background_files(stage, 0..5000).await;
     stage.until_healthy().await;
 
     stage.inject(PowerCut, Storage(6)).await;
@@ -143,8 +149,8 @@ async fn repair_with_narrow_leader(stage: &Stage<'_>) {
     stage.wait(seconds(25)).await;
 
     let is_repaired = |repair: &RepairSummary| has_all_replicas(repair) && repair.copies_made > 500;
-    let cost = stage.measure_repair("the host is repaired", is_repaired).await;
-    stage.expect_no_failed_heartbeats(cost).await;
+    let cost = measure_repair(stage, "the host is repaired", is_repaired).await;
+    expect_no_failed_heartbeats(stage, cost).await;
 }
 
 async fn repair_to_slow_disk(stage: &Stage<'_>) {
@@ -156,16 +162,16 @@ async fn repair_from_slow_disk(stage: &Stage<'_>) {
 }
 
 async fn repair_with_slow_disks(stage: &Stage<'_>, slow_nodes: Nodes) {
-    stage.add_large_chunk("a").await;
+    add_large_chunk(stage, "a").await;
     stage.wait(seconds(30)).await;
 
     // The chunk has eight pieces, so reading it takes over 30 s.
-    stage.delay_disks(slow_nodes, 4000).await;
+    delay_disks(stage, slow_nodes, 4000).await;
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
 
     // The node is dead after 30 s. Reading, writing and reading back take up to 50 s each.
     stage.wait(seconds(200)).await;
     let is_copied = |repair: &RepairSummary| repair.copies_made == 1 && repair.orders_failed == 0;
     stage.expect_status("the first order succeeds", |status| is_copied(&status.repair)).await;
-    stage.delay_disks(AllStorage, 0).await;
+    delay_disks(stage, AllStorage, 0).await;
 }

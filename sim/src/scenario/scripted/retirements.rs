@@ -4,6 +4,9 @@ use super::space::{SOON, minutes};
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, EmptyDisk};
 use crate::scenario::stage::Nodes::{self, AllStorage, Holder, Storage};
+use crate::scenario::stage::retirement::{
+    ask_for_maintenance, expect_drain_blocked_by, fall_asleep, finish_upload, hold_upload, wake,
+};
 use dfs_core::wire::metadata::Health;
 use dfs_core::wire::metadata::NodeMode::{self, Active, Draining, Removed};
 
@@ -42,7 +45,7 @@ async fn set_modes(stage: &Stage<'_>, nodes: &[Nodes], mode: NodeMode) {
 /// its results.
 async fn client_outsleeps_records(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
-    let sleeper = stage.fall_asleep().await;
+    let sleeper = fall_asleep(stage).await;
 
     // While the client is suspended, the stored results of its requests expire.
     stage.wait(minutes(18)).await;
@@ -52,7 +55,7 @@ async fn client_outsleeps_records(stage: &Stage<'_>) {
         })
         .await;
 
-    stage.wake(sleeper).await;
+    wake(stage, sleeper).await;
 }
 
 /// Retires all nodes that hold an idle upload's chunks, and checks that the upload still succeeds.
@@ -61,7 +64,7 @@ async fn idle_upload_drained(stage: &Stage<'_>) {
     set_modes(stage, &LAST_THREE, Draining).await;
     stage.wait(seconds(30)).await;
     // The upload pauses after 350 of its 480 KiB.
-    let upload = stage.hold_upload("a", kib(350), kib(480)).await;
+    let upload = hold_upload(stage, "a", kib(350), kib(480)).await;
     set_modes(stage, &LAST_THREE, Active).await;
 
     for node in FIRST_THREE {
@@ -71,7 +74,7 @@ async fn idle_upload_drained(stage: &Stage<'_>) {
         stage.set_mode(node, Removed).await;
     }
 
-    stage.finish_upload(upload).await;
+    finish_upload(stage, upload).await;
     stage.expect_copies("a", 3).await;
     set_modes(stage, &FIRST_THREE, Active).await;
 }
@@ -83,8 +86,8 @@ async fn commit_gets_copies(stage: &Stage<'_>) {
 
     // Upload `a` pauses after 350 of its 480 KiB, and `b` pauses after its last byte.
     // The primaries lose their disks before they have reported all chunks of the second upload.
-    let partly_sent = stage.hold_upload("a", kib(350), kib(480)).await;
-    let fully_sent = stage.hold_upload("b", kib(320), kib(320)).await;
+    let partly_sent = hold_upload(stage, "a", kib(350), kib(480)).await;
+    let fully_sent = hold_upload(stage, "b", kib(320), kib(320)).await;
     for node in [Storage(1), Storage(2)] {
         stage.inject(EmptyDisk, node).await;
     }
@@ -94,8 +97,8 @@ async fn commit_gets_copies(stage: &Stage<'_>) {
     stage.recover(Storage(2)).await;
     stage.expect_events(&["storage-2 started with a different data directory"]).await;
 
-    stage.finish_upload(fully_sent).await;
-    stage.finish_upload(partly_sent).await;
+    finish_upload(stage, fully_sent).await;
+    finish_upload(stage, partly_sent).await;
     stage.set_mode(Storage(1), Active).await;
 }
 
@@ -116,12 +119,12 @@ async fn drain_with_many_copies(stage: &Stage<'_>) {
     }
     stage.delete("wide/deleted").await;
     stage.overwrite("wide/replaced", 0).await;
-    let upload = stage.hold_upload("wide/open", kib(150), kib(150)).await;
+    let upload = hold_upload(stage, "wide/open", kib(150), kib(150)).await;
 
     // Only the live file may block the drain.
     let node = stage.set_mode(Storage(4), Draining).await;
     stage.wait(seconds(5)).await;
-    stage.expect_drain_blocked_by(node, &["wide/live"]).await;
+    expect_drain_blocked_by(stage, node, &["wide/live"]).await;
 
     stage.set_replication("wide/live", 3).await;
     stage.within(seconds(30)).until_drained(node).await;
@@ -131,7 +134,7 @@ async fn drain_with_many_copies(stage: &Stage<'_>) {
     stage.wait(seconds(45)).await;
     stage.expect_status("no copy is missing", |status| status.repair.chunks_below == 0).await;
 
-    stage.finish_upload(upload).await;
+    finish_upload(stage, upload).await;
     stage.set_mode(node, Active).await;
 }
 
@@ -146,20 +149,20 @@ async fn maintenance_refused(stage: &Stage<'_>) {
 
     // Writes need two of the five nodes.
     for node in &all_nodes[..3] {
-        stage.ask_for_maintenance(*node, 1, None).await;
+        ask_for_maintenance(stage, *node, 1, None).await;
     }
-    stage.ask_for_maintenance(Storage(4), 0, blocks_writes).await;
+    ask_for_maintenance(stage, Storage(4), 0, blocks_writes).await;
     set_modes(stage, &all_nodes, Active).await;
 
-    stage.ask_for_maintenance(AllStorage, 3, blocks_writes).await;
+    ask_for_maintenance(stage, AllStorage, 3, blocks_writes).await;
     set_modes(stage, &all_nodes, Active).await;
 
     // Each chunk must keep one available replica.
     stage.upload("a", kib(100)).await;
     stage.expect_copies("a", 3).await;
-    stage.ask_for_maintenance(Holder("a", 0, 0), 1, None).await;
-    stage.ask_for_maintenance(Holder("a", 0, 1), 1, None).await;
-    stage.ask_for_maintenance(Holder("a", 0, 2), 0, blocks_reads).await;
+    ask_for_maintenance(stage, Holder("a", 0, 0), 1, None).await;
+    ask_for_maintenance(stage, Holder("a", 0, 1), 1, None).await;
+    ask_for_maintenance(stage, Holder("a", 0, 2), 0, blocks_reads).await;
     set_modes(stage, &all_nodes, Active).await;
     stage.delete("a").await;
 
@@ -167,9 +170,9 @@ async fn maintenance_refused(stage: &Stage<'_>) {
     stage.inject(Crash, Storage(1)).await;
     stage.expect_health(Storage(1), Health::Dead).await;
     stage.set_mode(Storage(2), Draining).await;
-    stage.ask_for_maintenance(Storage(3), 1, None).await;
-    stage.ask_for_maintenance(Storage(4), 0, blocks_writes).await;
+    ask_for_maintenance(stage, Storage(3), 1, None).await;
+    ask_for_maintenance(stage, Storage(4), 0, blocks_writes).await;
     // Node 1 is dead already, so its maintenance takes nothing away.
-    stage.ask_for_maintenance(Storage(1), 1, None).await;
+    ask_for_maintenance(stage, Storage(1), 1, None).await;
     set_modes(stage, &all_nodes, Active).await;
 }

@@ -3,6 +3,8 @@
 use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{BadSector, EmptyDisk, Rot, Stop};
 use crate::scenario::stage::Nodes::{AllStorage, Holder};
+use crate::scenario::stage::losses::{damage_blocks, expect_bad_copy, expect_unavailable};
+use crate::scenario::stage::salvage::{expect_salvaged, read_blocks};
 use dfs_client::LostRange;
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::settings::SettingKey;
@@ -39,16 +41,16 @@ async fn damaged_replicas_add_up(stage: &Stage<'_>) {
     }
 
     // Nodes refuse a read with early damage, and break the stream at late damage.
-    stage.damage_blocks(Rot, "a", ChunkIndex(0), &[0, 9, 10]).await;
+    damage_blocks(stage, Rot, "a", ChunkIndex(0), &[0, 9, 10]).await;
     stage.read_back("a").await;
-    stage.damage_blocks(Rot, "lost", ChunkIndex(0), &[9, 9, 9]).await;
+    damage_blocks(stage, Rot, "lost", ChunkIndex(0), &[9, 9, 9]).await;
     stage.read("lost").refused("the node's copy of this chunk is damaged").await;
 
     stage.wait(seconds(60)).await;
     stage.expect_copies("a", 3).await;
     stage.expect_damaged("a", 0).await;
-    stage.expect_unavailable(1, &["lost"]).await;
-    stage.expect_bad_copy("lost", 0).await;
+    expect_unavailable(stage, 1, &["lost"]).await;
+    expect_bad_copy(stage, "lost", 0).await;
 
     // Delete the file, because the final checks read every remaining file.
     stage.delete("lost").await;
@@ -66,10 +68,10 @@ async fn damaged_shards_add_up(stage: &Stage<'_>) {
     stage.change_settings(&settings).await;
     stage.expect_chunks("only shards are left", |chunks| chunks.iter().sum::<u64>() == 5).await;
 
-    stage.damage_blocks(Rot, "a", ChunkIndex(0), &[1]).await;
-    stage.damage_blocks(BadSector, "a", ChunkIndex(2), &[3]).await;
+    damage_blocks(stage, Rot, "a", ChunkIndex(0), &[1]).await;
+    damage_blocks(stage, BadSector, "a", ChunkIndex(2), &[3]).await;
     for slot in [0, 1] {
-        stage.damage_blocks(Rot, "a", GroupIndex(0).parity().chunk(slot), &[DIGEST_BLOCK]).await;
+        damage_blocks(stage, Rot, "a", GroupIndex(0).parity().chunk(slot), &[DIGEST_BLOCK]).await;
     }
     let node = stage.inject(EmptyDisk, Holder("a", 1, 0)).await;
     stage.read_back("a").await;
@@ -78,7 +80,7 @@ async fn damaged_shards_add_up(stage: &Stage<'_>) {
     // The check makes the nodes report all remaining damage.
     stage.expect_verified(&file, "some are damaged", |report| report.copies().damaged > 0).await;
     stage.wait(seconds(150)).await;
-    stage.expect_unavailable(0, &[]).await;
+    expect_unavailable(stage, 0, &[]).await;
     stage.expect_verified(&file, "all are intact", |report| report.copies().intact == 5).await;
 }
 
@@ -97,14 +99,14 @@ async fn salvage_of_replicas(stage: &Stage<'_>) {
     // A timeout for each chunk would take more than 100 s.
     stage.inject(Stop, AllStorage).await;
     let everything = LostRange { is_offline: true, ..lost(0..160) };
-    stage.within(seconds(30)).expect_salvaged("a", &content, &[everything]).await;
+    expect_salvaged(&stage.within(seconds(30)), "a", &content, &[everything]).await;
     stage.start(AllStorage).await;
     stage.until_healthy().await;
 
     for (chunk, blocks) in [(0, [2, 9, 12]), (1, [15; 3]), (2, [0; 3]), (4, [9; 3])] {
-        stage.damage_blocks(Rot, "a", ChunkIndex(chunk), &blocks).await;
+        damage_blocks(stage, Rot, "a", ChunkIndex(chunk), &blocks).await;
     }
-    stage.within(seconds(5)).expect_salvaged("a", &content, &[lost(31..33), lost(73..74)]).await;
+    expect_salvaged(&stage.within(seconds(5)), "a", &content, &[lost(31..33), lost(73..74)]).await;
     stage.delete("a").await;
 }
 
@@ -125,7 +127,7 @@ async fn salvage_of_shards(stage: &Stage<'_>) {
         stopped_nodes.push(stage.inject(Stop, Holder("a", chunk, 0)).await);
     }
     let everything = LostRange { is_offline: true, ..lost(0..48) };
-    stage.within(seconds(120)).expect_salvaged("a", &content, &[everything]).await;
+    expect_salvaged(&stage.within(seconds(120)), "a", &content, &[everything]).await;
     for node in stopped_nodes {
         stage.start(node).await;
     }
@@ -133,10 +135,10 @@ async fn salvage_of_shards(stage: &Stage<'_>) {
 
     // Three shards lose block 1, which is one too many. Block 9 can be decoded.
     for chunk in [ChunkIndex(0), ChunkIndex(1), GroupIndex(0).parity().chunk(0)] {
-        stage.damage_blocks(Rot, "a", chunk, &[1]).await;
+        damage_blocks(stage, Rot, "a", chunk, &[1]).await;
     }
-    stage.damage_blocks(Rot, "a", ChunkIndex(2), &[9]).await;
-    stage.within(seconds(5)).expect_salvaged("a", &content, &[lost(1..2), lost(17..18)]).await;
+    damage_blocks(stage, Rot, "a", ChunkIndex(2), &[9]).await;
+    expect_salvaged(&stage.within(seconds(5)), "a", &content, &[lost(1..2), lost(17..18)]).await;
     stage.delete("a").await;
 }
 
@@ -153,14 +155,14 @@ async fn lost_block_in_a_mount(stage: &Stage<'_>) {
         stage.wait(seconds(3)).await;
         stage.start(AllStorage).await;
     };
-    tokio::join!(biased; stage.read_blocks(&mut first, "large", &large, &[]), restart);
+    tokio::join!(biased; read_blocks(stage, &mut first, "large", &large, &[]), restart);
 
     // At late damage, the node can only break the stream, as a crash would.
-    stage.damage_blocks(Rot, "shared/large", ChunkIndex(1), &[12]).await;
-    stage.damage_blocks(Rot, "shared/small", ChunkIndex(0), &[2]).await;
+    damage_blocks(stage, Rot, "shared/large", ChunkIndex(1), &[12]).await;
+    damage_blocks(stage, Rot, "shared/small", ChunkIndex(0), &[2]).await;
     let hasty = stage.within(seconds(2));
-    hasty.read_blocks(&mut second, "large", &large, &[28]).await;
-    hasty.read_blocks(&mut second, "small", &small, &[2]).await;
+    read_blocks(&hasty, &mut second, "large", &large, &[28]).await;
+    read_blocks(&hasty, &mut second, "small", &small, &[2]).await;
     let reason = "the node's copy of this chunk is damaged";
     stage.read("shared/large").within(seconds(2)).refused(reason).await;
 

@@ -3,6 +3,7 @@
 use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, Pause, SlowSync};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Holder, NonHolder, Storage, User};
+use crate::scenario::stage::packets::set_link;
 use crate::world::network::Link;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -143,7 +144,7 @@ async fn full_datagrams(stage: &Stage<'_>) {
 async fn starved_node(stage: &Stage<'_>) {
     // Turn off packet loss. The starved node sends only one keep-alive per period, so losing one
     // would rightly get the node replaced.
-    stage.set_link(Storage(1), Link::default()).await;
+    set_link(stage, Storage(1), Link::default()).await;
     stage.starve(Storage(1), milliseconds(500)).await;
 
     stage.upload_many("up", 4, mib(4)).await;

@@ -6,6 +6,7 @@
 use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted};
 use crate::cluster::fault::FaultKind::{Crash, OlderDisk, PowerCut};
 use crate::scenario::stage::Nodes::{AllStorage, Holder, Leader, Metadata, Storage};
+use crate::scenario::stage::trash::{expect_trash, expect_trash_times_to_hold, fill_disks};
 use dfs_client::VerificationReport;
 use dfs_core::limit::INVENTORY_PAGE_MAX;
 use dfs_core::model::refusal::Refusal;
@@ -227,18 +228,18 @@ async fn delete_on_nearly_full_disks(stage: &Stage<'_>) {
 
     // Let all files reach the minimum age at once, as after `rm -r`.
     stage.wait(minutes(15)).await;
-    stage.fill_disks(mib(61)).await;
+    fill_disks(stage, mib(61)).await;
 }
 
 /// Checks that the trash promises no more time than it keeps a file, and reports early freeing.
 async fn trash_times_hold(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
-    stage.fill_disks(mib(40)).await;
+    fill_disks(stage, mib(40)).await;
     stage.wait(minutes(1)).await;
     stage.delete("a").await;
 
-    stage.expect_trash_times_to_hold(minutes(17)).await;
-    stage.expect_trash(&[]).await;
+    expect_trash_times_to_hold(stage, minutes(17)).await;
+    expect_trash(stage, &[]).await;
     stage.expect_events(&["may be freed early", "1 deleted file (1 MiB)"]).await;
     stage
         .expect_status("early freeing is reported", |status| {
@@ -251,7 +252,7 @@ async fn trash_times_hold(stage: &Stage<'_>) {
 async fn only_needed_trash_goes(stage: &Stage<'_>) {
     delete_on_nearly_full_disks(stage).await;
     stage.wait(minutes(6)).await;
-    stage.expect_trash(&["a", "b", "shared"]).await;
+    expect_trash(stage, &["a", "b", "shared"]).await;
 }
 
 /// Checks that `df` counts the trash of full disks as free, and that this space can be written.

@@ -7,6 +7,10 @@ use crate::cluster::fault::FaultKind::{
     BadSector, DamagedStores, FilledDisk, FullDisk, HungSync, OlderDisk, Rot, Stop,
 };
 use crate::scenario::stage::Nodes::{AllStorage, Storage};
+use crate::scenario::stage::losses::{
+    cut_segment, damage_header, expect_bad_copy, expect_inventory_pending, expect_unavailable,
+    restore_bits,
+};
 use dfs_core::types::id::{ChunkIndex, NodeId};
 use dfs_core::wire::metadata::{ClusterSummary, FreeingWait};
 use dfs_core::wire::problem::Problem;
@@ -58,7 +62,7 @@ async fn damaged_headers(stage: &Stage<'_>) {
 
     // The last chunk is so small that it shares a page with its header.
     for (kind, chunk) in [(Rot, 0), (BadSector, 1), (Rot, 2)] {
-        stage.damage_header(kind, "a", ChunkIndex(chunk), AllStorage).await;
+        damage_header(stage, kind, "a", ChunkIndex(chunk), AllStorage).await;
     }
     stage.expect_damaged("a", 0).await;
 
@@ -79,8 +83,8 @@ async fn all_copies_damaged(stage: &Stage<'_>) {
     stage.flip_bit("a", 1, AllStorage).await;
     stage.expect_damaged("a", 3).await;
     wait_for_the_leader(stage).await;
-    stage.expect_unavailable(1, &["a"]).await;
-    stage.expect_bad_copy("a", 1).await;
+    expect_unavailable(stage, 1, &["a"]).await;
+    expect_bad_copy(stage, "a", 1).await;
 
     // The metadata keeps all three damaged replicas.
     let file = stage.current_version("a").await;
@@ -91,13 +95,13 @@ async fn all_copies_damaged(stage: &Stage<'_>) {
     // Wait for an inventory, which must not delete the damaged replicas: each node keeps all seven
     // chunks of the two files.
     stage.wait(minutes(16)).await;
-    stage.expect_unavailable(1, &["a"]).await;
+    expect_unavailable(stage, 1, &["a"]).await;
     stage.expect_chunk_count(AllStorage, 7).await;
 
-    stage.restore_bits(AllStorage).await;
+    restore_bits(stage, AllStorage).await;
     stage.read_back("a").await;
     stage.expect_verified(&file, "no copy is damaged", |report| report.copies().damaged == 0).await;
-    stage.expect_unavailable(0, &[]).await;
+    expect_unavailable(stage, 0, &[]).await;
 
     stage.wait(minutes(1)).await;
     stage.expect_copies("a", 3).await;
@@ -114,25 +118,25 @@ async fn last_copy_missing(stage: &Stage<'_>) {
     // Save the disk, and then remove segment 0, which has the two chunks of `a`.
     stage.inject(Stop, AllStorage).await;
     stage.snapshot(AllStorage).await;
-    stage.cut_segment(AllStorage, 0, None).await;
+    cut_segment(stage, AllStorage, 0, None).await;
     stage.recover(AllStorage).await;
 
     wait_for_the_leader(stage).await;
-    stage.expect_unavailable(2, &["a"]).await;
-    stage.expect_bad_copy("a", 0).await;
+    expect_unavailable(stage, 2, &["a"]).await;
+    expect_bad_copy(stage, "a", 0).await;
 
     stage.wait(minutes(2)).await;
     // Put the missing segment file back.
     stage.inject(OlderDisk, AllStorage).await;
     stage.recover(AllStorage).await;
-    stage.expect_unavailable(0, &[]).await;
+    expect_unavailable(stage, 0, &[]).await;
     stage.read_back("a").await;
 }
 
 /// Checks that chunks in a missing or truncated segment file are repaired soon after startup.
 async fn lost_segments(stage: &Stage<'_>) {
     // An inventory compares a node's disk with the metadata. At first, no node is waiting for one.
-    stage.expect_inventory_pending(&[]).await;
+    expect_inventory_pending(stage, &[]).await;
 
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
@@ -143,19 +147,19 @@ async fn lost_segments(stage: &Stage<'_>) {
     // Remove the first segment file of node 1, and truncate that of node 2.
     for (node, length) in [(1, None), (2, Some(kib(100)))] {
         stage.inject(Stop, Storage(node)).await;
-        stage.cut_segment(Storage(node), 0, length).await;
+        cut_segment(stage, Storage(node), 0, length).await;
         stage.recover(Storage(node)).await;
     }
 
     // Each node checks its disk as soon as it has started.
     stage.wait(minutes(2)).await;
     stage.expect_damaged("a", 0).await;
-    stage.expect_inventory_pending(&[]).await;
+    expect_inventory_pending(stage, &[]).await;
 
     stage.inject(Stop, Storage(3)).await;
     stage.read_back("a").await;
     stage.recover(Storage(3)).await;
-    stage.expect_inventory_pending(&[]).await;
+    expect_inventory_pending(stage, &[]).await;
 }
 
 /// Checks that disks without a single free block can still free the chunks of deleted files.

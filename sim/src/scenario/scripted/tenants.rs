@@ -3,6 +3,9 @@
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, SlowSync};
 use crate::scenario::stage::Nodes::{AllMetadata, Leader, Metadata};
+use crate::scenario::stage::tenants::{
+    add_tenants, check_tenants, lock_out, read_across_deletion, run_tenants, run_upload_burst,
+};
 use crate::workload::tenants::{LockOut, UploadBurst};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -53,62 +56,62 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 /// Lets unprivileged users try random operations, and checks that grants and quotas hold.
 async fn hostile_users(stage: &Stage<'_>) {
-    let tenants = stage.add_tenants().await;
-    stage.run_tenants(&tenants, seconds(6)).await;
-    stage.check_tenants(tenants).await;
+    let tenants = add_tenants(stage).await;
+    run_tenants(stage, &tenants, seconds(6)).await;
+    check_tenants(stage, tenants).await;
 }
 
 async fn read_outlasts_deletion(stage: &Stage<'_>) {
-    let tenants = stage.add_tenants().await;
-    stage.read_across_deletion(&tenants).await;
+    let tenants = add_tenants(stage).await;
+    read_across_deletion(stage, &tenants).await;
 }
 
 /// Starts each kind of burst of concurrent uploads, and checks that it fills the quota exactly.
 async fn hundred_uploads(stage: &Stage<'_>) {
-    let tenants = stage.add_tenants().await;
+    let tenants = add_tenants(stage).await;
     for burst in UploadBurst::ALL {
-        stage.run_upload_burst(&tenants, burst).await;
+        run_upload_burst(stage, &tenants, burst).await;
     }
 }
 
 /// Checks that a removed user stays locked out, under the current leader and under the next.
 async fn user_removed(stage: &Stage<'_>) {
-    let tenants = stage.add_tenants().await;
-    stage.lock_out(&tenants, LockOut::RemoveUser).await;
-    stage.run_tenants(&tenants, milliseconds(300)).await;
+    let tenants = add_tenants(stage).await;
+    lock_out(stage, &tenants, LockOut::RemoveUser).await;
+    run_tenants(stage, &tenants, milliseconds(300)).await;
 
     stage.inject(Crash, Leader).await;
-    stage.run_tenants(&tenants, seconds(2)).await;
-    stage.check_tenants(tenants).await;
+    run_tenants(stage, &tenants, seconds(2)).await;
+    check_tenants(stage, tenants).await;
 }
 
 /// Checks that a new leader refuses a revoked key, even before it has applied its log.
 async fn key_revoked(stage: &Stage<'_>) {
-    let tenants = stage.add_tenants().await;
-    stage.lock_out(&tenants, LockOut::RevokeKey).await;
+    let tenants = add_tenants(stage).await;
+    lock_out(stage, &tenants, LockOut::RevokeKey).await;
 
     stage.blackout().await;
     stage.recover_all().await;
 
     // Slow down fsync, so that the next leader takes a long time to commit and apply its log.
     stage.inject(SlowSync, AllMetadata).await;
-    stage.run_tenants(&tenants, seconds(4)).await;
+    run_tenants(stage, &tenants, seconds(4)).await;
 
     stage.recover_all().await;
     stage.until_healthy().await;
-    stage.check_tenants(tenants).await;
+    check_tenants(stage, tenants).await;
 }
 
 /// Checks that grants, quotas and usage survive a recovery from a metadata backup.
 async fn rights_recovered(stage: &Stage<'_>) {
-    let tenants = stage.add_tenants().await;
-    stage.run_tenants(&tenants, seconds(1)).await;
+    let tenants = add_tenants(stage).await;
+    run_tenants(stage, &tenants, seconds(1)).await;
 
     let backup = stage.read_backup().await;
     stage.recover_backup(Metadata(1), &backup).await;
 
-    stage.run_tenants(&tenants, seconds(1)).await;
-    stage.check_tenants(tenants).await;
+    run_tenants(stage, &tenants, seconds(1)).await;
+    check_tenants(stage, tenants).await;
 }
 
 /// Checks that recovering an older backup does not readmit a user who was removed after it.

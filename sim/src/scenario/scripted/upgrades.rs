@@ -3,6 +3,10 @@
 use super::{ScriptedScenario, Stage, kib, scripted};
 use crate::cluster::fault::FaultKind::{EmptyDisk, PowerCut};
 use crate::scenario::stage::Nodes::{Follower, Leader, Metadata, Storage};
+use crate::scenario::stage::upgrade::{
+    self, expect_narrow_grants, expect_old_build_ends, install_this_build, leave_level_4,
+    make_broad_grants,
+};
 use dfs_core::format::FormatLevel;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -26,40 +30,40 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 /// a recovery from a backup.
 async fn upgrade(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
-    stage.upgrade(4).await;
+    upgrade::upgrade(stage, 4).await;
     stage.upload("after", kib(300)).await;
 
     let backup = stage.read_backup().await;
     stage.recover_backup(Metadata(1), &backup).await;
-    stage.expect_old_build_ends(PowerCut, Metadata(1)).await;
+    expect_old_build_ends(stage, PowerCut, Metadata(1)).await;
 }
 
 /// Upgrades from level 4 twice: the second time after a recovery from a backup of that level.
 async fn upgrade_from_level_4(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
-    stage.make_broad_grants().await;
+    make_broad_grants(stage).await;
     let backup = stage.read_backup().await;
 
-    stage.install_this_build().await;
-    stage.leave_level_4().await;
+    install_this_build(stage).await;
+    leave_level_4(stage).await;
     let former = stage.inject(PowerCut, Leader).await;
-    stage.expect_narrow_grants().await;
+    expect_narrow_grants(stage).await;
     stage.recover(former).await;
 
     stage.recover_backup(Metadata(1), &backup).await;
-    stage.leave_level_4().await;
-    stage.expect_narrow_grants().await;
+    leave_level_4(stage).await;
+    expect_narrow_grants(stage).await;
 }
 
 /// Checks that the old build exits after a finalized upgrade, with or without its data.
 async fn old_build_returns(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
     let mixed_rounds = 0;
-    stage.upgrade(mixed_rounds).await;
+    upgrade::upgrade(stage, mixed_rounds).await;
 
     for kind in [PowerCut, EmptyDisk] {
         for node in [Follower, Storage(2)] {
-            stage.expect_old_build_ends(kind, node).await;
+            expect_old_build_ends(stage, kind, node).await;
             stage.until_healthy().await;
         }
     }

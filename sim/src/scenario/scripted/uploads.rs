@@ -3,6 +3,10 @@
 use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, Pause, PowerCut, SlowDisk};
 use crate::scenario::stage::Nodes::{AllStorage, Holder, Leader, Storage};
+use crate::scenario::stage::references::{
+    add_bucket, delete_snapshots, expect_redundancy, take_snapshot,
+};
+use crate::scenario::stage::sparse::round_trip_sparse;
 use crate::scenario::stage::{BucketKind, Requests};
 use dfs_core::wire::metadata::NodeMode;
 use std::time::Duration;
@@ -272,7 +276,7 @@ async fn map_replies_lost(stage: &Stage<'_>) {
             stage.wait(milliseconds(900)).await;
             stage.deliver_replies(leader).await;
         };
-        tokio::join!(stage.round_trip_sparse(name), lose_replies);
+        tokio::join!(round_trip_sparse(stage, name), lose_replies);
     }
 }
 
@@ -325,7 +329,7 @@ async fn replica_stands_still(stage: &Stage<'_>) {
 /// Checks uploads of small files into blobs that the client has allocated in advance.
 async fn blobs_ahead(stage: &Stage<'_>) {
     let replicas = 2;
-    stage.add_bucket("few", BucketKind::Plain, replicas).await;
+    add_bucket(stage, "few", BucketKind::Plain, replicas).await;
 
     // `expect_requests` counts either the leader's successful requests or its failed ones.
 
@@ -335,7 +339,7 @@ async fn blobs_ahead(stage: &Stage<'_>) {
 
     // Neither a snapshot nor a drain may make the commit of a preallocated blob fail.
     let uploads = stage.upload_many("run/later", 200, kib(1)).spawn();
-    stage.take_snapshot("run", "during").await;
+    take_snapshot(stage, "run", "during").await;
     let draining_node = stage.set_mode(Storage(2), NodeMode::Draining).await;
     uploads.await;
     stage.expect_requests("commit", Requests::Unsuccessful, 0..=0).await;
@@ -345,7 +349,7 @@ async fn blobs_ahead(stage: &Stage<'_>) {
     stage.upload_many("few", 20, kib(1)).await;
     stage.expect_requests("commit", Requests::Unsuccessful, 1..=20).await;
     for number in 0..20 {
-        stage.expect_redundancy(&format!("few/{number}"), 2).await;
+        expect_redundancy(stage, &format!("few/{number}"), 2).await;
     }
 
     stage.until_drained(draining_node).await;
@@ -353,5 +357,5 @@ async fn blobs_ahead(stage: &Stage<'_>) {
         stage.expect_repaired(&format!("run/later/{number}"), 3, draining_node).await;
     }
 
-    stage.delete_snapshots().await;
+    delete_snapshots(stage).await;
 }

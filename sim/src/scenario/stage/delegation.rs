@@ -2,8 +2,8 @@
 //!
 //! Paths start at the mount point. The steps of other clients are in [`rival`].
 
-mod hostile;
-mod rival;
+pub mod hostile;
+pub mod rival;
 
 pub use rival::Witness;
 

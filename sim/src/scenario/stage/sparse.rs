@@ -29,29 +29,27 @@ impl Source for SparseSource {
     }
 }
 
-impl Stage<'_> {
-    /// Uploads a file that needs an extent map, checks its bytes and its holes, and deletes it.
-    pub async fn round_trip_sparse(&self, name: &str) {
-        let data: Vec<u8> = (1..=u8::MAX).cycle().take(DATA_BYTES as usize).collect();
-        let content: Vec<u8> = data.iter().flat_map(|byte| [*byte, 0]).collect();
-        let source = SparseSource(Bytes::from(data));
+/// Uploads a file that needs an extent map, checks its bytes and its holes, and deletes it.
+pub async fn round_trip_sparse(stage: &Stage<'_>, name: &str) {
+    let data: Vec<u8> = (1..=u8::MAX).cycle().take(DATA_BYTES as usize).collect();
+    let content: Vec<u8> = data.iter().flat_map(|byte| [*byte, 0]).collect();
+    let source = SparseSource(Bytes::from(data));
 
-        let round_trip = async {
-            let client = self.user.user.client();
-            let request = UploadRequest::new(FileName::new(name)?, FileTime(0));
-            let file = Box::pin(client.upload(source, request)).await?;
-            require(file.data_bytes == DATA_BYTES, || format!("{} are data", file.data_bytes))?;
+    let round_trip = async {
+        let client = stage.user.user.client();
+        let request = UploadRequest::new(FileName::new(name)?, FileTime(0));
+        let file = Box::pin(client.upload(source, request)).await?;
+        require(file.data_bytes == DATA_BYTES, || format!("{} are data", file.data_bytes))?;
 
-            let mut reader = client.download(&file, &DownloadRequest::default())?;
-            let mut received = Vec::<u8>::new();
-            while let Some(bytes) = reader.next().await? {
-                received.extend_from_slice(&bytes);
-            }
+        let mut reader = client.download(&file, &DownloadRequest::default())?;
+        let mut received = Vec::<u8>::new();
+        while let Some(bytes) = reader.next().await? {
+            received.extend_from_slice(&bytes);
+        }
 
-            client.tree().delete(file.name.clone(), Some(file.inode)).await?;
-            require(received == content, || "other bytes were read".to_owned())
-        };
+        client.tree().delete(file.name.clone(), Some(file.inode)).await?;
+        require(received == content, || "other bytes were read".to_owned())
+    };
 
-        self.step(format_args!("upload, read and delete the sparse {name}"), round_trip).await;
-    }
+    stage.step(format_args!("upload, read and delete the sparse {name}"), round_trip).await;
 }

@@ -7,6 +7,10 @@ use super::{
 use crate::cluster::fault::FaultKind::Unplug;
 use crate::scenario::scripted::{ScriptedScenario, Stage, milliseconds};
 use crate::scenario::stage::Witness;
+use crate::scenario::stage::delegation::rival::{
+    delete_as_object, expect_acl, expect_seen, expect_stored, expect_undeleted, rename_with_retry,
+    set_default_acl, share_as_bucket, store_directory, store_text,
+};
 use crate::workload::mount::Call;
 use dfs_core::limit::{BURST_REST, DIRECTORY_BAR_TIME, WRITE_BACK_DELAY};
 use dfs_core::wire::metadata::DelegationMode::{self, NewFiles, WriteBack};
@@ -116,14 +120,14 @@ async fn rival_retries(stage: &Stage<'_>, mode: DelegationMode) {
     defer_file(stage, &mut holder, mode, "/d1/f").await;
 
     let steps = async {
-        stage.within(PROMPTLY).rename_with_retry("/d1/f", "/d1/g").await;
+        rename_with_retry(&stage.within(PROMPTLY), "/d1/f", "/d1/g").await;
         stage.expect_names(&mut holder, "/d1", &["g"]).await;
     };
     overtake_queue(stage, steps).await;
 
     stage.execute_durably(&mut holder, finish(mode)).await;
-    stage.expect_stored("/d1/g", Some(NEW)).await;
-    stage.expect_stored("/d1/f", None).await;
+    expect_stored(stage, "/d1/g", Some(NEW)).await;
+    expect_stored(stage, "/d1/f", None).await;
 }
 
 /// A deferred file gets a second name. The peer uses only that one, so it recalls no directory.
@@ -148,7 +152,7 @@ async fn hard_links(stage: &Stage<'_>, mode: DelegationMode) {
 /// Each witness has its own directory, because a contested one is not delegated again at once.
 async fn is_seen(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, mut peer] = start(stage, mode).await;
-    let bucket = stage.share_as_bucket().await;
+    let bucket = share_as_bucket(stage).await;
     let timed_stage = stage.within(PROMPTLY);
     // By default the file is still open, so only its name must be visible.
     let bytes = if mode == WriteBack { NEW.len() as u64 } else { 0 };
@@ -160,11 +164,11 @@ async fn is_seen(stage: &Stage<'_>, mode: DelegationMode) {
     {
         let directory = format!("/d-{witness:?}");
         let path = format!("{directory}/f");
-        stage.store_directory(&directory).await;
+        store_directory(stage, &directory).await;
         stage.delegate(&mut holder, &[directory.as_str()]).await;
 
         defer_file(stage, &mut holder, mode, &path).await;
-        overtake_queue(stage, timed_stage.expect_seen(&bucket, witness, &path, bytes)).await;
+        overtake_queue(stage, expect_seen(&timed_stage, &bucket, witness, &path, bytes)).await;
         stage.execute_durably(&mut holder, finish(mode)).await;
         stage.wait(2 * DIRECTORY_BAR_TIME).await;
     }
@@ -180,12 +184,12 @@ async fn is_seen(stage: &Stage<'_>, mode: DelegationMode) {
 /// Deleting an absent key succeeds without a change, so only the leader's dry run can recall.
 async fn object_deleted(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, mut peer] = start(stage, mode).await;
-    let bucket = stage.share_as_bucket().await;
-    stage.store_text("/d1/other", "old").await;
+    let bucket = share_as_bucket(stage).await;
+    store_text(stage, "/d1/other", "old").await;
     stage.delegate(&mut holder, &["/d1"]).await;
     defer_file(stage, &mut holder, mode, "/d1/f").await;
 
-    overtake_queue(stage, stage.within(PROMPTLY).delete_as_object(&bucket, "/d1/f")).await;
+    overtake_queue(stage, delete_as_object(&stage.within(PROMPTLY), &bucket, "/d1/f")).await;
     stage.expect_names(&mut holder, "/d1", &["other"]).await;
     stage.expect_names(&mut peer, "/d1", &["other"]).await;
 }
@@ -214,8 +218,8 @@ async fn crossed_renames(stage: &Stage<'_>, mode: DelegationMode) {
         stage.expect_names(program, "/d1", &["b"]).await;
         stage.expect_names(program, "/d2", &["a"]).await;
     }
-    stage.expect_stored("/d1/b", Some(NEW)).await;
-    stage.expect_stored("/d2/a", Some(NEW)).await;
+    expect_stored(stage, "/d1/b", Some(NEW)).await;
+    expect_stored(stage, "/d2/a", Some(NEW)).await;
 }
 
 /// The holder must also predict the mode that the ACL gives to its next file.
@@ -223,7 +227,7 @@ async fn default_acl(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, peer] = start(stage, mode).await;
     stage.delegate(&mut holder, &["/d1"]).await;
     defer_file(stage, &mut holder, mode, "/d1/f").await;
-    overtake_queue(stage, stage.within(PROMPTLY).set_default_acl("/d1")).await;
+    overtake_queue(stage, set_default_acl(&stage.within(PROMPTLY), "/d1")).await;
     stage.execute_durably(&mut holder, finish(mode)).await;
 
     stage.wait(2 * DIRECTORY_BAR_TIME).await;
@@ -234,7 +238,7 @@ async fn default_acl(stage: &Stage<'_>, mode: DelegationMode) {
 
     stage.expect_same_stat(&peer, "/d1/later", prediction).await;
     for (path, has_acl) in [("/d1/f", false), ("/d1/later", true)] {
-        stage.expect_acl(path, has_acl).await;
+        expect_acl(stage, path, has_acl).await;
     }
 }
 
@@ -265,19 +269,19 @@ async fn undelete(stage: &Stage<'_>, mode: DelegationMode) {
         stage.expect_queued(&holder, 1..).await;
     }
 
-    overtake_queue(stage, stage.expect_undeleted("/d1", FILES * directories.len() as u64)).await;
+    overtake_queue(stage, expect_undeleted(stage, "/d1", FILES * directories.len() as u64)).await;
     stage.expect_names(&mut holder, "/d1", &["d-a", "d-b", "d-c"]).await;
 }
 
 /// A client reads a file in a stored subdirectory, which is not delegated.
 async fn passed_through(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, _peer] = start(stage, mode).await;
-    stage.store_text("/d1/d-inner/f", "old").await;
+    store_text(stage, "/d1/d-inner/f", "old").await;
     stage.delegate(&mut holder, &["/d1"]).await;
     defer_file(stage, &mut holder, mode, "/d1/f").await;
 
     let timed_stage = stage.within(PROMPTLY);
-    let download = timed_stage.expect_stored("/d1/d-inner/f", Some("old"));
+    let download = expect_stored(&timed_stage, "/d1/d-inner/f", Some("old"));
     match mode {
         NewFiles => {
             stage.inject(Unplug, HOLDER).await;

@@ -6,6 +6,11 @@ use super::{
 use crate::cluster::fault::FaultKind::{Crash, Unplug};
 use crate::scenario::scripted::{ScriptedScenario, Stage, mib, milliseconds, scripted, seconds};
 use crate::scenario::stage::Nodes::AllStorage;
+use crate::scenario::stage::delegation::hostile::hoard_delegations;
+use crate::scenario::stage::delegation::rival::{
+    expect_stored, expect_stored_or_reported, fill_quota_with_copies, forbid_holder_to_write,
+    store_text,
+};
 use crate::scenario::stage::{HOLDER_USER, Losses, return_time};
 use crate::workload::mount::{Access, Call, LockCall, Program};
 use dfs_core::limit::{BURST_REST, READ_LEASE_TERM, STOP_AFTER_REPORT};
@@ -124,7 +129,7 @@ async fn kill(stage: &Stage<'_>, holder: Program<'_>) {
 /// The holder reaches the leader but no storage node, and dies. By default its `close` blocks.
 async fn rename_waits(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, mut peer] = start(stage, mode).await;
-    stage.store_text("/d1/f", "old").await;
+    store_text(stage, "/d1/f", "old").await;
     stage.delegate(&mut holder, &["/d1", "/d2"]).await;
 
     stage.mute(HOLDER, AllStorage).await;
@@ -151,7 +156,7 @@ async fn batch_retried(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, mut peer] = start(stage, mode).await;
     let bystander = holder.spawn();
     let leader = stage.leader().await;
-    stage.store_text("/d1/f", "old").await;
+    store_text(stage, "/d1/f", "old").await;
     stage.delegate(&mut holder, &["/d1"]).await;
 
     stage.by_user(HOLDER_USER).lose_replies(leader).await;
@@ -192,7 +197,7 @@ async fn election(stage: &Stage<'_>, mode: DelegationMode) {
 async fn journal(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, mut peer] = start(stage, mode).await;
     let lock = LockCall::record(0..1);
-    stage.store_text("/d1/db", "old").await;
+    store_text(stage, "/d1/db", "old").await;
     stage.execute(&mut holder, [Call::Open(2, "/d1/db".into(), Access::UPDATE)]).await;
     stage.lock(&holder, 2, &lock).await;
     stage.delegate(&mut holder, &["/d1"]).await;
@@ -214,7 +219,7 @@ async fn journal(stage: &Stage<'_>, mode: DelegationMode) {
 /// With write-back, the `fsync` of an unchanged file in another directory covers the whole queue.
 async fn killed(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, mut peer] = start(stage, mode).await;
-    stage.store_text("/d2/other", "old").await;
+    store_text(stage, "/d2/other", "old").await;
     stage.execute(&mut holder, [Call::Open(3, "/d2/other".into(), Access::READ)]).await;
     stage.delegate(&mut holder, &["/d1"]).await;
 
@@ -239,9 +244,9 @@ async fn quota_filled(stage: &Stage<'_>, mode: DelegationMode) {
     stage.mute(HOLDER, AllStorage).await;
     defer_file(stage, &mut holder, mode, "/d1/f").await;
 
-    stage.fill_quota_with_copies("/d2", quota_bytes).await;
+    fill_quota_with_copies(stage, "/d2", quota_bytes).await;
     stage.recover(HOLDER).await;
-    stage.expect_stored_or_reported(&mut holder, finish(mode), "/d1/f", NEW).await;
+    expect_stored_or_reported(stage, &mut holder, finish(mode), "/d1/f", NEW).await;
 }
 
 /// Another client's file takes all of a new quota while the holder's upload is held up.
@@ -251,10 +256,10 @@ async fn quota_shrinks(stage: &Stage<'_>, mode: DelegationMode) {
     stage.mute(HOLDER, AllStorage).await;
     defer_file(stage, &mut holder, mode, "/d1/f").await;
 
-    stage.store_text("/d2/filler", "x").await;
+    store_text(stage, "/d2/filler", "x").await;
     until_revoked(stage, mode).set_mount_quota(Quota { bytes: Some(1), files: None }).await;
     stage.recover(HOLDER).await;
-    stage.expect_stored_or_reported(&mut holder, finish(mode), "/d1/f", NEW).await;
+    expect_stored_or_reported(stage, &mut holder, finish(mode), "/d1/f", NEW).await;
 
     stage.wait(2 * BURST_REST).await;
     stage.expect_error(&mut holder, [write("/d1/later", NEW)], Errno::DQUOT).await;
@@ -266,14 +271,14 @@ async fn right_withdrawn(stage: &Stage<'_>, mode: DelegationMode) {
     stage.mute(HOLDER, AllStorage).await;
     defer_file(stage, &mut holder, mode, "/d1/f").await;
 
-    stage.within(PROMPTLY).forbid_holder_to_write().await;
+    forbid_holder_to_write(&stage.within(PROMPTLY)).await;
     stage.recover(HOLDER).await;
     stage.expect_not_durable(&mut holder, finish(mode)).await;
 
     // The holder defers no more, and can still return its delegation.
     stage.wait(2 * BURST_REST).await;
     stage.expect_error(&mut holder, [create(2, "/d1/later")], Errno::ACCESS).await;
-    stage.within(PROMPTLY).expect_stored("/d1/later", None).await;
+    expect_stored(&stage.within(PROMPTLY), "/d1/later", None).await;
 }
 
 /// By default the holder's `open` fails, even after it has copied files. With write-back, its
@@ -302,7 +307,7 @@ async fn lock_file(stage: &Stage<'_>, mode: DelegationMode) {
     } else {
         tokio::join!(biased; stage.expect_error(&mut holder, lock(), Errno::EXIST), rival);
     }
-    stage.expect_stored("/d1/lock", Some("peer")).await;
+    expect_stored(stage, "/d1/lock", Some("peer")).await;
 }
 
 /// The holder's create waits until the mount times out.
@@ -314,7 +319,7 @@ async fn lock_file_fails(stage: &Stage<'_>) {
 
     stage.recover(HOLDER).await;
     stage.wait(seconds(60)).await;
-    stage.expect_stored("/d1/lock", None).await;
+    expect_stored(stage, "/d1/lock", None).await;
     stage.execute(&mut holder, [create(1, "/d1/lock")]).await;
 }
 
@@ -362,12 +367,12 @@ async fn hears_nothing(stage: &Stage<'_>, mode: DelegationMode) {
 
     stage.recover(HOLDER).await;
     stage.execute_durably(&mut holder, finish(mode)).await;
-    stage.expect_stored("/d1/f", Some(NEW)).await;
+    expect_stored(stage, "/d1/f", Some(NEW)).await;
 }
 
 async fn hoarded(stage: &Stage<'_>, mode: DelegationMode) {
     stage.admit_holder().await;
-    stage.hoard_delegations(mode).await;
+    hoard_delegations(stage, mode).await;
 }
 
 /// The holder cannot drain, but still acknowledges the recall of a read lease at once.
@@ -384,7 +389,7 @@ async fn without_storage(stage: &Stage<'_>, mode: DelegationMode) {
     };
     let unrelated_writer = async {
         stage.wait(milliseconds(500)).await;
-        stage.within(PROMPTLY).store_text("/d2/f", NEW).await;
+        store_text(&stage.within(PROMPTLY), "/d2/f", NEW).await;
     };
     tokio::join!(biased; stage.execute(&mut holder, finish(mode)), reader, unrelated_writer);
 

@@ -2,6 +2,7 @@
 
 use super::{in_both_modes, read, rename, start, write};
 use crate::scenario::scripted::{ScriptedScenario, Stage};
+use crate::scenario::stage::delegation::rival::{expect_object, share_as_bucket};
 use crate::workload::mount::Access;
 use crate::workload::mount::Call::{Close, Idle, Open, Sync, Truncate, Write};
 use dfs_core::wire::metadata::DelegationMode;
@@ -24,32 +25,32 @@ async fn unfinished_files(stage: &Stage<'_>, mode: DelegationMode) {
 
     // A new file is absent, even if its directory became a bucket later. Mounts see it.
     stage.execute(&mut writer, [open("/d1/f", Access::EXCLUSIVE), put(0, "half"), Idle]).await;
-    let bucket = stage.share_as_bucket().await;
+    let bucket = share_as_bucket(stage).await;
     stage.expect_text(&mut peer, read("/d1/f"), "half").await;
-    stage.expect_object(&bucket, "/d1/f", None).await;
+    expect_object(stage, &bucket, "/d1/f", None).await;
     stage.execute(&mut writer, [Close(1)]).await;
-    stage.expect_object(&bucket, "/d1/f", Some("half")).await;
+    expect_object(stage, &bucket, "/d1/f", Some("half")).await;
 
     // A truncated file has its old contents, however it was truncated.
     stage.execute(&mut writer, [open("/d1/f", Access::REWRITE), put(0, "whole"), Idle]).await;
-    stage.expect_object(&bucket, "/d1/f", Some("half")).await;
+    expect_object(stage, &bucket, "/d1/f", Some("half")).await;
     stage.execute(&mut writer, [Sync(1)]).await;
-    stage.expect_object(&bucket, "/d1/f", Some("whole")).await;
+    expect_object(stage, &bucket, "/d1/f", Some("whole")).await;
     stage.execute(&mut writer, [Truncate(1, 3), put(3, "m"), Idle]).await;
-    stage.expect_object(&bucket, "/d1/f", Some("whole")).await;
+    expect_object(stage, &bucket, "/d1/f", Some("whole")).await;
     stage.execute(&mut writer, [Close(1)]).await;
-    stage.expect_object(&bucket, "/d1/f", Some("whom")).await;
+    expect_object(stage, &bucket, "/d1/f", Some("whom")).await;
 
     // A rename takes along neither the old contents nor the unfinished ones.
     let calls = [open("/d1/f", Access::REWRITE), put(0, "moved"), Idle, rename("/d1/f", "/d1/g")];
     stage.execute(&mut writer, calls).await;
-    stage.expect_object(&bucket, "/d1/g", None).await;
+    expect_object(stage, &bucket, "/d1/g", None).await;
     stage.execute(&mut writer, [Close(1)]).await;
-    stage.expect_object(&bucket, "/d1/g", Some("moved")).await;
+    expect_object(stage, &bucket, "/d1/g", Some("moved")).await;
 
     // An empty file is an object once it is closed.
     stage.execute(&mut writer, [open("/d1/empty", Access::EXCLUSIVE), Close(1)]).await;
-    stage.expect_object(&bucket, "/d1/empty", Some("")).await;
+    expect_object(stage, &bucket, "/d1/empty", Some("")).await;
 
     // A dead writer's file stays unfinished until another writer has changed and closed it.
     stage.execute_durably(&mut writer, vec![write("/d2/f", "old")]).await;
@@ -57,7 +58,7 @@ async fn unfinished_files(stage: &Stage<'_>, mode: DelegationMode) {
     drop(writer);
     stage.execute(&mut peer, [open("/d2/f", Access::UPDATE), Close(1)]).await;
     stage.execute(&mut peer, [open("/d2/f", Access::APPEND), put(0, " two"), Idle]).await;
-    stage.expect_object(&bucket, "/d2/f", Some("old")).await;
+    expect_object(stage, &bucket, "/d2/f", Some("old")).await;
     stage.execute(&mut peer, [Close(1)]).await;
-    stage.expect_object(&bucket, "/d2/f", Some("one two")).await;
+    expect_object(stage, &bucket, "/d2/f", Some("one two")).await;
 }

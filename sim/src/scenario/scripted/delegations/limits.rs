@@ -5,6 +5,9 @@ use super::{
 };
 use crate::scenario::scripted::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::scenario::stage::Nodes::AllStorage;
+use crate::scenario::stage::delegation::hostile::ask_for_forbidden_delegations;
+use crate::scenario::stage::delegation::rival::{expect_stored, store_directory};
+use crate::scenario::stage::lease::switch_leases;
 use crate::scenario::stage::{HOLDER_USER, Losses};
 use crate::workload::mount::Call;
 use bytes::Bytes;
@@ -84,7 +87,7 @@ async fn returned(stage: &Stage<'_>, mode: DelegationMode) {
     stage.execute(&mut holder, finish(mode)).await;
     stage.within(PROMPTLY).stop_mount(holder, Losses::None).await;
     stage.expect_delegations(0).await;
-    stage.expect_stored("/d1/last", Some(NEW)).await;
+    expect_stored(stage, "/d1/last", Some(NEW)).await;
 }
 
 /// The queue empties without a recall, while the file still has unstored bytes.
@@ -123,13 +126,13 @@ async fn forbidden(stage: &Stage<'_>, mode: DelegationMode) {
     stage.wait(2 * BUSY_LEASE_TIME).await;
 
     stage.delegate(&mut holder, &["/d2"]).await;
-    stage.switch_leases(false).await;
+    switch_leases(stage, false).await;
     stage.wait(BUSY_LEASE_TIME).await;
     stage.expect_direct_burst(&mut holder, "/d2").await;
-    stage.switch_leases(true).await;
+    switch_leases(stage, true).await;
     stage.wait(seconds(60)).await;
 
-    stage.store_directory("/d-versioned").await;
+    store_directory(stage, "/d-versioned").await;
     stage.delegate(&mut holder, &["/d-versioned"]).await;
     stage.keep_versions_of_programs().await;
     stage.expect_direct_burst(&mut holder, "/d-versioned").await;
@@ -139,7 +142,7 @@ async fn forbidden(stage: &Stage<'_>, mode: DelegationMode) {
 
 async fn declined(stage: &Stage<'_>, mode: DelegationMode) {
     stage.admit_holder().await;
-    stage.ask_for_forbidden_delegations(mode).await;
+    ask_for_forbidden_delegations(stage, mode).await;
 }
 
 async fn many_directories(stage: &Stage<'_>, mode: DelegationMode) {
@@ -168,7 +171,7 @@ async fn long_paths(stage: &Stage<'_>, mode: DelegationMode) {
     for name in ["d".to_owned(), "d".repeat(COMPONENT_BYTES_MAX)] {
         let levels_max = DEPTH_MAX.min(NAME_BYTES_MAX / (name.len() + 1));
         let directory = format!("/{name}").repeat(levels_max - MARGIN);
-        stage.store_directory(&directory).await;
+        store_directory(stage, &directory).await;
         stage.execute(&mut holder, [Call::ChangeDirectory(directory)]).await;
         stage.delegate(&mut holder, &["."]).await;
 

@@ -5,6 +5,7 @@ use crate::cluster::fault::FaultKind::{self, Pause, Unplug};
 use crate::scenario::scripted::{ScriptedScenario, Stage, milliseconds};
 use crate::scenario::stage::Losses;
 use crate::scenario::stage::Nodes::{self, AllStorage};
+use crate::scenario::stage::delegation::rival::{expect_stored, store_text};
 use crate::workload::mount::{Call, Program};
 use dfs_core::wire::metadata::DelegationMode;
 use std::ops::Range;
@@ -72,8 +73,8 @@ async fn copy_beside_neighbour(
     nodes: Nodes,
 ) {
     let [mut holder, mut peer] = start(stage, mode).await;
-    stage.store_text("/d1/removed", "old").await;
-    stage.store_text("/d1/renamed", "old").await;
+    store_text(stage, "/d1/removed", "old").await;
+    store_text(stage, "/d1/renamed", "old").await;
     begin_copy(stage, &mut holder, mode, &format!("/d1/{}", LATE_FILES.start)).await;
     stage.inject(fault, nodes).await;
     stage.expect_queued(&holder, 1..).await;
@@ -94,7 +95,7 @@ async fn copy_beside_neighbour(
     tokio::join!(biased; stage.execute_durably(&mut holder, rest_of_copy), neighbour);
 
     for number in LATE_FILES {
-        stage.expect_stored(&format!("/d1/{number}"), Some(NEW)).await;
+        expect_stored(stage, &format!("/d1/{number}"), Some(NEW)).await;
     }
     for program in [&mut peer, &mut holder] {
         stage.expect_name_count(program, "/d1", LATE_FILES.end as usize + 3).await;
@@ -114,5 +115,5 @@ async fn name_was_used(stage: &Stage<'_>, mode: DelegationMode) {
 
     stage.recover(HOLDER).await;
     stage.expect_not_durable(&mut holder, vec![Call::Close(1)]).await;
-    stage.expect_stored("/d1/x.lock", None).await;
+    expect_stored(stage, "/d1/x.lock", None).await;
 }

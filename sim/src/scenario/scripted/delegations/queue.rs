@@ -4,6 +4,7 @@ use super::{HOLDER, NEW, PROMPTLY, defer_file, finish, in_both_modes, start, wri
 use crate::cluster::fault::FaultKind::FullDisk;
 use crate::scenario::scripted::{ScriptedScenario, Stage, kib, milliseconds, scripted, seconds};
 use crate::scenario::stage::Nodes::AllStorage;
+use crate::scenario::stage::delegation::rival::{expect_stored, store_text};
 use crate::workload::mount::{Access, Call, Program};
 use bytes::Bytes;
 use dfs_core::limit::{DELEGATION_RETURN_MAX, STOP_AFTER_REPORT};
@@ -44,8 +45,8 @@ async fn fill_disks_under_queue<'s>(
 async fn cluster_full(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, _peer] = start(stage, mode).await;
     let mut remover = holder.spawn();
-    stage.store_text("/d2/old", "old").await;
-    stage.store_text("/d2/other", "old").await;
+    store_text(stage, "/d2/old", "old").await;
+    store_text(stage, "/d2/other", "old").await;
     stage.execute(&mut holder, [Call::Open(3, "/d2/other".into(), Access::READ)]).await;
     fill_disks_under_queue(stage, &mut holder, mode).await;
 
@@ -56,7 +57,7 @@ async fn cluster_full(stage: &Stage<'_>, mode: DelegationMode) {
         stage.expect_error(&mut holder, calls, Errno::NOSPC),
         stage.execute(&mut remover, [Call::Unlink("/d2/old".into())]),
     );
-    stage.expect_stored("/d2/old", None).await;
+    expect_stored(stage, "/d2/old", None).await;
 }
 
 /// The files need half a minute on this link, which is longer than a revocation takes.
@@ -88,8 +89,8 @@ async fn slow_link(stage: &Stage<'_>) {
 async fn resumes(stage: &Stage<'_>) {
     let [mut holder, _peer] = start(stage, WriteBack).await;
     let mut other = holder.spawn();
-    stage.store_text("/d2/source", "old").await;
-    stage.store_text("/d2/old", "old").await;
+    store_text(stage, "/d2/source", "old").await;
+    store_text(stage, "/d2/old", "old").await;
     fill_disks_under_queue(stage, &mut holder, WriteBack).await;
     stage.expect_events(&["could not store changes made by uid 0"]).await;
 
@@ -110,5 +111,5 @@ async fn resumes(stage: &Stage<'_>) {
     stage.execute(&mut other, [write("/d2/log", NEW)]).await;
     stage.expect_not_durable(&mut holder, Vec::new()).await;
     stage.execute_durably(&mut holder, vec![write("/d1/f", NEW)]).await;
-    stage.expect_stored("/d2/source", Some("old")).await;
+    expect_stored(stage, "/d2/source", Some("old")).await;
 }

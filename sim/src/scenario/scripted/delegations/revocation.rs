@@ -5,6 +5,9 @@ use super::{HOLDER, NEW, defer_file, finish, in_both_modes, read, rename, start,
 use crate::cluster::fault::FaultKind::{Crash, Unplug};
 use crate::scenario::scripted::{ScriptedScenario, Stage, scripted};
 use crate::scenario::stage::Losses;
+use crate::scenario::stage::delegation::rival::{
+    delete_as_object, expect_stored, share_as_bucket, store_text,
+};
 use crate::workload::mount::Call;
 use dfs_core::limit::{BURST_REST, DIRECTORY_BAR_TIME};
 use dfs_core::wire::metadata::DelegationMode::{self, WriteBack};
@@ -62,20 +65,20 @@ async fn next_holder(stage: &Stage<'_>, mode: DelegationMode) {
         () = burst => {}
     }
 
-    stage.expect_stored("/d1/f", Some(NEW)).await;
+    expect_stored(stage, "/d1/f", Some(NEW)).await;
     stage.stop_mount(holder, Losses::None).await;
 }
 
 async fn revoked_and_moved(stage: &Stage<'_>, mode: DelegationMode) {
     let [mut holder, mut peer] = start(stage, mode).await;
-    let bucket = stage.share_as_bucket().await;
+    let bucket = share_as_bucket(stage).await;
     let leader = stage.leader().await;
     stage.delegate(&mut holder, &["/d1"]).await;
     defer_file(stage, &mut holder, mode, "/d1/f").await;
     stage.inject(Unplug, HOLDER).await;
 
-    until_revoked(stage, mode).store_text("/d1/other", "rival").await;
-    stage.delete_as_object(&bucket, "/d1/other").await;
+    store_text(&until_revoked(stage, mode), "/d1/other", "rival").await;
+    delete_as_object(stage, &bucket, "/d1/other").await;
     stage.execute_durably(&mut peer, vec![rename("/d1", "/d-moved")]).await;
     stage.inject(Crash, leader).await;
     stage.expect_other_leader(leader).await;
@@ -87,7 +90,7 @@ async fn revoked_and_moved(stage: &Stage<'_>, mode: DelegationMode) {
 
 async fn late_removal(stage: &Stage<'_>) {
     let [mut holder, mut peer] = start(stage, WriteBack).await;
-    stage.store_text("/d1/f", "old").await;
+    store_text(stage, "/d1/f", "old").await;
     stage.delegate(&mut holder, &["/d1"]).await;
     stage.execute(&mut holder, [Call::Unlink("/d1/f".into())]).await;
     stage.inject(Unplug, HOLDER).await;
@@ -96,5 +99,5 @@ async fn late_removal(stage: &Stage<'_>) {
     until_revoked(stage, WriteBack).execute(&mut peer, [rename("/d1", "/d-published")]).await;
     stage.recover(HOLDER).await;
     stage.expect_not_durable(&mut holder, Vec::new()).await;
-    stage.expect_stored("/d-published/f", Some("old")).await;
+    expect_stored(stage, "/d-published/f", Some("old")).await;
 }

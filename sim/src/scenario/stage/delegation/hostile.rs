@@ -3,6 +3,7 @@
 use super::{HOLDER_USER, full_name, return_time};
 use crate::check::verdict::{AnyError, Verdict};
 use crate::cluster::User;
+use crate::scenario::stage::delegation::rival::{store_directory, store_text};
 use crate::scenario::stage::{Stage, require};
 use dfs_client::{FileName, InodeId, Principal, Right};
 use dfs_core::format::encoding::decode_at;
@@ -24,74 +25,69 @@ const REVOCATIONS_MAX: usize = 3;
 const TOLERANCE: Duration = Duration::from_secs(1);
 const RENEWAL_PAUSE: Duration = Duration::from_millis(50);
 
-impl Stage<'_> {
-    /// Requires that a live holder that returns nothing is revoked in time, and soon barred.
-    pub async fn hoard_delegations(&self, mode: DelegationMode) {
-        let user = self.users[HOLDER_USER - 1].user;
-        let check = async {
-            let mut hoarder = Hoarder::start(user, mode).await?;
+/// Requires that a live holder that returns nothing is revoked in time, and soon barred.
+pub async fn hoard_delegations(stage: &Stage<'_>, mode: DelegationMode) {
+    let user = stage.users[HOLDER_USER - 1].user;
+    let check = async {
+        let mut hoarder = Hoarder::start(user, mode).await?;
 
-            for round in 0..=REVOCATIONS_MAX {
-                let directory = format!("/d-hoarded-{round}");
-                let inode = self.store_directory(&directory).await;
-                if !hoarder.ask_for(vec![inode]).await?.contains(&inode) {
-                    return require(round > 0, || "the first request was declined".to_owned());
-                }
-
-                let start = Instant::now();
-                let path = format!("{directory}/f");
-                tokio::select! {
-                    biased;
-                    () = self.store_text(&path, "rival") => {}
-                    result = hoarder.keep_renewing() => result?,
-                }
-
-                let time = start.elapsed();
-                require(time.abs_diff(return_time(mode)) <= TOLERANCE, || {
-                    format!("the writer waited for {time:?} in round {round}")
-                })?;
+        for round in 0..=REVOCATIONS_MAX {
+            let directory = format!("/d-hoarded-{round}");
+            let inode = store_directory(stage, &directory).await;
+            if !hoarder.ask_for(vec![inode]).await?.contains(&inode) {
+                return require(round > 0, || "the first request was declined".to_owned());
             }
-            require(false, || format!("it got another after {REVOCATIONS_MAX} revocations"))
+
+            let start = Instant::now();
+            let path = format!("{directory}/f");
+            tokio::select! {
+                biased;
+                () = store_text(stage, &path, "rival") => {}
+                result = hoarder.keep_renewing() => result?,
+            }
+
+            let time = start.elapsed();
+            require(time.abs_diff(return_time(mode)) <= TOLERANCE, || {
+                format!("the writer waited for {time:?} in round {round}")
+            })?;
+        }
+        require(false, || format!("it got another after {REVOCATIONS_MAX} revocations"))
+    };
+
+    stage.step("a holder renews, and never returns its delegations", check).await;
+}
+
+/// Requires that neither a read-only directory nor a mirror's target is delegated.
+pub async fn ask_for_forbidden_delegations(stage: &Stage<'_>, mode: DelegationMode) {
+    let writable = store_directory(stage, "/d-writable").await;
+    let mirrored = store_directory(stage, "/d-mirrored").await;
+
+    let check = async {
+        let admin = stage.observer();
+        let name = FileName::new("read-only")?;
+        let read_only = admin.tree().make_directory(name.clone(), FileTime(1)).await?.inode;
+        let holder = Principal::User(stage.holder_name());
+        admin.grants().grant(name, holder, Right::List.broad() | Right::Read.broad()).await?;
+
+        // The holder is the mirror's own user, who may write in the target.
+        let target = NewTarget {
+            source: MirrorSource { cluster: ClusterId(1), root: InodeId::ROOT },
+            user: stage.holder_name(),
+            pace: MirrorPace { interval: Duration::from_secs(3600), bytes_per_second_max: None },
+            needs_schedule: false,
+            common: None,
+            keep: None,
         };
+        admin.mirrors(Some(full_name("/d-mirrored"))).change(MirrorChange::Add(target)).await?;
 
-        self.step("a holder renews, and never returns its delegations", check).await;
-    }
+        let hoarder = Hoarder::start(stage.users[HOLDER_USER - 1].user, mode).await?;
+        let directories = hoarder.ask_for(vec![read_only, mirrored, writable]).await?;
+        require(directories == [writable], || {
+            format!("got {directories:?} of {read_only:?}, {mirrored:?} and {writable:?}")
+        })
+    };
 
-    /// Requires that neither a read-only directory nor a mirror's target is delegated.
-    pub async fn ask_for_forbidden_delegations(&self, mode: DelegationMode) {
-        let writable = self.store_directory("/d-writable").await;
-        let mirrored = self.store_directory("/d-mirrored").await;
-
-        let check = async {
-            let admin = self.observer();
-            let name = FileName::new("read-only")?;
-            let read_only = admin.tree().make_directory(name.clone(), FileTime(1)).await?.inode;
-            let holder = Principal::User(self.holder_name());
-            admin.grants().grant(name, holder, Right::List.broad() | Right::Read.broad()).await?;
-
-            // The holder is the mirror's own user, who may write in the target.
-            let target = NewTarget {
-                source: MirrorSource { cluster: ClusterId(1), root: InodeId::ROOT },
-                user: self.holder_name(),
-                pace: MirrorPace {
-                    interval: Duration::from_secs(3600),
-                    bytes_per_second_max: None,
-                },
-                needs_schedule: false,
-                common: None,
-                keep: None,
-            };
-            admin.mirrors(Some(full_name("/d-mirrored"))).change(MirrorChange::Add(target)).await?;
-
-            let hoarder = Hoarder::start(self.users[HOLDER_USER - 1].user, mode).await?;
-            let directories = hoarder.ask_for(vec![read_only, mirrored, writable]).await?;
-            require(directories == [writable], || {
-                format!("got {directories:?} of {read_only:?}, {mirrored:?} and {writable:?}")
-            })
-        };
-
-        self.step("ask for a read-only, a mirrored and a writable directory", check).await;
-    }
+    stage.step("ask for a read-only, a mirrored and a writable directory", check).await;
 }
 
 /// A holder without a cache or a queue.

@@ -40,6 +40,7 @@ mod permit;
 mod query;
 mod reference;
 mod reserved_name;
+pub mod revoked_access;
 pub mod sign_on;
 pub mod signer;
 mod snapshot;

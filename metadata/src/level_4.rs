@@ -7,10 +7,10 @@ pub use super::inode::level_4::{
     NARROWED_PER_ENTRY_MAX, NarrowGrants, are_grants_narrowed, list_narrowings,
 };
 
-use dfs_core::format::FormatLevel;
 use crate::cluster::upgrade::format_level;
 use crate::state::BUCKETS;
 use crate::table::{StateError, StateReader};
+use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BucketAcl, BucketChange, ChangeBucket, ChangeGrant, CreateBucket, Privilege, Revoked, Right,

@@ -37,15 +37,19 @@
 //! Other modules judge the health of nodes ([`dfs_core::health::liveness`]) and choose nodes for new chunks
 //! ([`dfs_core::placement`]).
 
+// The checker of the tables names this crate as the simulator does.
+#[cfg(test)]
+extern crate self as dfs_metadata;
+
 mod access;
 pub mod backup;
 mod blob;
 mod cluster;
 mod commit;
 mod delegation;
-pub mod descent;
 mod inode;
 pub mod inspect;
+pub mod lease;
 pub mod level_4;
 mod log;
 mod object;
@@ -53,6 +57,7 @@ pub mod prepared;
 mod read_lease;
 mod record;
 mod reference;
+pub mod repair;
 mod replica;
 mod session;
 mod snapshot;
@@ -64,7 +69,6 @@ mod upkeep;
 #[cfg(test)]
 mod tests;
 
-pub use dfs_core::model::{ExpireSession, ForgetLocks, ForgetSessions};
 pub use access::Access;
 pub use access::bucket_mode::{OpenBuckets, open_buckets};
 pub use access::console::{CloseConsoleSession, OpenConsoleSession, SessionBasis, check_session};
@@ -72,6 +76,7 @@ pub use access::group_map::{ProviderChange, UnmappedMembers, unmapped_members};
 pub use access::lost_claim::{ClaimPass, TakeClaims};
 pub use access::mirror::all_mirrors;
 pub use access::mirror_key::{check_mirror_key, is_open_to_mirrors};
+pub use access::revoked_access::{RevokedAccessScan, scan_revoked_access};
 pub use access::sign_on::{RecordSignIn, check_provider, pausing_users, provider, providers};
 pub use access::signer::{
     ExpireCredentials, SignerRights, authenticate, check_expiry, fetch_key, issue_key,
@@ -96,7 +101,7 @@ pub use cluster::expiry::{ExpiryScan, RecordExpiry, is_expiry_new, scan_expiries
 pub use cluster::history::{ConfirmPosition, has_position};
 pub use cluster::host::{
     Enrol, Enrolment, RecordHolder, host_description, host_names, host_of, lacks_enrolment,
-    nodes_of_host, nodes_without_host, numbered_host_name, roster,
+    nodes_of_host, nodes_without_host, roster,
 };
 pub use cluster::invitation::{AddInvitation, invitations, valid_invitation};
 pub use cluster::issuer::{
@@ -122,8 +127,8 @@ pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, small_fi
 pub use commit::upload::{CreateUpload, CreatedUpload};
 pub use delegation::lifetime::{ForgetDelegations, RevokeDelegation};
 pub use delegation::query::{changed_delegations, delegations, has_delegations};
+pub use dfs_core::model::{ExpireSession, ForgetLocks, ForgetSessions};
 pub use inode::content::{VisibleChunk, VisibleChunks};
-pub(crate) use inode::facts::{NewAttributes, Origin as InodeOrigin};
 pub use inode::overdraft::{SetOverdraftLimit, SpaceReports, plan_overdraft_limit};
 pub use inode::reclaimable::reclaimable_bytes;
 pub use log::batch::CheckedBatch;
@@ -164,7 +169,6 @@ pub use upkeep::lifecycle::{ExpireObjects, LifecyclePass};
 pub use upkeep::reclaim::{ReclaimSpace, can_reclaim, expired_uploads};
 pub use upkeep::recovery::{self, DiscardChunks};
 pub use upkeep::scan::{RecordScan, stored_scan};
-pub use upkeep::survey;
 
 /// The state key of the record that holds the cluster's secrets.
 ///

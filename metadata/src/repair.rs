@@ -24,7 +24,7 @@
 //!
 //! Repair only adds replicas. The [`Balancer`] moves replicas, and chooses surplus ones to delete.
 //! The log entry that records a new replica also removes the record of the lost one that it
-//! replaces (`meta::receipt`).
+//! replaces (`replica::receipt`).
 //!
 //! An erasure-coded group is planned stripe by stripe, and the [`Converter`] moves it from one
 //! coding stage to the next.
@@ -36,7 +36,6 @@ mod audit;
 mod backlog;
 mod balancer;
 mod class_search;
-mod conversion_estimate;
 mod converter;
 mod deletion_history;
 pub mod disk_errors;
@@ -69,7 +68,6 @@ pub use audit::{AUDIT_PACE, assess_audited};
 pub use backlog::{DegradedBlobs, GroupNeeds, KnownLosses, RepairBacklog, assess};
 pub use balancer::Balancer;
 pub use class_search::ClassProgress;
-pub use conversion_estimate::ConversionEstimate;
 pub use converter::{CodingProgress, Converter};
 pub use deletion_history::{DeletionHistory, DeletionPermit};
 pub use explanation::explain;

@@ -4,7 +4,7 @@ mod access;
 mod boundary;
 mod budget;
 mod census;
-#[path = "../../tests/consistency/checker.rs"]
+#[path = "../tests/consistency/checker.rs"]
 mod checker;
 mod class;
 mod client;
@@ -92,6 +92,7 @@ use super::tree::level::list_level;
 use super::tree::listing::list;
 use super::tree::replication::show_replication;
 use super::*;
+use client::*;
 use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::TokenSecret;
@@ -108,7 +109,6 @@ use dfs_core::types::time::{ClusterTime, FileTime, WallTime};
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire;
 use dfs_core::wire::metadata::*;
-use client::*;
 use read_lease::check_last_entries;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,4 +5,3 @@ pub mod lifecycle;
 pub mod reclaim;
 pub mod recovery;
 pub mod scan;
-pub mod survey;

@@ -14,10 +14,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs", &["dfs-cli", "dfs-stamp"]),
     ("dfs-sha256", &[]),
     ("dfs-core", &["dfs-sha256"]),
+    ("dfs-metadata", &["dfs-core"]),
     ("dfs-transport", &["dfs-core"]),
     ("dfs-supervision", &["dfs-core", "dfs-transport"]),
-    ("dfs-engine", &["dfs-core", "dfs-transport"]),
-    ("dfs-actors", &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-engine"]),
+    ("dfs-engine", &["dfs-core", "dfs-metadata", "dfs-transport"]),
+    ("dfs-actors", &["dfs-core", "dfs-metadata", "dfs-transport", "dfs-supervision", "dfs-engine"]),
     ("dfs-client", &["dfs-core", "dfs-transport"]),
     ("dfs-mount", &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-client"]),
     ("dfs-gateway", &["dfs-core", "dfs-transport", "dfs-client"]),
@@ -46,6 +47,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "dfs-bench",
         &[
             "dfs-core",
+            "dfs-metadata",
             "dfs-transport",
             "dfs-engine",
             "dfs-client",
@@ -76,6 +78,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "dfs-machine",
             "dfs-core",
+            "dfs-metadata",
             "dfs-transport",
             "dfs-supervision",
             "dfs-engine",
@@ -108,9 +111,11 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("clap", &["dfs-bench", "dfs-cli", "dfs-sim"]),
 ];
 
-/// Libraries that `dfs-core` must not use, because it must not do I/O or use random numbers.
-const FORBIDDEN_IN_CORE: &[&str] =
-    &["tokio", "quinn", "futures-util", "getrandom", "rand", "rustix"];
+/// The crates that must not do I/O or use random numbers.
+const PURE: &[&str] = &["dfs-core", "dfs-metadata"];
+
+/// Libraries that the [`PURE`] crates must not use.
+const IMPURE: &[&str] = &["tokio", "quinn", "futures-util", "getrandom", "rand", "rustix"];
 
 /// Runs Cargo on this workspace, and returns its output.
 fn cargo(arguments: &str) -> String {
@@ -179,8 +184,24 @@ fn crates_use_only_the_crates_they_may() {
         assert_eq!(users, *owners, "only {owners:?} may use {library}");
     }
 
-    for library in FORBIDDEN_IN_CORE {
-        assert!(!dependencies["dfs-core"].contains(*library), "dfs-core must not use {library}");
+    for name in PURE {
+        for library in IMPURE {
+            assert!(!dependencies[*name].contains(*library), "{name} must not use {library}");
+        }
+    }
+}
+
+#[test]
+fn no_client_or_interface_depends_on_the_state_machine() {
+    let dependencies = dependencies(&metadata());
+    for client in
+        ["dfs-client", "dfs-transfer", "dfs-mount", "dfs-gateway", "dfs-console", "dfs-csi"]
+    {
+        let mut pending = vec![client];
+        while let Some(name) = pending.pop() {
+            assert_ne!(name, "dfs-metadata", "{client} depends on the state machine");
+            pending.extend(dependencies.get(name).into_iter().flatten().map(String::as_str));
+        }
     }
 }
 

@@ -31,6 +31,7 @@ const PRODUCT: &[&str] = &[
     "engine/src",
     "interfaces",
     "machine/src",
+    "metadata/src",
     "nodes/src",
     "tools/lab/src",
     "tools/transfer/src",

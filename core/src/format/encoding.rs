@@ -76,15 +76,23 @@ pub fn size<T: Serialize>(value: &T) -> usize {
 /// For `#[serde(with)]`: encodes a `Vec<u8>` with a single copy.
 ///
 /// Serde's default goes byte by byte. Both give the same postcard encoding.
-pub(crate) mod bytes {
+pub mod bytes {
     use serde::de::{Error, Visitor};
     use serde::{Deserializer, Serializer};
     use std::fmt;
 
+    /// Writes the value.
+    ///
+    /// # Errors
+    /// Those of the serializer.
     pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(bytes)
     }
 
+    /// Reads the value.
+    ///
+    /// # Errors
+    /// Those of the deserializer.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
         deserializer.deserialize_bytes(BytesVisitor)
     }

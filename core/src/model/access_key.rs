@@ -1,8 +1,10 @@
 //! Access keys, with which users sign their requests to an S3 gateway.
 
+use super::KeySecret;
 use super::{KeyScope, SessionToken};
 use crate::limit::{ACCESS_KEY_ID_BYTES, ACCESS_SECRET_BYTES};
 use crate::types::time::{FileTime, WallTime};
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -89,9 +91,8 @@ impl AccessKeyId {
 
 impl AccessSecret {
     /// Builds a secret from the first bytes of a pseudorandom stream.
-    pub(crate) fn from_random(bytes: impl Iterator<Item = u8>) -> AccessSecret {
-        let text: String =
-            bytes.take(GENERATED_SECRET_BYTES).map(|byte| format!("{byte:02x}")).collect();
+    pub(super) fn from_random(bytes: impl Iterator<Item = u8>) -> AccessSecret {
+        let text = HEXLOWER.encode(&Vec::from_iter(bytes.take(GENERATED_SECRET_BYTES)));
         assert_eq!(text.len(), 2 * GENERATED_SECRET_BYTES);
         AccessSecret(text)
     }
@@ -226,18 +227,6 @@ impl AccessKeyInfo {
 pub struct RevokeAccessKey {
     /// The key.
     pub id: AccessKeyId,
-}
-
-/// The master secret from which the secrets of all access keys are derived.
-///
-/// Only metadata nodes have it. Backups contain it only encrypted for the recovery key.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeySecret(pub [u8; 32]);
-
-impl fmt::Debug for KeySecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("KeySecret(hidden)")
-    }
 }
 
 /// Restores the master secret that the cluster had before a recovery.

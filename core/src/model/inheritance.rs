@@ -17,16 +17,17 @@ const INHERITED_DIRECTORY_BITS: u32 = 0o3777;
 /// The mode bits that a new file can inherit: read and write.
 const INHERITED_FILE_BITS: u32 = 0o666;
 
-/// The attributes of a new inode. The request sets some, and the state machine adds the
-/// rest.
-#[derive(Clone)]
+/// The attributes of a new inode. The request sets some, and the state machine adds the rest.
+#[derive(Clone, Debug)]
 pub struct NewAttributes {
+    /// The type, owner, mode and times.
     pub attributes: FileAttributes,
+    /// The extended attributes, including the ACLs.
     pub extended: ExtendedAttributes,
 }
 
 /// Where a new inode comes from.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InodeOrigin {
     /// A file with new bytes.
     File,
@@ -38,6 +39,7 @@ pub enum InodeOrigin {
 
 impl NewAttributes {
     /// Returns the attributes that a request states, with no extended attributes.
+    #[must_use]
     pub fn stated(attributes: FileAttributes) -> NewAttributes {
         NewAttributes { attributes, extended: ExtendedAttributes::default() }
     }
@@ -49,6 +51,7 @@ impl NewAttributes {
     }
 
     /// Returns the owner and the access ACL.
+    #[must_use]
     pub fn permissions(&self) -> PosixPermissions {
         PosixPermissions::of_file(&self.attributes, &self.extended)
     }
@@ -56,6 +59,7 @@ impl NewAttributes {
     /// Returns what the state machine will give an inode that replaces nothing.
     ///
     /// `caller` is the owner in the user's settings.
+    #[must_use]
     pub fn predict(
         stated: FileAttributes,
         origin: InodeOrigin,

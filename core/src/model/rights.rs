@@ -252,7 +252,8 @@ impl Rights {
     ///
     /// The low four bits are [`Right::MAIN`]. Each high bit marks a difference from the broad form,
     /// so a byte of level 4 keeps its meaning, and a client of that level reads the low bits correctly.
-    pub(crate) fn to_byte(self) -> u8 {
+    #[must_use]
+    pub fn to_byte(self) -> u8 {
         let rights = self.revoke(Rights::NONE);
         let differences = rights.0 ^ rights.broadened().0;
         let bit = |right: Right, place: u8| u8::from(Rights(differences).has(right)) << place;
@@ -267,7 +268,8 @@ impl Rights {
     }
 
     /// Reverses [`Rights::to_byte`]. Each byte stands for another set.
-    pub(crate) fn from_byte(byte: u8) -> Rights {
+    #[must_use]
+    pub fn from_byte(byte: u8) -> Rights {
         let broad = Rights(u16::from(byte & 0x0F)).broadened();
         let last = if broad.has(Right::Write) { Right::WriteHistory } else { Right::Add };
         let high_bits = (4..8).zip([Right::ListHistory, Right::ReadHistory, Right::Lock, last]);
@@ -300,22 +302,34 @@ impl<'de> Deserialize<'de> for Rights {
 ///
 /// Such a set can be `WriteHistory` alone, which has no byte. But the rights that remain always have
 /// one. That byte is stored with its low bits inverted, so broad rights have their usual encoding.
-pub(crate) mod withdrawal {
+pub mod withdrawal {
     use super::{Rights, RightsByte};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+    /// Encodes the removed rights.
+    #[must_use]
     pub fn to_byte(removed: Rights) -> u8 {
         Rights::ALL.without(removed).to_byte() ^ 0x0F
     }
 
+    /// Decodes the removed rights.
+    #[must_use]
     pub fn from_byte(byte: u8) -> Rights {
         Rights::ALL.without(Rights::from_byte(byte ^ 0x0F))
     }
 
+    /// Writes the value.
+    ///
+    /// # Errors
+    /// Those of the serializer.
     pub fn serialize<S: Serializer>(removed: &Rights, serializer: S) -> Result<S::Ok, S::Error> {
         RightsByte(to_byte(*removed)).serialize(serializer)
     }
 
+    /// Reads the value.
+    ///
+    /// # Errors
+    /// Those of the deserializer.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Rights, D::Error> {
         RightsByte::deserialize(deserializer).map(|RightsByte(byte)| from_byte(byte))
     }

@@ -175,6 +175,14 @@ impl TokenSecret {
         // collide.
         StoreKey(hmac(&self.0, &()).finalize().into_bytes().into())
     }
+
+    /// Returns the MAC of a multipart upload's id.
+    #[must_use]
+    pub fn sign_multipart(&self, id: impl Serialize) -> u64 {
+        let mac: [u8; 32] =
+            hmac(&self.0, &("the MAC of an upload id", id)).finalize().into_bytes().into();
+        u64::from_le_bytes(std::array::from_fn(|index| mac[index]))
+    }
 }
 
 impl StoreKey {
@@ -256,7 +264,7 @@ fn first_half(mac: Hmac<Sha256>) -> [u8; MAC_BYTES] {
 }
 
 /// Returns the HMAC state after the wire encoding of `message`, ready to finish or verify.
-pub(crate) fn hmac(key: &[u8; 32], message: &impl Serialize) -> Hmac<Sha256> {
+pub(super) fn hmac(key: &[u8; 32], message: &impl Serialize) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("a key can have any length");
     mac.update(&encoding::encode(message));
     mac

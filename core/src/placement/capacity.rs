@@ -162,7 +162,8 @@ pub fn for_uploads(nodes: &[NodeSpace], replication: u8, quorum: WriteQuorum) ->
 }
 
 /// Returns the total length of one shard of each stripe, if stripes fill these nodes.
-pub(crate) fn shard_bytes(nodes: &[NodeSpace], limit: SpreadLimit) -> u64 {
+#[must_use]
+pub fn shard_bytes(nodes: &[NodeSpace], limit: SpreadLimit) -> u64 {
     let replicas_max = DomainKind::ALL.map(|kind| limit.shards_per(kind).into());
     let mut nodes: Vec<&NodeSpace> = nodes.iter().collect();
     nodes.sort_by_key(|node| node.domains.0);

@@ -73,7 +73,6 @@ pub use upload::*;
 pub use usage::*;
 pub use writer::*;
 
-pub use crate::model::NarrowedGrant;
 pub use crate::model::delegation::*;
 pub use crate::model::mirror::*;
 pub use crate::model::mirror_setup::*;
@@ -82,6 +81,7 @@ pub use crate::model::session::{
     SetClaim,
 };
 pub use crate::model::snapshot::*;
+pub use crate::model::{KeySecret, NarrowedGrant};
 pub use crate::model::{
     access::*, access_key::*, bucket::*, credential::*, joining::*, object::*, reference::*,
 };

@@ -36,10 +36,7 @@ pub fn accept(
 
 impl Access<'_> {
     /// Checks that the caller can see the bucket. Only an administrator accepts it for everyone.
-    pub(crate) fn may_accept(
-        &self,
-        request: &AcceptBucket,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_accept(&self, request: &AcceptBucket) -> Result<Permit, MetadataError> {
         if request.for_everyone {
             self.require_admin()?;
         }
@@ -48,18 +45,12 @@ impl Access<'_> {
     }
 
     /// Fails if a path is in a bucket that the caller has yet to accept, or is that bucket.
-    pub(crate) fn require_accepted_path(
-        &self,
-        path: &FilePath,
-    ) -> Result<(), MetadataError> {
+    pub(crate) fn require_accepted_path(&self, path: &FilePath) -> Result<(), MetadataError> {
         self.require_accepted_at(|| self.deepest_directory(path))
     }
 
     /// Like [`Self::require_accepted_path`], for any target.
-    pub(crate) fn require_accepted(
-        &self,
-        target: &FileTarget,
-    ) -> Result<(), MetadataError> {
+    pub(crate) fn require_accepted(&self, target: &FileTarget) -> Result<(), MetadataError> {
         self.require_accepted_at(|| self.place_of(target))
     }
 

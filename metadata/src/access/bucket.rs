@@ -1,8 +1,6 @@
 //! Creates, removes and lists buckets, and decides who may do that.
 
 use super::{Access, Permit, bucket_mode, bucket_setting, directory_of, reserved_name, user};
-use dfs_core::format::Added;
-use dfs_core::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
 use crate::cluster::{allotment, privilege, query};
 use crate::commit::multipart;
 use crate::inode::requester::NOBODY;
@@ -17,6 +15,8 @@ use crate::state::{
 use crate::table::{MetadataError, StateError};
 use crate::tree::path::{self, NameLookup};
 use crate::tree::{directory, former_name};
+use dfs_core::format::Added;
+use dfs_core::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BucketAcl, BucketChange, BucketInfo, BucketName, BucketRefusal, ChangeBucket, CreateBucket,

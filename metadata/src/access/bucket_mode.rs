@@ -2,13 +2,13 @@
 //!
 //! The objects keep their usual modes, so that one change of the directory's mode opens them all.
 
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{LIST_PAGE_MAX, NAMED_OPEN_BUCKETS_MAX};
 use crate::inode::requester::{NOBODY, Requester, Rules};
 use crate::inode::{bucket, fence, inodes, mark};
 use crate::state::{BUCKET_MODES, BUCKETS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
 use crate::tree::attribute;
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{LIST_PAGE_MAX, NAMED_OPEN_BUCKETS_MAX};
 use dfs_core::model::{
     BucketName, FileMode, FileOwner, PosixPermissions, Right, SetAttributes, SetBucketMode,
 };

@@ -4,11 +4,6 @@
 //! So a new policy or ACL leaves the rights that were granted in other ways.
 
 use super::{grant, user};
-use dfs_core::format::{FormatLevel, encoding};
-use dfs_core::limit::{
-    BUCKET_SETTINGS_BYTES_MAX, DIRECTORY_GRANTS_MAX, LIFECYCLE_RULES_MAX, POLICY_GRANTS_MAX,
-    RETENTION_DAYS_MAX,
-};
 use crate::cluster::{privilege, revocation};
 use crate::inode::level_4;
 use crate::inode::{bucket, fence, grants, inodes, mark, public_access, retention, usage};
@@ -16,6 +11,11 @@ use crate::record::{PolicyRights, SettingsRecord};
 use crate::state::{BUCKET_SETTINGS, BUCKETS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
 use crate::tree::{directory, policy};
+use dfs_core::format::{FormatLevel, encoding};
+use dfs_core::limit::{
+    BUCKET_SETTINGS_BYTES_MAX, DIRECTORY_GRANTS_MAX, LIFECYCLE_RULES_MAX, POLICY_GRANTS_MAX,
+    RETENTION_DAYS_MAX,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BucketAcl, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, ChangeGrant, ChangedGrant,

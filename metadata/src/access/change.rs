@@ -5,7 +5,6 @@
 //! parent. A mirror's rounds are exempt within their target.
 
 use super::{Access, Permit, directory_of};
-use dfs_core::format::FormatLevel;
 use crate::cluster::upgrade;
 use crate::inode::history::Use;
 use crate::inode::requester::Rules;
@@ -14,6 +13,7 @@ use crate::record::EntryTarget;
 use crate::table::MetadataError;
 use crate::tree::path::{self, NameLookup};
 use crate::tree::{class, replication};
+use dfs_core::format::FormatLevel;
 use dfs_core::model::{
     ApplyClass, DeleteFiles, ExchangeNames, FilePath, FileTarget, MakeLink, MoveName, Purge,
     RemoveDirectory, Right, SetReplication,
@@ -23,10 +23,7 @@ use dfs_core::types::name::NameBytes;
 
 impl Access<'_> {
     /// Checks that the caller has `write` on the parent directory of every file to delete.
-    pub(crate) fn may_delete(
-        &self,
-        request: &DeleteFiles,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_delete(&self, request: &DeleteFiles) -> Result<Permit, MetadataError> {
         for file in &request.files {
             self.require_above(&file.path, Right::Write)?;
         }
@@ -37,10 +34,7 @@ impl Access<'_> {
     ///
     /// This needs `write` on the parent, and also `manage` if the directory is a bucket or has
     /// grants, a quota or snapshots.
-    pub(crate) fn may_remove(
-        &self,
-        request: &RemoveDirectory,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_remove(&self, request: &RemoveDirectory) -> Result<Permit, MetadataError> {
         self.require_above(&request.path, Right::Write)?;
         self.require_manage_if_marked(&request.path, [&request.path])
     }
@@ -64,10 +58,7 @@ impl Access<'_> {
     ///
     /// This needs `read` and `write` on both parents, and also `manage` if either tree has buckets,
     /// grants, quotas or snapshots.
-    pub(crate) fn may_exchange(
-        &self,
-        request: &ExchangeNames,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_exchange(&self, request: &ExchangeNames) -> Result<Permit, MetadataError> {
         let [first, second] = &request.paths;
         self.require_above(first, Right::Read | Right::Write)?;
         self.require_above(second, Right::Read | Right::Write)?;
@@ -140,10 +131,7 @@ impl Access<'_> {
     }
 
     /// Checks that the caller has `manage` on the parent directory of every file.
-    pub(crate) fn may_apply_class(
-        &self,
-        request: &ApplyClass,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_apply_class(&self, request: &ApplyClass) -> Result<Permit, MetadataError> {
         for path in &request.files {
             self.require_above(path, Right::Manage)?;
         }

@@ -1,11 +1,11 @@
 //! Stores passwords, and the sessions of the console. See docs/internals/gateway.md.
 
 use super::{Access, Permit, sign_on, user};
-use dfs_core::limit::CONSOLE_SESSIONS_PER_USER_MAX;
 use crate::cluster::{event, origin, privilege, query};
 use crate::record::{ConsoleSessionRecord, UserRecord};
 use crate::state::{CONSOLE_SESSIONS, Transaction, USERS};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::CONSOLE_SESSIONS_PER_USER_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     ADMINISTRATORS, CredentialId, Decision, InvitationInfo, InvitedRole, KeyParent, Principal,
@@ -220,22 +220,10 @@ pub(super) fn store_password(
 
 impl Access<'_> {
     /// Checks that the caller may add an invitation. Users may invite only themselves, as clients.
-    pub(crate) fn may_invite(
-        &self,
-        info: &InvitationInfo,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_invite(&self, info: &InvitationInfo) -> Result<Permit, MetadataError> {
         if !info.is_personal() || info.role != InvitedRole::User(self.user().to_owned()) {
             self.require_admin()?;
         }
         Ok(Permit::ALL)
-    }
-}
-
-impl InvitationInfo {
-    /// Returns true if a user has made this invitation in the console, for one machine of their own.
-    pub(crate) fn is_personal(&self) -> bool {
-        self.uses == 1
-            && self.by_key == KeyId::of_sign_in(&self.by)
-            && self.role == InvitedRole::User(self.by.clone())
     }
 }

@@ -1,17 +1,15 @@
 //! Lists all credentials, and applies the revocations that storage nodes return after a recovery.
 
 use super::{Access, grant, lost_lock, sign_on, user, withdrawal};
-use dfs_core::limit::LIST_PAGE_MAX;
 use crate::cluster::revocation::{self, RecordRevocations};
-use crate::cluster::{
-    access_key, admission, expiry, invitation, issuer, privilege, unlisted,
-};
+use crate::cluster::{access_key, admission, expiry, invitation, issuer, privilege, unlisted};
 use crate::inode::{description, grants, inodes, retention};
 use crate::record::OriginRecord;
 use crate::state::{
     ACCESS_KEYS, GRANTS, HOLDERS, ORIGINS, Transaction, USED_KEYS, USERS, WAITING_KEYS,
 };
 use crate::table::{MetadataError, PageBudget, StateError, StateReader};
+use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     ChangeGrant, CredentialId, FileTarget, GroupMembership, JoinRefusal, KeyHolder, KeyScope,

@@ -6,9 +6,9 @@
 //!
 //! The leader removes these memberships with ordinary commands, so `apply` has no part in this.
 
-use dfs_core::limit::CHANGED_MEMBERS_MAX;
 use crate::state::{IDENTITIES, PROVIDERS, USERS};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::CHANGED_MEMBERS_MAX;
 use dfs_core::model::{Provider, SetMembership};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,12 +3,12 @@
 //! Only administrators and the key's own user may do so, and only with a certificate.
 
 use super::{Access, Permit, user};
-use dfs_core::limit::{KEY_LIFETIME_MAX, LINK_LIFETIME_MAX};
 use crate::cluster::access_key::{self, AddAccessKey};
 use crate::cluster::revocation;
 use crate::inode::level_4;
 use crate::state::{ACCESS_KEYS, Transaction, USER_KEYS};
 use crate::table::{MetadataError, PageBudget};
+use dfs_core::limit::{KEY_LIFETIME_MAX, LINK_LIFETIME_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     AccessKeyInfo, BucketRefusal, KeyScope, KeySecret, RevokeAccessKey, Revoked, Right, Selection,
@@ -53,10 +53,7 @@ impl Access<'_> {
     }
 
     /// Checks that the caller may add this key. Only an administrator can import a key.
-    pub(crate) fn may_add_key(
-        &self,
-        info: &AccessKeyInfo,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_add_key(&self, info: &AccessKeyInfo) -> Result<Permit, MetadataError> {
         self.require_owner(&info.user)?;
         if info.is_imported {
             self.require_admin()?;

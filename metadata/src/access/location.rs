@@ -7,8 +7,6 @@
 //! Storage nodes of format level 4 know no permits, so at that level all tokens cover whole blobs.
 
 use super::Access;
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::LOCATE_BLOBS_MAX;
 use crate::blob::locations;
 use crate::blob::uses::BlobUsers;
 use crate::cluster::upgrade;
@@ -20,6 +18,8 @@ use crate::inode::{extent, inodes};
 use crate::record::{BlobRecord, ChangeId, VersionId};
 use crate::state::{BLOBS, CHANGES};
 use crate::table::{MetadataError, StateError};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::LOCATE_BLOBS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{FileTarget, ReferenceId, Right};
 use dfs_core::types::id::{CommitNumber, GroupIndex, InodeId};

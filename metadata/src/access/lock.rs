@@ -1,7 +1,6 @@
 //! Decides who may lock a file, and who sees sessions and their locks.
 
 use super::{Access, Permit};
-use dfs_core::limit::CHECKED_INODES_MAX;
 use crate::inode::history::Use;
 use crate::inode::{inodes, reservation};
 use crate::session::cached::{self, CachedClaim};
@@ -9,6 +8,7 @@ use crate::session::{claim, expired, lifetime};
 use crate::state::{CLAIMS, EXPIRED_SESSIONS, SESSIONS};
 use crate::table::MetadataError;
 use crate::tree::attribute;
+use dfs_core::limit::CHECKED_INODES_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     Decision, FileTarget, ForgetSessions, ListEntry, Lock, LockMode, ResumeSession, Right, Rights,
@@ -59,10 +59,7 @@ impl Access<'_> {
     }
 
     /// Checks that the caller still has the rights for all claims of an expired session.
-    pub(crate) fn may_resume(
-        &self,
-        request: &ResumeSession,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_resume(&self, request: &ResumeSession) -> Result<Permit, MetadataError> {
         for (inode, locks) in expired::locks_of(self.view, request.session, &self.requester.user)? {
             self.require_open(inode, needed_for(&locks))?;
         }

@@ -6,13 +6,13 @@
 
 use super::Access;
 use super::lock::needed_for;
-use dfs_core::limit::{CLAIMS_CHECKED_AT_ONCE, CLAIMS_PER_PASS_MAX};
 use crate::cluster::upgrade::format_level;
 use crate::inode::history::Use;
 use crate::inode::requester::{Requester, Rules};
 use crate::session::claim;
 use crate::state::{CLAIMED_BY, CLAIMS, SESSIONS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{CLAIMS_CHECKED_AT_ONCE, CLAIMS_PER_PASS_MAX};
 use dfs_core::model::{Lock, Right};
 use dfs_core::types::id::{InodeId, SessionId};
 use serde::{Deserialize, Serialize};

@@ -1,14 +1,14 @@
 //! Finds the files that the live storage nodes cannot supply.
 
 use super::Access;
-use dfs_core::limit::{CHECKED_INODES_MAX, CHUNKS_PER_GROUP};
 use crate::blob::locations;
 use crate::inode::content;
+use crate::repair::KnownLosses;
 use crate::state::BLOBS;
 use crate::table::{MetadataError, StateError};
+use dfs_core::limit::{CHECKED_INODES_MAX, CHUNKS_PER_GROUP};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{FileTarget, Right};
-use crate::repair::KnownLosses;
 use dfs_core::types::id::{ChunkIndex, InodeId, NodeId, Revision};
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{

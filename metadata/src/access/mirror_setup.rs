@@ -3,13 +3,13 @@
 mod listing;
 
 use super::{Access, Permit};
-use dfs_core::limit::LIST_PAGE_MAX;
 use crate::inode::past_view::Snapshot;
 use crate::record::SetupEntryRecord;
 use crate::snapshot::{catalog, setup};
 use crate::state::{PREPARED_ITEMS, ROOTS, SETUP_ENTRIES, SETUP_STAMP, SETUPS};
 use crate::table::{MetadataError, PageBudget, Record, StateError, StateReader, Table};
 use crate::tree::path;
+use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{FileTarget, MirrorRefusal, MirrorRole, Right, SetupEntry};
 use dfs_core::types::id::{CommitNumber, InodeId};
@@ -54,10 +54,7 @@ impl Access<'_> {
     }
 
     /// Checks that the caller runs the mirror into `root`, or is an administrator.
-    pub(crate) fn may_use_recorded_setup(
-        &self,
-        root: InodeId,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_use_recorded_setup(&self, root: InodeId) -> Result<Permit, MetadataError> {
         let permit = self.require(&FileTarget::Inode(root), Right::Write)?;
         let is_mirror_user = ROOTS
             .get(self.view, root)?

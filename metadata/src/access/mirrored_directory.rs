@@ -4,8 +4,6 @@
 //! docs/internals/mirrors.md.
 
 use super::{Access, bucket, bucket_setting};
-use dfs_core::format::{FormatLevel, encoding};
-use dfs_core::limit::{DIRECTORY_PAIRS_MAX, LIST_PAGE_MAX};
 use crate::inode::past_file::PastFile;
 use crate::inode::past_view::Snapshot;
 use crate::inode::{account, fence, grants, mark};
@@ -16,6 +14,8 @@ use crate::state::{
 use crate::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::tree::path::{self, NameLookup};
 use crate::tree::{deleted_settings, policy};
+use dfs_core::format::{FormatLevel, encoding};
+use dfs_core::limit::{DIRECTORY_PAIRS_MAX, LIST_PAGE_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BucketChange, ChangeBucket, DeletedSettings, DirectoryPair, FilePath, FileTarget, MakeLink,

@@ -3,7 +3,6 @@
 //! The rights on an object are those on its directory.
 
 use super::{Access, Permit};
-use dfs_core::limit::LIST_PAGE_MAX;
 use crate::commit::multipart;
 use crate::inode::requester::Rules;
 use crate::inode::{bucket, description};
@@ -13,6 +12,7 @@ use crate::state::{BUCKETS, MULTIPARTS, PARTS, VERSION_PARTS};
 use crate::table::MetadataError;
 use crate::tree::object;
 use crate::tree::path::{self, NameLookup};
+use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BucketInfo, BucketRefusal, ChangeObject, CompleteMultipart, DeleteObjects, EtagPattern,
@@ -124,10 +124,7 @@ impl Access<'_> {
     }
 
     /// Checks that the caller began a multipart upload and may still add its key, or manages it.
-    pub(crate) fn may_use_multipart(
-        &self,
-        upload: &Multipart,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_use_multipart(&self, upload: &Multipart) -> Result<Permit, MetadataError> {
         let permit = self.require_creation_in_bucket(upload.key.bucket, &upload.key.text())?;
         if permit.rights.has(Right::Manage) || self.requester.rules == Rules::Level4 {
             return Ok(permit);

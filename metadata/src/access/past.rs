@@ -8,7 +8,6 @@
 
 use super::query::NOT_FOUND;
 use super::{Access, Permit, directory_of};
-use dfs_core::limit::ABSENT_NAMES_PER_PAGE_MAX;
 use crate::inode::past_file::{PastFile, in_snapshot};
 use crate::inode::past_view::{ABSENT, PastView, Snapshot};
 use crate::snapshot::catalog;
@@ -16,6 +15,7 @@ use crate::state::{ROOTS, SNAPSHOT_NAMES, SNAPSHOTS};
 use crate::table::{MetadataError, PageBudget, ReadScope, StateError};
 use crate::tree::listing::TreeWalk;
 use crate::tree::path::{self, NameLookup};
+use dfs_core::limit::ABSENT_NAMES_PER_PAGE_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     FilePath, FileTarget, ListEntry, NameMatch, Right, Rights, SNAPSHOTS_DIRECTORY,

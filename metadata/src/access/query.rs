@@ -1,12 +1,11 @@
 //! Answers queries about single files, and about the cluster.
 
 use super::{Access, Permit};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::CHUNKS_PER_GROUP;
 use crate::blob::locations;
 use crate::cluster::{event, query};
 use crate::inode::history::Use;
 use crate::inode::{bucket, content, fence, inodes, mark};
+use crate::repair::DegradedBlobs;
 use crate::replica::assessment::Assessment;
 use crate::replica::census::CensusView;
 use crate::replica::copy_count;
@@ -14,6 +13,8 @@ use crate::state::BLOBS;
 use crate::table::{MetadataError, StateError};
 use crate::tree::class;
 use crate::tree::{attribute, path, replication};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     Event, FileInfo, FilePath, FileTarget, ListEntry, NameMatch, NodeMode, Replication, Right,
@@ -21,7 +22,6 @@ use dfs_core::model::{
 };
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::placement::location::Domains;
-use crate::repair::DegradedBlobs;
 use dfs_core::types::id::{GroupIndex, InodeId, NodeId};
 use dfs_core::wire::metadata::{
     AssessCopies, AssessedCopies, CountCopies, CountedCopies, DegradedFiles, ExtentList,

@@ -1,7 +1,6 @@
 //! Answers queries about references to blobs, and decides who may change their replication.
 
 use super::{Access, Permit};
-use dfs_core::limit::NAMES_PER_CONTENT_MAX;
 use crate::blob::locations;
 use crate::cluster::query;
 use crate::inode::reference::{BlobReferences, FoundReference, ReferenceRecord};
@@ -9,6 +8,7 @@ use crate::inode::trash::RemovalGrace;
 use crate::reference::{blobs, listing};
 use crate::state::BLOBS;
 use crate::table::{MetadataError, StateError};
+use dfs_core::limit::NAMES_PER_CONTENT_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{BlobReference, ReferenceId, Right, SetReferenceCopies};
 use dfs_core::wire::metadata::{

@@ -1,9 +1,12 @@
 //! Finds the targets where `mirror prepare` gave access that the source has since revoked.
 
-use dfs_core::transfer::mirror::preparation::{PreparationFacts, keeps_revoked_access};
+use super::Access;
+use super::mirror::all_mirrors;
+use crate::record::Caller;
+use crate::table::{MetadataError, StateReader};
 use dfs_core::limit::LIST_PAGE_MAX;
-use crate::{Access, Caller, MetadataError, StateReader, all_mirrors};
 use dfs_core::model::{MirrorSource, SetupItem};
+use dfs_core::transfer::mirror::preparation::{PreparationFacts, keeps_revoked_access};
 use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{DescribeSetup, RecordedPart, SetupCursor, ShowRecordedSetup};
 

@@ -3,10 +3,6 @@
 //! The leader verifies a token before anything here sees it.
 
 use super::{Access, user};
-use dfs_core::format::encoding;
-use dfs_core::limit::{
-    EXPIRED_CREDENTIALS_PER_ENTRY_MAX, PROVIDER_BYTES_MAX, PROVIDERS_MAX, SIGN_IN_RECORD_PERIOD,
-};
 use crate::cluster::{event, invitation, origin, privilege, query, revocation};
 use crate::inode::grants;
 use crate::record::{ProviderRecord, UserRecord};
@@ -15,6 +11,10 @@ use crate::state::{
 };
 use crate::table::{MetadataError, StateError, StateReader};
 use crate::tree::path::{self, NameLookup};
+use dfs_core::format::encoding;
+use dfs_core::limit::{
+    EXPIRED_CREDENTIALS_PER_ENTRY_MAX, PROVIDER_BYTES_MAX, PROVIDERS_MAX, SIGN_IN_RECORD_PERIOD,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     ANONYMOUS, AddUser, BindUser, Binding, CredentialId, Decision, EVERYONE, ExternalIdentity,

@@ -5,22 +5,20 @@
 //! [`resolve`] needs neither, and runs again in the state that the request reads or changes.
 
 use super::{Access, sign_on};
-use dfs_core::limit::{EXPIRED_CREDENTIALS_PER_ENTRY_MAX, TEMPORARY_KEY_SECONDS};
 use crate::cluster::{access_key, query};
 use crate::inode::level_4;
 use crate::inode::requester::{NOBODY, Rules};
 use crate::record::Caller;
 use crate::state::Transaction;
 use crate::table::{MetadataError, StateReader};
+use dfs_core::limit::{EXPIRED_CREDENTIALS_PER_ENTRY_MAX, TEMPORARY_KEY_SECONDS};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::token;
 use dfs_core::model::{
     AccessKeyId, AccessKeyInfo, BucketRefusal, KeyParent, KeyScope, SessionToken, Signer,
     TemporaryKey,
 };
 use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{AccessKey, AssumeRole, FetchAccessKey, SignMultipart};
-use hmac::Mac;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -177,8 +175,7 @@ pub fn sign_multipart(
     SignMultipart(id): SignMultipart,
 ) -> Result<u64, MetadataError> {
     let secret = query::token_secret(view)?.ok_or(Refusal::Unavailable)?;
-    let mac = token::hmac(&secret.0, &("the MAC of an upload id", id)).finalize().into_bytes();
-    Ok(u64::from_le_bytes(*mac.first_chunk().expect("a MAC has 32 bytes")))
+    Ok(secret.sign_multipart(id))
 }
 
 /// Issues a temporary key. `random` must be random, and determines the key's id.

@@ -4,7 +4,6 @@
 //! The commit decides where the bytes go, so it is checked again.
 
 use super::{Access, Permit};
-use dfs_core::limit::COMMIT_EXTENTS_MAX;
 use crate::blob::allocation::{self, Allocation, NodeNeed, PlacementNeed};
 use crate::commit::checked::{CheckedCommit, CheckedUpload};
 use crate::commit::resume::{self, OpenGroup, TakeOverUpload};
@@ -17,6 +16,7 @@ use crate::record::{BlobState, MarkedDirectories, UploadRecord};
 use crate::state::{BLOBS, TRASH, UPLOADS};
 use crate::table::MetadataError;
 use crate::tree::{path, replication};
+use dfs_core::limit::COMMIT_EXTENTS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     AbortUpload, CommitMode, CommitTarget, Expect, FileTarget, FileType, NewInode, RangeSource,
@@ -175,10 +175,7 @@ impl Access<'_> {
     }
 
     /// Checks that the caller owns an upload, and may still write where it was opened.
-    pub(crate) fn may_continue(
-        &self,
-        nonce: UploadNonce,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_continue(&self, nonce: UploadNonce) -> Result<Permit, MetadataError> {
         let Some(UploadRecord { blob, name, marked, .. }) = self.own_upload(nonce)? else {
             // The caller is an administrator, or there is no such upload and so nothing to protect.
             return Ok(Permit::ALL);
@@ -205,10 +202,7 @@ impl Access<'_> {
     /// Checks that the caller owns an upload, or manages the directory where it was opened.
     ///
     /// A caller who cannot list that directory gets [`Refusal::UploadGone`].
-    pub(crate) fn may_abort(
-        &self,
-        request: &AbortUpload,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_abort(&self, request: &AbortUpload) -> Result<Permit, MetadataError> {
         let Some(BlobState::Open(open)) =
             BLOBS.get(self.view, request.blob)?.map(|blob| blob.state)
         else {
@@ -253,10 +247,7 @@ impl Access<'_> {
     ///
     /// This needs `write` or `add` on the target, and `read` on the base revision whose bytes the commit
     /// reuses.
-    pub(crate) fn may_commit(
-        &self,
-        commit: &CheckedCommit,
-    ) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_commit(&self, commit: &CheckedCommit) -> Result<Permit, MetadataError> {
         let require = |right| match &commit.target {
             CommitTarget::Path(path, _) => self.require_above(path, right),
             CommitTarget::Inode(id) => self.require(&FileTarget::Inode(*id), right),

@@ -1,8 +1,6 @@
 //! Adds, removes and lists users, and changes their groups.
 
 use super::{Access, console, reserved_name, sign_on};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{CHANGED_MEMBERS_MAX, LIST_PAGE_MAX, RETENTION_DAYS_MAX, USER_GROUPS_MAX};
 use crate::cluster::{access_key, origin, privilege, revocation};
 use crate::inode::{account, grants};
 use crate::record::UserRecord;
@@ -10,6 +8,8 @@ use crate::state::{LOCK_LIMITS, Transaction, USERS};
 use crate::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::tree::path::{self, NameLookup};
 use crate::tree::{directory, quota};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{CHANGED_MEMBERS_MAX, LIST_PAGE_MAX, RETENTION_DAYS_MAX, USER_GROUPS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     ADMINISTRATORS, ANONYMOUS, AddUser, ChangeUser, ChangedUser, ClearHome, CredentialId, EVERYONE,

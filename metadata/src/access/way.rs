@@ -3,10 +3,10 @@
 //! The caller needs no right to see these directories, but sees them only as bare directories.
 
 use super::Access;
-use dfs_core::limit::{DEPTH_MAX, SHORT_WAY_LEVELS_MAX, WAY_READS_MAX, WAY_READS_PER_AUTHOR_MAX};
 use crate::inode::{grants, inodes, public_access};
 use crate::record::Link;
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{DEPTH_MAX, SHORT_WAY_LEVELS_MAX, WAY_READS_MAX, WAY_READS_PER_AUTHOR_MAX};
 use dfs_core::model::{EVERYONE, FileTarget, Principal, Right, Rights};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::NameBytes;

@@ -1,11 +1,11 @@
 //! Finds the unfinished writes to the sources of mirrors.
 
 use super::Access;
-use dfs_core::limit::{CHECKED_INODES_MAX, NAMED_WRITERS_MAX};
 use crate::cluster::query;
 use crate::inode::{inodes, mark, quota};
 use crate::state::{DELEGATED_TREES, ROOTS};
 use crate::table::MetadataError;
+use dfs_core::limit::{CHECKED_INODES_MAX, NAMED_WRITERS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{FileTarget, ReferenceKind, Right};
 use dfs_core::types::id::InodeId;

@@ -4,11 +4,11 @@
 //! check at once. Only the client's own requests change the charges, because those requests can be
 //! refused. Chunks that storage nodes report in between still count as unreported for the user.
 
-use dfs_core::limit::{CHUNKS_PER_GROUP, UNREPORTED_BYTES_MAX};
 use crate::cluster::allotment;
 use crate::record::{Amount, Charges, OpenBlob, Resource, UploadRecord};
 use crate::state::{Transaction, UPLOADS};
 use crate::table::{MetadataError, StateError};
+use dfs_core::limit::{CHUNKS_PER_GROUP, UNREPORTED_BYTES_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::UploadNonce;
 use dfs_core::types::unit::ChunkSize;

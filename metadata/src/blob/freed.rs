@@ -4,14 +4,14 @@
 //! delete its chunks. When all nodes have done so, the blob leaves the list and its record is
 //! deleted.
 
-use dfs_core::limit::{
-    DISPLACED_BYTES_PER_BACKUP, DISPLACED_PART_PER_BACKUP, FREED_BLOBS_PER_HEARTBEAT_MAX,
-    FREED_GROUPS_PER_ENTRY_MAX,
-};
 use crate::cluster::query;
 use crate::record::{BlobRecord, BlobState, FreedBlob, OpenBlob};
 use crate::state::{BLOBS, FREED, FREED_OFFSETS, GROUPS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{
+    DISPLACED_BYTES_PER_BACKUP, DISPLACED_PART_PER_BACKUP, FREED_BLOBS_PER_HEARTBEAT_MAX,
+    FREED_GROUPS_PER_ENTRY_MAX,
+};
 use dfs_core::placement::erasure::coded_bytes;
 use dfs_core::types::id::{BlobNumber, GroupIndex};
 use dfs_core::wire::membership::FreedBlobs;

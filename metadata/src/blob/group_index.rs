@@ -10,15 +10,13 @@
 //!   ([`RecordedNeed`]). An upload whose chunks are reported with all replicas never gets such a
 //!   key.
 
-use dfs_core::limit::REPAIR_PAGE_MAX;
 use crate::cluster::query;
 use crate::record::{GroupRecord, NodeRecord};
-use crate::state::{BLOBS, GROUPS, PLACED_ON, REPAIR_NEEDS, Transaction};
-use crate::table::{
-    Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table,
-};
-use dfs_core::placement::erasure::{Coding, CodingStage};
 use crate::repair::{GroupScan, RecordedNeed, ScanRange};
+use crate::state::{BLOBS, GROUPS, PLACED_ON, REPAIR_NEEDS, Transaction};
+use crate::table::{Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table};
+use dfs_core::limit::REPAIR_PAGE_MAX;
+use dfs_core::placement::erasure::{Coding, CodingStage};
 use dfs_core::types::id::{BlobNumber, GroupId, GroupIndex, NodeId};
 use dfs_core::wire::metadata::ScanCursor;
 use std::ops::RangeInclusive;

@@ -1,10 +1,10 @@
 //! Finds the storage nodes from which clients can read the chunks of a blob.
 
 use super::generation::StoreGenerations;
-use dfs_core::limit::LOCATE_PAGE_MAX;
 use crate::record::{BlobRecord, BlobState};
 use crate::state::GROUPS;
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::LOCATE_PAGE_MAX;
 use dfs_core::placement::erasure::Coding;
 use dfs_core::types::id::{BlobId, GroupIndex};
 use dfs_core::wire::metadata::{

@@ -8,10 +8,10 @@
 //! were written. The commit does not accept them.
 
 use super::generation::StoreGenerations;
-use dfs_core::limit::{REPORT_GROUPS_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use crate::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, ShortChunk};
 use crate::state::{BLOBS, GROUPS, Transaction};
 use crate::table::MetadataError;
+use dfs_core::limit::{REPORT_GROUPS_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{ChunkReport, GroupReport, LateReport};
 use dfs_core::placement::quorum::WriteQuorum;

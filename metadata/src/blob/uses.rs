@@ -7,10 +7,10 @@
 //! further users need their own rows.
 
 use super::freed;
-use dfs_core::limit::REPLICATED_GROUPS_MAX;
 use crate::record::{BlobRecord, BlobState, FreedBlob, VersionId};
 use crate::state::{BLOBS, GROUPS, PAST_BYTES, PAST_USES, Transaction, USES};
 use crate::table::{KeyRange, MetadataError, RowScan, StateError, StateReader};
+use dfs_core::limit::REPLICATED_GROUPS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::erasure::{Coding, CodingStage, LIKE_COPIES};
 use dfs_core::placement::quorum::Redundancy;

@@ -5,28 +5,25 @@
 //! backup reveals a secret. Backups contain the cluster's secret only encrypted for the recovery key.
 
 use super::{origin, upgrade};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{
-    ACCESS_KEYS_PER_USER_MAX, EXPIRED_KEY_KEPT, LINKS_PER_USER_MAX, LIST_PAGE_MAX, PROVIDERS_MAX,
-};
 use crate::record::{AccessKeyRecord, SealedSecretRecord, SecretRecord};
 use crate::state::{
     ACCESS_KEYS, KEY_DEADLINES, PROVIDERS, SEALED_SECRET, SECRETS, Transaction, USER_KEYS, USERS,
 };
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{
+    ACCESS_KEYS_PER_USER_MAX, EXPIRED_KEY_KEPT, LINKS_PER_USER_MAX, LIST_PAGE_MAX, PROVIDERS_MAX,
+};
 use dfs_core::model::encryption::SealedForRoot;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::token::{self, TokenSecret};
+use dfs_core::model::token::TokenSecret;
 use dfs_core::model::{
     AccessKeyId, AccessKeyInfo, AccessSecret, BucketRefusal, ClientSecret, CredentialId,
     ImportKeySecret, KeySecret,
 };
 use dfs_core::types::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::AccessKey;
-use hmac::Mac;
 use serde::{Deserialize, Serialize};
-
-const CLIENT_SECRET_TAG: &str = "the tag of a client secret";
 
 /// Adds an access key, whose secret the leader has derived or encrypted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,52 +48,12 @@ impl RecordSealedSecret {
     }
 }
 
-impl KeySecret {
-    /// A placeholder for the secret where it must not appear, such as in backups.
-    pub const HIDDEN: KeySecret = KeySecret([0; 32]);
-
-    /// Derives 32 bytes from this secret: the HMAC-SHA-256 of `message`.
-    fn derive(&self, message: &impl Serialize) -> [u8; 32] {
-        token::hmac(&self.0, message).finalize().into_bytes().into()
-    }
-
-    /// Returns a number that identifies this secret without revealing it.
-    fn fingerprint(&self) -> u64 {
-        self.derive(&"fingerprint")
-            .into_iter()
-            .take(8)
-            .fold(0, |number, byte| number << 8 | u64::from(byte))
-    }
-
-    /// Returns the endless key stream of an access key.
-    fn stream<'k>(&'k self, info: &'k AccessKeyInfo) -> impl Iterator<Item = u8> + 'k {
-        (0_u32..)
-            .flat_map(move |block| self.derive(&("secret", &info.id, &info.user, info.salt, block)))
-    }
-
-    /// Encrypts or decrypts `bytes` with the key stream of an access key.
-    fn apply_stream(&self, info: &AccessKeyInfo, bytes: &[u8]) -> Vec<u8> {
-        bytes.iter().zip(self.stream(info)).map(|(byte, key)| byte ^ key).collect()
-    }
-
-    /// Encrypts or decrypts `bytes` with the key stream for `tag`.
-    fn apply_tagged_stream(&self, tag: &[u8; 32], bytes: &[u8]) -> Vec<u8> {
-        let stream = (0_u32..).flat_map(|block| self.derive(&("a client secret", tag, block)));
-        bytes.iter().zip(stream).map(|(byte, key)| byte ^ key).collect()
-    }
-}
-
 impl SecretRecord {
     /// Returns the secrets of a new cluster.
     pub fn new(tokens: TokenSecret) -> SecretRecord {
-        // Derive the access key secret from the token secret. Storage node keys are derived from it
-        // too, but from shorter messages (a number and 16 bytes), so they cannot collide with this
-        // one.
         SecretRecord {
             tokens,
-            keys: KeySecret(
-                KeySecret(tokens.0).derive(&"the secret of all access keys of a cluster"),
-            ),
+            keys: KeySecret::of_new_cluster(tokens),
             issuer: None,
             wrapping_key: None,
         }
@@ -147,17 +104,15 @@ pub fn record_sealed(
     Ok(())
 }
 
-/// Encrypts a provider's client secret. Its HMAC is both the tag and the IV, as in SIV (RFC 5297).
+/// Encrypts a provider's client secret.
 ///
 /// # Errors
 /// The cluster has no secret yet.
 pub fn seal_client_secret(
     view: &dyn StateReader,
-    ClientSecret(plain): &ClientSecret,
+    plain: &ClientSecret,
 ) -> Result<ClientSecret, MetadataError> {
-    let key = cluster_secret(view)?;
-    let tag = key.derive(&(CLIENT_SECRET_TAG, plain));
-    Ok(ClientSecret([&tag[..], &key.apply_tagged_stream(&tag, plain)].concat()))
+    Ok(cluster_secret(view)?.seal(plain))
 }
 
 /// Decrypts the result of [`seal_client_secret`].
@@ -171,26 +126,16 @@ pub fn open_client_secret(
     Ok(cluster_secret(view)?.open(sealed).ok_or(BucketRefusal::SecretLost)?)
 }
 
-impl KeySecret {
-    /// Decrypts a client secret, if it was sealed with this secret.
-    fn open(self, ClientSecret(sealed): &ClientSecret) -> Option<ClientSecret> {
-        let (tag, encrypted) = sealed.split_first_chunk()?;
-        let plain = self.apply_tagged_stream(tag, encrypted);
-        (self.derive(&(CLIENT_SECRET_TAG, &plain)) == *tag).then_some(ClientSecret(plain))
-    }
+/// Returns for each provider's client secret, and for each key of the first page, whether it
+/// was made with `secret`. That page is a random sample, unless the keys were imported.
+pub fn made_with(secret: KeySecret, view: &dyn StateReader) -> Result<Vec<bool>, StateError> {
+    let fingerprint = secret.fingerprint();
+    let keys = ACCESS_KEYS.range(..).rows(view, LIST_PAGE_MAX)?;
+    let providers = PROVIDERS.range(..).rows(view, PROVIDERS_MAX)?;
 
-    /// Returns for each provider's client secret, and for each key of the first page, whether it
-    /// was made with this secret. That page is a random sample, unless the keys were imported.
-    pub(crate) fn matches(self, view: &dyn StateReader) -> Result<Vec<bool>, StateError> {
-        let fingerprint = self.fingerprint();
-        let keys = ACCESS_KEYS.range(..).rows(view, LIST_PAGE_MAX)?;
-        let providers = PROVIDERS.range(..).rows(view, PROVIDERS_MAX)?;
-
-        let sealed =
-            providers.iter().filter_map(|(_, record)| record.settings.client_secret.as_ref());
-        let keys = keys.iter().map(|(_, key)| key.fingerprint == fingerprint);
-        Ok(keys.chain(sealed.map(|sealed| self.open(sealed).is_some())).collect())
-    }
+    let sealed = providers.iter().filter_map(|(_, record)| record.settings.client_secret.as_ref());
+    let keys = keys.iter().map(|(_, key)| key.fingerprint == fingerprint);
+    Ok(keys.chain(sealed.map(|sealed| secret.open(sealed).is_some())).collect())
 }
 
 /// Returns true if a user belongs to a mirror. Such a user has no working access keys.
@@ -256,7 +201,7 @@ pub fn access_key(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKey,
         let text = String::from_utf8(secret.apply_stream(&info, &encrypted)).unwrap_or_default();
         text.try_into().map_err(|_| ACCESS_KEYS.damaged(id.as_str().to_owned()))?
     } else {
-        AccessSecret::from_random(secret.stream(&info))
+        secret.access_secret(&info)
     };
     Ok(AccessKey { info, secret, token: None })
 }
@@ -266,7 +211,7 @@ pub fn access_key(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKey,
 /// # Errors
 /// The state cannot be read.
 pub fn lacks_key_secret(view: &dyn StateReader) -> Result<bool, StateError> {
-    Ok(SecretRecord::read(view)?.keys.matches(view)?.contains(&false))
+    Ok(made_with(SecretRecord::read(view)?.keys, view)?.contains(&false))
 }
 
 /// Adds an access key. Fails if its id is taken, or if its user has too many keys.
@@ -366,7 +311,7 @@ pub fn import(
 ) -> Result<(), MetadataError> {
     // This also refuses the command when it is replayed from a backup, where its secret is a
     // placeholder. The recovery then draws a new secret.
-    if !secret.matches(&tx.state)?.contains(&true) {
+    if !made_with(secret, &tx.state)?.contains(&true) {
         return Err(Refusal::NotFound.into());
     }
 

@@ -9,10 +9,10 @@
 
 use super::revocation::{self, is_revoked};
 use super::{event, host, issuer, origin, returned_lists};
-use dfs_core::limit::WAITING_KEYS_MAX;
 use crate::record::RecoveryRecord;
 use crate::state::{HOLDERS, HOSTS, ORIGINS, RECOVERY, Transaction, USED_KEYS, WAITING_KEYS};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::WAITING_KEYS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     AdmitKey, CredentialId, Decision, JoinRefusal, KeyHolder, Maker, Principal, RecoveryAdmin,

@@ -1,9 +1,9 @@
 //! The log of the cluster's decisions. The state keeps the newest [`EVENTS_KEPT_MAX`] events.
 
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};
 use crate::state::{EVENTS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};
 use dfs_core::model::{Decision, Event};
 use dfs_core::types::time::WallTime;
 use serde::{Deserialize, Serialize};

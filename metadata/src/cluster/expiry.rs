@@ -4,10 +4,10 @@
 //! for as long as their keys are listed, even through a recovery. See docs/internals/mirrors.md.
 
 use super::admission;
-use dfs_core::health::EXPIRY_WARNING;
-use dfs_core::limit::CERTIFICATE_VALIDITY_MS;
 use crate::state::{HOLDERS, KEY_EXPIRIES, ORIGINS, Transaction, USERS};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::health::EXPIRY_WARNING;
+use dfs_core::limit::CERTIFICATE_VALIDITY_MS;
 use dfs_core::model::CredentialId;
 use dfs_core::types::id::{KeyId, Role};
 use dfs_core::types::time::{WallTime, whole_milliseconds};

@@ -5,17 +5,17 @@
 
 use super::storage_nodes::StorageNodes;
 use super::{event, invitation, issuer, origin, query, returned_lists, revocation};
-use dfs_core::limit::{HOST_NODES_MAX, JOINED_NODES_MAX, TROUBLED_NODES_MAX};
 use crate::record::{HostRecord, NodeRecord};
 use crate::state::{
     HOLDERS, HOST_DESCRIPTIONS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction, USED_KEYS,
     WAITING_KEYS,
 };
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{HOST_NODES_MAX, JOINED_NODES_MAX, TROUBLED_NODES_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     CredentialId, Decision, DescribeHost, HostDescription, InvitationInfo, InvitedRole,
-    JoinRefusal, KeyHolder, Maker, NodeMode, RemoveHost, Revoked,
+    JoinRefusal, KeyHolder, Maker, NodeMode, RemoveHost, Revoked, numbered_host_name,
 };
 use dfs_core::placement::location::Location;
 use dfs_core::placement::quorum::Topology;

@@ -2,9 +2,9 @@
 
 use super::revocation::is_revoked;
 use super::{origin, query};
-use dfs_core::limit::INVITATIONS_MAX;
 use crate::state::{INVITATIONS, ORIGINS, Transaction, USERS};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::INVITATIONS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     CredentialId, InvitationInfo, InvitedRole, JoinRefusal, Maker, Principal, RevokeInvitation,

@@ -6,10 +6,10 @@
 
 use super::revocation::{is_revoked, revoke};
 use super::{admission, origin};
-use dfs_core::limit::{ISSUERS_MAX, LIST_PAGE_MAX};
 use crate::record::{IssuerRecord, SecretRecord};
 use crate::state::{HOLDERS, HOSTS, ISSUER, NODES, SECRETS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{ISSUERS_MAX, LIST_PAGE_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     CredentialId, IssuerInfo, JoinRefusal, KeyHolder, NodeMode, RevokeIssuers, Revoked, SetIssuer,

@@ -1,13 +1,13 @@
 //! Commands about the cluster and its storage nodes.
 
 use super::{privilege, query, upgrade};
+use crate::record::{ClusterRecord, NodeRecord, SecretRecord};
+use crate::state::{CLUSTER, EXCUSED_MEMBERS, GRANTS_NARROWED, NODES, SECRETS, Transaction};
+use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::format::FormatLevel;
 use dfs_core::format::build::Build;
 use dfs_core::health::maintenance;
 use dfs_core::limit::{CHANGED_MEMBERS_MAX, REPLICATION_MAX};
-use crate::record::{ClusterRecord, NodeRecord, SecretRecord};
-use crate::state::{CLUSTER, EXCUSED_MEMBERS, GRANTS_NARROWED, NODES, SECRETS, Transaction};
-use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::TokenSecret;

@@ -1,11 +1,11 @@
 //! Records which key made each credential, and on which host.
 
 use super::revocation::is_revoked;
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::HOST_USER_KEYS_MAX;
 use crate::record::OriginRecord;
 use crate::state::{HOSTS, MADE_ON, ORIGINS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::HOST_USER_KEYS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{CredentialId, JoinRefusal, Maker, Revoked, SetKeyHost};
 use dfs_core::types::id::KeyId;

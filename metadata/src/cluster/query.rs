@@ -1,9 +1,9 @@
 //! Queries on the cluster itself.
 
-use dfs_core::limit::STATE_TIME_BEHIND_MAX_MS;
 use crate::record::{ClusterRecord, Counters, NodeRecord};
 use crate::state::{CLUSTER, COUNTERS, NODES, SECRETS};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::STATE_TIME_BEHIND_MAX_MS;
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::TokenSecret;

@@ -12,14 +12,14 @@
 //! old. So a user with too many large results is refused as overloaded.
 
 use super::allotment;
+use crate::record::{PauseRecord, RequestRecord, Resource};
+use crate::state::{LAST_PAUSE, REQUEST_ORDER, REQUESTS, Transaction};
+use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::format::encoding;
 use dfs_core::limit::{
     LARGE_RESULT_BYTES_ALLOWED, REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX,
     REQUESTS_KEPT_BYTES_MAX, REQUESTS_KEPT_MAX, SMALL_RESULT_BYTES_MAX, YOUNG_RESULT_MS,
 };
-use crate::record::{PauseRecord, RequestRecord, Resource};
-use crate::state::{LAST_PAUSE, REQUEST_ORDER, REQUESTS, Transaction};
-use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::model::RequestKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::RequestId;

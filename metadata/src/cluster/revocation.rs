@@ -7,13 +7,13 @@
 //! be merged in any order.
 
 use super::{issuer, origin, unlisted};
+use crate::state::{RESERVED_REVOCATIONS, REVOCATIONS, REVOKED, Transaction, WAITING_KEYS};
+use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::{
     ADMIN_REVOCATIONS_MAX, LOCK_REVOCATIONS_MAX, RESERVED_REVOCATIONS_MAX, REVOCATION_RESERVE_END,
     REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX,
 };
-use crate::state::{RESERVED_REVOCATIONS, REVOCATIONS, REVOKED, Transaction, WAITING_KEYS};
-use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{CredentialId, JoinRefusal, Privilege, Revoked, WithdrawalKind};
 use dfs_core::types::id::{KeyId, NodeId};

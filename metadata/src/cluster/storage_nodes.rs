@@ -1,10 +1,10 @@
 //! An in-memory cache of the registered storage nodes, which nearly every request needs.
 
 use super::query;
-use dfs_core::format::encoding::encode;
 use crate::record::NodeRecord;
 use crate::state::{HOST_DESCRIPTIONS, NODES, SECRETS};
 use crate::table::{StateError, StateOverlay, StateReader};
+use dfs_core::format::encoding::encode;
 use dfs_core::model::token::{StoreKey, TokenSecret};
 use dfs_core::model::{DescribedNodes, NodeMode};
 use dfs_core::placement::class::DiskClass;

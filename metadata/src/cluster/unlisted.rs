@@ -8,10 +8,10 @@
 //! - For locks, it deletes no recovered version in a bucket with object lock.
 
 use super::revocation;
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{UNLISTED_FOR_GOOD_FROM, UNLISTED_PERIOD_MS};
 use crate::state::{REVOKED, Transaction, UNCONFIRMED_RECOVERY};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{UNLISTED_FOR_GOOD_FROM, UNLISTED_PERIOD_MS};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{ConfirmRecovery, Revoked, WithdrawalKind};
 use dfs_core::types::time::ClusterTime;

@@ -1,12 +1,12 @@
 //! The cluster's format level. No code in `meta` depends on the levels its own build supports.
 
 use super::{query, unlisted};
-use dfs_core::format::FormatLevel;
-use dfs_core::format::build::Build;
-use dfs_core::limit::USER_REVOCATIONS_MAX;
 use crate::record::ClusterRecord;
 use crate::state::{CLUSTER, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
+use dfs_core::format::build::Build;
+use dfs_core::limit::USER_REVOCATIONS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{NodeMode, RaiseLevel, WithdrawalKind};
 use dfs_core::types::id::NodeName;

@@ -4,8 +4,6 @@ use super::checked::{CheckedCommit, CheckedUpload};
 use super::new_content::{NewContent, NewVersion};
 use super::new_file::{self, NewFile, NewPlace};
 use super::{extent_map, multipart, small_file, upload};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX};
 use crate::blob::completion;
 use crate::inode::version::ContentChange;
 use crate::inode::{bucket, description, facts, inodes, quota, unfinished, version};
@@ -14,6 +12,8 @@ use crate::session::claim;
 use crate::state::{BLOBS, QuotaAllowance, Transaction};
 use crate::table::MetadataError;
 use crate::tree::{class, path};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileTarget,

@@ -4,14 +4,14 @@
 //! target at a constant cost, so readers see all of the file or none of it. Until then the rows
 //! keep no blob, and nothing reads them. See docs/internals/copying.md.
 
-use dfs_core::limit::{
-    COMMIT_RANGES_MAX, EDITED_FILE_BYTES_MAX, FREED_EXTENTS_PER_ENTRY_MAX, HOLES_MAX,
-};
 use crate::inode::extent_editor::ExtentEditor;
 use crate::inode::extent_removal;
 use crate::record::{ExtentMap, ExtentRecord, VersionId};
 use crate::state::{DROPPED_MAPS, Transaction, UPLOADS};
 use crate::table::{MetadataError, StateError};
+use dfs_core::limit::{
+    COMMIT_RANGES_MAX, EDITED_FILE_BYTES_MAX, FREED_EXTENTS_PER_ENTRY_MAX, HOLES_MAX,
+};
 use dfs_core::model::MapUpload;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{InodeId, UploadNonce};

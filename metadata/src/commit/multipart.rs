@@ -6,10 +6,6 @@
 use super::checked::CheckedCommit;
 use super::new_content::NewContent;
 use super::new_file::{self, CompletedUpload, NewFile, NewPlace};
-use dfs_core::limit::{
-    COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN, PARTS_MAX,
-};
-use crate::inode::facts::NewAttributes;
 use crate::inode::version::FoundVersion;
 use crate::inode::{bucket, extent, extent_removal, facts, inodes, mark, retention, usage};
 use crate::record::{Amount, ExtentRecord, InodeBody, KeptAs, MultipartRecord, ObjectRecord};
@@ -19,10 +15,13 @@ use crate::state::{
 };
 use crate::table::{MetadataError, StateError, StateReader};
 use crate::tree::{object, path, versioning};
+use dfs_core::limit::{
+    COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN, PARTS_MAX,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     AbortMultipart, BucketRefusal, CommitTarget, Committed, CompleteMultipart, CreateMultipart,
-    Expect, FileAttributes, Multipart, MultipartId, NewObject, NewPart, ObjectKey,
+    Expect, FileAttributes, Multipart, MultipartId, NewAttributes, NewObject, NewPart, ObjectKey,
     ObjectProperties, PartInfo, StoredObject,
 };
 use dfs_core::types::id::InodeId;

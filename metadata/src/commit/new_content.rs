@@ -1,7 +1,6 @@
 //! Builds a file's new version from a commit's upload, ranges and base revision.
 
 use super::checked::CheckedCommit;
-use dfs_core::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX};
 use crate::blob::uses;
 use crate::inode::extent_editor::{EditedLayout, ExtentEditor};
 use crate::inode::version::FoundVersion;
@@ -11,6 +10,7 @@ use crate::record::{
 };
 use crate::state::{BLOBS, Transaction};
 use crate::table::MetadataError;
+use dfs_core::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{CommitMode, Digests, EditedRange, RangeSource};
 use dfs_core::placement::quorum::Redundancy;

@@ -2,7 +2,7 @@
 
 use super::checked::CheckedUpload;
 use super::new_content::{NewContent, NewVersion};
-use crate::inode::facts::{self, NewAttributes, Origin};
+use crate::inode::facts;
 use crate::inode::past_file::PastFile;
 use crate::inode::requester::Requester;
 use crate::inode::version::{ContentChange, FoundVersion};
@@ -20,8 +20,9 @@ use crate::tree::{entries, object, path, removal, replication, versioning};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     ACCESS_ACL, AttributeChange, BucketRefusal, CAPABILITY_ATTRIBUTE, CommitMode, Committed,
-    Digests, ExtendedAttributes, FileAttributes, FileInfo, FilePath, FileType, MultipartId,
-    NewInode, NewObject, ObjectProperties, RemovalReason, Right, S3_ATTRIBUTES, depends_on_bytes,
+    Digests, ExtendedAttributes, FileAttributes, FileInfo, FilePath, FileType, InodeOrigin,
+    MultipartId, NewAttributes, NewInode, NewObject, ObjectProperties, RemovalReason, Right,
+    S3_ATTRIBUTES, depends_on_bytes,
 };
 use dfs_core::placement::quorum::Redundancy;
 use dfs_core::types::id::{InodeId, Revision};
@@ -135,7 +136,7 @@ impl<'c> NewFile<'c> {
                 let trash_key = trash::add(tx, Retention::Brief, &item);
                 (
                     InodePlace::Trash(trash_key),
-                    initial_attributes.complete(tx, origin, directory, None)?,
+                    facts::complete(initial_attributes, tx, origin, directory, None)?,
                 )
             }
             NewPlace::Part => (InodePlace::Kept(marked_directories(tx)?), initial_attributes),
@@ -159,8 +160,10 @@ impl<'c> NewFile<'c> {
                     content.commit.attributes
                 };
                 let facts = match &replaced {
-                    Some(old) => initial_attributes.replace(tx, origin, parent, old, overrides)?,
-                    None => initial_attributes.complete(tx, origin, parent, None)?,
+                    Some(old) => {
+                        facts::replace(initial_attributes, tx, origin, parent, old, overrides)?
+                    }
+                    None => facts::complete(initial_attributes, tx, origin, parent, None)?,
                 };
                 (InodePlace::Linked { first, count: 1 }, facts)
             }
@@ -200,7 +203,7 @@ impl<'c> NewFile<'c> {
         tx: &Transaction<'_>,
         content: &NewContent<'_>,
         base: Option<&FoundVersion>,
-    ) -> Result<(NewAttributes, Origin), MetadataError> {
+    ) -> Result<(NewAttributes, InodeOrigin), MetadataError> {
         let commit = content.commit;
         let is_exact_copy = base.is_some_and(|base| content.is_whole_copy(base));
         let mut facts = NewAttributes::stated(commit.attributes.apply(self.inode.attributes));
@@ -210,7 +213,7 @@ impl<'c> NewFile<'c> {
             Some(revision) => attributes_at(tx, revision)?,
             None => self.upload.and_then(|upload| upload.source.clone()),
         };
-        let origin = if source.is_some() { Origin::Copy } else { Origin::File };
+        let origin = if source.is_some() { InodeOrigin::Copy } else { InodeOrigin::File };
 
         match (self.properties, source) {
             (None, None) => {}
@@ -244,7 +247,7 @@ impl<'c> NewFile<'c> {
             facts.attributes.mode = None;
             facts.attributes.owner = None;
             facts.extended.0.retain(|name, _| name.starts_with(S3_ATTRIBUTES));
-            return Ok((facts, Origin::File));
+            return Ok((facts, InodeOrigin::File));
         }
         Ok((facts, origin))
     }

@@ -2,11 +2,11 @@
 
 use super::upload;
 use super::upload::UploadRecords;
-use dfs_core::limit::NAME_BYTES_MAX;
 use crate::cluster::query;
 use crate::inode::requester::Requester;
 use crate::state::OPEN_UPLOADS;
 use crate::table::{PageBudget, StateError, StateReader};
+use dfs_core::limit::NAME_BYTES_MAX;
 use dfs_core::model::Right;
 use dfs_core::types::id::BlobNumber;
 use dfs_core::types::name::NameBytes;

@@ -7,13 +7,13 @@
 
 use super::upload;
 use super::upload::UploadRecords;
-use dfs_core::limit::{LOCATE_PAGE_MAX, RESUME_CANDIDATES_MAX};
 use crate::blob::allocation::Allocation;
 use crate::blob::generation::StoreGenerations;
 use crate::blob::{allocation, charge};
 use crate::record::{BlobRecord, BlobState, OpenBlob, UploadRecord};
 use crate::state::{BLOBS, GROUPS, Transaction, UPLOADS};
 use crate::table::{MetadataError, StateReader};
+use dfs_core::limit::{LOCATE_PAGE_MAX, RESUME_CANDIDATES_MAX};
 use dfs_core::model::UploadTarget;
 use dfs_core::types::id::{BlobNumber, GroupIndex, UploadNonce};
 use dfs_core::types::time::FileTime;

@@ -16,9 +16,6 @@
 use super::admission::ChargedTarget;
 use super::checked::CheckedCommit;
 use super::upload;
-use dfs_core::limit::{
-    REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX,
-};
 use crate::blob::allocation;
 use crate::blob::allocation::{Allocation, NodeNeed};
 use crate::cluster::storage_nodes::StorageNodes;
@@ -26,6 +23,9 @@ use crate::record::{BlobRecord, BlobState, GroupRecord, PlacedNode, ReservedIds}
 use crate::state::{BLOBS, Transaction};
 use crate::table::{MetadataError, StateReader};
 use crate::tree::{path, replication};
+use dfs_core::limit::{
+    REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::CopyProof;
 use dfs_core::model::{ChunkReport, CommitMode, CommitTarget, ObjectKey, UploadTarget};

@@ -2,7 +2,6 @@
 
 use super::admission::ChargedTarget;
 use super::extent_map;
-use dfs_core::limit::{CHUNKS_PER_GROUP, EDITED_FILE_BYTES_MAX};
 use crate::blob::allocation::{Allocation, NodeNeed, PlacementNeed};
 use crate::blob::{allocation, charge, freed};
 use crate::cluster::query;
@@ -14,6 +13,7 @@ use crate::record::{
 use crate::state::{BLOBS, GROUPS, OPEN_UPLOADS, Transaction, UPLOADS};
 use crate::table::{MetadataError, StateError, StateReader};
 use crate::tree::{class, path, replication};
+use dfs_core::limit::{CHUNKS_PER_GROUP, EDITED_FILE_BYTES_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{AbortUpload, FileType, UploadTarget};
 use dfs_core::placement::quorum::Redundancy;

@@ -4,15 +4,15 @@
 //! in which such a change is likely to be refused.
 
 use super::{index, lifetime, revocation};
-use dfs_core::limit::{
-    DELEGATED_DIRECTORIES_MAX, DELEGATION_FREE_BYTES_MIN, DELEGATION_FREE_FILES_MIN,
-    DIRECTORY_REVOCATIONS_MAX, INDEXED_DIRECTORIES_MAX,
-};
 use crate::inode::requester::Requester;
 use crate::inode::{acceptance, bucket, description, fence, inodes, mark, quota};
 use crate::record::DelegationRecord;
 use crate::state::{DELEGATED, LEASE_HOLDERS, Transaction, USERS};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{
+    DELEGATED_DIRECTORIES_MAX, DELEGATION_FREE_BYTES_MIN, DELEGATION_FREE_FILES_MIN,
+    DIRECTORY_REVOCATIONS_MAX, INDEXED_DIRECTORIES_MAX,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{DelegatedDirectory, DelegationGrant, DelegationRequest, QuotaKind, Right};
 use dfs_core::types::id::{InodeId, MountId};

@@ -3,12 +3,12 @@
 //! A delegation is indexed at each of its directories, and at all their ancestors. So one lookup
 //! finds the delegations in a tree. Former ancestors stay indexed, which costs at most a recall.
 
-use dfs_core::limit::INDEXED_DIRECTORIES_MAX;
 use crate::state::{
     DELEGATED, DELEGATED_TREES, DELEGATION_INDEX, DELEGATIONS, REVOKED_DIRECTORIES, Transaction,
 };
 use crate::table::{StateError, StateReader};
 use crate::tree::path;
+use dfs_core::limit::INDEXED_DIRECTORIES_MAX;
 use dfs_core::types::id::{DelegationId, InodeId};
 use std::collections::BTreeSet;
 

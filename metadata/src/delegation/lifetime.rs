@@ -4,13 +4,13 @@
 //! mount can still store the deferred changes that [`revocation`] allows.
 
 use super::{index, query, revocation};
-use dfs_core::limit::{
-    DELEGATIONS_MAX, INDEXED_DIRECTORIES_MAX, STOP_REASON_CHARS_MAX, USER_DELEGATIONS_MAX,
-};
 use crate::cluster::event;
 use crate::record::DelegationRecord;
 use crate::state::{DELEGATIONS, Transaction, USED_NAMES, USER_DELEGATIONS};
 use crate::table::{MetadataError, StateError};
+use dfs_core::limit::{
+    DELEGATIONS_MAX, INDEXED_DIRECTORIES_MAX, STOP_REASON_CHARS_MAX, USER_DELEGATIONS_MAX,
+};
 use dfs_core::model::{Decision, ReportStoppedQueue};
 use dfs_core::types::id::{DelegationId, InodeId};
 use serde::{Deserialize, Serialize};

@@ -1,13 +1,13 @@
 //! Finds and lists delegations. Nothing here scans a table.
 
 use super::index;
-use dfs_core::limit::DELEGATIONS_PAGE_MAX;
 use crate::access::Access;
 use crate::cluster::query::counters;
 use crate::inode::{description, inodes};
 use crate::record::DelegationRecord;
 use crate::state::{DELEGATED, DELEGATIONS};
 use crate::table::{MetadataError, StateError, StateOverlay, StateReader};
+use dfs_core::limit::DELEGATIONS_PAGE_MAX;
 use dfs_core::model::{EventPlace, FileTarget};
 use dfs_core::types::id::{DelegationId, InodeId};
 use dfs_core::types::name::FileName;

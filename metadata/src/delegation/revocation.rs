@@ -8,13 +8,11 @@
 
 use super::index;
 use super::write_set::WriteSet;
-use dfs_core::format::encoding;
-use dfs_core::limit::USED_NAMES_MAX;
-use crate::state::{
-    DELEGATION_INDEX, DELEGATIONS, REVOKED_DIRECTORIES, Transaction, USED_NAMES,
-};
+use crate::state::{DELEGATION_INDEX, DELEGATIONS, REVOKED_DIRECTORIES, Transaction, USED_NAMES};
 use crate::table::{StateError, StateReader};
 use crate::tree::path;
+use dfs_core::format::encoding;
+use dfs_core::limit::USED_NAMES_MAX;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{DelegationId, InodeId};
 use dfs_core::types::name::NameBytes;

@@ -9,11 +9,11 @@
 
 use super::requester::Requester;
 use super::{fence, inodes, mark};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::DEPTH_MAX;
 use crate::record::UnconfirmedBucket;
 use crate::state::{INODES, Transaction, UNCONFIRMED_BUCKETS, UNCONFIRMED_COUNT};
 use crate::table::{StateError, StateReader};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::DEPTH_MAX;
 use dfs_core::model::{ADMINISTRATORS, BucketInfo, ForeignBucket};
 use dfs_core::types::id::InodeId;
 use std::collections::BTreeSet;

@@ -7,10 +7,10 @@
 
 use super::past_view::{PastView, Snapshot};
 use super::{fence, grants, inodes, mark, past_file};
-use dfs_core::limit::DEPTH_MAX;
 use crate::record::{ArrivalRecord, DirectoryGrants, TrashItem, TrashRecord};
 use crate::state::{ARRIVALS, BUCKET_SETTINGS, INODES, Transaction};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::DEPTH_MAX;
 use dfs_core::types::id::{CommitNumber, InodeId};
 use std::collections::BTreeSet;
 

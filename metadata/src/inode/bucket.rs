@@ -4,10 +4,10 @@
 //! has one name, and keeps it until it is deleted or replaced.
 
 use super::{description, fence, inodes, mark, usage};
-use dfs_core::format::FormatLevel;
 use crate::record::{EntryTarget, InodePlace, InodeRecord, MarkedDirectories};
 use crate::state::{BUCKET_MODES, BUCKETS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{BucketInfo, BucketRefusal, FileMode, ObjectLock, Versioning};
 use dfs_core::types::id::InodeId;

@@ -3,13 +3,13 @@
 use super::reference::FoundReference;
 use super::trash::RemovalGrace;
 use super::{extent, version};
-use dfs_core::limit::{EXTENTS_PAGE_MAX, PERMIT_BYTES_MAX, PERMIT_CHUNKS_MAX};
 use crate::blob::locations;
 use crate::blob::uses::BlobUsers;
 use crate::cluster::query;
 use crate::record::{ExtentRecord, VersionId};
 use crate::state::BLOBS;
 use crate::table::{MetadataError, StateReader};
+use dfs_core::limit::{EXTENTS_PAGE_MAX, PERMIT_BYTES_MAX, PERMIT_CHUNKS_MAX};
 use dfs_core::model::ReferenceId;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{BlobNumber, ChunkIndex};

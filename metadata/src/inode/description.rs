@@ -1,13 +1,13 @@
 //! Describes inodes for clients, and finds their full paths.
 
 use super::inodes;
-use dfs_core::limit::DEPTH_MAX;
 use crate::record::{
     DirectoryState, ExtentTotals, InodeBody, InodePlace, InodeRecord, Link, OldVersion,
     VersionLayout, VersionRecord,
 };
 use crate::state::{INODES, TRASH};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::DEPTH_MAX;
 use dfs_core::model::{
     DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, ListEntry, PosixPermissions,
     TrashParent,

@@ -13,7 +13,6 @@
 
 use super::trash::{self, RemovalGrace};
 use super::{account, usage};
-use dfs_core::format::FormatLevel;
 use crate::record::{
     Amount, ChargeRecord, InodePlace, MarkedDirectories, Retention, SortedTrash, TrashItem,
     TrashKey, TrashRecord, VersionRecord,
@@ -22,6 +21,7 @@ use crate::state::{
     CHARGES, INODES, OLD_VERSIONS, SORTED_TRASH, TRASH, TRASH_BELOW, TRASH_QUEUES, Transaction,
 };
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{Quota, QuotaKind};
 use dfs_core::types::id::InodeId;

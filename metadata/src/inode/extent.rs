@@ -7,10 +7,10 @@
 
 use super::past_view::PastView;
 use super::version::FoundVersion;
-use dfs_core::limit::RANGE_BYTES;
 use crate::record::{ExtentRecord, SEVERAL_RANGES, VersionLayout, VersionRecord};
 use crate::state::{BLOBS, DISPLACED, EXTENTS, SHARES};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::RANGE_BYTES;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{BlobNumber, CommitNumber};
 use dfs_core::types::range::FileSpan;

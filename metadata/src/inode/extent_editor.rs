@@ -6,11 +6,6 @@
 
 use super::past::VersionWriter;
 use super::{extent, history, trash};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{
-    COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED,
-    RANGE_EXTENTS_MAX,
-};
 use crate::blob::uses;
 use crate::cluster::allotment;
 use crate::record::{
@@ -19,6 +14,11 @@ use crate::record::{
 };
 use crate::state::{BLOBS, CHANGES, DISPLACED, RANGES, SHARES, Transaction};
 use crate::table::MetadataError;
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{
+    COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED,
+    RANGE_EXTENTS_MAX,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::quorum::Redundancy;
 use dfs_core::types::id::{BlobNumber, CommitNumber, InodeId};

@@ -5,7 +5,6 @@
 
 use super::need;
 use super::past::VersionWriter;
-use dfs_core::limit::REPLICATED_GROUPS_MAX;
 use crate::blob::uses;
 use crate::cluster::allotment;
 use crate::record::{BlobShare, ChangeId, Resource, VersionId, VersionLayout, VersionRecord};
@@ -14,6 +13,7 @@ use crate::state::{
     VERSION_PARTS,
 };
 use crate::table::{Key, MetadataError, Record, StateError, Table};
+use dfs_core::limit::REPLICATED_GROUPS_MAX;
 use dfs_core::types::id::{BlobNumber, CommitNumber};
 use std::ops::RangeInclusive;
 

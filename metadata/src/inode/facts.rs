@@ -4,132 +4,125 @@
 //! table.
 
 use super::{bucket, inodes};
-use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
 use crate::record::InodeRecord;
 use crate::state::{Transaction, USERS};
 use crate::table::StateError;
+use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedAttributes,
-    ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, ListEntry, PosixPermissions,
-    is_security_label,
+    ExtendedChange, FileAttributes, FileMode, FileType, InodeOrigin, NewAttributes,
+    PosixPermissions, is_security_label,
 };
 use dfs_core::types::id::InodeId;
 
 /// The read, write and execute bits for the owner, the group and others.
 const PERMISSION_BITS: u32 = 0o777;
-impl NewAttributes {
-    /// Decides the attributes of a file that takes the name of the file `old`.
-    ///
-    /// The file keeps the old owner, and gives nobody more than the old file or its source does. A
-    /// mode or an owner in `overrides` is set regardless.
-    pub fn replace(
-        mut self,
-        tx: &Transaction<'_>,
-        origin: Origin,
-        directory: InodeId,
-        old: &InodeRecord,
-        overrides: AttributeChange,
-    ) -> Result<NewAttributes, StateError> {
-        let has_same_type = old.attributes.file_type == self.attributes.file_type;
-        if !has_same_type {
-            return self.complete(tx, origin, directory, Some(old));
-        }
 
-        let source = self.attributes.mode.map(|_| self.permissions());
-        self.attributes.owner = overrides.owner.or(old.attributes.owner);
-
-        // Privileges stay only with an owner that the request has set.
-        if overrides.owner.is_none() {
-            self.attributes.mode = self.attributes.mode.map(FileMode::without_set_id);
-            self.extended.0.remove(CAPABILITY_ATTRIBUTE);
-
-            let labels = old.extended.0.iter().filter(|(name, _)| is_security_label(name));
-            self.extended.0.extend(labels.map(|(name, value)| (name.clone(), value.clone())));
-        }
-        if overrides.mode.is_some() || self.attributes.file_type == FileType::Symlink {
-            let has_own_acl = self.extended.0.contains_key(ACCESS_ACL);
-            let mut file = self.complete(tx, origin, directory, Some(old))?;
-
-            // Limit the old file's ACL as chmod(2) does, even if its stored mode was the same.
-            if let Some(mode) = overrides.mode.filter(|_| !has_own_acl) {
-                file.permissions()
-                    .acl
-                    .with_mode(mode)
-                    .assign(&mut file.attributes, &mut file.extended);
-            }
-            return Ok(file);
-        }
-
-        self.attributes.mode = old.attributes.mode.map(FileMode::without_set_id);
-        let old_permissions = PosixPermissions::of_file(&old.attributes, &old.extended);
-        let acl = match source {
-            Some(source) => old_permissions.narrowed(&source),
-            None if old.attributes.mode.is_some() => old_permissions.acl,
-            None => return Ok(self),
-        };
-        acl.assign(&mut self.attributes, &mut self.extended);
-        Ok(self)
+/// Decides the attributes of a file that takes the name of the file `old`.
+///
+/// The file keeps the old owner, and gives nobody more than the old file or its source does. A
+/// mode or an owner in `overrides` is set regardless.
+pub fn replace(
+    mut new: NewAttributes,
+    tx: &Transaction<'_>,
+    origin: InodeOrigin,
+    directory: InodeId,
+    old: &InodeRecord,
+    overrides: AttributeChange,
+) -> Result<NewAttributes, StateError> {
+    let has_same_type = old.attributes.file_type == new.attributes.file_type;
+    if !has_same_type {
+        return complete(new, tx, origin, directory, Some(old));
     }
 
-    /// Fills in the attributes that the request did not set.
-    ///
-    /// They come from the replaced file, or else from the caller and the parent directory.
-    pub fn complete(
-        mut self,
-        tx: &Transaction<'_>,
-        origin: Origin,
-        directory: InodeId,
-        replaced: Option<&InodeRecord>,
-    ) -> Result<NewAttributes, StateError> {
-        let stated_attributes = self.attributes;
-        let replaced = replaced.filter(|old| old.attributes.file_type == self.attributes.file_type);
-        self.attributes = replaced.map_or(stated_attributes, |old| {
-            inherit_from_replaced(stated_attributes, old.attributes)
-        });
+    let source = new.attributes.mode.map(|_| new.permissions());
+    new.attributes.owner = overrides.owner.or(old.attributes.owner);
 
-        // Apply the requested mode to an ACL. Skip a mode that equals the ACL's own permission
-        // bits, because applying it would take rights away.
-        let apply_mode = |acl: Acl| match stated_attributes.mode {
-            Some(mode)
-                if u32::from(mode) & PERMISSION_BITS != u32::from(acl.safe_permissions()) =>
-            {
-                acl.with_mode(mode)
-            }
-            _ => acl,
-        };
-        let inherited_acl = match replaced {
-            Some(old) => Acl::stored(&old.extended, ACCESS_ACL).map(apply_mode),
-            None => {
-                let mut parent = inodes::referred(&tx.state, directory)?;
-                if bucket::has_private_mode(&tx.state, directory, &parent)? {
-                    parent.attributes.mode = None;
-                }
-                let InodeRecord { attributes, extended, .. } = parent;
-                let user = match self.attributes.owner {
-                    Some(_) => None,
-                    None => USERS.get(&tx.state, tx.request.user.clone())?,
-                };
-                let caller = user.and_then(|user| user.settings.owner);
-                self.inherit(origin, &NewAttributes { attributes, extended }, caller)
-            }
-        };
-        let own_acl = Acl::stored(&self.extended, ACCESS_ACL).map(apply_mode);
+    // Privileges stay only with an owner that the request has set.
+    if overrides.owner.is_none() {
+        new.attributes.mode = new.attributes.mode.map(FileMode::without_set_id);
+        new.extended.0.remove(CAPABILITY_ATTRIBUTE);
 
-        // A copy inherits an ACL only from a file that it replaces, and only if it states no mode.
-        let may_inherit =
-            origin != Origin::Copy || (stated_attributes.mode.is_none() && replaced.is_some());
-        let acl = if may_inherit { own_acl.or(inherited_acl) } else { own_acl };
-        if let Some(acl) = acl {
-            acl.assign(&mut self.attributes, &mut self.extended);
+        let labels = old.extended.0.iter().filter(|(name, _)| is_security_label(name));
+        new.extended.0.extend(labels.map(|(name, value)| (name.clone(), value.clone())));
+    }
+    if overrides.mode.is_some() || new.attributes.file_type == FileType::Symlink {
+        let has_own_acl = new.extended.0.contains_key(ACCESS_ACL);
+        let mut file = complete(new, tx, origin, directory, Some(old))?;
+
+        // Limit the old file's ACL as chmod(2) does, even if its stored mode was the same.
+        if let Some(mode) = overrides.mode.filter(|_| !has_own_acl) {
+            file.permissions().acl.with_mode(mode).assign(&mut file.attributes, &mut file.extended);
         }
-        Ok(self)
+        return Ok(file);
     }
 
-    /// Returns `record` with these attributes.
-    pub fn of(self, record: InodeRecord) -> InodeRecord {
-        InodeRecord { attributes: self.attributes, extended: self.extended, ..record }
+    new.attributes.mode = old.attributes.mode.map(FileMode::without_set_id);
+    let old_permissions = PosixPermissions::of_file(&old.attributes, &old.extended);
+    let acl = match source {
+        Some(source) => old_permissions.narrowed(&source),
+        None if old.attributes.mode.is_some() => old_permissions.acl,
+        None => return Ok(new),
+    };
+    acl.assign(&mut new.attributes, &mut new.extended);
+    Ok(new)
+}
+
+/// Fills in the attributes that the request did not set.
+///
+/// They come from the replaced file, or else from the caller and the parent directory.
+pub fn complete(
+    mut new: NewAttributes,
+    tx: &Transaction<'_>,
+    origin: InodeOrigin,
+    directory: InodeId,
+    replaced: Option<&InodeRecord>,
+) -> Result<NewAttributes, StateError> {
+    let stated_attributes = new.attributes;
+    let replaced = replaced.filter(|old| old.attributes.file_type == new.attributes.file_type);
+    new.attributes = replaced
+        .map_or(stated_attributes, |old| inherit_from_replaced(stated_attributes, old.attributes));
+
+    // Apply the requested mode to an ACL. Skip a mode that equals the ACL's own permission
+    // bits, because applying it would take rights away.
+    let apply_mode = |acl: Acl| match stated_attributes.mode {
+        Some(mode) if u32::from(mode) & PERMISSION_BITS != u32::from(acl.safe_permissions()) => {
+            acl.with_mode(mode)
+        }
+        _ => acl,
+    };
+    let inherited_acl = match replaced {
+        Some(old) => Acl::stored(&old.extended, ACCESS_ACL).map(apply_mode),
+        None => {
+            let mut parent = inodes::referred(&tx.state, directory)?;
+            if bucket::has_private_mode(&tx.state, directory, &parent)? {
+                parent.attributes.mode = None;
+            }
+            let InodeRecord { attributes, extended, .. } = parent;
+            let user = match new.attributes.owner {
+                Some(_) => None,
+                None => USERS.get(&tx.state, tx.request.user.clone())?,
+            };
+            let caller = user.and_then(|user| user.settings.owner);
+            new.inherit(origin, &NewAttributes { attributes, extended }, caller)
+        }
+    };
+    let own_acl = Acl::stored(&new.extended, ACCESS_ACL).map(apply_mode);
+
+    // A copy inherits an ACL only from a file that it replaces, and only if it states no mode.
+    let may_inherit =
+        origin != InodeOrigin::Copy || (stated_attributes.mode.is_none() && replaced.is_some());
+    let acl = if may_inherit { own_acl.or(inherited_acl) } else { own_acl };
+    if let Some(acl) = acl {
+        acl.assign(&mut new.attributes, &mut new.extended);
     }
+    Ok(new)
+}
+
+/// Returns `record` with the attributes `new`.
+pub fn assign(new: NewAttributes, record: InodeRecord) -> InodeRecord {
+    InodeRecord { attributes: new.attributes, extended: new.extended, ..record }
 }
 
 /// Fills in a new file's missing mode and owner from the file that it replaces.

@@ -5,10 +5,10 @@
 //! transaction. These roots are checked after the command, so no command can forget the check.
 
 use super::{past, quota, usage};
-use dfs_core::limit::OVERDRAWN_QUOTAS_MAX;
 use crate::record::{InodeRecord, MarkedDirectories};
 use crate::state::{COUNTERS, ROOTS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::OVERDRAWN_QUOTAS_MAX;
 use dfs_core::model::{Mirror, MirrorRole, Principal, QuotaKind, TargetRole};
 use dfs_core::types::id::InodeId;
 

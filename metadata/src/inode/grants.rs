@@ -1,11 +1,11 @@
 //! Stores the grants of directories, and their indexes by user and group.
 
 use super::mark;
-use dfs_core::limit::DIRECTORY_GRANTS_MAX;
 use crate::cluster::{origin, revocation};
 use crate::record::{DirectoryGrants, IndexedGrant, OriginRecord};
 use crate::state::{GRANTED_BY, GRANTED_TO, GRANTS, ORIGINS, Transaction};
 use crate::table::{MetadataError, RowScan, StateError, StateReader};
+use dfs_core::limit::DIRECTORY_GRANTS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{CredentialId, Principal, Revoked, Rights};
 use dfs_core::types::id::InodeId;

@@ -5,7 +5,6 @@
 
 use super::requester::Requester;
 use super::{bucket, mark, requester};
-use dfs_core::limit::DISPLACED_KEPT_MS;
 use crate::cluster::query;
 use crate::record::{
     ChangeId, ChangeRecord, InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem,
@@ -13,6 +12,7 @@ use crate::record::{
 };
 use crate::state::{CLAIMS, KEPT_AS, KEPT_VERSIONS, SESSIONS, TRASH};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::DISPLACED_KEPT_MS;
 use dfs_core::model::{FileTarget, RemovalReason, Right, Rights};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::time::{ClusterTime, whole_milliseconds};

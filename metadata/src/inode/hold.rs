@@ -2,12 +2,12 @@
 
 use super::trash::{self, RemovalGrace};
 use super::{inodes, mark, reclaimable};
-use dfs_core::limit::PURGE_DELAY_MS;
 use crate::record::{
     EntryTarget, FileClaims, InodePlace, InodeRecord, Retention, TrashItem, TrashKey, TrashRecord,
 };
 use crate::state::{CACHED_CLAIMS, CLAIMED_BY, CLAIMS, INODES, Transaction};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::PURGE_DELAY_MS;
 use dfs_core::types::id::{InodeId, SessionId};
 use dfs_core::types::time::ClusterTime;
 use std::time::Duration;

@@ -6,13 +6,11 @@
 //! the broad rights would allow. `apply` never reads a policy's text.
 
 use super::{description, grants, inodes, mark, past_file};
-use dfs_core::format::FormatLevel;
 use crate::cluster::upgrade::format_level;
 use crate::record::SettingsRecord;
-use crate::state::{
-    BUCKET_SETTINGS, BUCKETS, GRANTED_TO, GRANTS, GRANTS_NARROWED, Transaction,
-};
+use crate::state::{BUCKET_SETTINGS, BUCKETS, GRANTED_TO, GRANTS, GRANTS_NARROWED, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{KeyScope, NarrowedGrant, Principal, Right, Rights, ScopeEntry};
 use dfs_core::policy;

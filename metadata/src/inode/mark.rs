@@ -4,10 +4,10 @@
 //! root reads one inode per level.
 
 use super::{fence, inodes, past};
-use dfs_core::limit::DEPTH_MAX;
 use crate::record::{InodeBody, InodePlace, InodeRecord, MarkedDirectories, Marks};
 use crate::state::{INODES, ORIGINALS, TRASH, Transaction, USAGE};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::DEPTH_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
 

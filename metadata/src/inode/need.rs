@@ -13,11 +13,11 @@ use super::trash::RemovalGrace;
 use crate::blob::uses::{self, BlobUsers};
 use crate::cluster::query;
 use crate::record::{BlobRecord, BlobState};
+use crate::repair::FileStatus;
 use crate::state::{BLOBS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::model::ReferenceKind;
 use dfs_core::placement::quorum::Redundancy;
-use crate::repair::FileStatus;
 use dfs_core::settings::write_quorum;
 use dfs_core::types::id::{BlobNumber, InodeId};
 

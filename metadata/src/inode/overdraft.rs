@@ -10,13 +10,11 @@
 //! sets it.
 
 use super::{account, mark, usage};
-use dfs_core::limit::{DISPLACED_BYTES_ALLOWED, OVERDRAFT_PART, OVERDRAFT_USERS_MAX};
 use crate::cluster::{allotment, query};
-use crate::record::{
-    Charges, MarkedDirectories, Overdraft, Resource, TrashTotals, saturated,
-};
+use crate::record::{Charges, MarkedDirectories, Overdraft, Resource, TrashTotals, saturated};
 use crate::state::{ACCOUNTS, OVERDRAFTS, QUOTAS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{DISPLACED_BYTES_ALLOWED, OVERDRAFT_PART, OVERDRAFT_USERS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
 use serde::{Deserialize, Serialize};

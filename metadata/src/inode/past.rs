@@ -11,7 +11,6 @@
 
 use super::past_view::{PastView, Snapshot};
 use super::{fence, inodes, reclaimable};
-use dfs_core::limit::DEPTH_MAX;
 use crate::blob::uses;
 use crate::record::{
     BlobShare, EntryTarget, ExtentRecord, InodePlace, InodeRecord, PastKey, PastNumbers, PastRow,
@@ -21,6 +20,7 @@ use crate::state::{
     ENTRIES, EXTENTS, INODES, PAST, PAST_BY, PAST_NUMBERS, PAST_USES, ROOTS, SHARES, Transaction,
 };
 use crate::table::{Record, StateError, StateReader};
+use dfs_core::limit::DEPTH_MAX;
 use dfs_core::types::id::{BlobNumber, CommitNumber, InodeId};
 use dfs_core::types::name::NameBytes;
 

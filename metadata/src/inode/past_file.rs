@@ -7,11 +7,11 @@
 use super::past_view::{PastView, Snapshot};
 use super::requester::Requester;
 use super::{description, inodes, past};
-use dfs_core::limit::JUDGED_LINKS_MAX;
 use crate::blob::uses;
 use crate::record::{DirectoryState, InodeRecord, VersionLayout};
 use crate::state::{ENTRIES, INODES, LINKS, ROOTS, SHARES, SNAPSHOTS};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::JUDGED_LINKS_MAX;
 use dfs_core::model::{DirectorySetting, ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
 use dfs_core::types::id::{BlobNumber, CommitNumber, InodeId, Revision};
 use dfs_core::types::name::{FileName, NameBytes};

@@ -5,11 +5,11 @@
 //! rights are resolved as usual.
 
 use super::{arrival, inodes, past};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::DEPTH_MAX;
 use crate::record::{EntryTarget, InodeRecord, PastKey, PastNumbers};
 use crate::state::{GRANTS, INODES, PAST, PAST_NUMBERS};
 use crate::table::{Key, Pairs, Record, StateError, StateReader};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::DEPTH_MAX;
 use dfs_core::types::id::{CommitNumber, InodeId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

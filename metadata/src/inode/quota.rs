@@ -6,11 +6,11 @@
 use super::overdraft::{self, StoredBytes};
 use super::usage::{self, QuotaUsage};
 use super::{account, description, inodes, mark};
-use dfs_core::limit::{DISPLACED_BYTES_ALLOWED, UNUSED_QUOTAS_MAX};
 use crate::cluster::allotment;
 use crate::record::{AccountRecord, Amount, MarkedDirectories, Resource, saturated};
 use crate::state::{QUOTAS, QuotaAllowance, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{DISPLACED_BYTES_ALLOWED, UNUSED_QUOTAS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{Quota, QuotaExcess, QuotaKind};
 use dfs_core::types::id::InodeId;

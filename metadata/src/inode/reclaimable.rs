@@ -11,7 +11,6 @@
 use super::past_view::{PastView, Snapshot};
 use super::reference::ReferenceRecord;
 use super::{hold, past};
-use dfs_core::limit::{RECLAIMABLE_USERS_MAX, RECOUNTED_USES_PER_ENTRY};
 use crate::blob::freed;
 use crate::blob::uses::{self, BlobUsers};
 use crate::cluster::query;
@@ -20,6 +19,7 @@ use crate::record::{
 };
 use crate::state::{BLOBS, INODES, RECLAIMABLE, RECOUNTS, ROOTS, SHARES, Transaction};
 use crate::table::{Record, StateError, StateReader};
+use dfs_core::limit::{RECLAIMABLE_USERS_MAX, RECOUNTED_USES_PER_ENTRY};
 use dfs_core::types::id::{BlobNumber, CommitNumber, InodeId};
 
 /// Returns the disk space that deleted data occupies in the cluster, in bytes, with redundancy.

@@ -5,14 +5,14 @@
 //! path gives no rights on the files that had it before.
 
 use super::{arrival, history, inodes, mark, public_access};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::JUDGED_LINKS_MAX;
 use crate::inode::level_4;
 use crate::record::{
     InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem, TrashRecord, UserRecord,
 };
 use crate::state::{LINKS, TRASH, Transaction, USERS};
 use crate::table::{StateError, StateReader};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::JUDGED_LINKS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     ANONYMOUS, DeleteObject, EVERYONE, KeyScope, ObjectCondition, Principal, Right, Rights,

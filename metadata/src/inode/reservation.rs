@@ -1,10 +1,10 @@
 //! Reserves inode ids for files that clients will store later. Each id can be used only once.
 
-use dfs_core::limit::{INODE_RESERVATIONS_MAX, RESERVED_INODES};
 use crate::cluster::allotment;
 use crate::record::{InodeReservation, Resource};
 use crate::state::{INODE_RESERVATIONS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{INODE_RESERVATIONS_MAX, RESERVED_INODES};
 use dfs_core::model::ReserveInodes;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;

@@ -7,12 +7,12 @@
 //! so that a recovery does not lose them.
 
 use super::{bucket, mark};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{DAY_MS, RETENTION_DAYS_MAX};
 use crate::cluster::{privilege, returned_lists, revocation, unlisted};
 use crate::record::{InodePlace, InodeRecord, ObjectRecord};
 use crate::state::{LOCK_LIMITS, REVOKED, Transaction, USERS};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{DAY_MS, RETENTION_DAYS_MAX};
 use dfs_core::model::{
     BucketInfo, BucketRefusal, Governance, LockedVersion, Locking, ObjectLock, ObjectRetention,
     Privilege, RetentionMode, Revoked, WithdrawalKind,

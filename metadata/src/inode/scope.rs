@@ -5,10 +5,10 @@
 
 use super::requester::Requester;
 use super::{description, inodes, version};
-use dfs_core::limit::JUDGED_LINKS_MAX;
 use crate::record::{InodePlace, Link};
 use crate::state::{KEPT_AS, LINKS};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::JUDGED_LINKS_MAX;
 use dfs_core::model::{FileTarget, Rights};
 use dfs_core::types::id::{InodeId, Revision};
 use dfs_core::types::name::NameBytes;

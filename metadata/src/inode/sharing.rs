@@ -6,10 +6,10 @@
 use super::reference::{BlobReferences, FoundReference, ReferenceRecord};
 use super::requester::Requester;
 use super::trash::RemovalGrace;
-use dfs_core::limit::CLASS_ROWS_MAX;
 use crate::cluster::query;
 use crate::record::BlobRecord;
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::CLASS_ROWS_MAX;
 use dfs_core::model::Right;
 use dfs_core::types::id::{BlobNumber, InodeId};
 

@@ -4,9 +4,6 @@
 //! item's replicas until the item expires.
 
 use super::{description, excess_trash};
-use dfs_core::limit::{
-    DELETE_GRACE_MIN_MS, DISPLACED_KEPT_MS, FREED_VERSIONS_PER_ENTRY_MAX, PURGE_DELAY_MS,
-};
 use crate::cluster::query;
 use crate::record::{
     Amount, Charges, Counters, EntryTarget, Link, Retention, TrashItem, TrashKey, TrashOrigin,
@@ -14,6 +11,9 @@ use crate::record::{
 };
 use crate::state::{CLUSTER, REMOVED, TRASH, TRASH_BELOW, Transaction};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::{
+    DELETE_GRACE_MIN_MS, DISPLACED_KEPT_MS, FREED_VERSIONS_PER_ENTRY_MAX, PURGE_DELAY_MS,
+};
 use dfs_core::model::RemovalReason;
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::ClusterTime;

@@ -9,12 +9,12 @@
 
 use super::trash::{self, RemovalGrace};
 use super::{bucket, mark};
-use dfs_core::limit::DISPLACED_KEPT_MS;
 use crate::record::{
     InodeBody, InodeRecord, OldVersion, Retention, TrashRecord, UnfinishedFile, VersionId,
 };
 use crate::state::{INODES, OLD_VERSIONS, Transaction};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::DISPLACED_KEPT_MS;
 use dfs_core::model::depends_on_bytes;
 use dfs_core::types::id::InodeId;
 use std::time::Duration;

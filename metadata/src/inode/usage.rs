@@ -6,7 +6,6 @@
 //! large the moved tree is.
 
 use super::{account, excess_trash, inodes, overdraft, trash};
-use dfs_core::limit::DEPTH_MAX;
 use crate::record::{
     Amount, ChargeRecord, Charges, InodeBody, InodePlace, InodeRecord, Link, MarkedDirectories,
     TreeUsage,
@@ -16,9 +15,10 @@ use crate::state::{
     UsageChanges,
 };
 use crate::table::{StateError, StateReader};
+use derive_more::{Add, Sub};
+use dfs_core::limit::DEPTH_MAX;
 use dfs_core::model::{Quota, QuotaKind};
 use dfs_core::types::id::InodeId;
-use derive_more::{Add, Sub};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 

@@ -7,12 +7,14 @@
 #[cfg(test)]
 mod tests;
 
-use dfs_core::lease::read_lease::{LeaseOwner, Penalties, ReadLeaseTable};
+use super::read_lease::{LeaseOwner, Penalties, ReadLeaseTable};
+use crate::read_lease::conflict::MountOrigin;
+use crate::read_lease::invalidation::LeasePath;
+use crate::record::DelegationRecord;
 use dfs_core::limit::{
     CHARGED_RETURN_MAX, DELEGATION_RETURN_MAX, DIRECTORY_BAR_TIME, PROMPT_RETURN,
     REVOKED_DELEGATION_KEPT, TREE_BAR_TIME, WRITE_BACK_RETURN_MAX,
 };
-use crate::{DelegationRecord, LeasePath, MountOrigin};
 use dfs_core::model::{DelegationConflict, DelegationMode};
 use dfs_core::types::id::{DelegationId, HolderId, InodeId};
 use dfs_core::wire::metadata::Recall;

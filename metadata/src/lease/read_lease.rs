@@ -10,13 +10,12 @@ mod tree;
 
 pub(crate) use penalty::Penalties;
 
-use super::journal::{Journal, JournalMark};
-use super::kind::{Lease, LeaseKind};
+use crate::read_lease::invalidation::{AppliedChange, Invalidation, LeasePath, ReadSet};
+use dfs_core::lease::read_lease::{Journal, JournalMark, Lease, LeaseKind};
 use dfs_core::limit::{
     HOLDER_LEASES_MAX, LEASE_HOLDERS_MAX, LEASES_MAX, PROMPT_ACKNOWLEDGEMENT,
     READ_LEASE_TERM_AT_LEADER, USER_LEASES_MAX,
 };
-use crate::{AppliedChange, Invalidation, LeasePath, ReadSet};
 use dfs_core::model::DelegationMode;
 use dfs_core::types::id::{HolderId, InodeId, MountId, RequestId};
 use dfs_core::wire::metadata::{CachedItem, HolderHeader, Recall, Recalls, WriteIntent};

@@ -7,8 +7,9 @@ mod names;
 mod table;
 
 use super::*;
-use dfs_core::limit::*;
 use crate::{AppliedChange, Invalidation, LeasePath, ReadSet};
+use dfs_core::lease::read_lease::*;
+use dfs_core::limit::*;
 use dfs_core::types::id::{CommitNumber, HolderId, InodeId, MountId, RequestId};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::time::FileTime;
@@ -35,10 +36,8 @@ const ATTRIBUTES: FileAttributes = FileAttributes {
     owner: None,
 };
 
-impl From<Vec<LeaseFacts>> for LeaseGrants {
-    fn from(facts: Vec<LeaseFacts>) -> LeaseGrants {
-        LeaseGrants { facts, names: Vec::new() }
-    }
+fn grants_of(facts: Vec<LeaseFacts>) -> LeaseGrants {
+    LeaseGrants { facts, names: Vec::new() }
 }
 
 fn name(text: &str) -> FileName {

@@ -5,15 +5,15 @@
 
 use super::command::{Command, Outcome};
 use super::entry::Entry;
-use dfs_core::format::encoding;
-use dfs_core::limit::{
-    BATCH_CHANGES_MAX, BATCH_RESULTS_BYTES_MAX, BATCH_ROWS_MAX, REQUESTED_DIRECTORIES_MAX,
-};
 use crate::cluster::request;
 use crate::commit::checked::CheckedUpload;
 use crate::delegation::{grant, lifetime};
 use crate::state::{INODES, Transaction};
 use crate::table::MetadataError;
+use dfs_core::format::encoding;
+use dfs_core::limit::{
+    BATCH_CHANGES_MAX, BATCH_RESULTS_BYTES_MAX, BATCH_ROWS_MAX, REQUESTED_DIRECTORIES_MAX,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BatchResult, BatchedChange, Change, ChangeBatch, ChangeResult, DelegationStep, RequestKey,

@@ -18,12 +18,6 @@
 use super::batch::{self, CheckedBatch};
 use super::entry::Entry;
 use super::{setting_edit, touch};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{
-    CLAIMED_FILES_MAX, CLASS_ROWS_MAX, DELEGATED_DIRECTORIES_MAX,
-    EXPIRED_CREDENTIALS_PER_ENTRY_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX,
-    SNAPSHOT_ROWS_PER_ENTRY_MAX,
-};
 use crate::access::console::{self, CloseConsoleSession, OpenConsoleSession, SessionBasis};
 use crate::access::lost_claim::TakeClaims;
 use crate::access::sign_on::{self, RecordSignIn};
@@ -47,9 +41,7 @@ use crate::cluster::membership::{Initialise, RegisterNode};
 use crate::cluster::request::{RecordPause, RecordRequest};
 use crate::cluster::returned_lists::{self, RecordListReport};
 use crate::cluster::revocation::{self, CheckedRevokeKey, RecordRevocations};
-use crate::cluster::{
-    event, history, issuer, membership, origin, request, unlisted, upgrade,
-};
+use crate::cluster::{event, history, issuer, membership, origin, request, unlisted, upgrade};
 use crate::commit::checked::CheckedCommit;
 use crate::commit::resume::TakeOverUpload;
 use crate::commit::small_file::ReserveIds;
@@ -82,6 +74,12 @@ use crate::upkeep::reclaim::ReclaimSpace;
 use crate::upkeep::recovery::DiscardChunks;
 use crate::upkeep::scan::{self, RecordScan};
 use crate::upkeep::{reclaim, recovery};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{
+    CLAIMED_FILES_MAX, CLASS_ROWS_MAX, DELEGATED_DIRECTORIES_MAX,
+    EXPIRED_CREDENTIALS_PER_ENTRY_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX,
+    SNAPSHOT_ROWS_PER_ENTRY_MAX,
+};
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::model::{
@@ -530,6 +528,7 @@ impl Command {
             Command::ChangeSettings(ChangeSettings { changes }) => {
                 changes.iter().any(|change| change.key == SettingKey::DeleteGraceMs)
             }
+            Command::EditSetting(edit) => setting_edit::command(&edit.change).may_protect_data(),
             _ => false,
         }
     }

@@ -1,8 +1,6 @@
 //! Raft log entries, and how they are applied. An entry is a command with its caller and time.
 
 use super::command::{Command, Outcome, Proposal};
-use dfs_core::format::{FormatLevel, encoding};
-use dfs_core::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
 use crate::access::{self, Access, mirrored_directory};
 use crate::blob::allocation::PlaceGroup;
 use crate::cluster::{event, history, request, revocation, upgrade};
@@ -17,6 +15,8 @@ use crate::snapshot::setup;
 use crate::state::Transaction;
 use crate::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
 use crate::tree::policy;
+use dfs_core::format::{FormatLevel, encoding};
+use dfs_core::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     CredentialId, KeyParent, MoveName, RemoveDirectory, RequestKey, Revoked, Signer,

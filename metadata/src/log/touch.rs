@@ -5,13 +5,13 @@
 //! the times of the mount's other files.
 
 use super::entry::Entry;
-use dfs_core::limit::TOUCHED_FILES_MAX;
 use crate::access::Access;
 use crate::inode::{bucket, fence, inodes, mark};
 use crate::record::InodeRecord;
 use crate::session::lifetime;
 use crate::state::{LOST_CLAIMS, Transaction};
 use crate::table::MetadataError;
+use dfs_core::limit::TOUCHED_FILES_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{FileTarget, FileTouch, FileType, Right, TouchFiles};
 use dfs_core::types::id::InodeId;

@@ -1,7 +1,6 @@
 //! S3 changes that write no data: creating directories, and setting tags and locks.
 
 use super::version_scope::VersionScope;
-use dfs_core::format::FormatLevel;
 use crate::inode::requester::Requester;
 use crate::inode::{bucket, facts, inodes, retention};
 use crate::record::{InodeBody, InodeRecord};
@@ -9,6 +8,7 @@ use crate::state::Transaction;
 use crate::table::{MetadataError, StateError};
 use crate::tree::object::FoundObject;
 use crate::tree::{directory, object, path};
+use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BucketRefusal, ChangeObject, Governance, LockedVersion, MakeDirectory, ObjectChange, ObjectKey,

@@ -4,7 +4,6 @@
 //! request.
 
 use super::change::{check_write_scope, rights_above};
-use dfs_core::limit::DELETED_FILES_MAX;
 use crate::inode::requester::Requester;
 use crate::inode::{bucket, inodes, mark, quota, retention};
 use crate::record::{Amount, EntryTarget, KeptItem, KeptVersion};
@@ -13,6 +12,7 @@ use crate::table::MetadataError;
 use crate::tree::object::FoundObject;
 use crate::tree::path::NameLookup;
 use crate::tree::{directory, object, path, removal, versioning};
+use dfs_core::limit::DELETED_FILES_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BucketInfo, BucketRefusal, DeleteFile, DeleteObject, DeleteObjects, DeletionResult, Governance,

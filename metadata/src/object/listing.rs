@@ -3,7 +3,6 @@
 //! A common prefix costs only one read: the listing then seeks past all keys with that prefix.
 
 use super::version_scope::VersionScope;
-use dfs_core::limit::{NAME_BYTES_MAX, PASSED_KEYS_MAX};
 use crate::inode::past_view::ABSENT;
 use crate::inode::{inodes, mark};
 use crate::record::{KeptVersion, MultipartRecord, NameTime};
@@ -12,6 +11,7 @@ use crate::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
 use crate::tree::kept_root;
 use crate::tree::listing::TreeWalk;
 use crate::tree::object::{self, FoundObject};
+use dfs_core::limit::{NAME_BYTES_MAX, PASSED_KEYS_MAX};
 use dfs_core::model::{
     BucketInfo, BucketRefusal, KEPT_ROOTS_DIRECTORY, MultipartId, ObjectKey, ObjectVersion,
     WORK_DIRECTORY_PREFIX,

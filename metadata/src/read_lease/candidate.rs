@@ -10,10 +10,6 @@
 
 use super::read_set::WithoutNotes;
 use super::scope::{DirectoryScope, DirectoryScopes, covering_lease};
-use dfs_core::format::encoding;
-use dfs_core::limit::{
-    BATCH_CHANGES_MAX, LEASE_FACTS_BYTES_MAX, LEASE_SEARCH_ROWS_MAX, LISTED_AHEAD_MAX,
-};
 use crate::access::{Access, GrantPaths, Permit};
 use crate::delegation;
 use crate::inode::{description, inodes, requester};
@@ -21,6 +17,10 @@ use crate::read_lease::invalidation::LeasePath;
 use crate::record::{EntryTarget, InodeRecord};
 use crate::table::{MetadataError, RowScan, StateError, StateReader};
 use crate::tree::{attribute, level, path};
+use dfs_core::format::encoding;
+use dfs_core::limit::{
+    BATCH_CHANGES_MAX, LEASE_FACTS_BYTES_MAX, LEASE_SEARCH_ROWS_MAX, LISTED_AHEAD_MAX,
+};
 use dfs_core::model::{FilePath, FileTarget, ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::{FileName, NameBytes};

@@ -1,11 +1,11 @@
 //! Finds the lease that covers an inode, and the caller's rights under it.
 
-use dfs_core::limit::DEPTH_MAX;
 use crate::access::{Access, Permit};
 use crate::inode::{acceptance, bucket, fence, inodes};
 use crate::record::{InodeRecord, MarkedDirectories};
 use crate::state::INODES;
 use crate::table::StateError;
+use dfs_core::limit::DEPTH_MAX;
 use dfs_core::model::{ListEntry, Right, Rights};
 use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::FoundEntry;

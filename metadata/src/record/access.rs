@@ -1,7 +1,7 @@
 //! The records of users and grants.
 
-use dfs_core::format::{Added, FormatLevel};
 use crate::table::Key;
+use dfs_core::format::{Added, FormatLevel};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{Binding, Principal, Provider, Rights, UserSettings};
 use dfs_core::types::checksum::Digest;

@@ -3,8 +3,8 @@
 //! A blob is the bytes of one upload. It is immutable and independent of file names.
 
 use super::{MarkedDirectories, UploadCharge, VersionId};
-use dfs_core::limit::{CHUNKS_PER_GROUP, GROUPS_AHEAD_MAX};
 use crate::table::Record;
+use dfs_core::limit::{CHUNKS_PER_GROUP, GROUPS_AHEAD_MAX};
 use dfs_core::placement::class::{ClassPreference, DiskClass};
 use dfs_core::placement::erasure::{GroupShape, coded_bytes};
 use dfs_core::placement::quorum::Redundancy;

@@ -1,9 +1,9 @@
 //! The records of extents, which map a version's bytes to blobs, and of recent changes to them.
 
 use super::{MarkedDirectories, TrashKey};
+use crate::table::{Key, Record};
 use dfs_core::format::{Added, FormatLevel};
 use dfs_core::limit::RANGE_BYTES;
-use crate::table::{Key, Record};
 use dfs_core::types::id::{BlobNumber, CommitNumber, InodeId};
 use dfs_core::types::range::FileSpan;
 use serde::{Deserialize, Serialize};

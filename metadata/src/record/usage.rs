@@ -4,8 +4,8 @@
 //! sparse files and copies can add up to more than 64.
 
 use super::MarkedDirectories;
-use dfs_core::model::{Quota, QuotaKind};
 use derive_more::{Add, AddAssign, Neg, Sub};
+use dfs_core::model::{Quota, QuotaKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

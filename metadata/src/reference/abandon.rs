@@ -9,6 +9,7 @@ use crate::inode::reference::{FoundReference, ReferenceRecord};
 use crate::inode::trash::RemovalGrace;
 use crate::inode::{bucket, retention};
 use crate::record::KeptAs;
+use crate::repair::GroupFacts;
 use crate::replica::group_facts;
 use crate::state::{ABANDONED_VERSIONS, PARTS, PAST_ABANDONED, QuotaAllowance, Transaction};
 use crate::table::MetadataError;
@@ -19,7 +20,6 @@ use dfs_core::model::{
     ObjectVersion, ReferenceFate, ReferenceId, ReferenceRole,
 };
 use dfs_core::placement::location::Domains;
-use crate::repair::GroupFacts;
 use dfs_core::types::id::{InodeId, NodeId};
 use dfs_core::types::name::FileName;
 use serde::{Deserialize, Serialize};

@@ -1,10 +1,10 @@
 //! Finds the blobs that a reference uses.
 
-use dfs_core::limit::LIST_PAGE_MAX;
 use crate::inode::reference::{FoundReference, ReferenceRecord};
 use crate::record::{BlobRecord, BlobState, VersionLayout};
 use crate::state::{BLOBS, SHARES};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::model::ReferenceId;
 use dfs_core::types::id::BlobNumber;
 use dfs_core::wire::metadata::{KeptBlob, KeptBlobs};

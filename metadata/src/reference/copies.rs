@@ -1,6 +1,5 @@
 //! Changes the replica count of references that `SetReplication` cannot reach by name.
 
-use dfs_core::limit::REPLICATED_GROUPS_MAX;
 use crate::blob::uses;
 use crate::inode::past_file::PastFile;
 use crate::inode::reference::{FoundReference, ReferenceRecord};
@@ -10,8 +9,11 @@ use crate::record::{InodeBody, InodeRecord, OldVersion};
 use crate::state::{BLOBS, OLD_VERSIONS, Transaction};
 use crate::table::MetadataError;
 use crate::tree::{path, replication};
+use dfs_core::limit::REPLICATED_GROUPS_MAX;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::{ChangedReplication, EventPlace, Governance, Replication, SetReferenceCopies};
+use dfs_core::model::{
+    ChangedReplication, EventPlace, Governance, Replication, SetReferenceCopies,
+};
 use dfs_core::placement::quorum::Redundancy;
 
 /// Changes a reference's replica count. Repair then creates or deletes replicas.

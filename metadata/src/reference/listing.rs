@@ -4,7 +4,6 @@
 //! because the cursor would reveal the name.
 
 use super::blobs;
-use dfs_core::limit::NAME_BYTES_MAX;
 use crate::cluster::query;
 use crate::inode::inodes;
 use crate::inode::past_file::{self, PastFile};
@@ -12,9 +11,7 @@ use crate::inode::past_view::Snapshot;
 use crate::inode::reference::{FoundReference, ReferenceRecord};
 use crate::inode::requester::Requester;
 use crate::inode::trash::RemovalGrace;
-use crate::record::{
-    InodePlace, InodeRecord, KeptItem, PastKey, Retention, TrashItem, TrashKey,
-};
+use crate::record::{InodePlace, InodeRecord, KeptItem, PastKey, Retention, TrashItem, TrashKey};
 use crate::state::{
     BUCKETS, CHANGES, CLAIMS, KEPT_VERSIONS, MULTIPARTS, OPEN_UPLOADS, PARTS, PAST, REMOVED, TRASH,
 };
@@ -22,6 +19,7 @@ use crate::table::{
     Key, MetadataError, PageBudget, Record, RowScan, StateError, StateReader, Table,
 };
 use crate::tree::path;
+use dfs_core::limit::NAME_BYTES_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{BlobReference, MultipartId, ReferenceId, ReferenceKind, Right};
 use dfs_core::types::id::{BlobNumber, CommitNumber, InodeId};

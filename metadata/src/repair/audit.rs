@@ -4,8 +4,8 @@
 //! entries, which are bugs, and passes the groups that need repair to the backlog.
 
 use super::{GroupFacts, GroupNeeds, KnownNodes, assess};
-use dfs_core::limit::{AUDIT_PAUSE_MS, REPAIR_PAGE_MAX};
 use crate::repair::scan::ScanPace;
+use dfs_core::limit::{AUDIT_PAUSE_MS, REPAIR_PAGE_MAX};
 use std::time::Duration;
 
 /// The pace of the audit. Its cost per second does not depend on the size of the cluster.

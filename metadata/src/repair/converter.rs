@@ -8,7 +8,6 @@
 //! [`plan`](super::plan()) distributes its shards. So a new leader finishes the conversions of the
 //! previous one.
 
-use super::conversion_estimate::conversion_traffic;
 use super::order_lease::NodeProcess;
 use super::search::{GroupSearch, SearchPage};
 use super::stripe::{StripeFacts, strictest_limit};
@@ -19,15 +18,16 @@ use super::{
     Balancer, ClusterView, CodingFacts, FileStatus, GroupFacts, KnownNodes, OrderLeases,
     ParityFacts, Throttle,
 };
+use crate::repair::scan::{PacedScan, ScanRecord};
 use dfs_core::limit::{
     CODING_STEPS_MAX, CONVERSION_STALL_S, ENCODING_BYTES_PER_NODE_MAX, ENCODINGS_PER_NODE_MAX,
     TROUBLED_NODES_MAX,
 };
 use dfs_core::model::{AdvanceCoding, CodingStep, ScanKind};
+use dfs_core::operator::conversion_traffic;
 use dfs_core::placement::erasure::{
     CodingObstacle, CodingStage, CodingTotals, GroupShape, SpreadShortage, Stripe, parity_epoch,
 };
-use crate::repair::scan::{PacedScan, ScanRecord};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{BlobNumber, ChunkId, Epoch, GroupId, NodeId};

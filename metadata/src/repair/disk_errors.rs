@@ -1,11 +1,11 @@
 //! Decides when to drain a storage node because its disk keeps reporting errors.
 
+use crate::repair::KnownNodes;
 use dfs_core::health::maintenance::check_left;
 use dfs_core::placement::capacity::lacking_space;
 use dfs_core::placement::erasure::SpreadShortage;
 use dfs_core::placement::location::Domains;
 use dfs_core::placement::quorum::{Topology, WriteQuorum};
-use crate::repair::KnownNodes;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::NodeMode;

@@ -6,9 +6,9 @@
 #[cfg(test)]
 mod tests;
 
+use crate::repair::scan::{PacedScan, ScanPace};
 use dfs_core::limit::STATE_TIME_BEHIND_MAX_MS;
 use dfs_core::model::InventoryRecord;
-use crate::repair::scan::{PacedScan, ScanPace};
 use dfs_core::types::id::{ClusterIdentity, Incarnation};
 use dfs_core::types::time::ClusterTime;
 use serde::{Deserialize, Serialize};

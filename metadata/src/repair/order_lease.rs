@@ -13,11 +13,13 @@
 //! the receiving node finds that it has the replica, or at worst the chunk gets a surplus replica.
 
 use super::salvage::SalvageAttempts;
+use crate::repair::{GroupFacts, KnownNodes, NodeFacts};
 use dfs_core::limit::{ENCODING_LEASE_MS, ORDER_AVOID_MS, ORDER_LEASE_MS, REPAIR_COPIES_MAX};
 use dfs_core::placement::erasure::DATA_SHARDS;
-use crate::repair::{GroupFacts, KnownNodes, NodeFacts};
 use dfs_core::types::id::{ChunkId, Epoch, GroupId, Incarnation, NodeId};
-use dfs_core::wire::membership::{CopyOrder, OrderMark, OrderOutcome, OrderSize, OrderTask, Receipt};
+use dfs_core::wire::membership::{
+    CopyOrder, OrderMark, OrderOutcome, OrderSize, OrderTask, Receipt,
+};
 use dfs_core::wire::metadata::Health;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -10,7 +10,9 @@
 use super::plan::Destination;
 use super::stripe_plan::RebuildJob;
 use super::{ChunkFacts, ClusterView, KnownNodes, OrderLeases, StripeFacts};
-use dfs_core::limit::{BLOCK_BYTES, SALVAGE_PAUSE_MAX_MS, SALVAGE_PAUSE_MIN_MS, SALVAGES_TRACKED_MAX};
+use dfs_core::limit::{
+    BLOCK_BYTES, SALVAGE_PAUSE_MAX_MS, SALVAGE_PAUSE_MIN_MS, SALVAGES_TRACKED_MAX,
+};
 use dfs_core::model::WaitReason;
 use dfs_core::placement::erasure::{DATA_SHARDS, Stripe};
 use dfs_core::types::checksum::crc32c;

@@ -7,8 +7,8 @@
 //! are stored with a [`PacedScan`], so the next leader resumes the search.
 
 use super::GroupFacts;
-use dfs_core::model::ScanKind;
 use crate::repair::scan::{PacedScan, ScanPace, ScanRecord};
+use dfs_core::model::ScanKind;
 use dfs_core::types::id::{BlobNumber, GroupId, GroupIndex};
 use dfs_core::types::time::WallTime;
 use serde::de::DeserializeOwned;

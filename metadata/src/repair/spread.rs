@@ -8,9 +8,9 @@
 //! their records. The [census](crate::CensusView::badly_spread) finds them.
 
 use super::{ChunkFacts, KnownNodes};
+use crate::repair::scan::ScanPace;
 use dfs_core::limit::{CENSUS_PAGE_GROUPS, SWEEP_PAUSE_MS};
 use dfs_core::placement::location::DomainKind;
-use crate::repair::scan::ScanPace;
 use std::time::Duration;
 
 /// The pace of the search for badly spread groups. It repeats, because repair may drop them.

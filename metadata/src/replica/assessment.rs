@@ -7,19 +7,19 @@
 use super::census::{CensusView, CountedStore, CountedStores};
 use super::copy_count::{LiveNodes, count_blob};
 use super::group_facts::group_facts;
-use dfs_core::limit::{
-    ASSESSED_GROUPS_MAX, COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX, REPAIR_PAGE_MAX,
-};
 use crate::blob::group_index::{FIRST, LAST};
 use crate::cluster::query;
 use crate::inode::requester::Requester;
 use crate::record::GroupRecord;
+use crate::repair::{FileStatus, GroupFacts};
 use crate::state::{GROUPS, PLACED_ON};
 use crate::table::{PageBudget, StateError, StateReader};
+use dfs_core::limit::{
+    ASSESSED_GROUPS_MAX, COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX, REPAIR_PAGE_MAX,
+};
 use dfs_core::model::NodeMode;
 use dfs_core::placement::location::{DomainKind, Domains};
 use dfs_core::placement::survival::Weakness;
-use crate::repair::{FileStatus, GroupFacts};
 use dfs_core::types::id::{GroupId, NodeId};
 use dfs_core::wire::metadata::{
     AssessCopies, AssessedCopies, AssessmentCursor, ChunkTotals, CountMethod, GroupSource,

@@ -11,20 +11,20 @@
 //! No step deletes a chunk. [`surplus`](super::surplus) does that, and checks the stripe again for
 //! each replica.
 
-use dfs_core::limit::{CODING_STEPS_MAX, SURVEYED_BLOBS_MAX};
 use crate::blob::generation::StoreGenerations;
 use crate::cluster::query;
 use crate::inode::need::BlobNeeds;
 use crate::record::{BlobRecord, GroupRecord};
+use crate::repair::FileStatus;
 use crate::state::{BLOBS, GROUPS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{CODING_STEPS_MAX, SURVEYED_BLOBS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{AdvanceCoding, CodingStep};
 use dfs_core::placement::erasure::{
     Coding, CodingStage, GroupShape, Holder, SpreadLimit, SpreadShortage, can_replace_stripe,
     coded_bytes, parity_epoch,
 };
-use crate::repair::FileStatus;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{BlobNumber, ChunkIndex, GroupId, GroupIndex, NodeId};
 use dfs_core::types::mask::ChunkMask;

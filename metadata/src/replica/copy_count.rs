@@ -1,17 +1,17 @@
 //! Counts the live replicas of chunks, and lists the references that have too few.
 
 use super::group_facts;
-use dfs_core::limit::{COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX};
 use crate::blob::group_index;
 use crate::inode::need::{BlobNeeds, Demand};
 use crate::inode::reference::BlobReferences;
 use crate::inode::requester::Requester;
+use crate::repair::{ChunkFacts, DegradedBlobs, FileStatus, GroupFacts, GroupScan, ScanRange};
 use crate::state::BLOBS;
 use crate::table::{MetadataError, PageBudget, StateError, StateReader};
+use dfs_core::limit::{COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{NodeMode, ReferenceRole};
 use dfs_core::placement::location::{Domains, can_improve};
-use crate::repair::{ChunkFacts, DegradedBlobs, FileStatus, GroupFacts, GroupScan, ScanRange};
 use dfs_core::types::id::{GroupId, NodeId};
 use dfs_core::wire::metadata::{
     ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk,

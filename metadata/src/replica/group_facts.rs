@@ -1,12 +1,12 @@
 //! Reads groups of chunks for the repair planner.
 
-use dfs_core::limit::COUNTED_GROUPS_MAX;
 use crate::blob::generation::StoreGenerations;
 use crate::inode::need::BlobNeeds;
 use crate::record::{BlobRecord, GroupRecord, NodeCopies};
+use crate::repair::{BadCopy, ChunkFacts, CodingFacts, CopyFacts, GroupFacts, ParityFacts};
 use crate::state::{BLOBS, GROUPS};
 use crate::table::{StateError, StateReader};
-use crate::repair::{BadCopy, ChunkFacts, CodingFacts, CopyFacts, GroupFacts, ParityFacts};
+use dfs_core::limit::COUNTED_GROUPS_MAX;
 use dfs_core::types::id::{BlobNumber, ChunkId, ChunkIndex, GroupId, GroupIndex};
 use dfs_core::wire::metadata::ExplainChunks;
 

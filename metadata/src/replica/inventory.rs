@@ -17,13 +17,13 @@
 
 use super::found_parity;
 use super::surplus::{OtherCopies, is_surplus, is_unrecorded_parity_surplus};
-use dfs_core::limit::{INVENTORY_PAGE_MAX, REPAIR_PAGE_MAX};
 use crate::blob::generation::StoreGenerations;
 use crate::blob::group_index::groups_in_store;
 use crate::cluster::query;
 use crate::record::{BlobRecord, BlobState, ClusterRecord, Counters, GroupRecord};
 use crate::state::{BLOBS, CLUSTER, GROUPS};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::{INVENTORY_PAGE_MAX, REPAIR_PAGE_MAX};
 use dfs_core::model::InventoryRecord;
 use dfs_core::placement::erasure::parity_epoch;
 use dfs_core::types::id::{BlobNumber, ChunkId, GroupId, NodeId};

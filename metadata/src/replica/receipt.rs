@@ -10,11 +10,11 @@
 
 use super::coding::RecordedStripe;
 use super::found_parity;
-use dfs_core::limit::{RECEIPTS_KEPT_MAX, REPAIR_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use crate::blob::generation::StoreGenerations;
 use crate::record::{BlobRecord, GroupRecord, NodeRecord, PlacedNode};
 use crate::state::{BLOBS, GROUPS, RECEIPTS, Transaction};
 use crate::table::{MetadataError, QueueBounds, StateError, StateReader};
+use dfs_core::limit::{RECEIPTS_KEPT_MAX, REPAIR_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     CopyChange, CopyOrder, CopyReason, InventoryRecord, OrderMark, OrderOutcome, Receipt,

@@ -1,12 +1,12 @@
 //! Reads the pages of the leader's searches for groups to move or to convert.
 
 use super::group_facts::group_facts;
-use dfs_core::limit::REPAIR_PAGE_MAX;
 use crate::record::BlobState;
+use crate::repair::SearchPage;
 use crate::state::{BLOBS, GROUPS};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::placement::erasure::UNCODED_BYTES_MAX;
-use crate::repair::SearchPage;
 use dfs_core::types::id::{BlobNumber, GroupId, GroupIndex};
 use std::ops::Range;
 

@@ -14,11 +14,11 @@
 //! receipts of earlier orders obsolete.
 
 use super::coding::RecordedStripe;
-use dfs_core::limit::DROPPED_COPIES_MAX;
 use crate::blob::generation::StoreGenerations;
 use crate::record::GroupRecord;
 use crate::state::{BLOBS, GROUPS, NODES, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::DROPPED_COPIES_MAX;
 use dfs_core::model::InventoryRecord;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::erasure::{Coding, CodingStage, GroupShape};

@@ -3,9 +3,9 @@
 //! `apply` treats a cached claim like any other, so mutual exclusion never depends on a recall.
 
 use super::claim;
-use dfs_core::limit::CACHED_CLAIMS_MAX;
 use crate::state::{CACHED_CLAIMS, SESSIONS};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::CACHED_CLAIMS_MAX;
 use dfs_core::model::Lock;
 use dfs_core::types::id::{HolderId, InodeId, SessionId};
 

@@ -9,12 +9,12 @@
 //! (docs/internals/mount.md).
 
 use super::{expired, lifetime};
-use dfs_core::limit::{CHECKED_INODES_MAX, CLAIMED_FILES_MAX, FILE_LOCKS_MAX, USER_LOCKS_MAX};
 use crate::cluster::allotment;
 use crate::inode::{description, hold, inodes};
 use crate::record::{FileClaims, Resource, SessionRecord};
 use crate::state::{CACHED_CLAIMS, CLAIMED_BY, CLAIMS, LOST_CLAIMS, SESSIONS, Transaction};
 use crate::table::{MetadataError, PageBudget, StateError, StateReader};
+use dfs_core::limit::{CHECKED_INODES_MAX, CLAIMED_FILES_MAX, FILE_LOCKS_MAX, USER_LOCKS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{CacheClaim, Decision, EventPlace, Lock, LockKind, LockMode, SetClaim};
 use dfs_core::types::id::{HolderId, InodeId, SessionId};

@@ -4,10 +4,6 @@
 //! result is the same as if its lease had never expired.
 
 use super::{claim, lifetime};
-use dfs_core::limit::{
-    CACHED_CLAIMS_MAX, CLAIMED_FILES_MAX, EXPIRED_SESSION_KEPT_MS, FILE_LOCKS_MAX,
-    FORGOTTEN_SESSIONS_MAX, USER_LOCKS_MAX,
-};
 use crate::cluster::{allotment, event, query};
 use crate::inode::{description, inodes};
 use crate::record::{ExpiredLocks, ExpiredSession, FileFingerprint, Resource, SessionRecord};
@@ -15,6 +11,10 @@ use crate::state::{
     ALLOTMENTS, CLAIMED_BY, CLAIMS, EXPIRED_LOCKS, EXPIRED_SESSIONS, SESSIONS, Transaction,
 };
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{
+    CACHED_CLAIMS_MAX, CLAIMED_FILES_MAX, EXPIRED_SESSION_KEPT_MS, FILE_LOCKS_MAX,
+    FORGOTTEN_SESSIONS_MAX, USER_LOCKS_MAX,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     Decision, DropUnusedClaims, EndSession, ExpireSession, ForgetLocks, ForgetSessions, Lock,

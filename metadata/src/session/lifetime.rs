@@ -1,14 +1,14 @@
 //! Opens and ends sessions. The leader decides when one has expired ([`dfs_core::lease`]).
 
 use super::expired;
-use dfs_core::limit::{
-    CLAIMED_FILES_MAX, LIST_PAGE_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS, SESSIONS_MAX,
-};
 use crate::cluster::{allotment, query};
 use crate::inode::hold;
 use crate::record::{Resource, SessionRecord};
 use crate::state::{CLAIMED_BY, LOST_CLAIMS, SESSIONS, Transaction};
 use crate::table::{MetadataError, PageBudget, StateError, StateReader};
+use dfs_core::limit::{
+    CLAIMED_FILES_MAX, LIST_PAGE_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS, SESSIONS_MAX,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{EndSession, OpenSession};
 use dfs_core::types::id::{InodeId, SessionId};

@@ -4,11 +4,11 @@
 //! time. A quota that is *imposed* on the user limits the user's directories together.
 
 use super::root;
-use dfs_core::limit::{QUOTA_SNAPSHOT_ROOTS_MAX, SNAPSHOT_QUOTAS_MAX, USER_SNAPSHOT_ROOTS_MAX};
 use crate::inode::requester::Requester;
 use crate::inode::{inodes, mark, quota};
 use crate::state::{PAST_BYTES, QUOTAS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::{QUOTA_SNAPSHOT_ROOTS_MAX, SNAPSHOT_QUOTAS_MAX, USER_SNAPSHOT_ROOTS_MAX};
 use dfs_core::model::{Right, SnapshotRefusal};
 use dfs_core::types::id::InodeId;
 use std::collections::BTreeSet;

@@ -1,13 +1,13 @@
 //! Takes, finds, holds and deletes snapshots.
 
 use super::{allowance, deletion, root};
-use dfs_core::format::encoding::encode;
-use dfs_core::limit::{SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
 use crate::cluster::{event, query};
 use crate::inode::{fence, mark, quota, usage};
 use crate::record::{RootRecord, saturated};
 use crate::state::{DELETED_SNAPSHOTS, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::encoding::encode;
+use dfs_core::limit::{SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
 use dfs_core::model::{
     ChangeSnapshot, CreateSnapshot, Decision, EventPlace, MirrorRefusal, SnapshotAction,
     SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal, UNDO_PREFIX,

@@ -5,13 +5,13 @@
 //! decide alike, and an election forgets no reader.
 
 use super::{catalog, deletion};
+use crate::record::PastKey;
+use crate::state::{PAST_BY, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction};
+use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::limit::{
     CHECKPOINT_IDLE_MS, CHECKPOINT_READ_INTERVAL_MS, REPLACED_CHECKPOINT_KEPT_MS_MAX,
     REPLACED_CHECKPOINTS_MAX,
 };
-use crate::record::PastKey;
-use crate::state::{PAST_BY, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction};
-use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::model::{
     CheckpointReads, LATEST_SNAPSHOT, MIRROR_PREFIX, MirrorGoal, SnapshotAuthor, SnapshotInfo,
     SnapshotRefusal, TargetRole,

@@ -5,7 +5,6 @@
 //! it has other references.
 
 use super::root;
-use dfs_core::limit::{REPLICATED_GROUPS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX};
 use crate::blob::freed;
 use crate::inode::past_view::Snapshot;
 use crate::inode::{need, past};
@@ -14,6 +13,7 @@ use crate::state::{
     DELETED_SNAPSHOTS, DeletionCursor, PAST, PAST_ABANDONED, PAST_BY, ROOTS, Transaction,
 };
 use crate::table::{MetadataError, Record, StateError};
+use dfs_core::limit::{REPLICATED_GROUPS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX};
 use dfs_core::types::id::{CommitNumber, InodeId};
 use dfs_core::types::name::NameBytes;
 

@@ -3,12 +3,12 @@
 //! [`round`](super::round) has the commands that the mirror itself sends.
 
 use super::{catalog, mirror_copy, root, schedule, setup};
-use dfs_core::limit::MIRROR_USERS_MAX;
 use crate::cluster::privilege;
 use crate::inode::{fence, inodes};
 use crate::record::RootRecord;
 use crate::state::{ROOTS, SNAPSHOTS, Transaction, USERS};
 use crate::table::{MetadataError, StateError};
+use dfs_core::limit::MIRROR_USERS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     ChangeMirror, CreateSnapshot, FileTarget, LATEST_SNAPSHOT, Mirror, MirrorChange,

@@ -4,12 +4,12 @@
 //! Existing hard links are checked once, before the first snapshot.
 
 use super::allowance;
-use dfs_core::limit::{SNAPSHOT_NESTING_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX};
 use crate::inode::{description, fence, inodes, mark, past, usage};
 use crate::record::{Link, RootRecord};
 use crate::state::{DELETED_SNAPSHOTS, ENTRIES, LINKS, ROOTS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
 use crate::tree::{deleted_settings, path};
+use dfs_core::limit::{SNAPSHOT_NESTING_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     EntryKind, FileTarget, MirrorRefusal, PrepareSnapshots, RootReadiness, SNAPSHOTS_DIRECTORY,

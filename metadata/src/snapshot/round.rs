@@ -7,12 +7,12 @@
 
 use super::schedule::{self, RunSchedule};
 use super::{catalog, checkpoint, role, root};
-use dfs_core::limit::{HELD_MIRROR_SNAPSHOTS_MAX, MIRROR_SNAPSHOTS_MAX};
 use crate::inode::{bucket, facts, fence, inodes, quota};
 use crate::record::{InodeBody, InodeRecord};
 use crate::state::{ENTRIES, ROOTS, Transaction};
 use crate::table::MetadataError;
 use crate::tree::{object, path};
+use dfs_core::limit::{HELD_MIRROR_SNAPSHOTS_MAX, MIRROR_SNAPSHOTS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     AdvanceMirror, BucketRefusal, Digests, EntryKind, FileTarget, Mirror, MirrorCheckpoint,

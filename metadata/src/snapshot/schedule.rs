@@ -5,13 +5,13 @@
 //! time, so a wrong clock can only add snapshots.
 
 use super::{catalog, checkpoint, root};
-use dfs_core::limit::{SCHEDULED_SNAPSHOTS_MAX, SNAPSHOTS_MAX};
 use crate::cluster::query;
 use crate::inode::{fence, past, usage};
 use crate::record::RootRecord;
 use crate::state::{ROOTS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
 use crate::tree::kept_root;
+use dfs_core::limit::{SCHEDULED_SNAPSHOTS_MAX, SNAPSHOTS_MAX};
 use dfs_core::model::{
     SetSnapshotSchedule, SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal,
 };

@@ -2,7 +2,6 @@
 //!
 //! Nothing here changes a user, grant, quota or bucket.
 
-use dfs_core::limit::{SETUP_BYTES_MAX, SETUP_CHANGES_MAX};
 use crate::inode::level_4;
 use crate::inode::past_view::{PastView, Snapshot};
 use crate::inode::{inodes, mark};
@@ -13,6 +12,7 @@ use crate::state::{
 };
 use crate::table::{MetadataError, StateError, StateReader};
 use crate::tree::path;
+use dfs_core::limit::{SETUP_BYTES_MAX, SETUP_CHANGES_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{MirrorRefusal, RecordPrepared, RecordSetup, SetupEntry};
 use dfs_core::types::id::InodeId;

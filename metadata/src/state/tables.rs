@@ -5,7 +5,6 @@
 //! its [`FormatLevel`]. The Raft engine uses the numbers from [`ENGINE_TABLES`] upwards.
 
 use super::DeletionCursor;
-use dfs_core::format::FormatLevel;
 use crate::record::{
     AccessKeyRecord, AccountRecord, ArrivalRecord, BlobRecord, BlobShare, CensusRecord, ChangeId,
     ChangeRecord, ChargeRecord, ClusterRecord, ConsoleSessionRecord, Counters, DelegationRecord,
@@ -18,15 +17,16 @@ use crate::record::{
     SetupRecord, SortedTrash, StoreCensus, TrashKey, TrashRecord, TreeDelegations, TreeUsage,
     UnconfirmedBucket, UploadRecord, UserDelegations, UserRecord,
 };
+use crate::repair::RecordedNeed;
+use crate::repair::scan::ScanRecord;
 use crate::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
+use dfs_core::format::FormatLevel;
 use dfs_core::model::{
     BucketInfo, BucketName, CredentialId, DeletedSettings, Event, HostDescription, InvitationInfo,
     KeyHolder, MultipartId, PartInfo, Principal, Quota, ReceiptRecord, Revoked, Rights, SetupItem,
     SnapshotInfo, WithdrawalKind,
 };
 use dfs_core::placement::survival::Weakness;
-use crate::repair::RecordedNeed;
-use crate::repair::scan::ScanRecord;
 use dfs_core::types::id::{
     BlobNumber, CommitNumber, DelegationId, GroupId, HolderId, InodeId, KeyId, NodeId, RequestId,
     SessionId, UploadNonce,

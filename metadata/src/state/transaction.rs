@@ -1,11 +1,11 @@
 //! The changes that one log entry makes while it is applied.
 
 use super::{CLUSTER, COUNTERS, NODES, UsageChanges};
-use dfs_core::format::FormatLevel;
 use crate::record::{ClusterRecord, Counters, NodeRecord, VersionId};
 use crate::table::{
     Changes, Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table,
 };
+use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{CredentialId, KeyScope};
 use dfs_core::types::id::{

@@ -1,8 +1,8 @@
 //! Tests keys, versions, ranges and queues.
 
 use super::*;
-use dfs_core::format::Added;
 use crate::tests::Memory;
+use dfs_core::format::Added;
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::NameBytes;
 use proptest::prelude::*;

@@ -99,10 +99,7 @@ impl<'v> StateOverlay<'v> {
     }
 
     /// Returns true if any key that this overlay wrote has a different value in `earlier`.
-    pub(crate) fn differs_from(
-        &self,
-        earlier: &StateOverlay<'_>,
-    ) -> Result<bool, StateError> {
+    pub(crate) fn differs_from(&self, earlier: &StateOverlay<'_>) -> Result<bool, StateError> {
         for (key, value) in &self.changes {
             if earlier.get(key)? != *value {
                 return Ok(true);

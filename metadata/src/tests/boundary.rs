@@ -3,8 +3,8 @@
 use super::access::user;
 use super::joining::{enrolment, invite, issuer};
 use super::*;
-use dfs_core::limit::*;
 use crate::record::Counters;
+use dfs_core::limit::*;
 use dfs_core::model::{InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, RevokeIssuers};
 use dfs_core::placement::location::Location;
 use dfs_core::settings::{CLUSTER_SETTINGS, InvalidSettings, SettingChange};
@@ -187,9 +187,9 @@ fn a_revoked_key_does_not_join_and_a_taken_host_name_gets_a_number() {
 fn a_rotation_after_a_recovery_revokes_the_issuers_of_earlier_histories() {
     let mut machine = Machine::with_nodes(0);
     let history = History::default().next([], START, 7);
-    machine.state.write(
-        crate::recovery::begin_history(&machine.state, history, SECRET, START, 0).unwrap(),
-    );
+    machine
+        .state
+        .write(crate::recovery::begin_history(&machine.state, history, SECRET, START, 0).unwrap());
     machine.now = counters(&machine.state).unwrap().time.0;
 
     machine.once(issuer(1)).unwrap();

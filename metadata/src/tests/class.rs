@@ -1,14 +1,15 @@
 //! Classes of disks: their inheritance, their change in pages, and the count of misplaced bytes.
 
 use super::*;
-use dfs_core::limit::CLASS_ROWS_MAX;
 use crate::replica::census::find_census_error;
+use dfs_core::limit::CLASS_ROWS_MAX;
 use dfs_core::model::{AppliedClass, ApplyClass, SetClass};
 use dfs_core::placement::class::{ClassPreference, DiskClass};
 
 /// Registers a storage node with a disk of `class`.
 pub fn join_with(machine: &mut Machine, node: u64, host: &str, class: DiskClass) {
-    let location = dfs_core::placement::location::Location { host: host.into(), ..Default::default() };
+    let location =
+        dfs_core::placement::location::Location { host: host.into(), ..Default::default() };
     let command = RegisterNode {
         node: NodeId(node),
         boot: BootId(machine.log.len() as u128 + 1000),

@@ -11,14 +11,14 @@ use super::domains::{join_at, on_hosts};
 use super::group_index::{known_nodes, scan};
 use super::receipts::record;
 use super::*;
-use dfs_core::model::{AdvanceCoding, CodingStep};
-use dfs_core::placement::erasure::{CodingObstacle, CodingStage, GroupShape, Margin};
-use dfs_core::placement::location::Location;
-use dfs_core::placement::survival::{Exposure, Tolerance};
 use crate::repair::{
     Balancer, ChunkFacts, ClusterView, CodingProgress, Converter, GroupFacts, KnownNodes,
     OrderLeases, ScanRange, assess, needs_six_hosts, plan,
 };
+use dfs_core::model::{AdvanceCoding, CodingStep};
+use dfs_core::placement::erasure::{CodingObstacle, CodingStage, GroupShape, Margin};
+use dfs_core::placement::location::Location;
+use dfs_core::placement::survival::{Exposure, Tolerance};
 use dfs_core::wire::membership::{
     CheckInventory, CheckedInventory, CopyOrder, CopyReason, InventoryRecord, OrderMark,
     OrderOutcome, OrderTask, Receipt,

@@ -513,8 +513,8 @@ fn users_cannot_fill_the_revocation_list() {
 
 #[test]
 fn one_user_cannot_leave_the_withdrawals_of_others_unrecorded() {
-    use dfs_core::limit::{RESERVED_REVOCATIONS_MAX, USER_REVOCATIONS_MAX};
     use crate::state::RESERVED_REVOCATIONS;
+    use dfs_core::limit::{RESERVED_REVOCATIONS_MAX, USER_REVOCATIONS_MAX};
 
     let mut machine = Machine::checked();
     for name in ["alice", "mallory"] {

@@ -9,15 +9,15 @@ mod revocation;
 use super::access::user;
 use super::recovery::recover;
 use super::*;
+use crate::Invalidation;
+use DelegationMode::{NewFiles, WriteBack};
+use DelegationStep::{Keep, Return};
 use dfs_core::limit::{
     DELEGATED_DIRECTORIES_MAX, DELEGATION_FREE_BYTES_MIN, DELEGATION_FREE_FILES_MIN,
     DELEGATIONS_MAX, USER_DELEGATIONS_MAX,
 };
-use crate::Invalidation;
 use dfs_core::model::Change;
 use dfs_core::types::id::{DelegationId, HolderId, MountId};
-use DelegationMode::{NewFiles, WriteBack};
-use DelegationStep::{Keep, Return};
 
 type CheckedChange = Change<CheckedUpload>;
 

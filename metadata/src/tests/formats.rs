@@ -2,17 +2,18 @@
 //!
 //! See `support/formats/README.md`.
 
-use dfs_core::format::encoding::encode;
-use dfs_core::format::{FormatLevel, at_level};
-use dfs_core::limit::{BLOCK_BYTES, CHUNKS_PER_GROUP, RANGE_BYTES};
+use super::layers::core_root;
 use crate::record::{NodeCopies, Resource, SecretRecord};
+use crate::repair::RecordedNeed;
 use crate::state::tables;
 use crate::table::{Key, Queue, Record, Table};
 use crate::{Caller, Command, Entry, Outcome};
+use dfs_core::format::encoding::encode;
+use dfs_core::format::{FormatLevel, at_level};
+use dfs_core::limit::{BLOCK_BYTES, CHUNKS_PER_GROUP, RANGE_BYTES};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::{Permission, StoreKey, TokenSecret};
 use dfs_core::placement::location::Location;
-use crate::repair::RecordedNeed;
 use dfs_core::settings::{CLUSTER_SETTINGS, ClusterSettings};
 use dfs_core::types::checksum::{ChunkSums, Digest};
 use dfs_core::types::id::{GroupId, InodeId, NodeId};
@@ -26,7 +27,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::any::type_name;
 use std::collections::BTreeSet;
-use std::path::Path;
 
 /// Builds a catalog by running `add` with the encodings of the format level `level`.
 fn catalog_at(level: FormatLevel, add: impl FnOnce(&mut Catalog)) -> Catalog {
@@ -60,7 +60,7 @@ fn encodings_are_as_recorded() {
     }
 
     catalog.check("core");
-    catalog.require_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/wire"), &[]);
+    catalog.require_types(&core_root().join("wire"), &[]);
 }
 
 /// Checks that `T` has no field newer than the format `level`, since encoding would drop it.
@@ -275,7 +275,7 @@ fn add_messages(catalog: &mut Catalog) {
     macro_rules! calls {
         ($($request:ty,)+) => { [$(add_call::<$request>(catalog)),+] };
     }
-    let added_calls = include!("../../../tests/fuzz/calls.rs");
+    let added_calls = include!("../../tests/fuzz/calls.rs");
     for table in [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE, BACKUPS] {
         for row in table.rows {
             assert!(

@@ -2,10 +2,10 @@
 
 use super::receipts::{copied_receipt, record, verified_receipt};
 use super::*;
-use dfs_core::limit::REPAIR_PAGE_MAX;
 use crate::repair::{
     GroupScan, KnownNodes, NodeFacts, RecordedNeed, ScanRange, ScanSchedule, assess,
 };
+use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::types::id::GroupId;
 use dfs_core::wire::membership::{OrderOutcome, Receipt};
 use std::time::Duration;

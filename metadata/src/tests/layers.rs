@@ -5,11 +5,21 @@ use std::path::{Path, PathBuf};
 
 /// Returns the layers that the header of `meta.rs` lists, lowest first.
 fn layers() -> Vec<&'static str> {
-    let (_, rest) = include_str!("../../meta.rs").split_once("from those before it:").unwrap();
+    let (_, rest) = include_str!("../lib.rs").split_once("from those before it:").unwrap();
     let (sentence, _) = rest.split_once('.').unwrap();
 
     // The names are between backticks.
     sentence.split('`').skip(1).step_by(2).collect()
+}
+
+/// Returns the folder with this crate's source.
+pub fn own_root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
+}
+
+/// Returns the folder with the source of `dfs-core`.
+pub fn core_root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/src")
 }
 
 /// Returns the source files below a folder, without tests.
@@ -40,7 +50,7 @@ fn imports(source: &str, depth: usize) -> Vec<String> {
 
 #[test]
 fn each_folder_imports_only_from_those_before_it() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/meta");
+    let root = own_root();
     let layers = layers();
     let files = sources(&root);
     assert!(files.len() > layers.len());

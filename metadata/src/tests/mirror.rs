@@ -12,14 +12,14 @@ use super::access::user;
 use super::quota::{assert_over_quota, bytes};
 use super::recovery::recover;
 use super::*;
-use dfs_core::limit::MIRROR_SNAPSHOTS_MAX;
-use dfs_core::model::IfNotEmpty;
-use dfs_core::types::id::{SessionId, SnapshotId};
 use MirrorChange::{Allow, Confirm, Demote, Pause, Promote, Remove, Resume};
 use MirrorRefusal::{
     Diverged, IsCheckpoint, NeedsForce, NestedRoot, NotEmpty, NotTarget, OtherUser, Paused,
     ReadOnly, RoundOpen, Superseded, TooManySnapshots, Unconfirmed,
 };
+use dfs_core::limit::MIRROR_SNAPSHOTS_MAX;
+use dfs_core::model::IfNotEmpty;
+use dfs_core::types::id::{SessionId, SnapshotId};
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 /// The user that all mirrors run as.

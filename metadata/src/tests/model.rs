@@ -14,8 +14,8 @@ pub use blob::path_of;
 pub use content::Content;
 
 use super::*;
-use dfs_core::limit::REQUEST_KEPT_MS;
 use blob::Upload;
+use dfs_core::limit::REQUEST_KEPT_MS;
 use file::{Change, Version};
 use std::mem::{Discriminant, discriminant};
 use trash::Item;

@@ -7,10 +7,10 @@ pub use coherence::check_last_entries;
 use super::access::user;
 use super::recovery::recover;
 use super::*;
+use crate::{AppliedChange, CandidateMode, Invalidation, LeasePath, ReadSet};
 use dfs_core::format::encoding;
 use dfs_core::lease::read_lease::LeaseCache;
 use dfs_core::limit::{LEASE_FACTS_BYTES_MAX, LISTED_AHEAD_MAX, REQUEST_KEPT_MS};
-use crate::{AppliedChange, CandidateMode, Invalidation, LeasePath, ReadSet};
 use dfs_core::model::{ChangeUser, IfNotEmpty};
 use dfs_core::types::id::HolderId;
 use dfs_core::types::name::NameBytes;
@@ -269,11 +269,8 @@ where
     let walk = listing(InodeId::ROOT, Some(InodeId::ROOT));
     let candidates = read(&machine.state, ADMIN, &walk).unwrap().candidates;
     let ticket = cache.begin_read(now).unwrap();
-    cache.finish_read(
-        ticket,
-        &walk,
-        Vec::from_iter(candidates.into_iter().map(|candidate| candidate.facts)).into(),
-    );
+    let facts = candidates.into_iter().map(|candidate| candidate.facts).collect();
+    cache.finish_read(ticket, &walk, LeaseGrants { facts, names: Vec::new() });
 
     let items = cache.begin_change(RequestId(1), targets, now).unwrap().intent.items;
     for invalidation in machine.lease_effect(|machine| machine.once(request).unwrap()).invalidations

@@ -3,9 +3,9 @@
 use super::super::record::Counters;
 use super::group_index::scan;
 use super::*;
+use crate::repair::{BadCopy, RecordedNeed, ScanRange};
 use dfs_core::limit::{COMMAND_BYTES_MAX, RECEIPTS_KEPT_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use dfs_core::model::{CopyChange, ReceiptRecord};
-use crate::repair::{BadCopy, RecordedNeed, ScanRange};
 use dfs_core::wire::membership::{CopyOrder, CopyReason, OrderMark, OrderOutcome, Receipt};
 
 /// Returns the receipt for copying a chunk with content 0 to the node `target`.

@@ -147,8 +147,10 @@ fn a_repeated_move_is_executed_once() {
 
     // A different request cannot reuse the request id.
     assert_eq!(machine.delete(1, "a"), Err(Refusal::Malformed));
-    let change =
-        dfs_core::settings::SettingChange { key: dfs_core::settings::SettingKey::Replication, value: 2 };
+    let change = dfs_core::settings::SettingChange {
+        key: dfs_core::settings::SettingKey::Replication,
+        value: 2,
+    };
     let request = request_key(1, 0).of(ChangeSettings { changes: vec![change] });
     assert_eq!(machine.apply(request), Err(Refusal::Malformed));
 

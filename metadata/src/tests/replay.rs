@@ -10,9 +10,9 @@ mod recording;
 pub use recording::Recording;
 
 use super::Memory;
+use crate::{AppliedEntry, Changes, Entry, apply, extend_digest};
 use dfs_core::format::FormatLevel;
 use dfs_core::format::encoding::{decode, decode_at, encode_at};
-use crate::{AppliedEntry, Changes, Entry, apply, extend_digest};
 use serde::{Deserialize, Serialize};
 
 /// The name of the file that contains a release's recorded logs.

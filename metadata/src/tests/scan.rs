@@ -1,9 +1,9 @@
 //! The stored positions of the leader's scans.
 
 use super::edit::with_100_byte_file_a;
+use crate::repair::scan::ScanRecord;
 use crate::{RecordScan, stored_scan};
 use dfs_core::model::ScanKind;
-use crate::repair::scan::ScanRecord;
 
 #[test]
 fn each_scan_keeps_its_own_latest_position() {

@@ -3,10 +3,10 @@
 use super::edit::with_100_byte_file_a;
 use super::recovery::recover;
 use super::*;
-use dfs_core::limit::{FILE_LOCKS_MAX, PURGE_DELAY_MS, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS};
 use crate::session::cached;
-use dfs_core::types::id::{HolderId, SessionId};
 use LockMode::{Exclusive, Shared};
+use dfs_core::limit::{FILE_LOCKS_MAX, PURGE_DELAY_MS, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS};
+use dfs_core::types::id::{HolderId, SessionId};
 use std::ops::Range;
 
 fn open(machine: &mut Machine) -> SessionId {

@@ -244,7 +244,8 @@ fn a_client_brings_back_what_the_leader_has_signed() {
         vec![],
     );
     let addresses = (1..=3).map(address).collect();
-    let domains = [1, 1, 2].map(|host| dfs_core::placement::location::Domains([0, 0, host])).to_vec();
+    let domains =
+        [1, 1, 2].map(|host| dfs_core::placement::location::Domains([0, 0, host])).to_vec();
     let placement = GroupPlacement {
         blob,
         group,

@@ -7,12 +7,12 @@ mod undo;
 use super::access::user;
 use super::recovery::recover;
 use super::*;
-use dfs_core::limit::{ABSENT_NAMES_PER_PAGE_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOTS_MAX};
 use crate::inode::past_view::{PastView, Snapshot};
-use dfs_core::model::{IfNotEmpty, ScheduleChange};
 use crate::repair::FileStatus;
-use dfs_core::types::name::NameBytes;
 use SnapshotRefusal::*;
+use dfs_core::limit::{ABSENT_NAMES_PER_PAGE_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOTS_MAX};
+use dfs_core::model::{IfNotEmpty, ScheduleChange};
+use dfs_core::types::name::NameBytes;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 

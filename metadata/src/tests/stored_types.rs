@@ -1,9 +1,8 @@
 //! Checks that no logged or stored type contains a type from `wire`, at any depth.
 
-use super::layers::sources;
+use super::layers::{core_root, own_root, sources};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
 
 const COMMANDS: &str = include_str!("../log/command.rs");
 const TABLES: &str = include_str!("../state/tables.rs");
@@ -65,11 +64,11 @@ fn declarations(source: &str) -> Vec<(&str, Vec<TypeUse>)> {
 
 /// Returns these types and all types nested in them, without descending into types from `wire`.
 fn with_parts(mut pending: Vec<TypeUse>) -> BTreeSet<TypeUse> {
-    // Index the crate's type declarations.
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    // Index the type declarations of both crates.
+    let root = core_root();
     let mut wire_types = BTreeSet::new();
     let mut parts_by_type = BTreeMap::<String, Vec<TypeUse>>::new();
-    for file in sources(&root) {
+    for file in [sources(&root), sources(&own_root())].concat() {
         // Join the type aliases that rustfmt has broken after the equals sign.
         let source = fs::read_to_string(&file).unwrap().replace(" =\n", " =");
         for (name, parts) in declarations(&source) {

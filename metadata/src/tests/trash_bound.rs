@@ -2,8 +2,8 @@
 
 use super::quota::{assert_over_quota, bytes, files};
 use super::*;
-use dfs_core::limit::{DISPLACED_BYTES_ALLOWED, DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 use crate::SpaceReports;
+use dfs_core::limit::{DISPLACED_BYTES_ALLOWED, DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 use dfs_core::model::{LimitChange, QuotaChange, SetQuota};
 
 /// Stores a file and deletes it, which puts it into the trash.

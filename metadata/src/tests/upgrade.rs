@@ -1,10 +1,10 @@
 //! Commands, records and settings follow the cluster's format level.
 
 use super::*;
-use dfs_core::format::build::Build;
-use dfs_core::format::{Added, FormatLevel, LevelRange};
 use crate::cluster::request;
 use crate::state::{CLUSTER, USERS};
+use dfs_core::format::build::Build;
+use dfs_core::format::{Added, FormatLevel, LevelRange};
 use dfs_core::model::{
     AddUser, ChangeSettings, NodeMode, RaiseLevel, SetBucketLimit, SetNodeMode, SetNote,
 };

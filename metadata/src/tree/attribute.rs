@@ -7,7 +7,9 @@ use crate::record::InodeBody;
 use crate::state::Transaction;
 use crate::table::{MetadataError, StateReader};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::{FileInfo, FileTarget, Governance, ListEntry, SetAttributes, describes_bytes};
+use dfs_core::model::{
+    FileInfo, FileTarget, Governance, ListEntry, SetAttributes, describes_bytes,
+};
 use dfs_core::types::id::Revision;
 
 /// Returns the file or directory that a request names, if there is one.

@@ -7,17 +7,15 @@
 //! oldest one may move it to SSDs, so that a reader's copy cannot hold the original back.
 
 use super::path::{self, NameLookup};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{CLASS_FILES_MAX, CLASS_ROWS_MAX, REPLICATED_GROUPS_MAX};
 use crate::cluster::query;
 use crate::inode::inodes;
 use crate::inode::requester::Requester;
 use crate::inode::sharing::Management;
-use crate::record::{
-    BlobRecord, Counters, EntryTarget, InodeBody, InodeRecord, VersionLayout,
-};
+use crate::record::{BlobRecord, Counters, EntryTarget, InodeBody, InodeRecord, VersionLayout};
 use crate::state::{BLOBS, SHARES, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{CLASS_FILES_MAX, CLASS_ROWS_MAX, REPLICATED_GROUPS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     AppliedClass, ApplyClass, CommitTarget, FilePath, FileTarget, SetClass, UploadTarget,

@@ -1,9 +1,6 @@
 //! Lists and purges trash items by name.
 
 use super::path;
-use dfs_core::limit::{
-    FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_DELAY_MS, PURGE_PASSED_MAX,
-};
 use crate::cluster::{event, query};
 use crate::inode::excess_trash::{self, TrashStep};
 use crate::inode::requester::Requester;
@@ -13,10 +10,11 @@ use crate::record::{
     InodePlace, InodeRecord, MarkedDirectories, OldVersion, Retention, TrashItem, TrashKey,
     TrashOrigin, TrashRecord, VersionId, VersionRecord,
 };
-use crate::state::{
-    EXCESS_TRASH, INODES, OLD_VERSIONS, PURGE_EVENTS, REMOVED, TRASH, Transaction,
-};
+use crate::state::{EXCESS_TRASH, INODES, OLD_VERSIONS, PURGE_EVENTS, REMOVED, TRASH, Transaction};
 use crate::table::{MetadataError, PageBudget, ReadScope, RowScan, StateError, StateReader};
+use dfs_core::limit::{
+    FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_DELAY_MS, PURGE_PASSED_MAX,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{Decision, Event, EventPlace, ListEntry, Purge, Purged, Right};
 use dfs_core::types::id::{CommitNumber, InodeId};

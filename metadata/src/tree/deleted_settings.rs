@@ -3,12 +3,12 @@
 //! The records outlast a promotion, and end with the last snapshot of the mirrored directory.
 
 use super::kept_root;
-use dfs_core::limit::DELETED_SETTINGS_MAX;
 use crate::inode::past_file::{PastFile, prefix_of};
 use crate::inode::past_view::Snapshot;
 use crate::inode::{account, fence, grants, past};
 use crate::state::{BUCKETS, DELETED_SETTINGS, QUOTAS, Transaction, USERS};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::DELETED_SETTINGS_MAX;
 use dfs_core::model::{DeletedSettings, Principal, Quota, Versioning};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::NameBytes;

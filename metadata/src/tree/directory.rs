@@ -2,7 +2,7 @@
 
 use super::path::NameLookup;
 use super::{entries, kept_root, path, removal};
-use crate::inode::facts::{self, NewAttributes, Origin};
+use crate::inode::facts;
 use crate::inode::inodes::WhenEmpty;
 use crate::inode::{description, fence, inodes, mark, reservation};
 use crate::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord};
@@ -10,7 +10,8 @@ use crate::state::{CLAIMS, Transaction};
 use crate::table::{MetadataError, StateReader};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
-    AttributeChange, DirectoryInfo, FileAttributes, MakeDirectory, RemovalReason, RemoveDirectory,
+    AttributeChange, DirectoryInfo, FileAttributes, InodeOrigin, MakeDirectory, NewAttributes,
+    RemovalReason, RemoveDirectory,
 };
 use dfs_core::types::id::InodeId;
 
@@ -39,13 +40,9 @@ pub fn make(
             );
             // Inherit the attributes that the request leaves unset. `None` means that no inode is
             // replaced.
-            let facts = NewAttributes::stated(empty.attributes).complete(
-                tx,
-                Origin::Directory,
-                parent,
-                None,
-            )?;
-            (id, facts.of(empty))
+            let stated = NewAttributes::stated(empty.attributes);
+            let complete = facts::complete(stated, tx, InodeOrigin::Directory, parent, None)?;
+            (id, facts::assign(complete, empty))
         }
         NameLookup::Found(_, EntryTarget::Directory(id)) if !is_exclusive => {
             let (mut record, state) = inodes::referred_directory(&tx.state, id)?;

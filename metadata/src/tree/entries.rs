@@ -5,15 +5,15 @@
 //! whether a move could make one too long or too deep.
 
 use super::{former_name, path, policy};
-use dfs_core::limit::{DEPTH_MAX, NAME_BYTES_MAX};
-use crate::inode::facts::{NewAttributes, Origin};
+use crate::inode::facts;
 use crate::inode::inodes::WhenEmpty;
 use crate::inode::{inodes, past};
 use crate::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord, Link};
 use crate::state::{INODES, Transaction};
 use crate::table::{MetadataError, StateError};
+use dfs_core::limit::{DEPTH_MAX, NAME_BYTES_MAX};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::{FilePath, Parents};
+use dfs_core::model::{FilePath, InodeOrigin, NewAttributes, Parents};
 use dfs_core::types::id::InodeId;
 
 /// Adds a directory entry for `target`, and returns its link.
@@ -89,10 +89,11 @@ fn create_parent(
 
     // The directory inherits its attributes, and is removed again with its last entry.
     let now = tx.request.time;
-    let facts =
-        NewAttributes::stated(now.into()).complete(tx, Origin::Directory, link.directory, None)?;
+    let stated = NewAttributes::stated(now.into());
+    let complete = facts::complete(stated, tx, InodeOrigin::Directory, link.directory, None)?;
     let place = InodePlace::Linked { first: link, count: 1 };
-    let record = facts.of(inodes::new_directory(place, now.into(), now, WhenEmpty::Remove));
+    let record =
+        facts::assign(complete, inodes::new_directory(place, now.into(), now, WhenEmpty::Remove));
     inodes::put(tx, id, &InodeRecord { body: InodeBody::Directory(state), ..record })?;
 
     Ok(id)

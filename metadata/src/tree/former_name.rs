@@ -7,10 +7,10 @@
 //! Names without an owner are kept forever. That is safe because only users with `write` on the
 //! root can add them.
 
-use dfs_core::limit::FORMER_BUCKETS_PER_OWNER_MAX;
 use crate::record::{FormerName, Link};
 use crate::state::{FORMER_BUCKET_COUNTS, FORMER_BUCKETS, FORMER_NAMES, Transaction};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::FORMER_BUCKETS_PER_OWNER_MAX;
 use dfs_core::model::{BucketInfo, BucketName, HOMES};
 use dfs_core::types::id::InodeId;
 

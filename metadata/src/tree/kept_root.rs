@@ -5,13 +5,13 @@
 //! above it. That crosses no root's boundary.
 
 use super::{deleted_settings, directory, entries, path, policy};
-use dfs_core::limit::COMPONENT_BYTES_MAX;
 use crate::inode::past_file::prefix_of;
 use crate::inode::past_view::{PastView, Snapshot};
 use crate::inode::{fence, inodes, past};
 use crate::record::{EntryTarget, InodeBody, InodePlace, Link};
 use crate::state::Transaction;
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::limit::COMPONENT_BYTES_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     FileAttributes, FilePath, KEPT_ROOTS_ATTRIBUTE, KEPT_ROOTS_DIRECTORY, MakeDirectory, Parents,

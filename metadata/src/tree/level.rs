@@ -1,8 +1,8 @@
 //! Lists one level of the directory tree. The files below a listed directory are not read.
 
 use super::{listing, path};
-use dfs_core::limit::NAME_BYTES_MAX;
 use crate::table::{MetadataError, PageBudget, StateReader};
+use dfs_core::limit::NAME_BYTES_MAX;
 use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{EntryPage, ListLevel};
 use std::ops::Bound;

@@ -2,12 +2,12 @@
 
 use super::path::NameLookup;
 use super::{deleted, entries, path, removal, versioning};
-use dfs_core::limit::LINKS_MAX;
 use crate::inode::trash::RemovalGrace;
 use crate::inode::{bucket, description, fence, hold, inodes, mark, past, trash, usage};
 use crate::record::{DirectoryState, EntryTarget, InodeBody, InodePlace};
 use crate::state::Transaction;
 use crate::table::MetadataError;
+use dfs_core::limit::LINKS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{ListEntry, MakeLink, Parents, RemovalReason};
 use dfs_core::types::id::InodeId;

@@ -4,11 +4,11 @@
 //! rest of the batch. Later it continues after this directory with a new batch.
 
 use super::path;
-use dfs_core::limit::NAME_BYTES_MAX;
 use crate::inode::{description, inodes};
 use crate::record::EntryTarget;
 use crate::state::{ENTRIES, INODES};
 use crate::table::{PageBudget, RowScan, StateError, StateReader};
+use dfs_core::limit::NAME_BYTES_MAX;
 use dfs_core::model::{DirectoryInfo, ListEntry};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::{FileName, NameBytes};

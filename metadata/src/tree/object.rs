@@ -3,9 +3,7 @@
 use super::path::{self, NameLookup};
 use super::versioning::{self, VersionRow};
 use crate::inode::{inodes, unfinished};
-use crate::record::{
-    InodeRecord, KeptItem, KeptVersion, NameTime, ObjectRecord, VersionRecord,
-};
+use crate::record::{InodeRecord, KeptItem, KeptVersion, NameTime, ObjectRecord, VersionRecord};
 use crate::state::INODES;
 use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::model::refusal::Refusal;

@@ -1,10 +1,10 @@
 //! Follows paths through the tree of directories.
 
-use dfs_core::limit::DEPTH_MAX;
 use crate::inode::{description, inodes, past};
 use crate::record::{DirectoryState, EntryTarget, InodeRecord, Link};
 use crate::state::{ENTRIES, INODES};
 use crate::table::{MetadataError, RowScan, StateError, StateReader};
+use dfs_core::limit::DEPTH_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{EntryKind, FilePath, FileTarget, SNAPSHOTS_DIRECTORY, SnapshotRefusal};
 use dfs_core::types::id::InodeId;

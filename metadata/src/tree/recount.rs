@@ -4,11 +4,11 @@
 //! That rule involves only one directory's entries, so the check works while other directories
 //! change.
 
-use dfs_core::limit::RECOUNTED_ENTRIES_MAX;
 use crate::inode::{inodes, usage};
 use crate::record::{EntryTarget, TreeUsage};
 use crate::state::{ENTRIES, USAGE};
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::RECOUNTED_ENTRIES_MAX;
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::FileTime;

@@ -4,13 +4,13 @@
 //! with versioning, the file becomes an older version instead, whichever request removes its name.
 
 use super::{deleted_settings, entries, path, policy, versioning};
-use dfs_core::limit::DELETED_FILES_MAX;
 use crate::inode::{bucket, description, inodes, mark, trash, usage};
 use crate::record::{
     EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashRecord,
 };
 use crate::state::{INODES, LINKS, QuotaAllowance, Transaction};
 use crate::table::{MetadataError, StateReader};
+use dfs_core::limit::DELETED_FILES_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BucketRefusal, DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason,

@@ -3,8 +3,6 @@
 //! A blob that several files share gets the highest factor among them.
 
 use super::path;
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{REPLICATED_GROUPS_MAX, REPLICATION_MAX};
 use crate::blob::uses;
 use crate::cluster::query;
 use crate::inode::reference::ReferenceRecord;
@@ -13,6 +11,8 @@ use crate::inode::{description, inodes, need, retention};
 use crate::record::{InodeBody, InodeRecord, VersionLayout, VersionRecord};
 use crate::state::{BLOBS, SHARES, Transaction};
 use crate::table::{MetadataError, StateReader};
+use dfs_core::format::FormatLevel;
+use dfs_core::limit::{REPLICATED_GROUPS_MAX, REPLICATION_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     ChangedReplication, EventPlace, FileTarget, Governance, Replication, Right, SetReplication,

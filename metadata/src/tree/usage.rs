@@ -3,15 +3,13 @@
 //! Only the search for wasteful files reads below a directory.
 
 use super::{path, replication};
-use dfs_core::limit::LIST_PAGE_MAX;
 use crate::inode::quota::ApplyingQuota;
 use crate::inode::usage::{self, QuotaUsage};
 use crate::inode::{account, description, inodes, mark, quota};
-use crate::record::{
-    Amount, Charges, EntryTarget, InodeRecord, MarkedDirectories, saturated,
-};
+use crate::record::{Amount, Charges, EntryTarget, InodeRecord, MarkedDirectories, saturated};
 use crate::state::{ACCOUNTS, ENTRIES, QUOTAS, SUBDIRECTORIES};
 use crate::table::{MetadataError, PageBudget, ReadScope, StateError, StateReader};
+use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::model::EventPlace;
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::NameBytes;

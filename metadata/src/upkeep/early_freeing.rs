@@ -3,7 +3,6 @@
 //! The leader chooses the oldest items that make enough space, and a log entry purges them. Items
 //! whose bytes would stay on the disks, or are only on disks with enough space, remain in the trash.
 
-use dfs_core::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use crate::cluster::{event, query};
 use crate::inode::excess_trash;
 use crate::inode::trash::{self, RemovalGrace};
@@ -11,6 +10,7 @@ use crate::record::{Retention, TrashKey, VersionLayout};
 use crate::state::{GROUPS, RECLAIMABLE, SHARES, TRASH, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
 use crate::tree::deleted;
+use dfs_core::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use dfs_core::model::{Decision, Event, Purged};
 use dfs_core::placement::space_need::SpaceNeed;
 use dfs_core::types::id::{BlobNumber, GroupIndex};

@@ -5,26 +5,26 @@
 //! are measured in cluster time. Dates are compared with the time that most metadata nodes have
 //! reached.
 
-use dfs_core::limit::{
-    COMMAND_BYTES_MAX, DAY_MS, LIFECYCLE_PAGE_MAX, LIFECYCLE_PAUSE_MAX_MS, LIFECYCLE_PAUSE_MS,
-    MULTIPART_IDLE_DAYS,
-};
 use crate::commit::multipart;
 use crate::inode::{bucket, fence, inodes, mark, retention};
 use crate::object::deletion;
 use crate::object::deletion::CurrentFile;
 use crate::object::listing::VersionWalk;
 use crate::record::MultipartRecord;
+use crate::repair::scan::ScanPace;
 use crate::state::{BUCKET_SETTINGS, BUCKETS, MULTIPARTS, QuotaAllowance, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
 use crate::tree::object::{self, FoundObject};
 use crate::tree::{path, versioning};
+use dfs_core::limit::{
+    COMMAND_BYTES_MAX, DAY_MS, LIFECYCLE_PAGE_MAX, LIFECYCLE_PAUSE_MAX_MS, LIFECYCLE_PAUSE_MS,
+    MULTIPART_IDLE_DAYS,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     Governance, LifecycleRule, Multipart, MultipartId, ObjectExpiry, ObjectFilter, ObjectKey,
     ObjectVersion,
 };
-use crate::repair::scan::ScanPace;
 use dfs_core::types::id::{CommitNumber, InodeId};
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::{ClusterTime, WallTime, whole_milliseconds};

@@ -25,10 +25,6 @@
 //! been committed after the backup.
 
 use super::early_freeing;
-use dfs_core::limit::{
-    FREED_EXTENTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX, UPLOAD_EXPIRY_MIN_MS,
-    UPLOADS_CHECKED_AT_ONCE,
-};
 use crate::blob::freed;
 use crate::cluster::query;
 use crate::commit::upload::UploadRecords;
@@ -42,6 +38,10 @@ use crate::snapshot::deletion;
 use crate::state::{INODES, OLD_VERSIONS, QuotaAllowance, Transaction, UPLOADS};
 use crate::table::{MetadataError, StateError, StateReader};
 use crate::tree::deleted;
+use dfs_core::limit::{
+    FREED_EXTENTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX, UPLOAD_EXPIRY_MIN_MS,
+    UPLOADS_CHECKED_AT_ONCE,
+};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::UploadNonce;
 use dfs_core::types::time::ClusterTime;

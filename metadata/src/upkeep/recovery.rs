@@ -7,7 +7,6 @@
 //! Chunks that the restored state does not know are kept until an operator discards them
 //! ([`DiscardChunks`]).
 
-use dfs_core::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use crate::blob::freed;
 use crate::cluster::event::RecordEvents;
 use crate::cluster::{admission, event, host, lease_holder, query, returned_lists, unlisted};
@@ -23,6 +22,7 @@ use crate::state::{
     ABANDONED, BLOBS, CLUSTER, FREED, NODES, SEALED_SECRET, SECRETS, Transaction, UPLOADS,
 };
 use crate::table::{Changes, MetadataError, StateError, StateReader};
+use dfs_core::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use dfs_core::model::encryption::{EncryptionKey, SealedForRoot};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::TokenSecret;
@@ -181,7 +181,7 @@ pub fn loses_key_secret(
     new_secret: Option<KeySecret>,
 ) -> Result<bool, StateError> {
     let secret = new_secret.unwrap_or(SecretRecord::read(view)?.keys);
-    Ok(secret.matches(view)?.contains(&false))
+    Ok(crate::cluster::access_key::made_with(secret, view)?.contains(&false))
 }
 
 /// Returns the changes that set the secret of the access keys. Call this after [`begin_history`].

@@ -1,9 +1,9 @@
 //! Stores the positions of the leader's [paced scans](crate::repair::scan), for the next leader.
 
+use crate::repair::scan::ScanRecord;
 use crate::state::{SCANS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::model::ScanKind;
-use crate::repair::scan::ScanRecord;
 use serde::{Deserialize, Serialize};
 
 /// Replaces the stored record of one scan.

@@ -1,7 +1,7 @@
 //! Checks that the tables and counters of a metadata state agree with each other.
 //!
 //! The tests of this crate and of `dfs-bench` include this folder with `#[path]`, as does the
-//! simulator. So it uses only the public items of `dfs_core`.
+//! simulator. So it uses only the public items of `dfs_metadata` and `dfs_core`.
 //!
 //! The checks work on decoded rows, and recompute each index and sum without the production code.
 //! Each returns the number of its comparisons, or describes the first violation.

@@ -22,10 +22,13 @@ impl<T> Default for Journal<T> {
 }
 
 impl<T: Clone + Ord> Journal<T> {
+    /// Returns the mark of a read that begins now.
+    #[must_use]
     pub fn mark(&self) -> JournalMark {
         JournalMark(self.end)
     }
 
+    /// Adds an invalidation, and forgets the oldest if the journal is full.
     pub fn push(&mut self, record: T) {
         if self.records.len() == LEASE_JOURNAL_MAX {
             self.records.pop_front();
@@ -41,6 +44,7 @@ impl<T: Clone + Ord> Journal<T> {
     }
 
     /// Returns the records since `mark`, or `None` if some of them are forgotten.
+    #[must_use]
     pub fn since(&self, mark: JournalMark) -> Option<BTreeSet<T>> {
         let count = usize::try_from(self.end.checked_sub(mark.0)?).ok()?;
         let first = self.records.len().checked_sub(count)?;

@@ -1,4 +1,4 @@
-//! Tests what follows from the classes of chunks. `meta::tests::census` tests how they are counted.
+//! Tests what follows from the classes of chunks. `dfs-metadata` tests how they are counted.
 
 use super::*;
 use crate::placement::location::can_improve;

@@ -3,19 +3,17 @@
 //! It scans the tables of grants, quotas, buckets and users, so its cost does not depend on the
 //! number of files.
 
-use dfs_core::limit::{
-    LIST_PAGE_BYTES_MAX, LIST_PAGE_MAX, SETUP_ENTRY_OVERHEAD_BYTES, SETUP_PAGE_BYTES_MAX,
-};
 use crate::access::{bucket_setting, user};
 use crate::cluster::{access_key, revocation};
 use crate::inode::past_file::PastFile;
 use crate::inode::past_view::{PastView, Snapshot};
 use crate::inode::{grants, inodes, mark};
 use crate::record::{DirectoryGrants, SettingsRecord};
-use crate::state::{
-    BUCKET_SETTINGS, BUCKETS, GRANTS, HOLDERS, QUOTAS, SETUPS, USED_KEYS, USERS,
-};
+use crate::state::{BUCKET_SETTINGS, BUCKETS, GRANTS, HOLDERS, QUOTAS, SETUPS, USED_KEYS, USERS};
 use crate::table::{Key, Record, StateError, StateReader, Table};
+use dfs_core::limit::{
+    LIST_PAGE_BYTES_MAX, LIST_PAGE_MAX, SETUP_ENTRY_OVERHEAD_BYTES, SETUP_PAGE_BYTES_MAX,
+};
 use dfs_core::model::{
     ADMINISTRATORS, BucketChange, BucketInfo, BucketPolicy, OBSERVERS, PolicyGrant, Principal,
     Revoked, Rights, SNAPSHOTTERS, SetupEntry, SetupItem, Versioning,

@@ -1,6 +1,6 @@
 //! The leader's record of one holder: its term, its leases and its numbered recalls.
 
-use dfs_core::lease::read_lease::kind::{Lease, LeaseKind};
+use dfs_core::lease::read_lease::{Lease, LeaseKind};
 use dfs_core::limit::{
     HOLDER_INTENT_ITEMS_MAX, INTENT_ITEMS_MAX, LISTED_RECALLS_MAX, NAME_EXPIRY_MAX,
     READ_LEASE_TERM, READ_LEASE_TERM_AT_LEADER,

@@ -1,7 +1,7 @@
 //! Withholds leases where they would slow writers down: on busy inodes, and from slow holders.
 
 use super::LeaseOwner;
-use dfs_core::lease::read_lease::kind::Lease;
+use dfs_core::lease::read_lease::Lease;
 use dfs_core::limit::{
     BUSY_LEASE_TIME, DELAY_MEMORY_FACTOR, LEASE_BAN_TIME, MOUNT_DELAY_MAX, USER_DELAY_MAX,
 };

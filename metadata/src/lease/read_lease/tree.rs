@@ -4,8 +4,8 @@
 //! has the content leases below it recalled, and keeps its old place until they have ended. Name
 //! leases stay valid, and [move along](LeaseTree::relocate).
 
-use dfs_core::lease::read_lease::kind::{Lease, LeaseKind};
-use crate::LeasePath;
+use crate::read_lease::invalidation::LeasePath;
+use dfs_core::lease::read_lease::{Lease, LeaseKind};
 use dfs_core::types::id::{HolderId, InodeId};
 use std::collections::{BTreeMap, BTreeSet};
 

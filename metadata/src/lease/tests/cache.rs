@@ -21,7 +21,7 @@ fn numbered_listing(directory: InodeId, file_count: u32) -> LeaseFacts {
 
 fn receive(cache: &mut LeaseCache, query: &LeaseQuery, facts: LeaseFacts) {
     let ticket = cache.begin_read(START).unwrap();
-    cache.finish_read(ticket, query, vec![facts].into());
+    cache.finish_read(ticket, query, grants_of(vec![facts]));
 }
 
 fn receive_listing(cache: &mut LeaseCache, directory: InodeId, file_count: u32) {
@@ -75,7 +75,7 @@ fn a_file_changes_alone_until_anything_else_may_have_affected_it() {
     assert!(!is_alone_after(&|cache| recall(cache, 1, DIRECTORY)));
     assert!(!is_alone_after(&LeaseCache::end));
     assert!(!is_alone_after(&|cache| cache.abandon_change(change.clone())));
-    assert!(!is_alone_after(&|cache| cache.finish_change(change.clone(), Vec::new().into())));
+    assert!(!is_alone_after(&|cache| cache.finish_change(change.clone(), grants_of(Vec::new()))));
     assert!(!cache.is_changing_alone(file.revision(), START + READ_LEASE_TERM));
     assert!(!cache.is_changing_alone(file_info(file.inode, "f0", 1).revision(), START));
 }
@@ -213,7 +213,7 @@ fn a_batch_caches_nothing_that_its_refused_changes_may_still_affect() {
 
     let batch = cache.begin_batch(RequestId(1), items, START).unwrap();
     let facts = vec![numbered_listing(DIRECTORY, 2)];
-    cache.finish_batch(batch, facts.into(), vec![CachedItem::Inode(refused)]);
+    cache.finish_batch(batch, grants_of(facts), vec![CachedItem::Inode(refused)]);
 
     assert!(cache.find(applied, START).is_ok());
     assert!(cache.find(refused, START).is_err());
@@ -229,7 +229,7 @@ fn a_batch_that_names_all_entries_lists_its_directory() {
 
         let mut cache = new_cache(1 << 20);
         let batch = cache.begin_batch(RequestId(1), Vec::new(), START).unwrap();
-        cache.finish_batch(batch, vec![facts].into(), Vec::new());
+        cache.finish_batch(batch, grants_of(vec![facts]), Vec::new());
         cache.peek(DIRECTORY, &name("absent"), START).is_some()
     };
 

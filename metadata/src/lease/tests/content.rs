@@ -201,13 +201,13 @@ impl Run {
                 Some(Stage::Reply(purpose, facts))
             }
             Stage::Reply(Purpose::Query(ticket, query), facts) => {
-                self.cache.finish_read(ticket, &query, facts.into());
+                self.cache.finish_read(ticket, &query, grants_of(facts));
                 None
             }
             Stage::Reply(Purpose::Change(change), facts) => {
                 self.running_changes.remove(&change.intent.request)?;
                 self.cache.handle_recalls(change.header.id, &self.table.recalls(HOLDER));
-                self.cache.finish_change(change, facts.into());
+                self.cache.finish_change(change, grants_of(facts));
                 None
             }
         }

@@ -1,8 +1,8 @@
 //! Tests the pace of inventories and of scrubbing on a disk of ten million chunks.
 
 use super::*;
-use dfs_core::model::ScanKind;
 use crate::repair::scan::ScanRecord;
+use dfs_core::model::ScanKind;
 use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch};
 use dfs_core::types::time::WallTime;
 

@@ -1,11 +1,11 @@
 //! Repair gives way to the clients of a host.
 
 use super::*;
+use Throttle::{Halved, Off, Paused};
 use dfs_core::limit::{ORDER_CHUNKS_MAX, REPAIR_COPIES_PER_NODE_MAX};
 use dfs_core::placement::location::Domains;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::membership::RepairActivity;
-use Throttle::{Halved, Off, Paused};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,9 +1,9 @@
 //! Reads a data group together with its parity, and classifies its chunks.
 
-use dfs_core::limit::CHUNKS_PER_GROUP;
 use crate::record::{BlobRecord, BlobState, GroupRecord, NodeCopies};
 use crate::state::GROUPS;
 use crate::table::{StateError, StateReader};
+use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::placement::class::DiskClass;
 use dfs_core::placement::erasure::Holder;
 use dfs_core::placement::location::Domains;

@@ -2,12 +2,12 @@
 
 use super::group::{CountedGroup, counted_replication};
 use super::{CensusChanges, survey};
-use dfs_core::limit::CENSUS_PAGE_GROUPS;
 use crate::blob::group_index::FIRST;
 use crate::cluster::query;
 use crate::record::{BlobRecord, CensusRecord, NodeCopies, StoreCensus};
 use crate::state::{BLOBS, CENSUS, GROUPS, STORE_CENSUS, WEAK_GROUPS};
 use crate::table::{Changes, Key, StateError, StateOverlay, StateReader};
+use dfs_core::limit::CENSUS_PAGE_GROUPS;
 use dfs_core::placement::class::DiskClass;
 use dfs_core::placement::location::Domains;
 use dfs_core::placement::survival::{ChunkClass, SpreadGoal, Weakness};

@@ -4,12 +4,12 @@
 
 use super::super::quota::{assert_over_quota, bytes};
 use super::*;
+use LockMode::{Exclusive, Shared};
 use dfs_core::limit::{
     CLAIMS_CHECKED_AT_ONCE, DEPTH_MAX, FILE_LOCKS_MAX, LARGE_RESULT_BYTES_ALLOWED, PURGE_DELAY_MS,
     REQUESTS_KEPT_BYTES_MAX, USER_LOCKS_MAX, WAY_READS_PER_AUTHOR_MAX, YOUNG_RESULT_MS,
 };
 use dfs_core::types::id::SessionId;
-use LockMode::{Exclusive, Shared};
 use inspect::Resource;
 
 /// A session, and the user who opened it.

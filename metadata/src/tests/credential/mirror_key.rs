@@ -59,8 +59,7 @@ fn an_access_key_of_a_mirror_is_refused() {
     machine.once_with_key(ROOT, command).unwrap();
     machine.access_key_with(ROOT, "ALICEKEY000000000000");
 
-    let fetch =
-        |id: &str| query(crate::access_key(&machine.state, &id.parse().unwrap())).map(drop);
+    let fetch = |id: &str| query(crate::access_key(&machine.state, &id.parse().unwrap())).map(drop);
     assert_eq!(fetch("MIRRORKEY00000000000"), Err(BucketRefusal::NoSuchAccessKey.into()));
     assert_eq!(fetch("ALICEKEY000000000000"), Ok(()));
 }

@@ -4,9 +4,9 @@
 
 use super::access::user;
 use super::*;
+use crate::state::{UNCONFIRMED_BUCKETS, UNCONFIRMED_COUNT};
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::BUCKET_ACCEPTANCES_MAX;
-use crate::state::{UNCONFIRMED_BUCKETS, UNCONFIRMED_COUNT};
 use dfs_core::model::{ADMINISTRATORS, RaiseLevel};
 use dfs_core::types::id::{HolderId, MountId};
 

@@ -187,7 +187,8 @@ fn a_pass_reads_only_the_prefixes_of_its_rules_and_resumes_from_its_stored_posit
     for expired_count in [200, 100] {
         let command = pass.advance(&bucket.machine.state, ClusterTime(2 * DAY_MS), START);
         assert_eq!(command.unwrap().unwrap().versions.len(), expired_count);
-        pass = dfs_core::format::encoding::decode(&dfs_core::format::encoding::encode(&pass)).unwrap();
+        pass =
+            dfs_core::format::encoding::decode(&dfs_core::format::encoding::encode(&pass)).unwrap();
     }
     assert_eq!(pass.items(), 301, "the bucket, and the objects under `a` and `c`");
 }

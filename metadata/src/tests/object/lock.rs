@@ -86,13 +86,8 @@ fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
 
     // Remove the file, recover the metadata, and advance to the last millisecond of the retention.
     bucket.machine.remove("pics/a");
-    let changes = crate::recovery::begin_history(
-        &bucket.machine.state,
-        History::default(),
-        SECRET,
-        START,
-        0,
-    );
+    let changes =
+        crate::recovery::begin_history(&bucket.machine.state, History::default(), SECRET, START, 0);
     bucket.machine.state.write(changes.unwrap());
     bucket.machine.now = time(&bucket.machine.state).unwrap().0 + 2 * DAY_MS - 1;
     bucket.end_wait_for_lists();

@@ -2,8 +2,8 @@
 
 use super::policy::anonymous;
 use super::*;
-use dfs_core::format::FormatLevel;
 use crate::open_buckets;
+use dfs_core::format::FormatLevel;
 use dfs_core::model::RaiseLevel;
 
 fn mode_of(machine: &Machine, text: &str) -> Option<u32> {

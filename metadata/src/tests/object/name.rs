@@ -2,8 +2,8 @@
 
 use super::access::user;
 use super::*;
-use dfs_core::limit::FORMER_BUCKETS_PER_OWNER_MAX;
 use crate::state::FORMER_BUCKET_COUNTS;
+use dfs_core::limit::FORMER_BUCKETS_PER_OWNER_MAX;
 
 /// Returns a cluster whose requests come from the ordinary S3 user eve.
 fn cluster_with_s3_user_eve() -> Machine {

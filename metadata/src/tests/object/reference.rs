@@ -3,10 +3,10 @@
 
 use super::super::recovery::recover;
 use super::*;
-use dfs_core::limit::{LIST_PAGE_MAX, PURGE_DELAY_MS};
 use crate::record::{InodePlace, InodeRecord, Retention};
-use crate::state::INODES;
 use crate::repair::FileStatus;
+use crate::state::INODES;
+use dfs_core::limit::{LIST_PAGE_MAX, PURGE_DELAY_MS};
 
 /// The size of the referenced blob.
 const BYTES: u64 = 10;

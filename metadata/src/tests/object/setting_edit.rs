@@ -1,8 +1,8 @@
 //! An edit of a setting takes effect only if the setting is as its editor saw it.
 
 use super::*;
-use dfs_core::format::FormatLevel;
 use crate::check_setting_edit;
+use dfs_core::format::FormatLevel;
 use dfs_core::model::{
     ChangeUser, EditSetting, NewSetting, Quota, SetClass, SetQuota, SetSnapshotSchedule,
     SettingDigest, SnapshotSchedule,

@@ -1,8 +1,8 @@
 //! Files that a mount is still writing.
 
 use super::*;
-use dfs_core::format::FormatLevel;
 use crate::state::{OLD_VERSIONS, RECLAIMABLE};
+use dfs_core::format::FormatLevel;
 
 impl Bucket {
     /// Sends a commit as a mount does before its file is finished.

@@ -1,15 +1,14 @@
 //! Checks that a release's logs contain every command, and every refusal that its `apply` can
 //! return.
 
-use dfs_core::format::FormatLevel;
-use crate::tests::layers::sources;
+use crate::tests::layers::{core_root, own_root, sources};
 use crate::{AppliedEntry, Command, Entry, Outcome};
+use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
 use dfs_formats::Catalog;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs;
-use std::path::Path;
 
 /// Refusals that appear in the state machine's code, but that only queries and the leader's checks
 /// return.
@@ -117,19 +116,28 @@ impl Coverage {
 
 /// Returns the code that `apply` can run, without comments and tests.
 pub fn code_of_apply() -> String {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let folders = ["meta", "model", "settings", "types/name"];
-    let modules = ["placement/quorum", "settings", "types/name", "types/range", "types/unit"];
-    // These parts of `meta` and `model` make no decisions for `apply`.
-    let unrelated =
-        ["meta/backup", "meta/descent", "meta/prepared", "model/refusal", "model/token"];
-    let files = folders
+    let (own, core) = (own_root(), core_root());
+    let folders = ["model", "settings", "types/name"].map(|folder| core.join(folder));
+    let modules = [
+        "operator/survey",
+        "placement/quorum",
+        "settings",
+        "types/name",
+        "types/range",
+        "types/unit",
+    ];
+    // These parts make no decisions for `apply`.
+    let own_unrelated = ["backup", "lease", "lib", "prepared", "repair"].map(|part| own.join(part));
+    let core_unrelated = ["model/refusal", "model/token"].map(|part| core.join(part));
+    let files = [own]
         .into_iter()
-        .flat_map(|folder| sources(&root.join(folder)))
+        .chain(folders)
+        .flat_map(|folder| sources(&folder))
         .filter(|file| {
-            !unrelated.iter().any(|part| file.with_extension("").starts_with(root.join(part)))
+            let module = file.with_extension("");
+            !own_unrelated.iter().chain(&core_unrelated).any(|part| module.starts_with(part))
         })
-        .chain(modules.map(|module| root.join(module).with_extension("rs")));
+        .chain(modules.map(|module| core.join(module).with_extension("rs")));
 
     let mut code = String::new();
     for source in files.map(|file| fs::read_to_string(file).unwrap()) {

@@ -4,11 +4,10 @@
 //! limit.
 
 use super::coverage::code_of_apply;
-use crate::tests::layers::sources;
+use crate::tests::layers::{core_root, sources};
 use dfs_formats::Catalog;
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 
 /// Constants that only queries, the leader, a recovery or a benchmark read, and that may change
 /// between releases.
@@ -89,7 +88,7 @@ const NOT_READ_BY_APPLY: &[&str] = &[
 #[test]
 fn the_constants_of_apply_are_as_recorded() {
     let code = code_of_apply();
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let root = core_root();
     let names: BTreeSet<&str> =
         code.split(|letter: char| !letter.is_alphanumeric() && letter != '_').collect();
     let limits = sources(&root.join("limit")).into_iter().chain([root.join("limit.rs")]);

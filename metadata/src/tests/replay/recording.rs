@@ -5,10 +5,10 @@
 
 use super::coverage::{Coverage, variant_name};
 use super::{LOGS, LogDigests, RecordedLog, RecordedStep};
-use dfs_core::format::FormatLevel;
-use dfs_core::format::encoding::{decode, encode, encode_at};
 use crate::tests::Memory;
 use crate::{AppliedEntry, Changes, Command, Entry, Outcome};
+use dfs_core::format::FormatLevel;
+use dfs_core::format::encoding::{decode, encode, encode_at};
 use dfs_core::types::checksum::Digest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -99,11 +99,8 @@ impl Drop for Recording {
             && !self.steps.is_empty()
         {
             // The test harness names each thread after its test.
-            let test = std::thread::current()
-                .name()
-                .unwrap()
-                .trim_start_matches("meta::tests::")
-                .to_owned();
+            let test =
+                std::thread::current().name().unwrap().trim_start_matches("tests::").to_owned();
             let bytes = encode(&RecordedLog {
                 test,
                 level: FormatLevel::NEWEST,

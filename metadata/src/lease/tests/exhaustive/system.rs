@@ -65,7 +65,11 @@ impl<'c> System<'c> {
                 let ticket = mount.cache.begin_read(START).unwrap();
                 let mark = leader.table.begin_read(ticket.header);
                 leader.table.grant(LeaseKind::Content, id, mark, [&below_root(DIRECTORY)], START);
-                mount.cache.finish_read(ticket, &first_page(DIRECTORY), facts(Some([0, 0])).into());
+                mount.cache.finish_read(
+                    ticket,
+                    &first_page(DIRECTORY),
+                    grants_of(facts(Some([0, 0]))),
+                );
             }
             mount.refresh(START);
             Shared::new(mount)
@@ -265,13 +269,13 @@ impl<'c> System<'c> {
                 mount.cache.finish_read(
                     ticket,
                     &first_page(DIRECTORY),
-                    facts(leased_versions).into(),
+                    grants_of(facts(leased_versions)),
                 );
             }
             Reply::Written { leased_versions, recalls } => {
                 if let Some(change) = mount.changes.remove(&action) {
                     mount.cache.handle_recalls(change.header.id, &recalls);
-                    mount.cache.finish_change(change, facts(leased_versions).into());
+                    mount.cache.finish_change(change, grants_of(facts(leased_versions)));
                 }
             }
         });

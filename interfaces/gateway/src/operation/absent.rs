@@ -4,91 +4,80 @@
 //! one of these reports that it is not set, and deleting it succeeds. Setting it is
 //! `NotImplemented`. Like the other settings, they need `manage`.
 
-use super::Operations;
 use crate::context::Context;
 use crate::error;
 use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto};
 
-impl Operations {
-    /// Reports that bucket replication is not configured. The gateway does not support it.
-    pub(super) async fn get_bucket_replication(
-        &self,
-        request: S3Request<dto::GetBucketReplicationInput>,
-    ) -> S3Result<S3Response<dto::GetBucketReplicationOutput>> {
-        not_configured(
-            Context::of(&request)?,
-            &request.input.bucket,
-            "ReplicationConfigurationNotFoundError",
-            "replication to other buckets",
-        )
-        .await
-    }
+/// Reports that bucket replication is not configured. The gateway does not support it.
+pub(super) async fn get_bucket_replication(
+    request: S3Request<dto::GetBucketReplicationInput>,
+) -> S3Result<S3Response<dto::GetBucketReplicationOutput>> {
+    not_configured(
+        Context::of(&request)?,
+        &request.input.bucket,
+        "ReplicationConfigurationNotFoundError",
+        "replication to other buckets",
+    )
+    .await
+}
 
-    /// Reports that website hosting is not configured. The gateway does not support it.
-    pub(super) async fn get_bucket_website(
-        &self,
-        request: S3Request<dto::GetBucketWebsiteInput>,
-    ) -> S3Result<S3Response<dto::GetBucketWebsiteOutput>> {
-        not_configured(
-            Context::of(&request)?,
-            &request.input.bucket,
-            "NoSuchWebsiteConfiguration",
-            "website",
-        )
-        .await
-    }
+/// Reports that website hosting is not configured. The gateway does not support it.
+pub(super) async fn get_bucket_website(
+    request: S3Request<dto::GetBucketWebsiteInput>,
+) -> S3Result<S3Response<dto::GetBucketWebsiteOutput>> {
+    not_configured(
+        Context::of(&request)?,
+        &request.input.bucket,
+        "NoSuchWebsiteConfiguration",
+        "website",
+    )
+    .await
+}
 
-    /// Returns an empty configuration, because transfer acceleration is not supported.
-    pub(super) async fn get_bucket_accelerate_configuration(
-        &self,
-        request: S3Request<dto::GetBucketAccelerateConfigurationInput>,
-    ) -> S3Result<S3Response<dto::GetBucketAccelerateConfigurationOutput>> {
-        empty_response(Context::of(&request)?, &request.input.bucket).await
-    }
+/// Returns an empty configuration, because transfer acceleration is not supported.
+pub(super) async fn get_bucket_accelerate_configuration(
+    request: S3Request<dto::GetBucketAccelerateConfigurationInput>,
+) -> S3Result<S3Response<dto::GetBucketAccelerateConfigurationOutput>> {
+    empty_response(Context::of(&request)?, &request.input.bucket).await
+}
 
-    /// Returns an empty configuration, because bucket logging is not supported.
-    pub(super) async fn get_bucket_logging(
-        &self,
-        request: S3Request<dto::GetBucketLoggingInput>,
-    ) -> S3Result<S3Response<dto::GetBucketLoggingOutput>> {
-        empty_response(Context::of(&request)?, &request.input.bucket).await
-    }
+/// Returns an empty configuration, because bucket logging is not supported.
+pub(super) async fn get_bucket_logging(
+    request: S3Request<dto::GetBucketLoggingInput>,
+) -> S3Result<S3Response<dto::GetBucketLoggingOutput>> {
+    empty_response(Context::of(&request)?, &request.input.bucket).await
+}
 
-    /// Returns an empty configuration, because event notifications are not supported.
-    pub(super) async fn get_bucket_notification_configuration(
-        &self,
-        request: S3Request<dto::GetBucketNotificationConfigurationInput>,
-    ) -> S3Result<S3Response<dto::GetBucketNotificationConfigurationOutput>> {
-        empty_response(Context::of(&request)?, &request.input.bucket).await
-    }
+/// Returns an empty configuration, because event notifications are not supported.
+pub(super) async fn get_bucket_notification_configuration(
+    request: S3Request<dto::GetBucketNotificationConfigurationInput>,
+) -> S3Result<S3Response<dto::GetBucketNotificationConfigurationOutput>> {
+    empty_response(Context::of(&request)?, &request.input.bucket).await
+}
 
-    /// Checks access, but deletes nothing: bucket replication can never be configured.
-    pub(super) async fn delete_bucket_replication(
-        &self,
-        request: S3Request<dto::DeleteBucketReplicationInput>,
-    ) -> S3Result<S3Response<dto::DeleteBucketReplicationOutput>> {
-        empty_response(Context::of(&request)?, &request.input.bucket).await
-    }
+/// Checks access, but deletes nothing: bucket replication can never be configured.
+pub(super) async fn delete_bucket_replication(
+    request: S3Request<dto::DeleteBucketReplicationInput>,
+) -> S3Result<S3Response<dto::DeleteBucketReplicationOutput>> {
+    empty_response(Context::of(&request)?, &request.input.bucket).await
+}
 
-    /// Checks access, but deletes nothing: website hosting can never be configured.
-    pub(super) async fn delete_bucket_website(
-        &self,
-        request: S3Request<dto::DeleteBucketWebsiteInput>,
-    ) -> S3Result<S3Response<dto::DeleteBucketWebsiteOutput>> {
-        empty_response(Context::of(&request)?, &request.input.bucket).await
-    }
+/// Checks access, but deletes nothing: website hosting can never be configured.
+pub(super) async fn delete_bucket_website(
+    request: S3Request<dto::DeleteBucketWebsiteInput>,
+) -> S3Result<S3Response<dto::DeleteBucketWebsiteOutput>> {
+    empty_response(Context::of(&request)?, &request.input.bucket).await
+}
 
-    /// Always reports that the bucket's owner pays, because the gateway has no billing.
-    pub(super) async fn get_bucket_request_payment(
-        &self,
-        request: S3Request<dto::GetBucketRequestPaymentInput>,
-    ) -> S3Result<S3Response<dto::GetBucketRequestPaymentOutput>> {
-        // Fetch the details only to check that the bucket exists and the caller may manage it.
-        Context::of(&request)?.bucket_details(&request.input.bucket).await?;
-        let payer = Some(dto::Payer::from_static(dto::Payer::BUCKET_OWNER));
-        Ok(S3Response::new(dto::GetBucketRequestPaymentOutput { payer }))
-    }
+/// Always reports that the bucket's owner pays, because the gateway has no billing.
+pub(super) async fn get_bucket_request_payment(
+    request: S3Request<dto::GetBucketRequestPaymentInput>,
+) -> S3Result<S3Response<dto::GetBucketRequestPaymentOutput>> {
+    // Fetch the details only to check that the bucket exists and the caller may manage it.
+    Context::of(&request)?.bucket_details(&request.input.bucket).await?;
+    let payer = Some(dto::Payer::from_static(dto::Payer::BUCKET_OWNER));
+    Ok(S3Response::new(dto::GetBucketRequestPaymentOutput { payer }))
 }
 
 /// Checks that the signer may manage the bucket, then reports the setting as not found.

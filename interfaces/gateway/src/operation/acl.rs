@@ -6,63 +6,59 @@ mod grant;
 mod object;
 
 pub(super) use grant::{AclHeaders, AclKind, owner};
-pub(super) use object::check_object_acl;
+pub(super) use object::{check_object_acl, get_object_acl, put_object_acl};
 
-use super::Operations;
 use crate::context::Context;
 use crate::error;
 use dfs_client::ClientError;
+use dfs_client::advice;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     BucketAcl, BucketChange, BucketDetails, BucketInfo, FileTarget, GrantSource, Principal, Rights,
 };
 use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
 
-impl Operations {
-    pub(super) async fn get_bucket_acl(
-        &self,
-        request: S3Request<dto::GetBucketAclInput>,
-    ) -> S3Result<S3Response<dto::GetBucketAclOutput>> {
-        let details = Context::of(&request)?.bucket_details(&request.input.bucket).await?;
-        let grants = Some(grant::show(&details.acl, AclKind::Bucket));
-        let owner = Some(owner(&details.info.owner));
-        Ok(S3Response::new(dto::GetBucketAclOutput { grants, owner }))
+pub(super) async fn get_bucket_acl(
+    request: S3Request<dto::GetBucketAclInput>,
+) -> S3Result<S3Response<dto::GetBucketAclOutput>> {
+    let details = Context::of(&request)?.bucket_details(&request.input.bucket).await?;
+    let grants = Some(grant::show(&details.acl, AclKind::Bucket));
+    let owner = Some(owner(&details.info.owner));
+    Ok(S3Response::new(dto::GetBucketAclOutput { grants, owner }))
+}
+
+/// Replaces a bucket's ACL with the one in the request's XML body or in its headers.
+pub(super) async fn put_bucket_acl(
+    request: S3Request<dto::PutBucketAclInput>,
+) -> S3Result<S3Response<dto::PutBucketAclOutput>> {
+    let context = Context::of(&request)?;
+    let input = &request.input;
+    let headers = AclHeaders {
+        canned: input.acl.as_ref().map(|acl| acl.as_str()),
+        full_control: input.grant_full_control.as_deref(),
+        read: input.grant_read.as_deref(),
+        read_acp: input.grant_read_acp.as_deref(),
+        write: input.grant_write.as_deref(),
+        write_acp: input.grant_write_acp.as_deref(),
+    };
+
+    let details = context.bucket_details(&input.bucket).await?;
+    let acl = match acl_in_body(headers, input.access_control_policy.as_ref())? {
+        Some(document) => parse_document(document, &details, AclKind::Bucket)?,
+        None => headers.parse(AclKind::Bucket)?,
+    };
+    let owner = Principal::User(details.info.owner.clone());
+    if details.info.is_owner_enforced && acl.keys().any(|principal| *principal != owner) {
+        return Err(s3_error!(
+            AccessControlListNotSupported,
+            "the bucket's ownership controls disable ACLs; share it with a policy"
+        ));
     }
 
-    /// Replaces a bucket's ACL with the one in the request's XML body or in its headers.
-    pub(super) async fn put_bucket_acl(
-        &self,
-        request: S3Request<dto::PutBucketAclInput>,
-    ) -> S3Result<S3Response<dto::PutBucketAclOutput>> {
-        let context = Context::of(&request)?;
-        let input = &request.input;
-        let headers = AclHeaders {
-            canned: input.acl.as_ref().map(|acl| acl.as_str()),
-            full_control: input.grant_full_control.as_deref(),
-            read: input.grant_read.as_deref(),
-            read_acp: input.grant_read_acp.as_deref(),
-            write: input.grant_write.as_deref(),
-            write_acp: input.grant_write_acp.as_deref(),
-        };
-
-        let details = context.bucket_details(&input.bucket).await?;
-        let acl = match acl_in_body(headers, input.access_control_policy.as_ref())? {
-            Some(document) => parse_document(document, &details, AclKind::Bucket)?,
-            None => headers.parse(AclKind::Bucket)?,
-        };
-        let owner = Principal::User(details.info.owner.clone());
-        if details.info.is_owner_enforced && acl.keys().any(|principal| *principal != owner) {
-            return Err(s3_error!(
-                AccessControlListNotSupported,
-                "the bucket's ownership controls disable ACLs; share it with a policy"
-            ));
-        }
-
-        if !acl.keys().any(Principal::is_public) {
-            check_private(&context, &details.info, headers).await?;
-        }
-        context.change_setting_of(&details.info, BucketChange::Acl(acl)).await
+    if !acl.keys().any(Principal::is_public) {
+        check_private(&context, &details.info, headers).await?;
     }
+    context.change_setting_of(&details.info, BucketChange::Acl(acl)).await
 }
 
 /// Refuses an ACL without public grants if the bucket would stay public.
@@ -93,7 +89,7 @@ async fn check_private(
 
             let advice = match source {
                 GrantSource::Policy => "change or delete the bucket's policy",
-                _ => "an ACL cannot replace this grant, so remove it with `dfs-cli revoke`",
+                _ => advice!("an ACL cannot replace this grant, so remove it with {}", "revoke"),
             };
             return Err(s3_error!(
                 InvalidBucketState,

@@ -1,8 +1,8 @@
 //! GetObjectAttributes: the size, the digests and the parts of an object.
 
 use super::digest::{self, with_checksum};
+use super::multipart;
 use super::version::{Lookup, OpenedVersion};
-use super::{Operations, multipart};
 use crate::context::Context;
 use dfs_core::wire::metadata::{PartInfo, PartRange};
 use s3s::dto::{self, ObjectAttributes, StorageClass};
@@ -16,55 +16,51 @@ const ATTRIBUTES: [&str; 5] = [
     ObjectAttributes::STORAGE_CLASS,
 ];
 
-impl Operations {
-    /// Returns the attributes of an object that the request names, such as its size or its parts.
-    pub(super) async fn get_object_attributes(
-        &self,
-        request: S3Request<dto::GetObjectAttributesInput>,
-    ) -> S3Result<S3Response<dto::GetObjectAttributesOutput>> {
-        let context = Context::of(&request)?;
-        let input = &request.input;
+/// Returns the attributes of an object that the request names, such as its size or its parts.
+pub(super) async fn get_object_attributes(
+    request: S3Request<dto::GetObjectAttributesInput>,
+) -> S3Result<S3Response<dto::GetObjectAttributesOutput>> {
+    let context = Context::of(&request)?;
+    let input = &request.input;
 
-        let names = || {
-            input.object_attributes.iter().flat_map(|list| list.as_str().split(',')).map(str::trim)
-        };
-        if !names().all(|name| ATTRIBUTES.contains(&name)) {
-            return Err(s3_error!(
-                InvalidArgument,
-                "the valid object attributes are {}",
-                ATTRIBUTES.join(", ")
-            ));
-        }
-        let wants = |attribute| names().any(|name| name == attribute);
-
-        let mut lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
-        if wants(ObjectAttributes::OBJECT_PARTS) {
-            lookup.parts = multipart::part_range(input.part_number_marker, input.max_parts)?;
-        }
-        let version = OpenedVersion::open(&context, lookup).await?;
-        let object = &version.object;
-        let digests = &version.digests;
-
-        let has_checksum = wants(ObjectAttributes::CHECKSUM) && digests.checksum.is_some();
-        let has_parts = wants(ObjectAttributes::OBJECT_PARTS) && object.part_count > 0;
-        let object_size = if wants(ObjectAttributes::OBJECT_SIZE) {
-            object.summary.size.try_into().ok()
-        } else {
-            None
-        };
-        let class = StorageClass::from_static(StorageClass::STANDARD);
-
-        Ok(S3Response::new(dto::GetObjectAttributesOutput {
-            checksum: has_checksum.then(|| digest::checksum(digests)),
-            e_tag: wants(ObjectAttributes::ETAG).then(|| digest::etag(digests)),
-            last_modified: Some(digest::timestamp(object.summary.modified)),
-            object_parts: has_parts.then(|| describe_parts(&version, lookup.parts)),
-            object_size,
-            storage_class: wants(ObjectAttributes::STORAGE_CLASS).then_some(class),
-            version_id: version.version_id(),
-            ..dto::GetObjectAttributesOutput::default()
-        }))
+    let names =
+        || input.object_attributes.iter().flat_map(|list| list.as_str().split(',')).map(str::trim);
+    if !names().all(|name| ATTRIBUTES.contains(&name)) {
+        return Err(s3_error!(
+            InvalidArgument,
+            "the valid object attributes are {}",
+            ATTRIBUTES.join(", ")
+        ));
     }
+    let wants = |attribute| names().any(|name| name == attribute);
+
+    let mut lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
+    if wants(ObjectAttributes::OBJECT_PARTS) {
+        lookup.parts = multipart::part_range(input.part_number_marker, input.max_parts)?;
+    }
+    let version = OpenedVersion::open(&context, lookup).await?;
+    let object = &version.object;
+    let digests = &version.digests;
+
+    let has_checksum = wants(ObjectAttributes::CHECKSUM) && digests.checksum.is_some();
+    let has_parts = wants(ObjectAttributes::OBJECT_PARTS) && object.part_count > 0;
+    let object_size = if wants(ObjectAttributes::OBJECT_SIZE) {
+        object.summary.size.try_into().ok()
+    } else {
+        None
+    };
+    let class = StorageClass::from_static(StorageClass::STANDARD);
+
+    Ok(S3Response::new(dto::GetObjectAttributesOutput {
+        checksum: has_checksum.then(|| digest::checksum(digests)),
+        e_tag: wants(ObjectAttributes::ETAG).then(|| digest::etag(digests)),
+        last_modified: Some(digest::timestamp(object.summary.modified)),
+        object_parts: has_parts.then(|| describe_parts(&version, lookup.parts)),
+        object_size,
+        storage_class: wants(ObjectAttributes::STORAGE_CLASS).then_some(class),
+        version_id: version.version_id(),
+        ..dto::GetObjectAttributesOutput::default()
+    }))
 }
 
 /// Lists the parts of a multipart object within `range`, with the fields for pagination.

@@ -5,7 +5,7 @@
 //! ETags again, so a part that is replaced meanwhile cannot give the object a wrong checksum.
 
 use super::digest::{self, with_checksum};
-use super::{Operations, condition, key, multipart, upload_id};
+use super::{condition, key, multipart, upload_id};
 use crate::context::Context;
 use crate::{checksum, error};
 use dfs_client::InodeId;
@@ -21,31 +21,27 @@ use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 /// The MD5 digest in a part's ETag.
 type PartDigest = [u8; 16];
 
-impl Operations {
-    /// Joins the uploaded parts into one object, and returns its ETag, checksum and version.
-    pub(super) async fn complete_multipart_upload(
-        &self,
-        request: S3Request<CompleteMultipartUploadInput>,
-    ) -> S3Result<S3Response<dto::CompleteMultipartUploadOutput>> {
-        let context = &Context::of(&request)?;
-        let input = &request.input;
-        let object =
-            context.in_bucket(&input.bucket, |bucket| complete(context, bucket, input)).await?;
+/// Joins the uploaded parts into one object, and returns its ETag, checksum and version.
+pub(super) async fn complete_multipart_upload(
+    request: S3Request<CompleteMultipartUploadInput>,
+) -> S3Result<S3Response<dto::CompleteMultipartUploadOutput>> {
+    let context = &Context::of(&request)?;
+    let input = &request.input;
+    let object =
+        context.in_bucket(&input.bucket, |bucket| complete(context, bucket, input)).await?;
 
-        let checksum = digest::checksum(&object.digests);
-        let output = dto::CompleteMultipartUploadOutput {
-            bucket: Some(input.bucket.clone()),
-            checksum_type: checksum.checksum_type.clone(),
-            e_tag: Some(digest::etag(&object.digests)),
-            expiration: super::lifecycle::look_up_expiration(context, &input.bucket, &input.key)
-                .await,
-            key: Some(key::echo(&input.key)),
-            location: Some(request.uri.path().to_owned()),
-            version_id: key::new_version(object.version),
-            ..dto::CompleteMultipartUploadOutput::default()
-        };
-        Ok(S3Response::new(with_checksum!(checksum, output)))
-    }
+    let checksum = digest::checksum(&object.digests);
+    let output = dto::CompleteMultipartUploadOutput {
+        bucket: Some(input.bucket.clone()),
+        checksum_type: checksum.checksum_type.clone(),
+        e_tag: Some(digest::etag(&object.digests)),
+        expiration: super::lifecycle::look_up_expiration(context, &input.bucket, &input.key).await,
+        key: Some(key::echo(&input.key)),
+        location: Some(request.uri.path().to_owned()),
+        version_id: key::new_version(object.version),
+        ..dto::CompleteMultipartUploadOutput::default()
+    };
+    Ok(S3Response::new(with_checksum!(checksum, output)))
 }
 
 /// Validates the listed parts, and commits them as one object.

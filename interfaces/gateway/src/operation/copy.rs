@@ -9,7 +9,7 @@ use super::condition::{self, ReadCondition};
 use super::digest::{self, with_checksum};
 use super::property::{self, stated_properties};
 use super::version::{Lookup, OpenedVersion};
-use super::{Operations, key, multipart, put};
+use super::{key, multipart, put};
 use crate::checksum::Hasher;
 use crate::context::Context;
 use crate::error;
@@ -24,164 +24,148 @@ use md5::{Digest, Md5};
 use s3s::dto::{self, CopySource, MetadataDirective, Range, TaggingDirective};
 use s3s::{S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 
-impl Operations {
-    /// Copies an object, sharing the source's stored data where possible.
-    ///
-    /// The copy keeps the source's metadata and tags, unless the request replaces them.
-    pub(super) async fn copy_object(
-        &self,
-        request: S3Request<dto::CopyObjectInput>,
-    ) -> S3Result<S3Response<dto::CopyObjectOutput>> {
-        let context = &Context::of(&request)?;
-        let input = &request.input;
-        let algorithm = digest::parse_algorithm(input.checksum_algorithm.as_ref())?;
-        let replaces_metadata =
-            replaces(input.metadata_directive.as_ref().map(MetadataDirective::as_str))?;
-        let replaces_tags =
-            replaces(input.tagging_directive.as_ref().map(TaggingDirective::as_str))?;
-        let mut condition =
-            condition::of_write(input.if_match.as_ref(), input.if_none_match.as_ref());
-        let mut properties = stated_properties!(input).check(&request, &input.bucket).await?;
+/// Copies an object, sharing the source's stored data where possible.
+///
+/// The copy keeps the source's metadata and tags, unless the request replaces them.
+pub(super) async fn copy_object(
+    request: S3Request<dto::CopyObjectInput>,
+) -> S3Result<S3Response<dto::CopyObjectOutput>> {
+    let context = &Context::of(&request)?;
+    let input = &request.input;
+    let algorithm = digest::parse_algorithm(input.checksum_algorithm.as_ref())?;
+    let replaces_metadata =
+        replaces(input.metadata_directive.as_ref().map(MetadataDirective::as_str))?;
+    let replaces_tags = replaces(input.tagging_directive.as_ref().map(TaggingDirective::as_str))?;
+    let mut condition = condition::of_write(input.if_match.as_ref(), input.if_none_match.as_ref());
+    let mut properties = stated_properties!(input).check(&request, &input.bucket).await?;
 
-        let source_condition = ReadCondition {
-            if_match: input.copy_source_if_match.as_ref(),
-            if_none_match: input.copy_source_if_none_match.as_ref(),
-            if_modified_since: input.copy_source_if_modified_since.as_ref(),
-            if_unmodified_since: input.copy_source_if_unmodified_since.as_ref(),
+    let source_condition = ReadCondition {
+        if_match: input.copy_source_if_match.as_ref(),
+        if_none_match: input.copy_source_if_none_match.as_ref(),
+        if_modified_since: input.copy_source_if_modified_since.as_ref(),
+        if_unmodified_since: input.copy_source_if_unmodified_since.as_ref(),
+    };
+    let no_parts = PartRange::default();
+    let source = &open_source(context, &input.copy_source, source_condition, no_parts).await?;
+    properties.extended = merge_attributes(
+        &source.object.extended,
+        &properties.extended,
+        replaces_metadata,
+        replaces_tags,
+    )?;
+
+    let is_to_itself = matches!(&input.copy_source, CopySource::Bucket { bucket, key, version_id: None }
+        if **bucket == input.bucket && **key == input.key);
+    let changes_something =
+        replaces_metadata || replaces_tags || algorithm.is_some() || input.storage_class.is_some();
+    if is_to_itself && !changes_something {
+        return Err(s3_error!(InvalidRequest, "copying an object to itself must change something"));
+    }
+
+    // When an object is copied onto itself, require that its ETag is still the same. Otherwise
+    // the copy could undo a concurrent overwrite.
+    let adds_etag_condition =
+        is_to_itself && condition.if_match.is_none() && condition.if_none_match.is_none();
+    if adds_etag_condition {
+        condition.if_match = Some(EtagPattern::OneOf(vec![source.digests.etag]));
+    }
+
+    let span = (0..source.object.summary.size).into();
+    let condition = &condition;
+    let properties = &properties;
+    let known_digests = Some(source.digests.clone());
+    let digests = &context
+        .run_cancellable(&input.bucket, digests_of(context, source, span, known_digests, algorithm))
+        .await?;
+
+    // Store the copy, given the bucket's directory.
+    let store = |bucket| async move {
+        let key = key::parse(bucket, &input.key)?;
+        let digests = digests.clone();
+        let object = NewObject {
+            key,
+            condition: condition.clone(),
+            digests,
+            properties: properties.clone(),
         };
-        let no_parts = PartRange::default();
-        let source = &open_source(context, &input.copy_source, source_condition, no_parts).await?;
-        properties.extended = merge_attributes(
-            &source.object.extended,
-            &properties.extended,
-            replaces_metadata,
-            replaces_tags,
-        )?;
-
-        let is_to_itself = matches!(&input.copy_source, CopySource::Bucket { bucket, key, version_id: None }
-            if **bucket == input.bucket && **key == input.key);
-        let changes_something = replaces_metadata
-            || replaces_tags
-            || algorithm.is_some()
-            || input.storage_class.is_some();
-        if is_to_itself && !changes_something {
-            return Err(s3_error!(
-                InvalidRequest,
-                "copying an object to itself must change something"
-            ));
+        if object.key.is_directory {
+            return put::put_directory(context, object, span.length).await;
         }
-
-        // When an object is copied onto itself, require that its ETag is still the same. Otherwise
-        // the copy could undo a concurrent overwrite.
-        let adds_etag_condition =
-            is_to_itself && condition.if_match.is_none() && condition.if_none_match.is_none();
-        if adds_etag_condition {
-            condition.if_match = Some(EtagPattern::OneOf(vec![source.digests.etag]));
-        }
-
-        let span = (0..source.object.summary.size).into();
-        let condition = &condition;
-        let properties = &properties;
-        let known_digests = Some(source.digests.clone());
-        let digests = &context
-            .run_cancellable(
-                &input.bucket,
-                digests_of(context, source, span, known_digests, algorithm),
-            )
-            .await?;
-
-        // Store the copy, given the bucket's directory.
-        let store = |bucket| async move {
-            let key = key::parse(bucket, &input.key)?;
-            let digests = digests.clone();
-            let object = NewObject {
-                key,
-                condition: condition.clone(),
-                digests,
-                properties: properties.clone(),
-            };
-            if object.key.is_directory {
-                return put::put_directory(context, object, span.length).await;
+        let target = CommitTarget::Object(Box::new(object));
+        context.run_cancellable(&input.bucket, copy(context, source, span, target)).await
+    };
+    let new_object =
+        context.in_bucket(&input.bucket, store).await.map_err(|error| match error.code() {
+            // The client did not ask for the ETag condition, so report a conflict that it can
+            // retry.
+            S3ErrorCode::PreconditionFailed if adds_etag_condition => {
+                s3_error!(
+                    ConditionalRequestConflict,
+                    "the object was replaced during the copy; try again"
+                )
             }
-            let target = CommitTarget::Object(Box::new(object));
-            context.run_cancellable(&input.bucket, copy(context, source, span, target)).await
-        };
-        let new_object =
-            context.in_bucket(&input.bucket, store).await.map_err(|error| match error.code() {
-                // The client did not ask for the ETag condition, so report a conflict that it can
-                // retry.
-                S3ErrorCode::PreconditionFailed if adds_etag_condition => {
-                    s3_error!(
-                        ConditionalRequestConflict,
-                        "the object was replaced during the copy; try again"
-                    )
-                }
-                _ => error,
-            })?;
+            _ => error,
+        })?;
 
-        let checksum = digest::checksum(&new_object.digests);
-        let result = dto::CopyObjectResult {
-            checksum_type: checksum.checksum_type.clone(),
-            e_tag: Some(digest::etag(&new_object.digests)),
-            last_modified: Some(digest::timestamp(new_object.modified)),
-            ..dto::CopyObjectResult::default()
-        };
-        Ok(S3Response::new(dto::CopyObjectOutput {
-            copy_object_result: Some(with_checksum!(checksum, result)),
-            copy_source_version_id: source.version_id(),
-            expiration: super::lifecycle::look_up_expiration(context, &input.bucket, &input.key)
-                .await,
-            version_id: key::new_version(new_object.version),
-            ..dto::CopyObjectOutput::default()
-        }))
-    }
+    let checksum = digest::checksum(&new_object.digests);
+    let result = dto::CopyObjectResult {
+        checksum_type: checksum.checksum_type.clone(),
+        e_tag: Some(digest::etag(&new_object.digests)),
+        last_modified: Some(digest::timestamp(new_object.modified)),
+        ..dto::CopyObjectResult::default()
+    };
+    Ok(S3Response::new(dto::CopyObjectOutput {
+        copy_object_result: Some(with_checksum!(checksum, result)),
+        copy_source_version_id: source.version_id(),
+        expiration: super::lifecycle::look_up_expiration(context, &input.bucket, &input.key).await,
+        version_id: key::new_version(new_object.version),
+        ..dto::CopyObjectOutput::default()
+    }))
+}
 
-    /// Copies an object, or a byte range of it, into one part of a multipart upload.
-    pub(super) async fn upload_part_copy(
-        &self,
-        request: S3Request<dto::UploadPartCopyInput>,
-    ) -> S3Result<S3Response<dto::UploadPartCopyOutput>> {
-        let context = &Context::of(&request)?;
-        let input = &request.input;
-        let number = multipart::part_number(input.part_number)?;
-        let (upload, info) =
-            multipart::find(context, &input.bucket, &input.key, &input.upload_id).await?;
+/// Copies an object, or a byte range of it, into one part of a multipart upload.
+pub(super) async fn upload_part_copy(
+    request: S3Request<dto::UploadPartCopyInput>,
+) -> S3Result<S3Response<dto::UploadPartCopyOutput>> {
+    let context = &Context::of(&request)?;
+    let input = &request.input;
+    let number = multipart::part_number(input.part_number)?;
+    let (upload, info) =
+        multipart::find(context, &input.bucket, &input.key, &input.upload_id).await?;
 
-        let source_condition = ReadCondition {
-            if_match: input.copy_source_if_match.as_ref(),
-            if_none_match: input.copy_source_if_none_match.as_ref(),
-            if_modified_since: input.copy_source_if_modified_since.as_ref(),
-            if_unmodified_since: input.copy_source_if_unmodified_since.as_ref(),
-        };
-        // Clients usually copy with the part size of the upload, so look at the same part there.
-        let same_part = PartRange { after: number - 1, limit: 1 };
-        let source = open_source(context, &input.copy_source, source_condition, same_part).await?;
-        let span = parse_span(input.copy_source_range.as_deref(), source.object.summary.size)?;
+    let source_condition = ReadCondition {
+        if_match: input.copy_source_if_match.as_ref(),
+        if_none_match: input.copy_source_if_none_match.as_ref(),
+        if_modified_since: input.copy_source_if_modified_since.as_ref(),
+        if_unmodified_since: input.copy_source_if_unmodified_since.as_ref(),
+    };
+    // Clients usually copy with the part size of the upload, so look at the same part there.
+    let same_part = PartRange { after: number - 1, limit: 1 };
+    let source = open_source(context, &input.copy_source, source_condition, same_part).await?;
+    let span = parse_span(input.copy_source_range.as_deref(), source.object.summary.size)?;
 
-        let algorithm = info.checksum.map(|kind| kind.algorithm);
-        let known_digests = part_digests(&source, span);
-        let digests = context
-            .run_cancellable(
-                &input.bucket,
-                digests_of(context, &source, span, known_digests, algorithm),
-            )
-            .await?;
+    let algorithm = info.checksum.map(|kind| kind.algorithm);
+    let known_digests = part_digests(&source, span);
+    let digests = context
+        .run_cancellable(
+            &input.bucket,
+            digests_of(context, &source, span, known_digests, algorithm),
+        )
+        .await?;
 
-        let target = CommitTarget::Part(Box::new(NewPart { upload, number, digests }));
-        let part =
-            context.run_cancellable(&input.bucket, copy(context, &source, span, target)).await?;
+    let target = CommitTarget::Part(Box::new(NewPart { upload, number, digests }));
+    let part = context.run_cancellable(&input.bucket, copy(context, &source, span, target)).await?;
 
-        let result = dto::CopyPartResult {
-            e_tag: Some(digest::etag(&part.digests)),
-            last_modified: Some(digest::timestamp(part.modified)),
-            ..dto::CopyPartResult::default()
-        };
-        Ok(S3Response::new(dto::UploadPartCopyOutput {
-            copy_part_result: Some(with_checksum!(digest::checksum(&part.digests), result)),
-            copy_source_version_id: source.version_id(),
-            ..dto::UploadPartCopyOutput::default()
-        }))
-    }
+    let result = dto::CopyPartResult {
+        e_tag: Some(digest::etag(&part.digests)),
+        last_modified: Some(digest::timestamp(part.modified)),
+        ..dto::CopyPartResult::default()
+    };
+    Ok(S3Response::new(dto::UploadPartCopyOutput {
+        copy_part_result: Some(with_checksum!(digest::checksum(&part.digests), result)),
+        copy_source_version_id: source.version_id(),
+        ..dto::UploadPartCopyOutput::default()
+    }))
 }
 
 /// Opens the source of a copy with the descriptions of `parts`, and evaluates the conditions on it.

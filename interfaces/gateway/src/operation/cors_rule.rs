@@ -1,6 +1,5 @@
 //! Stores and shows the CORS rules of a bucket. [`crate::cors`] applies them.
 
-use super::Operations;
 use crate::context::Context;
 use dfs_core::wire::metadata::{BucketChange, CorsRule};
 use s3s::dto::{self, CORSRule};
@@ -10,48 +9,40 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 const RULES_MAX: usize = 100;
 const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
-impl Operations {
-    pub(super) async fn put_bucket_cors(
-        &self,
-        request: S3Request<dto::PutBucketCorsInput>,
-    ) -> S3Result<S3Response<dto::PutBucketCorsOutput>> {
-        let rules = &request.input.cors_configuration.cors_rules;
-        if !(1..=RULES_MAX).contains(&rules.len()) {
-            return Err(s3_error!(
-                MalformedXML,
-                "a CORS configuration must have 1 to {RULES_MAX} rules"
-            ));
-        }
-
-        let rules = rules.iter().map(parse).collect::<S3Result<_>>()?;
-        Context::of(&request)?
-            .change_setting(&request.input.bucket, BucketChange::Cors(rules))
-            .await
+pub(super) async fn put_bucket_cors(
+    request: S3Request<dto::PutBucketCorsInput>,
+) -> S3Result<S3Response<dto::PutBucketCorsOutput>> {
+    let rules = &request.input.cors_configuration.cors_rules;
+    if !(1..=RULES_MAX).contains(&rules.len()) {
+        return Err(s3_error!(
+            MalformedXML,
+            "a CORS configuration must have 1 to {RULES_MAX} rules"
+        ));
     }
 
-    pub(super) async fn get_bucket_cors(
-        &self,
-        request: S3Request<dto::GetBucketCorsInput>,
-    ) -> S3Result<S3Response<dto::GetBucketCorsOutput>> {
-        let rules =
-            Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.cors;
-        if rules.is_empty() {
-            return Err(s3_error!(NoSuchCORSConfiguration, "the bucket has no CORS rules"));
-        }
+    let rules = rules.iter().map(parse).collect::<S3Result<_>>()?;
+    Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Cors(rules)).await
+}
 
-        Ok(S3Response::new(dto::GetBucketCorsOutput {
-            cors_rules: Some(rules.into_iter().map(show).collect()),
-        }))
+pub(super) async fn get_bucket_cors(
+    request: S3Request<dto::GetBucketCorsInput>,
+) -> S3Result<S3Response<dto::GetBucketCorsOutput>> {
+    let rules = Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.cors;
+    if rules.is_empty() {
+        return Err(s3_error!(NoSuchCORSConfiguration, "the bucket has no CORS rules"));
     }
 
-    pub(super) async fn delete_bucket_cors(
-        &self,
-        request: S3Request<dto::DeleteBucketCorsInput>,
-    ) -> S3Result<S3Response<dto::DeleteBucketCorsOutput>> {
-        Context::of(&request)?
-            .change_setting(&request.input.bucket, BucketChange::Cors(Vec::new()))
-            .await
-    }
+    Ok(S3Response::new(dto::GetBucketCorsOutput {
+        cors_rules: Some(rules.into_iter().map(show).collect()),
+    }))
+}
+
+pub(super) async fn delete_bucket_cors(
+    request: S3Request<dto::DeleteBucketCorsInput>,
+) -> S3Result<S3Response<dto::DeleteBucketCorsOutput>> {
+    Context::of(&request)?
+        .change_setting(&request.input.bucket, BucketChange::Cors(Vec::new()))
+        .await
 }
 
 /// Validates an S3 CORS rule, and converts it to the stored form.

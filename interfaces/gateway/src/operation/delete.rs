@@ -1,6 +1,6 @@
 //! DeleteObject and DeleteObjects.
 
-use super::{Operations, condition, key};
+use super::{condition, key};
 use crate::context::Context;
 use crate::error;
 use dfs_client::InodeId;
@@ -15,99 +15,95 @@ const KEYS_MAX: usize = 1000;
 /// The result of one deletion, with the delete marker that it created or removed, if any.
 type Deletion = S3Result<Option<ObjectVersion>>;
 
-impl Operations {
-    /// Deletes an object or one of its versions, if the request's conditions hold.
-    ///
-    /// The response names the delete marker that this created or removed, if any.
-    pub(super) async fn delete_object(
-        &self,
-        request: S3Request<dto::DeleteObjectInput>,
-    ) -> S3Result<S3Response<dto::DeleteObjectOutput>> {
-        let context = &Context::of(&request)?;
-        let input = &request.input;
-        let version = key::parse_version(input.version_id.as_deref())?;
-        let match_condition = condition_of(
-            input.if_match.as_ref(),
-            input.if_match_size,
-            &input.if_match_last_modified_time,
-        )?;
-        let if_none_match = condition::if_none_match(&request.headers)?;
-        let condition = &ObjectCondition { if_none_match, ..match_condition };
+/// Deletes an object or one of its versions, if the request's conditions hold.
+///
+/// The response names the delete marker that this created or removed, if any.
+pub(super) async fn delete_object(
+    request: S3Request<dto::DeleteObjectInput>,
+) -> S3Result<S3Response<dto::DeleteObjectOutput>> {
+    let context = &Context::of(&request)?;
+    let input = &request.input;
+    let version = key::parse_version(input.version_id.as_deref())?;
+    let match_condition = condition_of(
+        input.if_match.as_ref(),
+        input.if_match_size,
+        &input.if_match_last_modified_time,
+    )?;
+    let if_none_match = condition::if_none_match(&request.headers)?;
+    let condition = &ObjectCondition { if_none_match, ..match_condition };
 
-        // Delete the object as a batch of one, given the bucket's directory.
-        let delete = |bucket| async move {
-            let object = DeleteObject {
-                key: key::parse(bucket, &input.key)?,
-                version,
-                condition: condition.clone(),
-            };
-            let mut deletions =
-                delete_all(context, vec![Ok(object)], input.bypass_governance_retention).await?;
-            deletions.pop().unwrap_or_else(|| Err(s3_error!(InternalError)))
+    // Delete the object as a batch of one, given the bucket's directory.
+    let delete = |bucket| async move {
+        let object = DeleteObject {
+            key: key::parse(bucket, &input.key)?,
+            version,
+            condition: condition.clone(),
         };
-        let marker = context.in_bucket(&input.bucket, delete).await?;
+        let mut deletions =
+            delete_all(context, vec![Ok(object)], input.bypass_governance_retention).await?;
+        deletions.pop().unwrap_or_else(|| Err(s3_error!(InternalError)))
+    };
+    let marker = context.in_bucket(&input.bucket, delete).await?;
 
-        let delete_marker = marker.is_some().then_some(true);
-        let version_id = marker.or(version).map(|version| version.to_string());
-        Ok(S3Response::new(dto::DeleteObjectOutput {
-            delete_marker,
-            version_id,
-            request_charged: None,
-        }))
+    let delete_marker = marker.is_some().then_some(true);
+    let version_id = marker.or(version).map(|version| version.to_string());
+    Ok(S3Response::new(dto::DeleteObjectOutput {
+        delete_marker,
+        version_id,
+        request_charged: None,
+    }))
+}
+
+/// Deletes a batch of objects, and reports success or failure for each key.
+///
+/// In quiet mode, the response lists only the failures.
+pub(super) async fn delete_objects(
+    request: S3Request<dto::DeleteObjectsInput>,
+) -> S3Result<S3Response<dto::DeleteObjectsOutput>> {
+    let context = &Context::of(&request)?;
+    let input = &request.input;
+    let identifiers = &input.delete.objects;
+    if !(1..=KEYS_MAX).contains(&identifiers.len()) {
+        return Err(s3_error!(MalformedXML, "a request must delete 1 to {KEYS_MAX} keys"));
     }
 
-    /// Deletes a batch of objects, and reports success or failure for each key.
-    ///
-    /// In quiet mode, the response lists only the failures.
-    pub(super) async fn delete_objects(
-        &self,
-        request: S3Request<dto::DeleteObjectsInput>,
-    ) -> S3Result<S3Response<dto::DeleteObjectsOutput>> {
-        let context = &Context::of(&request)?;
-        let input = &request.input;
-        let identifiers = &input.delete.objects;
-        if !(1..=KEYS_MAX).contains(&identifiers.len()) {
-            return Err(s3_error!(MalformedXML, "a request must delete 1 to {KEYS_MAX} keys"));
-        }
+    let delete = |bucket| {
+        let objects = identifiers.iter().map(|object| parse(bucket, object)).collect();
+        delete_all(context, objects, input.bypass_governance_retention)
+    };
+    let deletions = context.in_bucket(&input.bucket, delete).await?;
 
-        let delete = |bucket| {
-            let objects = identifiers.iter().map(|object| parse(bucket, object)).collect();
-            delete_all(context, objects, input.bypass_governance_retention)
-        };
-        let deletions = context.in_bucket(&input.bucket, delete).await?;
-
-        let mut deleted = Vec::new();
-        let mut errors = Vec::new();
-        for (object, deletion) in identifiers.iter().zip(deletions) {
-            // `echo` replaces the characters that XML forbids.
-            let key = Some(key::echo(&object.key));
-            let version_id = object.version_id.as_deref().map(key::echo);
-            match deletion {
-                Ok(_) if input.delete.quiet == Some(true) => {}
-                Ok(marker) => {
-                    let delete_marker = marker.is_some().then_some(true);
-                    let delete_marker_version_id = marker.map(|version| version.to_string());
-                    deleted.push(dto::DeletedObject {
-                        delete_marker,
-                        delete_marker_version_id,
-                        key,
-                        version_id,
-                    });
-                }
-                Err(error) => {
-                    let code = Some(error.code().as_str().to_owned());
-                    let message = error.message().map(key::echo);
-                    errors.push(dto::Error { code, key, message, version_id });
-                }
+    let mut deleted = Vec::new();
+    let mut errors = Vec::new();
+    for (object, deletion) in identifiers.iter().zip(deletions) {
+        // `echo` replaces the characters that XML forbids.
+        let key = Some(key::echo(&object.key));
+        let version_id = object.version_id.as_deref().map(key::echo);
+        match deletion {
+            Ok(_) if input.delete.quiet == Some(true) => {}
+            Ok(marker) => {
+                let delete_marker = marker.is_some().then_some(true);
+                let delete_marker_version_id = marker.map(|version| version.to_string());
+                deleted.push(dto::DeletedObject {
+                    delete_marker,
+                    delete_marker_version_id,
+                    key,
+                    version_id,
+                });
+            }
+            Err(error) => {
+                let code = Some(error.code().as_str().to_owned());
+                let message = error.message().map(key::echo);
+                errors.push(dto::Error { code, key, message, version_id });
             }
         }
-
-        Ok(S3Response::new(dto::DeleteObjectsOutput {
-            deleted: Some(deleted),
-            errors: Some(errors),
-            request_charged: None,
-        }))
     }
+
+    Ok(S3Response::new(dto::DeleteObjectsOutput {
+        deleted: Some(deleted),
+        errors: Some(errors),
+        request_charged: None,
+    }))
 }
 
 /// Deletes a batch of objects, and returns a result for each entry, in order.

@@ -5,7 +5,6 @@
 //! module only accepts `AES256` there and reports it, and refuses it in any other cluster.
 //! Deliberately absent: SSE-C and SSE-KMS.
 
-use super::Operations;
 use crate::context::Context;
 use crate::error;
 use crate::gateway::Gateway;
@@ -30,79 +29,74 @@ const REPORTING_OPERATIONS: [&str; 9] = [
     "UploadPartCopy",
 ];
 
-impl Operations {
-    pub(super) async fn put_bucket_encryption(
-        &self,
-        request: S3Request<dto::PutBucketEncryptionInput>,
-    ) -> S3Result<S3Response<dto::PutBucketEncryptionOutput>> {
-        let context = Context::of(&request)?;
-        let bucket = &request.input.bucket;
-        let rules = &request.input.server_side_encryption_configuration.rules;
-        let [
-            dto::ServerSideEncryptionRule {
-                apply_server_side_encryption_by_default: Some(default),
-                bucket_key_enabled,
-                blocked_encryption_types: None,
-            },
-        ] = &rules[..]
-        else {
-            return Err(s3_error!(
-                MalformedXML,
-                "the configuration must have one rule with an SSEAlgorithm"
-            ));
-        };
-
-        // Only a manager learns why the algorithm is refused.
-        context.bucket_details(bucket).await?;
-        check_algorithm(&context, bucket, default.sse_algorithm.as_str().as_bytes()).await?;
-        if default.kms_master_key_id.as_ref().is_some_and(|id| !id.is_empty()) {
-            return Err(s3_error!(InvalidArgument, "AES256 does not take a KMSMasterKeyID"));
-        }
-
-        let encryption = DefaultEncryption { has_bucket_key: *bucket_key_enabled == Some(true) };
-        context.change_setting(bucket, BucketChange::Encryption(Some(encryption))).await
-    }
-
-    pub(super) async fn get_bucket_encryption(
-        &self,
-        request: S3Request<dto::GetBucketEncryptionInput>,
-    ) -> S3Result<S3Response<dto::GetBucketEncryptionOutput>> {
-        let context = Context::of(&request)?;
-        let bucket = &request.input.bucket;
-        let stored_default = context.bucket_details(bucket).await?.settings.encryption;
-
-        // Other clients than a gateway can store the setting in a cluster that is not encrypted.
-        let is_encrypted = context.is_encrypted(bucket).await?;
-        let Some(encryption) = stored_default.filter(|_| is_encrypted) else {
-            return Err(error::custom(
-                "ServerSideEncryptionConfigurationNotFoundError",
-                StatusCode::NOT_FOUND,
-                format_args!("the bucket has no default encryption"),
-            ));
-        };
-
-        let rule = dto::ServerSideEncryptionRule {
-            apply_server_side_encryption_by_default: Some(dto::ServerSideEncryptionByDefault {
-                sse_algorithm: ServerSideEncryption::from_static(ServerSideEncryption::AES256),
-                kms_master_key_id: None,
-            }),
-            bucket_key_enabled: Some(encryption.has_bucket_key),
+pub(super) async fn put_bucket_encryption(
+    request: S3Request<dto::PutBucketEncryptionInput>,
+) -> S3Result<S3Response<dto::PutBucketEncryptionOutput>> {
+    let context = Context::of(&request)?;
+    let bucket = &request.input.bucket;
+    let rules = &request.input.server_side_encryption_configuration.rules;
+    let [
+        dto::ServerSideEncryptionRule {
+            apply_server_side_encryption_by_default: Some(default),
+            bucket_key_enabled,
             blocked_encryption_types: None,
-        };
-        let configuration = dto::ServerSideEncryptionConfiguration { rules: vec![rule] };
-        Ok(S3Response::new(dto::GetBucketEncryptionOutput {
-            server_side_encryption_configuration: Some(configuration),
-        }))
+        },
+    ] = &rules[..]
+    else {
+        return Err(s3_error!(
+            MalformedXML,
+            "the configuration must have one rule with an SSEAlgorithm"
+        ));
+    };
+
+    // Only a manager learns why the algorithm is refused.
+    context.bucket_details(bucket).await?;
+    check_algorithm(&context, bucket, default.sse_algorithm.as_str().as_bytes()).await?;
+    if default.kms_master_key_id.as_ref().is_some_and(|id| !id.is_empty()) {
+        return Err(s3_error!(InvalidArgument, "AES256 does not take a KMSMasterKeyID"));
     }
 
-    pub(super) async fn delete_bucket_encryption(
-        &self,
-        request: S3Request<dto::DeleteBucketEncryptionInput>,
-    ) -> S3Result<S3Response<dto::DeleteBucketEncryptionOutput>> {
-        Context::of(&request)?
-            .change_setting(&request.input.bucket, BucketChange::Encryption(None))
-            .await
-    }
+    let encryption = DefaultEncryption { has_bucket_key: *bucket_key_enabled == Some(true) };
+    context.change_setting(bucket, BucketChange::Encryption(Some(encryption))).await
+}
+
+pub(super) async fn get_bucket_encryption(
+    request: S3Request<dto::GetBucketEncryptionInput>,
+) -> S3Result<S3Response<dto::GetBucketEncryptionOutput>> {
+    let context = Context::of(&request)?;
+    let bucket = &request.input.bucket;
+    let stored_default = context.bucket_details(bucket).await?.settings.encryption;
+
+    // Other clients than a gateway can store the setting in a cluster that is not encrypted.
+    let is_encrypted = context.is_encrypted(bucket).await?;
+    let Some(encryption) = stored_default.filter(|_| is_encrypted) else {
+        return Err(error::custom(
+            "ServerSideEncryptionConfigurationNotFoundError",
+            StatusCode::NOT_FOUND,
+            format_args!("the bucket has no default encryption"),
+        ));
+    };
+
+    let rule = dto::ServerSideEncryptionRule {
+        apply_server_side_encryption_by_default: Some(dto::ServerSideEncryptionByDefault {
+            sse_algorithm: ServerSideEncryption::from_static(ServerSideEncryption::AES256),
+            kms_master_key_id: None,
+        }),
+        bucket_key_enabled: Some(encryption.has_bucket_key),
+        blocked_encryption_types: None,
+    };
+    let configuration = dto::ServerSideEncryptionConfiguration { rules: vec![rule] };
+    Ok(S3Response::new(dto::GetBucketEncryptionOutput {
+        server_side_encryption_configuration: Some(configuration),
+    }))
+}
+
+pub(super) async fn delete_bucket_encryption(
+    request: S3Request<dto::DeleteBucketEncryptionInput>,
+) -> S3Result<S3Response<dto::DeleteBucketEncryptionOutput>> {
+    Context::of(&request)?
+        .change_setting(&request.input.bucket, BucketChange::Encryption(None))
+        .await
 }
 
 /// Refuses a request to `bucket` that asks for an encryption that the cluster does not provide.

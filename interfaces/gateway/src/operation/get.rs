@@ -3,7 +3,7 @@
 use super::condition::ReadCondition;
 use super::digest::{self, with_checksum};
 use super::version::{self, Lookup, OpenedVersion};
-use super::{Operations, lifecycle, lock, multipart, property, s3cmd, tagging};
+use super::{lifecycle, lock, multipart, property, s3cmd, tagging};
 use crate::context::Context;
 use crate::guard::lenient::VerbatimOverrides;
 use crate::{body, error};
@@ -16,53 +16,49 @@ use http::header::{
 use s3s::dto::{self, ChecksumMode, GetObjectInput, GetObjectOutput};
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
-impl Operations {
-    /// Streams an object, or the requested range or part of it, with its stored headers.
-    pub(super) async fn get_object(
-        &self,
-        request: S3Request<GetObjectInput>,
-    ) -> S3Result<S3Response<GetObjectOutput>> {
-        let context = Context::of(&request)?;
-        let input = &request.input;
-        let overrides = verbatim_overrides(&request)?;
+/// Streams an object, or the requested range or part of it, with its stored headers.
+pub(super) async fn get_object(
+    request: S3Request<GetObjectInput>,
+) -> S3Result<S3Response<GetObjectOutput>> {
+    let context = Context::of(&request)?;
+    let input = &request.input;
+    let overrides = verbatim_overrides(&request)?;
 
-        let version = open(&context, input, Needs::Locations).await?;
-        let selection = select(&version, input, &request.headers)?;
-        let mut output = describe(&version, &selection, input);
-        output.expiration = lifecycle::expiration_of(&context, &version);
-        output.body = stream_body(&context, &input.bucket, &version, selection.span).await?;
+    let version = open(&context, input, Needs::Locations).await?;
+    let selection = select(&version, input, &request.headers)?;
+    let mut output = describe(&version, &selection, input);
+    output.expiration = lifecycle::expiration_of(&context, &version);
+    output.body = stream_body(&context, &input.bucket, &version, selection.span).await?;
 
-        let mut headers = stored_headers(&version, input);
-        headers.extend(overrides);
-        Ok(S3Response::with_headers(output, headers))
+    let mut headers = stored_headers(&version, input);
+    headers.extend(overrides);
+    Ok(S3Response::with_headers(output, headers))
+}
+
+/// Returns the headers that GetObject would return.
+pub(super) async fn head_object(
+    request: S3Request<dto::HeadObjectInput>,
+) -> S3Result<S3Response<dto::HeadObjectOutput>> {
+    let overrides = verbatim_overrides(&request)?;
+    let context = Context::of(&request)?;
+    let input = input_of_head(request.input);
+
+    let needs_md5 = s3cmd::is_sender(&context, &request.headers);
+    let needs = if needs_md5 { Needs::Locations } else { Needs::MetadataOnly };
+    let version = open(&context, &input, needs).await?;
+    let selection = select(&version, &input, &request.headers)?;
+
+    let mut output = describe(&version, &selection, &input);
+    output.expiration = lifecycle::expiration_of(&context, &version);
+    if needs_md5 {
+        let metadata = output.metadata.get_or_insert_default();
+        s3cmd::add_md5(&context, &input.bucket, &version, metadata).await;
     }
 
-    /// Returns the headers that GetObject would return.
-    pub(super) async fn head_object(
-        &self,
-        request: S3Request<dto::HeadObjectInput>,
-    ) -> S3Result<S3Response<dto::HeadObjectOutput>> {
-        let overrides = verbatim_overrides(&request)?;
-        let context = Context::of(&request)?;
-        let input = input_of_head(request.input);
-
-        let needs_md5 = s3cmd::is_sender(&context, &request.headers);
-        let needs = if needs_md5 { Needs::Locations } else { Needs::MetadataOnly };
-        let version = open(&context, &input, needs).await?;
-        let selection = select(&version, &input, &request.headers)?;
-
-        let mut output = describe(&version, &selection, &input);
-        output.expiration = lifecycle::expiration_of(&context, &version);
-        if needs_md5 {
-            let metadata = output.metadata.get_or_insert_default();
-            s3cmd::add_md5(&context, &input.bucket, &version, metadata).await;
-        }
-
-        let mut response = S3Response::new(output_of_head(output));
-        response.headers.extend(stored_headers(&version, &input));
-        response.headers.extend(overrides);
-        Ok(response)
-    }
+    let mut response = S3Response::new(output_of_head(output));
+    response.headers.extend(stored_headers(&version, &input));
+    response.headers.extend(overrides);
+    Ok(response)
 }
 
 /// Starts reading a span of an object. Returns `None` if there are no bytes to send.

@@ -2,7 +2,6 @@
 //!
 //! There is one storage class, so rules with a transition are refused.
 
-use super::Operations;
 use super::bucket::parse_tags;
 use super::lock::{timestamp, wall_time};
 use super::version::{Lookup, OpenedVersion};
@@ -84,51 +83,40 @@ pub(super) fn expiration_of(context: &Context, version: &OpenedVersion) -> Optio
     object.expiration(context, bucket.name.as_str()).filter(|_| summary.is_latest)
 }
 
-impl Operations {
-    pub(super) async fn put_bucket_lifecycle_configuration(
-        &self,
-        request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
-    ) -> S3Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
-        let rules = parse_rules(
-            request
-                .input
-                .lifecycle_configuration
-                .as_ref()
-                .map_or(&[], |configuration| &configuration.rules),
-        )?;
-        Context::of(&request)?
-            .change_setting(&request.input.bucket, BucketChange::Lifecycle(rules))
-            .await
+pub(super) async fn put_bucket_lifecycle_configuration(
+    request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
+) -> S3Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
+    let rules = parse_rules(
+        request
+            .input
+            .lifecycle_configuration
+            .as_ref()
+            .map_or(&[], |configuration| &configuration.rules),
+    )?;
+    Context::of(&request)?
+        .change_setting(&request.input.bucket, BucketChange::Lifecycle(rules))
+        .await
+}
+
+pub(super) async fn get_bucket_lifecycle_configuration(
+    request: S3Request<dto::GetBucketLifecycleConfigurationInput>,
+) -> S3Result<S3Response<dto::GetBucketLifecycleConfigurationOutput>> {
+    let rules =
+        Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.lifecycle;
+    if rules.is_empty() {
+        return Err(s3_error!(NoSuchLifecycleConfiguration, "the bucket has no lifecycle rules"));
     }
 
-    pub(super) async fn get_bucket_lifecycle_configuration(
-        &self,
-        request: S3Request<dto::GetBucketLifecycleConfigurationInput>,
-    ) -> S3Result<S3Response<dto::GetBucketLifecycleConfigurationOutput>> {
-        let rules =
-            Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.lifecycle;
-        if rules.is_empty() {
-            return Err(s3_error!(
-                NoSuchLifecycleConfiguration,
-                "the bucket has no lifecycle rules"
-            ));
-        }
+    let rules = Some(rules.into_iter().map(show).collect());
+    Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput { rules, ..Default::default() }))
+}
 
-        let rules = Some(rules.into_iter().map(show).collect());
-        Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput {
-            rules,
-            ..Default::default()
-        }))
-    }
-
-    pub(super) async fn delete_bucket_lifecycle(
-        &self,
-        request: S3Request<dto::DeleteBucketLifecycleInput>,
-    ) -> S3Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
-        Context::of(&request)?
-            .change_setting(&request.input.bucket, BucketChange::Lifecycle(Vec::new()))
-            .await
-    }
+pub(super) async fn delete_bucket_lifecycle(
+    request: S3Request<dto::DeleteBucketLifecycleInput>,
+) -> S3Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
+    Context::of(&request)?
+        .change_setting(&request.input.bucket, BucketChange::Lifecycle(Vec::new()))
+        .await
 }
 
 /// Validates S3 lifecycle rules, and converts them to the stored form.

@@ -3,7 +3,7 @@
 //! The leader selects and orders the keys. Each request names the key after which its page begins,
 //! so the gateway keeps no state between pages.
 
-use super::{Operations, acl, digest, multipart};
+use super::{acl, digest, multipart};
 use crate::context::Context;
 use crate::error;
 use base64::Engine;
@@ -25,164 +25,151 @@ const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'*');
 
-impl Operations {
-    /// Returns the page of a bucket's objects that follows the key `marker`, with their owner.
-    pub(super) async fn list_objects(
-        &self,
-        request: S3Request<dto::ListObjectsInput>,
-    ) -> S3Result<S3Response<dto::ListObjectsOutput>> {
-        let context = Context::of(&request)?;
-        let input = request.input;
-        let query =
-            KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
-        let marker = input.marker.unwrap_or_default();
-        let page = query
-            .run(&context, &input.bucket, &marker, |keys| context.client().objects().list(keys))
-            .await?;
+/// Returns the page of a bucket's objects that follows the key `marker`, with their owner.
+pub(super) async fn list_objects(
+    request: S3Request<dto::ListObjectsInput>,
+) -> S3Result<S3Response<dto::ListObjectsOutput>> {
+    let context = Context::of(&request)?;
+    let input = request.input;
+    let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+    let marker = input.marker.unwrap_or_default();
+    let page = query
+        .run(&context, &input.bucket, &marker, |keys| context.client().objects().list(keys))
+        .await?;
 
-        Ok(S3Response::new(dto::ListObjectsOutput {
-            name: Some(input.bucket),
-            prefix: query.prefix()?,
-            marker: Some(query.encode(&marker)?),
-            max_keys: Some(query.max_keys),
-            is_truncated: Some(page.more),
-            contents: Some(query.objects(&page, Owners::Included)?),
-            common_prefixes: query.common_prefixes(&page)?,
-            delimiter: query.delimiter()?,
-            next_marker: query.encode_optional(next_page_marker(&page, |object| &object.key))?,
-            encoding_type: query.encoding,
-            request_charged: None,
-        }))
-    }
+    Ok(S3Response::new(dto::ListObjectsOutput {
+        name: Some(input.bucket),
+        prefix: query.prefix()?,
+        marker: Some(query.encode(&marker)?),
+        max_keys: Some(query.max_keys),
+        is_truncated: Some(page.more),
+        contents: Some(query.objects(&page, Owners::Included)?),
+        common_prefixes: query.common_prefixes(&page)?,
+        delimiter: query.delimiter()?,
+        next_marker: query.encode_optional(next_page_marker(&page, |object| &object.key))?,
+        encoding_type: query.encoding,
+        request_charged: None,
+    }))
+}
 
-    /// Returns the page of a bucket's objects that follows the continuation token or `start_after`.
-    pub(super) async fn list_objects_v2(
-        &self,
-        request: S3Request<dto::ListObjectsV2Input>,
-    ) -> S3Result<S3Response<dto::ListObjectsV2Output>> {
-        let context = Context::of(&request)?;
-        let input = request.input;
-        let query =
-            KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+/// Returns the page of a bucket's objects that follows the continuation token or `start_after`.
+pub(super) async fn list_objects_v2(
+    request: S3Request<dto::ListObjectsV2Input>,
+) -> S3Result<S3Response<dto::ListObjectsV2Output>> {
+    let context = Context::of(&request)?;
+    let input = request.input;
+    let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
 
-        // The continuation token is the last key of the previous page, in Base64.
-        let after = match input.continuation_token.as_deref().filter(|token| !token.is_empty()) {
-            Some(token) => {
-                let key =
-                    URL_SAFE_NO_PAD.decode(token).ok().and_then(|key| String::from_utf8(key).ok());
-                key.ok_or_else(|| s3_error!(InvalidArgument, "the continuation token is invalid"))?
-            }
-            None => input.start_after.clone().unwrap_or_default(),
-        };
-        let page = query
-            .run(&context, &input.bucket, &after, |keys| context.client().objects().list(keys))
-            .await?;
+    // The continuation token is the last key of the previous page, in Base64.
+    let after = match input.continuation_token.as_deref().filter(|token| !token.is_empty()) {
+        Some(token) => {
+            let key =
+                URL_SAFE_NO_PAD.decode(token).ok().and_then(|key| String::from_utf8(key).ok());
+            key.ok_or_else(|| s3_error!(InvalidArgument, "the continuation token is invalid"))?
+        }
+        None => input.start_after.clone().unwrap_or_default(),
+    };
+    let page = query
+        .run(&context, &input.bucket, &after, |keys| context.client().objects().list(keys))
+        .await?;
 
-        let owners =
-            if input.fetch_owner == Some(true) { Owners::Included } else { Owners::Omitted };
-        Ok(S3Response::new(dto::ListObjectsV2Output {
-            name: Some(input.bucket),
-            prefix: query.prefix()?,
-            max_keys: Some(query.max_keys),
-            key_count: page.items.len().try_into().ok(),
-            continuation_token: input.continuation_token,
-            is_truncated: Some(page.more),
-            next_continuation_token: next_page_marker(&page, |object| &object.key)
-                .map(|key| URL_SAFE_NO_PAD.encode(key)),
-            contents: Some(query.objects(&page, owners)?),
-            common_prefixes: query.common_prefixes(&page)?,
-            delimiter: query.delimiter()?,
-            start_after: query.encode_optional(input.start_after.as_deref())?,
-            encoding_type: query.encoding,
-            request_charged: None,
-        }))
-    }
+    let owners = if input.fetch_owner == Some(true) { Owners::Included } else { Owners::Omitted };
+    Ok(S3Response::new(dto::ListObjectsV2Output {
+        name: Some(input.bucket),
+        prefix: query.prefix()?,
+        max_keys: Some(query.max_keys),
+        key_count: page.items.len().try_into().ok(),
+        continuation_token: input.continuation_token,
+        is_truncated: Some(page.more),
+        next_continuation_token: next_page_marker(&page, |object| &object.key)
+            .map(|key| URL_SAFE_NO_PAD.encode(key)),
+        contents: Some(query.objects(&page, owners)?),
+        common_prefixes: query.common_prefixes(&page)?,
+        delimiter: query.delimiter()?,
+        start_after: query.encode_optional(input.start_after.as_deref())?,
+        encoding_type: query.encoding,
+        request_charged: None,
+    }))
+}
 
-    /// Returns one page of a bucket's object versions and delete markers.
-    pub(super) async fn list_object_versions(
-        &self,
-        request: S3Request<dto::ListObjectVersionsInput>,
-    ) -> S3Result<S3Response<dto::ListObjectVersionsOutput>> {
-        let context = Context::of(&request)?;
-        let input = request.input;
-        let query =
-            KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
-        let key_marker = input.key_marker.unwrap_or_default();
-        let id_marker = input.version_id_marker.unwrap_or_default();
-        let after_version = parse_id_marker(&key_marker, &id_marker)?;
+/// Returns one page of a bucket's object versions and delete markers.
+pub(super) async fn list_object_versions(
+    request: S3Request<dto::ListObjectVersionsInput>,
+) -> S3Result<S3Response<dto::ListObjectVersionsOutput>> {
+    let context = Context::of(&request)?;
+    let input = request.input;
+    let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+    let key_marker = input.key_marker.unwrap_or_default();
+    let id_marker = input.version_id_marker.unwrap_or_default();
+    let after_version = parse_id_marker(&key_marker, &id_marker)?;
 
-        let list = |keys| context.client().objects().list_versions(keys, after_version);
-        let page = query.run(&context, &input.bucket, &key_marker, list).await?;
+    let list = |keys| context.client().objects().list_versions(keys, after_version);
+    let page = query.run(&context, &input.bucket, &key_marker, list).await?;
 
-        let entries = items(&page)
-            .map(|summary| query.version(summary, &page.owner))
-            .collect::<S3Result<Vec<_>>>()?;
-        let next_key = next_page_marker(&page, |version| &version.key);
-        let head = dto::ListObjectVersionsOutput {
-            common_prefixes: query.common_prefixes(&page)?,
-            delete_markers: None,
-            delimiter: query.delimiter()?,
-            is_truncated: Some(page.more),
-            key_marker: Some(query.encode(&key_marker)?),
-            max_keys: Some(query.max_keys),
-            name: Some(input.bucket),
-            next_key_marker: query.encode_optional(next_key)?,
-            next_version_id_marker: next_page_item(&page)
-                .map(|summary| summary.version.to_string()),
-            prefix: query.prefix()?,
-            version_id_marker: Some(id_marker),
-            versions: None,
-            encoding_type: query.encoding,
-            request_charged: None,
-        };
+    let entries = items(&page)
+        .map(|summary| query.version(summary, &page.owner))
+        .collect::<S3Result<Vec<_>>>()?;
+    let next_key = next_page_marker(&page, |version| &version.key);
+    let head = dto::ListObjectVersionsOutput {
+        common_prefixes: query.common_prefixes(&page)?,
+        delete_markers: None,
+        delimiter: query.delimiter()?,
+        is_truncated: Some(page.more),
+        key_marker: Some(query.encode(&key_marker)?),
+        max_keys: Some(query.max_keys),
+        name: Some(input.bucket),
+        next_key_marker: query.encode_optional(next_key)?,
+        next_version_id_marker: next_page_item(&page).map(|summary| summary.version.to_string()),
+        prefix: query.prefix()?,
+        version_id_marker: Some(id_marker),
+        versions: None,
+        encoding_type: query.encoding,
+        request_charged: None,
+    };
 
-        // The s3s library would serialize versions and delete markers in the wrong order. So return
-        // an empty output, and attach our own XML, which later replaces the response body.
-        let mut response = S3Response::new(dto::ListObjectVersionsOutput::default());
-        response.extensions.insert(VersionListing::write(&head, &entries)?);
-        Ok(response)
-    }
+    // The s3s library would serialize versions and delete markers in the wrong order. So return
+    // an empty output, and attach our own XML, which later replaces the response body.
+    let mut response = S3Response::new(dto::ListObjectVersionsOutput::default());
+    response.extensions.insert(VersionListing::write(&head, &entries)?);
+    Ok(response)
+}
 
-    /// Returns one page of a bucket's unfinished multipart uploads.
-    pub(super) async fn list_multipart_uploads(
-        &self,
-        request: S3Request<dto::ListMultipartUploadsInput>,
-    ) -> S3Result<S3Response<dto::ListMultipartUploadsOutput>> {
-        let context = Context::of(&request)?;
-        let input = request.input;
-        let query =
-            KeyQuery::new(input.prefix, input.delimiter, input.max_uploads, input.encoding_type)?;
-        let key_marker = input.key_marker.unwrap_or_default();
-        // Ignore `upload-id-marker` unless the request also has a `key-marker`.
-        let id_marker = if key_marker.is_empty() {
-            String::new()
-        } else {
-            input.upload_id_marker.unwrap_or_default()
-        };
-        let after_upload = parse_id_marker(&key_marker, &id_marker)?;
+/// Returns one page of a bucket's unfinished multipart uploads.
+pub(super) async fn list_multipart_uploads(
+    request: S3Request<dto::ListMultipartUploadsInput>,
+) -> S3Result<S3Response<dto::ListMultipartUploadsOutput>> {
+    let context = Context::of(&request)?;
+    let input = request.input;
+    let query =
+        KeyQuery::new(input.prefix, input.delimiter, input.max_uploads, input.encoding_type)?;
+    let key_marker = input.key_marker.unwrap_or_default();
+    // Ignore `upload-id-marker` unless the request also has a `key-marker`.
+    let id_marker = if key_marker.is_empty() {
+        String::new()
+    } else {
+        input.upload_id_marker.unwrap_or_default()
+    };
+    let after_upload = parse_id_marker(&key_marker, &id_marker)?;
 
-        let list = |keys| context.client().objects().list_multiparts(keys, after_upload);
-        let page = query.run(&context, &input.bucket, &key_marker, list).await?;
+    let list = |keys| context.client().objects().list_multiparts(keys, after_upload);
+    let page = query.run(&context, &input.bucket, &key_marker, list).await?;
 
-        let next_key = next_page_marker(&page, |upload| &upload.key);
-        Ok(S3Response::new(dto::ListMultipartUploadsOutput {
-            bucket: Some(input.bucket),
-            common_prefixes: query.common_prefixes(&page)?,
-            delimiter: query.delimiter()?,
-            is_truncated: Some(page.more),
-            key_marker: Some(query.encode(&key_marker)?),
-            max_uploads: Some(query.max_keys),
-            next_key_marker: query.encode_optional(next_key)?,
-            next_upload_id_marker: next_page_item(&page).map(|upload| upload.id.to_string()),
-            prefix: query.prefix()?,
-            upload_id_marker: Some(id_marker),
-            uploads: Some(
-                items(&page).map(|upload| query.upload(upload)).collect::<S3Result<_>>()?,
-            ),
-            encoding_type: query.encoding,
-            request_charged: None,
-        }))
-    }
+    let next_key = next_page_marker(&page, |upload| &upload.key);
+    Ok(S3Response::new(dto::ListMultipartUploadsOutput {
+        bucket: Some(input.bucket),
+        common_prefixes: query.common_prefixes(&page)?,
+        delimiter: query.delimiter()?,
+        is_truncated: Some(page.more),
+        key_marker: Some(query.encode(&key_marker)?),
+        max_uploads: Some(query.max_keys),
+        next_key_marker: query.encode_optional(next_key)?,
+        next_upload_id_marker: next_page_item(&page).map(|upload| upload.id.to_string()),
+        prefix: query.prefix()?,
+        upload_id_marker: Some(id_marker),
+        uploads: Some(items(&page).map(|upload| query.upload(upload)).collect::<S3Result<_>>()?),
+        encoding_type: query.encoding,
+        request_charged: None,
+    }))
 }
 
 enum VersionEntry {

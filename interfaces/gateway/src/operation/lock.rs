@@ -3,8 +3,8 @@
 //! This module only converts requests and responses. The state machine decides which changes a lock
 //! allows.
 
+use super::key;
 use super::version::{Lookup, OpenedVersion};
-use super::{Operations, key};
 use crate::context::Context;
 use crate::error;
 use dfs_core::types::time::WallTime;
@@ -21,127 +21,113 @@ use time::{Date, OffsetDateTime};
 const DEFAULT_RETENTION_MAX: RetentionPeriod = RetentionPeriod::Years(100);
 const MILLISECOND_NS: u128 = 1_000_000;
 
-impl Operations {
-    /// Enables object lock for a bucket, and sets or clears its default retention.
-    pub(super) async fn put_object_lock_configuration(
-        &self,
-        request: S3Request<dto::PutObjectLockConfigurationInput>,
-    ) -> S3Result<S3Response<dto::PutObjectLockConfigurationOutput>> {
-        let is_enabled = |status: &ObjectLockEnabled| status.as_str() == ObjectLockEnabled::ENABLED;
-        let configuration = match &request.input.object_lock_configuration {
-            Some(configuration)
-                if configuration.object_lock_enabled.as_ref().is_some_and(is_enabled) =>
-            {
-                configuration
-            }
-            _ => return Err(s3_error!(MalformedXML, "ObjectLockEnabled must be Enabled")),
+/// Enables object lock for a bucket, and sets or clears its default retention.
+pub(super) async fn put_object_lock_configuration(
+    request: S3Request<dto::PutObjectLockConfigurationInput>,
+) -> S3Result<S3Response<dto::PutObjectLockConfigurationOutput>> {
+    let is_enabled = |status: &ObjectLockEnabled| status.as_str() == ObjectLockEnabled::ENABLED;
+    let configuration = match &request.input.object_lock_configuration {
+        Some(configuration)
+            if configuration.object_lock_enabled.as_ref().is_some_and(is_enabled) =>
+        {
+            configuration
+        }
+        _ => return Err(s3_error!(MalformedXML, "ObjectLockEnabled must be Enabled")),
+    };
+
+    let default = configuration.rule.as_ref().map(parse_default).transpose()?;
+    Context::of(&request)?
+        .change_setting(&request.input.bucket, BucketChange::Locking(Locking { default }))
+        .await
+}
+
+/// Returns a bucket's default retention, if it has one. Fails if object lock is not enabled.
+pub(super) async fn get_object_lock_configuration(
+    request: S3Request<dto::GetObjectLockConfigurationInput>,
+) -> S3Result<S3Response<dto::GetObjectLockConfigurationOutput>> {
+    let locking = Context::of(&request)?.usable_bucket(&request.input.bucket).await?.locking;
+    let locking = locking.ok_or_else(|| {
+        s3_error!(ObjectLockConfigurationNotFoundError, "{}", BucketRefusal::NoLocking)
+    })?;
+
+    let rule = locking.default.map(|(mode, period)| {
+        let (days, years) = match period {
+            RetentionPeriod::Days(days) => (days.try_into().ok(), None),
+            RetentionPeriod::Years(years) => (None, years.try_into().ok()),
         };
+        let mode = Some(dto::ObjectLockRetentionMode::from_static(mode_name(mode)));
+        dto::ObjectLockRule { default_retention: Some(dto::DefaultRetention { mode, days, years }) }
+    });
 
-        let default = configuration.rule.as_ref().map(parse_default).transpose()?;
-        Context::of(&request)?
-            .change_setting(&request.input.bucket, BucketChange::Locking(Locking { default }))
-            .await
-    }
+    let object_lock_enabled = Some(ObjectLockEnabled::from_static(ObjectLockEnabled::ENABLED));
+    let object_lock_configuration =
+        Some(dto::ObjectLockConfiguration { object_lock_enabled, rule });
+    Ok(S3Response::new(dto::GetObjectLockConfigurationOutput { object_lock_configuration }))
+}
 
-    /// Returns a bucket's default retention, if it has one. Fails if object lock is not enabled.
-    pub(super) async fn get_object_lock_configuration(
-        &self,
-        request: S3Request<dto::GetObjectLockConfigurationInput>,
-    ) -> S3Result<S3Response<dto::GetObjectLockConfigurationOutput>> {
-        let locking = Context::of(&request)?.usable_bucket(&request.input.bucket).await?.locking;
-        let locking = locking.ok_or_else(|| {
-            s3_error!(ObjectLockConfigurationNotFoundError, "{}", BucketRefusal::NoLocking)
-        })?;
+/// Sets or clears the retention that protects an object version from deletion until a date.
+pub(super) async fn put_object_retention(
+    request: S3Request<dto::PutObjectRetentionInput>,
+) -> S3Result<S3Response<dto::PutObjectRetentionOutput>> {
+    let context = Context::of(&request)?;
+    let input = &request.input;
 
-        let rule = locking.default.map(|(mode, period)| {
-            let (days, years) = match period {
-                RetentionPeriod::Days(days) => (days.try_into().ok(), None),
-                RetentionPeriod::Years(years) => (None, years.try_into().ok()),
-            };
-            let mode = Some(dto::ObjectLockRetentionMode::from_static(mode_name(mode)));
-            dto::ObjectLockRule {
-                default_retention: Some(dto::DefaultRetention { mode, days, years }),
-            }
-        });
+    let document = input.retention.as_ref().ok_or_else(|| {
+        s3_error!(MalformedXML, "the request does not specify a retention period")
+    })?;
+    let mode = document.mode.as_ref().map(|mode| mode.as_str());
+    let until = document.retain_until_date.as_ref();
+    let retention =
+        parse_retention(mode, until, context.world().wall_clock.now(), S3ErrorCode::MalformedXML)?;
 
-        let object_lock_enabled = Some(ObjectLockEnabled::from_static(ObjectLockEnabled::ENABLED));
-        let object_lock_configuration =
-            Some(dto::ObjectLockConfiguration { object_lock_enabled, rule });
-        Ok(S3Response::new(dto::GetObjectLockConfigurationOutput { object_lock_configuration }))
-    }
+    let bypasses_governance = input.bypass_governance_retention == Some(true);
+    let change = ObjectChange::Retention { retention, bypasses_governance };
+    change_lock(&context, &input.bucket, &input.key, input.version_id.as_deref(), &change).await
+}
 
-    /// Sets or clears the retention that protects an object version from deletion until a date.
-    pub(super) async fn put_object_retention(
-        &self,
-        request: S3Request<dto::PutObjectRetentionInput>,
-    ) -> S3Result<S3Response<dto::PutObjectRetentionOutput>> {
-        let context = Context::of(&request)?;
-        let input = &request.input;
+pub(super) async fn get_object_retention(
+    request: S3Request<dto::GetObjectRetentionInput>,
+) -> S3Result<S3Response<dto::GetObjectRetentionOutput>> {
+    let context = Context::of(&request)?;
+    let input = &request.input;
+    let lock =
+        lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref()))
+            .await?;
 
-        let document = input.retention.as_ref().ok_or_else(|| {
-            s3_error!(MalformedXML, "the request does not specify a retention period")
-        })?;
-        let mode = document.mode.as_ref().map(|mode| mode.as_str());
-        let until = document.retain_until_date.as_ref();
-        let retention = parse_retention(
-            mode,
-            until,
-            context.world().wall_clock.now(),
-            S3ErrorCode::MalformedXML,
-        )?;
+    let retention = lock.retention.ok_or_else(|| not_set_error("retention"))?;
+    let retention = Some(dto::ObjectLockRetention {
+        mode: Some(dto::ObjectLockRetentionMode::from_static(mode_name(retention.mode))),
+        retain_until_date: Some(timestamp(retention.until)),
+    });
+    Ok(S3Response::new(dto::GetObjectRetentionOutput { retention }))
+}
 
-        let bypasses_governance = input.bypass_governance_retention == Some(true);
-        let change = ObjectChange::Retention { retention, bypasses_governance };
-        change_lock(&context, &input.bucket, &input.key, input.version_id.as_deref(), &change).await
-    }
+pub(super) async fn put_object_legal_hold(
+    request: S3Request<dto::PutObjectLegalHoldInput>,
+) -> S3Result<S3Response<dto::PutObjectLegalHoldOutput>> {
+    let context = Context::of(&request)?;
+    let input = &request.input;
+    let status = input.legal_hold.as_ref().and_then(|hold| hold.status.as_ref());
+    let is_held =
+        parse_hold(status.map_or("", |status| status.as_str()), S3ErrorCode::MalformedXML)?;
 
-    pub(super) async fn get_object_retention(
-        &self,
-        request: S3Request<dto::GetObjectRetentionInput>,
-    ) -> S3Result<S3Response<dto::GetObjectRetentionOutput>> {
-        let context = Context::of(&request)?;
-        let input = &request.input;
-        let lock =
-            lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref()))
-                .await?;
+    let change = ObjectChange::LegalHold(is_held);
+    change_lock(&context, &input.bucket, &input.key, input.version_id.as_deref(), &change).await
+}
 
-        let retention = lock.retention.ok_or_else(|| not_set_error("retention"))?;
-        let retention = Some(dto::ObjectLockRetention {
-            mode: Some(dto::ObjectLockRetentionMode::from_static(mode_name(retention.mode))),
-            retain_until_date: Some(timestamp(retention.until)),
-        });
-        Ok(S3Response::new(dto::GetObjectRetentionOutput { retention }))
-    }
+pub(super) async fn get_object_legal_hold(
+    request: S3Request<dto::GetObjectLegalHoldInput>,
+) -> S3Result<S3Response<dto::GetObjectLegalHoldOutput>> {
+    let context = Context::of(&request)?;
+    let input = &request.input;
+    let lock =
+        lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref()))
+            .await?;
 
-    pub(super) async fn put_object_legal_hold(
-        &self,
-        request: S3Request<dto::PutObjectLegalHoldInput>,
-    ) -> S3Result<S3Response<dto::PutObjectLegalHoldOutput>> {
-        let context = Context::of(&request)?;
-        let input = &request.input;
-        let status = input.legal_hold.as_ref().and_then(|hold| hold.status.as_ref());
-        let is_held =
-            parse_hold(status.map_or("", |status| status.as_str()), S3ErrorCode::MalformedXML)?;
-
-        let change = ObjectChange::LegalHold(is_held);
-        change_lock(&context, &input.bucket, &input.key, input.version_id.as_deref(), &change).await
-    }
-
-    pub(super) async fn get_object_legal_hold(
-        &self,
-        request: S3Request<dto::GetObjectLegalHoldInput>,
-    ) -> S3Result<S3Response<dto::GetObjectLegalHoldOutput>> {
-        let context = Context::of(&request)?;
-        let input = &request.input;
-        let lock =
-            lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref()))
-                .await?;
-
-        let status = Some(show_hold(lock.legal_hold.ok_or_else(|| not_set_error("legal hold"))?));
-        Ok(S3Response::new(dto::GetObjectLegalHoldOutput {
-            legal_hold: Some(dto::ObjectLockLegalHold { status }),
-        }))
-    }
+    let status = Some(show_hold(lock.legal_hold.ok_or_else(|| not_set_error("legal hold"))?));
+    Ok(S3Response::new(dto::GetObjectLegalHoldOutput {
+        legal_hold: Some(dto::ObjectLockLegalHold { status }),
+    }))
 }
 
 /// Returns the lock of a version. Fails if object lock is not enabled for its bucket.

@@ -2,7 +2,6 @@
 //!
 //! A policy is translated into grants and stored with them. Only the grants have an effect.
 
-use super::Operations;
 use crate::context::Context;
 use dfs_client::{FileName, InodeId};
 use dfs_core::policy::{self, PolicyError, PolicyGrants};
@@ -43,61 +42,52 @@ async fn require_directory(context: &Context, bucket: InodeId, name: &FileName) 
     Ok(())
 }
 
-impl Operations {
-    /// Translates a bucket policy into grants, and stores them together with the policy's text.
-    pub(super) async fn put_bucket_policy(
-        &self,
-        request: S3Request<dto::PutBucketPolicyInput>,
-    ) -> S3Result<S3Response<dto::PutBucketPolicyOutput>> {
-        let context = Context::of(&request)?;
-        let bucket = context.bucket_details(&request.input.bucket).await?.info;
+/// Translates a bucket policy into grants, and stores them together with the policy's text.
+pub(super) async fn put_bucket_policy(
+    request: S3Request<dto::PutBucketPolicyInput>,
+) -> S3Result<S3Response<dto::PutBucketPolicyOutput>> {
+    let context = Context::of(&request)?;
+    let bucket = context.bucket_details(&request.input.bucket).await?.info;
 
-        let text = request.input.policy.clone();
-        let PolicyGrants { grants, assumed_directories } =
-            policy::bucket_grants(&text, &bucket.name).map_err(refuse)?;
-        for name in &assumed_directories {
-            require_directory(&context, bucket.directory, name).await?;
-        }
-
-        context
-            .change_setting_of(&bucket, BucketChange::Policy(Some(BucketPolicy { text, grants })))
-            .await
+    let text = request.input.policy.clone();
+    let PolicyGrants { grants, assumed_directories } =
+        policy::bucket_grants(&text, &bucket.name).map_err(refuse)?;
+    for name in &assumed_directories {
+        require_directory(&context, bucket.directory, name).await?;
     }
 
-    pub(super) async fn get_bucket_policy(
-        &self,
-        request: S3Request<dto::GetBucketPolicyInput>,
-    ) -> S3Result<S3Response<dto::GetBucketPolicyOutput>> {
-        let policy =
-            Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.policy;
-        let policy =
-            policy.ok_or_else(|| s3_error!(NoSuchBucketPolicy, "the bucket has no policy"))?;
-        Ok(S3Response::new(dto::GetBucketPolicyOutput { policy: Some(policy) }))
-    }
+    context
+        .change_setting_of(&bucket, BucketChange::Policy(Some(BucketPolicy { text, grants })))
+        .await
+}
 
-    pub(super) async fn delete_bucket_policy(
-        &self,
-        request: S3Request<dto::DeleteBucketPolicyInput>,
-    ) -> S3Result<S3Response<dto::DeleteBucketPolicyOutput>> {
-        Context::of(&request)?
-            .change_setting(&request.input.bucket, BucketChange::Policy(None))
-            .await
-    }
+pub(super) async fn get_bucket_policy(
+    request: S3Request<dto::GetBucketPolicyInput>,
+) -> S3Result<S3Response<dto::GetBucketPolicyOutput>> {
+    let policy =
+        Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.policy;
+    let policy = policy.ok_or_else(|| s3_error!(NoSuchBucketPolicy, "the bucket has no policy"))?;
+    Ok(S3Response::new(dto::GetBucketPolicyOutput { policy: Some(policy) }))
+}
 
-    /// Reports whether `anonymous` or `everyone` has a right anywhere in a bucket.
-    pub(super) async fn get_bucket_policy_status(
-        &self,
-        request: S3Request<dto::GetBucketPolicyStatusInput>,
-    ) -> S3Result<S3Response<dto::GetBucketPolicyStatusOutput>> {
-        let context = Context::of(&request)?;
-        let bucket = context.bucket_details(&request.input.bucket).await?.info.directory;
+pub(super) async fn delete_bucket_policy(
+    request: S3Request<dto::DeleteBucketPolicyInput>,
+) -> S3Result<S3Response<dto::DeleteBucketPolicyOutput>> {
+    Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Policy(None)).await
+}
 
-        let access = context.client().grants().effective(FileTarget::Inode(bucket)).await;
-        let exposure = access.map_err(crate::error::of_client)?.exposure.ok_or_else(|| {
-            s3_error!(ServiceUnavailable, "the metadata leader runs an older release; upgrade it")
-        })?;
+/// Reports whether `anonymous` or `everyone` has a right anywhere in a bucket.
+pub(super) async fn get_bucket_policy_status(
+    request: S3Request<dto::GetBucketPolicyStatusInput>,
+) -> S3Result<S3Response<dto::GetBucketPolicyStatusOutput>> {
+    let context = Context::of(&request)?;
+    let bucket = context.bucket_details(&request.input.bucket).await?.info.directory;
 
-        let policy_status = Some(dto::PolicyStatus { is_public: Some(exposure.is_public()) });
-        Ok(S3Response::new(dto::GetBucketPolicyStatusOutput { policy_status }))
-    }
+    let access = context.client().grants().effective(FileTarget::Inode(bucket)).await;
+    let exposure = access.map_err(crate::error::of_client)?.exposure.ok_or_else(|| {
+        s3_error!(ServiceUnavailable, "the metadata leader runs an older release; upgrade it")
+    })?;
+
+    let policy_status = Some(dto::PolicyStatus { is_public: Some(exposure.is_public()) });
+    Ok(S3Response::new(dto::GetBucketPolicyStatusOutput { policy_status }))
 }

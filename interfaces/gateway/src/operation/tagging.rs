@@ -1,7 +1,7 @@
 //! The tags of an object, which are extended attributes of its file.
 
 use super::version::{Lookup, OpenedVersion};
-use super::{Operations, key, property};
+use super::{key, property};
 use crate::context::Context;
 use crate::error;
 use dfs_core::wire::metadata::{
@@ -18,55 +18,44 @@ const VALUE_CHARACTERS_MAX: usize = 256;
 
 type Tags = BTreeMap<String, String>;
 
-impl Operations {
-    pub(super) async fn get_object_tagging(
-        &self,
-        request: S3Request<dto::GetObjectTaggingInput>,
-    ) -> S3Result<S3Response<dto::GetObjectTaggingOutput>> {
-        let context = Context::of(&request)?;
-        let input = &request.input;
-        let lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
-        let version = OpenedVersion::open(&context, lookup).await?;
+pub(super) async fn get_object_tagging(
+    request: S3Request<dto::GetObjectTaggingInput>,
+) -> S3Result<S3Response<dto::GetObjectTaggingOutput>> {
+    let context = Context::of(&request)?;
+    let input = &request.input;
+    let lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
+    let version = OpenedVersion::open(&context, lookup).await?;
 
-        let tag = |(key, value): (&str, &str)| dto::Tag {
-            key: Some(key.to_owned()),
-            value: Some(value.to_owned()),
-        };
-        let tag_set = stored(&version.object.extended).map(tag).collect();
-        Ok(S3Response::new(dto::GetObjectTaggingOutput {
-            tag_set,
-            version_id: version.version_id(),
-        }))
-    }
+    let tag = |(key, value): (&str, &str)| dto::Tag {
+        key: Some(key.to_owned()),
+        value: Some(value.to_owned()),
+    };
+    let tag_set = stored(&version.object.extended).map(tag).collect();
+    Ok(S3Response::new(dto::GetObjectTaggingOutput { tag_set, version_id: version.version_id() }))
+}
 
-    pub(super) async fn put_object_tagging(
-        &self,
-        request: S3Request<dto::PutObjectTaggingInput>,
-    ) -> S3Result<S3Response<dto::PutObjectTaggingOutput>> {
-        let context = Context::of(&request)?;
-        let input = request.input;
-        let tag_set = input.tagging.tag_set.into_iter();
-        let tags = check(
-            tag_set.map(|tag| Ok((tag.key.unwrap_or_default(), tag.value.unwrap_or_default()))),
-        )?;
+pub(super) async fn put_object_tagging(
+    request: S3Request<dto::PutObjectTaggingInput>,
+) -> S3Result<S3Response<dto::PutObjectTaggingOutput>> {
+    let context = Context::of(&request)?;
+    let input = request.input;
+    let tag_set = input.tagging.tag_set.into_iter();
+    let tags =
+        check(tag_set.map(|tag| Ok((tag.key.unwrap_or_default(), tag.value.unwrap_or_default()))))?;
 
-        let version_id =
-            replace(&context, &input.bucket, &input.key, input.version_id.as_deref(), &tags)
-                .await?;
-        Ok(S3Response::new(dto::PutObjectTaggingOutput { version_id }))
-    }
+    let version_id =
+        replace(&context, &input.bucket, &input.key, input.version_id.as_deref(), &tags).await?;
+    Ok(S3Response::new(dto::PutObjectTaggingOutput { version_id }))
+}
 
-    pub(super) async fn delete_object_tagging(
-        &self,
-        request: S3Request<dto::DeleteObjectTaggingInput>,
-    ) -> S3Result<S3Response<dto::DeleteObjectTaggingOutput>> {
-        let context = Context::of(&request)?;
-        let input = &request.input;
-        let version = input.version_id.as_deref();
-        let version_id =
-            replace(&context, &input.bucket, &input.key, version, &Tags::new()).await?;
-        Ok(S3Response::new(dto::DeleteObjectTaggingOutput { version_id }))
-    }
+pub(super) async fn delete_object_tagging(
+    request: S3Request<dto::DeleteObjectTaggingInput>,
+) -> S3Result<S3Response<dto::DeleteObjectTaggingOutput>> {
+    let context = Context::of(&request)?;
+    let input = &request.input;
+    let version = input.version_id.as_deref();
+    let version_id = replace(&context, &input.bucket, &input.key, version, &Tags::new()).await?;
+    Ok(S3Response::new(dto::DeleteObjectTaggingOutput { version_id }))
 }
 
 /// Replaces all tags of an object version, and returns the version's id, if it has one.

@@ -6,8 +6,8 @@
 use super::{AclHeaders, AclKind, acl_in_body, grant, owner, parse_document};
 use crate::context::Context;
 use crate::error;
+use crate::operation::key;
 use crate::operation::version::{Lookup, OpenedVersion};
-use crate::operation::{Operations, key};
 use dfs_core::wire::metadata::{
     ANONYMOUS, BucketAcl, BucketDetails, BucketRefusal, EVERYONE, FoundBucket, OpenObject,
     PartRange, Principal, Right, Rights, Signer,
@@ -15,54 +15,50 @@ use dfs_core::wire::metadata::{
 use s3s::dto::{self, ObjectCannedACL};
 use s3s::{S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 
-impl Operations {
-    pub(in crate::operation) async fn get_object_acl(
-        &self,
-        request: S3Request<dto::GetObjectAclInput>,
-    ) -> S3Result<S3Response<dto::GetObjectAclOutput>> {
-        let context = Context::of(&request)?;
-        let input = &request.input;
-        let details = context.bucket_details(&input.bucket).await?;
+pub(in crate::operation) async fn get_object_acl(
+    request: S3Request<dto::GetObjectAclInput>,
+) -> S3Result<S3Response<dto::GetObjectAclOutput>> {
+    let context = Context::of(&request)?;
+    let input = &request.input;
+    let details = context.bucket_details(&input.bucket).await?;
 
-        // Open the object only to check that it exists and is readable.
-        let object = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
-        OpenedVersion::open(&context, object).await?;
+    // Open the object only to check that it exists and is readable.
+    let object = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
+    OpenedVersion::open(&context, object).await?;
 
-        let grants = Some(grant::show(&acl_of(&context, &details, object).await?, AclKind::Object));
-        let owner = Some(owner(&details.info.owner));
-        Ok(S3Response::new(dto::GetObjectAclOutput { grants, owner, ..Default::default() }))
-    }
+    let grants = Some(grant::show(&acl_of(&context, &details, object).await?, AclKind::Object));
+    let owner = Some(owner(&details.info.owner));
+    Ok(S3Response::new(dto::GetObjectAclOutput { grants, owner, ..Default::default() }))
+}
 
-    pub(in crate::operation) async fn put_object_acl(
-        &self,
-        request: S3Request<dto::PutObjectAclInput>,
-    ) -> S3Result<S3Response<dto::PutObjectAclOutput>> {
-        let context = Context::of(&request)?;
-        let input = &request.input;
-        let headers = AclHeaders {
-            canned: input.acl.as_ref().map(|acl| acl.as_str()),
-            full_control: input.grant_full_control.as_deref(),
-            read: input.grant_read.as_deref(),
-            read_acp: input.grant_read_acp.as_deref(),
-            write: input.grant_write.as_deref(),
-            write_acp: input.grant_write_acp.as_deref(),
-        };
+pub(in crate::operation) async fn put_object_acl(
+    request: S3Request<dto::PutObjectAclInput>,
+) -> S3Result<S3Response<dto::PutObjectAclOutput>> {
+    let context = Context::of(&request)?;
+    let input = &request.input;
+    let headers = AclHeaders {
+        canned: input.acl.as_ref().map(|acl| acl.as_str()),
+        full_control: input.grant_full_control.as_deref(),
+        read: input.grant_read.as_deref(),
+        read_acp: input.grant_read_acp.as_deref(),
+        write: input.grant_write.as_deref(),
+        write_acp: input.grant_write_acp.as_deref(),
+    };
 
-        // Open the object only to check that it exists and is readable.
-        let object = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
-        OpenedVersion::open(&context, object).await?;
+    // Open the object only to check that it exists and is readable.
+    let object = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
+    OpenedVersion::open(&context, object).await?;
 
-        match acl_in_body(headers, input.access_control_policy.as_ref())? {
-            Some(document) => {
-                let details = context.bucket_details(&input.bucket).await?;
-                let acl = parse_document(document, &details, AclKind::Object)?;
-                require_unchanged(acl == acl_of(&context, &details, object).await?)?;
-            }
-            None => check_object_acl(&context, object, headers).await?,
+    match acl_in_body(headers, input.access_control_policy.as_ref())? {
+        Some(document) => {
+            let details = context.bucket_details(&input.bucket).await?;
+            let acl = parse_document(document, &details, AclKind::Object)?;
+            require_unchanged(acl == acl_of(&context, &details, object).await?)?;
         }
-
-        Ok(S3Response::new(dto::PutObjectAclOutput::default()))
+        None => check_object_acl(&context, object, headers).await?,
     }
+
+    Ok(S3Response::new(dto::PutObjectAclOutput::default()))
 }
 
 /// Refuses ACL headers for an object unless they match the access that already applies.

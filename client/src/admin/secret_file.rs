@@ -1,21 +1,18 @@
 //! The file format of the secret from which a cluster derives the secrets of access keys.
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use dfs_core::wire::metadata::KeySecret;
 
 /// Returns a line of 64 hexadecimal digits.
 #[must_use]
 pub fn encode(secret: &KeySecret) -> String {
-    secret.0.map(|byte| format!("{byte:02x}")).concat() + "\n"
+    HEXLOWER.encode(&secret.0) + "\n"
 }
 
 /// Parses 64 hexadecimal digits. Returns `None` for any other text.
 #[must_use]
 pub fn decode(text: &str) -> Option<KeySecret> {
-    let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
-    let digits: [u32; 64] = digits.try_into().ok()?;
-    Some(KeySecret(std::array::from_fn(|index| {
-        (digits[2 * index] * 16 + digits[2 * index + 1]) as u8
-    })))
+    HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok().map(KeySecret)
 }
 
 #[cfg(test)]

@@ -66,6 +66,7 @@ pub use snapshot::*;
 pub use space::*;
 pub use status::*;
 pub use survival::*;
+pub(crate) use timestamp::format_utc;
 pub use timestamp::{parse_utc, rfc3339};
 pub use transfer::*;
 pub use upgrade::*;

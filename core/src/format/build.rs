@@ -4,6 +4,7 @@
 //! libraries, and does not change a simulated run.
 
 use crate::format::LevelRange;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -33,11 +34,8 @@ impl GitCommit {
     /// hexadecimal digits.
     #[must_use]
     pub fn parse(id: &str) -> Option<GitCommit> {
-        let digits =
-            id.get(..10).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
-        // Ten digits are five bytes, so skip the three leading zero bytes of the `u64`.
-        let [_, _, _, bytes @ ..] = u64::from_str_radix(digits, 16).ok()?.to_be_bytes();
-        Some(GitCommit(bytes))
+        let bytes = HEXLOWER_PERMISSIVE.decode(id.as_bytes().get(..10)?).ok()?;
+        bytes.try_into().ok().map(GitCommit)
     }
 }
 
@@ -72,7 +70,7 @@ impl fmt::Display for Version {
 
 impl fmt::Display for GitCommit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER.encode_write(&self.0, f)
     }
 }
 

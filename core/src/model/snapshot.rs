@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 use time::OffsetDateTime;
+use time::macros::format_description;
 
 /// The hidden subdirectory in which a directory's snapshots can be read.
 pub const SNAPSHOTS_DIRECTORY: &str = ".snapshots";
@@ -275,15 +276,8 @@ impl SnapshotInfo {
     /// Returns the name of a scheduled snapshot, such as `2026-12-29_07.00.00`.
     #[must_use]
     pub fn name_at(time: WallTime) -> String {
-        let date_time = utc(time);
-        let (year, month, day) = date_time.to_calendar_date();
-        format!(
-            "{year:04}-{:02}-{day:02}_{:02}.{:02}.{:02}",
-            u8::from(month),
-            date_time.hour(),
-            date_time.minute(),
-            date_time.second()
-        )
+        let format = format_description!("[year]-[month]-[day]_[hour].[minute].[second]");
+        utc(time).format(format).expect("a time has all parts of the format")
     }
 
     /// Returns the name of a mirror's snapshot with this number.

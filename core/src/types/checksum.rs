@@ -17,6 +17,7 @@
 //! checks the tree against the checksum in the metadata.
 
 use crate::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX, LEAF_BYTES};
+use data_encoding::HEXLOWER;
 use dfs_sha256::Kernel;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -77,7 +78,7 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER.encode_write(&self.0, f)
     }
 }
 

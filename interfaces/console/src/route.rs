@@ -8,6 +8,7 @@ use axum::http::Uri;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::BucketName;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::fmt;
 
@@ -232,13 +233,9 @@ impl fmt::Display for Link {
 
 /// Percent-encodes all but slashes and unreserved characters (RFC 3986, section 2).
 pub fn percent_encoded(value: &str) -> String {
-    let encode = |byte: u8| match byte {
-        _ if byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte) => {
-            char::from(byte).to_string()
-        }
-        _ => format!("%{byte:02X}"),
-    };
-    value.bytes().map(encode).collect()
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+    utf8_percent_encode(value, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -241,7 +241,7 @@ mod tests {
             ["cbf43926", "e3069283", "ae8b14860a799888", "f7c3bc1d808e0473", "15e2b0d3c33891eb"];
         for (algorithm, start) in ALGORITHMS.into_iter().zip(check_values) {
             let value = of(algorithm, b"123456789");
-            let text: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
+            let text = data_encoding::HEXLOWER.encode(&value);
             assert!(text.starts_with(start), "{algorithm:?}: {text}");
 
             // Decoding refuses a value of the wrong length.

@@ -42,6 +42,7 @@ use crate::body::sha256_mismatch;
 use crate::limit::{CLOCK_SKEW_SECONDS_MAX, PRESIGNED_SECONDS_MAX, STS_BODY_BYTES_MAX};
 use crate::{checksum, error};
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::ChecksumAlgorithm;
 use http::request::Parts;
@@ -168,8 +169,7 @@ pub(crate) async fn read_sts(request: &mut Parts, input: &Arc<RequestInput>) -> 
     let body = reader.read_all().await?;
 
     // s3s signs this header instead of the body, and would compare the two only during a read.
-    let digest = checksum::of(ChecksumAlgorithm::Sha256, &body);
-    let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digest = HEXLOWER.encode(&checksum::of(ChecksumAlgorithm::Sha256, &body));
     if text(headers, CONTENT_SHA256).is_some_and(|stated| stated != digest) {
         return Err(sha256_mismatch());
     }

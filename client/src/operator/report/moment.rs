@@ -2,20 +2,18 @@
 
 use crate::files::client::Client;
 use crate::operator::failure::{Failure, FailureKind};
-use crate::operator::report::{parse_utc, rfc3339};
+use crate::operator::report::{format_utc, parse_utc};
 use dfs_core::types::time::{FileTime, WallTime, whole_milliseconds};
 use dfs_core::types::unit::{InvalidTime, Milliseconds};
 use std::time::Duration;
+use time::macros::format_description;
 use tokio::time::Instant;
 
 pub use dfs_core::types::unit::{span, span_ms};
 
 /// Formats a time in UTC for people, such as `2026-11-22 08:36:05`.
 pub fn utc(time: impl Into<FileTime>) -> String {
-    /// Length of an RFC 3339 time up to its whole seconds.
-    const DATE_TIME_LENGTH: usize = 19;
-
-    rfc3339(time).get(..DATE_TIME_LENGTH).unwrap_or_default().replace('T', " ")
+    format_utc(time, format_description!("[year]-[month]-[day] [hour]:[minute]:[second]"))
 }
 
 /// Parses a duration of at least one millisecond, such as `500ms`, `30s` or `2min`.
@@ -91,6 +89,7 @@ impl Moment {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::operator::report::rfc3339;
     use dfs_core::types::time::WallTime;
 
     #[test]

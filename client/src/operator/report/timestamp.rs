@@ -2,13 +2,22 @@
 
 use dfs_core::types::time::{FileTime, WallTime};
 use time::format_description::well_known::Rfc3339;
+use time::formatting::Formattable;
 use time::{Date, Month, OffsetDateTime, Time};
 
 /// Formats a time in UTC as in RFC 3339, such as `2026-11-22T08:36:05.123Z`.
 #[must_use]
 pub fn rfc3339(time: impl Into<FileTime>) -> String {
+    format_utc(time, &Rfc3339)
+}
+
+/// Formats a time in UTC.
+pub(crate) fn format_utc(
+    time: impl Into<FileTime>,
+    format: &(impl Formattable + ?Sized),
+) -> String {
     let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.into().0));
-    time.ok().and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+    time.ok().and_then(|time| time.format(format).ok()).unwrap_or_default()
 }
 
 /// Parses a date or a time in UTC, and drops fractions of a second.

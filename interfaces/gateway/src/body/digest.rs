@@ -5,6 +5,7 @@
 use crate::checksum::{self, Hasher};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXLOWER;
 use dfs_core::wire::metadata::{ChecksumAlgorithm, ChecksumKind, Digests, Etag, ObjectChecksum};
 use http::{HeaderMap, HeaderValue};
 use md5::{Digest, Md5};
@@ -149,9 +150,7 @@ impl ExpectedDigests {
         trailers: Option<&HeaderMap>,
     ) -> S3Result<Digests> {
         // If the request states no SHA-256, none was computed, so both sides are `None`.
-        let sha256 = hasher
-            .sha256
-            .map(|sha| sha.finish().iter().map(|byte| format!("{byte:02x}")).collect());
+        let sha256 = hasher.sha256.map(|sha| HEXLOWER.encode(&sha.finish()));
         if sha256 != self.sha256 {
             return Err(super::sha256_mismatch());
         }

@@ -4,7 +4,8 @@
 //! The module [`world`] abstracts what a node uses from its machine, so that a simulation can
 //! replace it.
 //!
-//! This crate knows nothing about files, and has no mode without encryption or certificates.
+//! This crate knows nothing about files, and its QUIC has no mode without encryption or
+//! certificates. [`http_server`] serves programs outside the cluster.
 
 pub mod address;
 pub mod authority;
@@ -18,6 +19,7 @@ mod fixture;
 mod frame;
 pub mod gauge;
 mod hello;
+pub mod http_server;
 pub mod identity;
 pub mod key;
 pub mod leader;

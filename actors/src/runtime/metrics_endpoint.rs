@@ -2,8 +2,8 @@
 //!
 //! The actor only accepts connections; it receives no messages. It is the last child in the node's
 //! supervision tree, because no other actor needs it. It serves up to `CONNECTIONS_MAX` connections
-//! at the same time; more wait in the kernel. Each connection has one request of up to
-//! `HEAD_BYTES_MAX` bytes, and is closed after `SERVE_WITHIN`.
+//! at the same time; more must wait. Each connection has one request of up to `HEAD_BYTES_MAX`
+//! bytes, and is closed after `SERVE_WITHIN`.
 //!
 //! The endpoint supports only `GET /metrics` and `GET /targets` of HTTP/1.1 (RFC 9112). It has no
 //! TLS and no authentication. By default, only programs on the same machine can connect.
@@ -17,20 +17,17 @@ use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use dfs_core::types::task::TaskName;
 use dfs_supervision::slot::ActorSlot;
+use dfs_transport::http_server::{self, ConnectionSlots, HttpLimits};
 use dfs_transport::world::{OwnedTask, Scope};
 use futures_util::future::BoxFuture;
-use hyper::server::conn::http1;
-use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// The maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 8;
@@ -38,8 +35,6 @@ const CONNECTIONS_MAX: usize = 8;
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 /// How long one connection may take in total.
 const SERVE_WITHIN: Duration = Duration::from_secs(5);
-/// The pause after a failed `accept`, which usually means that file descriptors ran out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How often the actor checks whether remote access is allowed.
 const SETTING_INTERVAL: Duration = Duration::from_secs(1);
 /// The media type of the metrics.
@@ -142,7 +137,6 @@ async fn listen_remotely(arguments: &MetricsArguments) -> ! {
 
 /// Accepts connections, and serves each one in its own task.
 async fn accept(listener: &TcpListener, arguments: &MetricsArguments) -> ! {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut routes = routes(arguments.render.clone());
     if let Some(targets) = arguments.targets.clone() {
         // Return an error while the targets are unknown, so that Prometheus keeps its previous
@@ -155,35 +149,20 @@ async fn accept(listener: &TcpListener, arguments: &MetricsArguments) -> ! {
         routes = routes.route("/targets", get(list));
     }
 
-    loop {
-        let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
-        match listener.accept().await {
-            Ok((connection, _)) => {
-                let routes = routes.clone();
-                arguments.scope.spawn_request(async move {
-                    let _permit = permit;
-                    // If Prometheus is too slow or disconnects, it will ask again later.
-                    let _ = timeout(SERVE_WITHIN, serve(connection, routes)).await;
-                });
-            }
-            Err(error) => {
-                tracing::debug!(%error, "cannot accept a connection to the Prometheus endpoint");
-                sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
+    let limits = limits();
+    let service = TowerToHyperService::new(routes);
+    let handler = |stream, _| limits.serve_requests(stream, service.clone());
+    http_server::serve(&arguments.scope, listener, &limits, handler).await
 }
 
-/// Serves one request on a connection.
-///
-/// This avoids `axum::serve`, which spawns unsupervised tasks and does not apply these limits.
-async fn serve(
-    connection: impl AsyncRead + AsyncWrite + Unpin + 'static,
-    routes: Router,
-) -> hyper::Result<()> {
-    let mut http = http1::Builder::new();
-    http.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
-    http.serve_connection(TokioIo::new(connection), TowerToHyperService::new(routes)).await
+fn limits() -> HttpLimits {
+    HttpLimits {
+        slots: ConnectionSlots::new(CONNECTIONS_MAX),
+        buffer_bytes: HEAD_BYTES_MAX,
+        head_timeout: None,
+        lifetime: Some(SERVE_WITHIN),
+        allows_half_close: true,
+    }
 }
 
 fn routes(render: RenderMetrics) -> Router {
@@ -198,6 +177,7 @@ fn routes(render: RenderMetrics) -> Router {
 mod tests {
     use super::*;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::time::timeout;
 
     /// Sends `request` to the endpoint and returns the response.
     async fn ask(request: &[u8]) -> String {
@@ -206,7 +186,7 @@ mod tests {
 
         let render: RenderMetrics = Arc::new(|| Box::pin(async { "dfs_ready 1\n".to_owned() }));
         // Ignore the result: an invalid request returns an error, but still gets a response.
-        let _ = serve(server, routes(render)).await;
+        let _ = limits().serve_requests(server, TowerToHyperService::new(routes(render))).await;
 
         let mut response = String::new();
         client.read_to_string(&mut response).await.unwrap();

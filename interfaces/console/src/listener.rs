@@ -1,22 +1,18 @@
 //! Accepts connections from browsers.
-//!
-//! This replaces `axum::serve`, which would spawn its tasks outside of any supervised scope.
 
 use crate::transfer::SILENCE_MAX;
 use axum::{Extension, Router};
+use dfs_transport::http_server::{self, ConnectionSlots, HttpLimits};
 use dfs_transport::world::Scope;
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use socket2::SockRef;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 /// Maximum number of open connections. A browser opens up to six.
@@ -29,8 +25,6 @@ const ADDRESS_SIGN_INS_MAX: usize = 3;
 const IDLE_MAX: Duration = Duration::from_secs(20);
 /// The size of a connection's buffer, which also limits a request's head, in bytes.
 const BUFFER_BYTES: usize = 128 * 1024;
-/// The pause after a failed `accept`, which usually means that no file can be opened.
-const ERROR_PAUSE: Duration = Duration::from_millis(200);
 
 /// What the connections from one IP address share. Each request has it as an extension.
 pub struct Address {
@@ -46,14 +40,16 @@ pub(crate) async fn serve(
     tls: Option<TlsAcceptor>,
     routes: Router,
 ) -> ! {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let limits = HttpLimits {
+        slots: ConnectionSlots::new(CONNECTIONS_MAX),
+        buffer_bytes: BUFFER_BYTES,
+        head_timeout: Some(IDLE_MAX),
+        lifetime: None,
+        allows_half_close: false,
+    };
+
     let mut addresses: BTreeMap<IpAddr, Arc<Address>> = BTreeMap::new();
-    loop {
-        let permit = Arc::clone(&permits).acquire_owned().await;
-        let Ok((stream, peer)) = listener.accept().await else {
-            sleep(ERROR_PAUSE).await;
-            continue;
-        };
+    let handler = |stream: TcpStream, peer: SocketAddr| {
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(SILENCE_MAX));
 
@@ -65,21 +61,17 @@ pub(crate) async fn serve(
             })
         }));
 
-        let (tls, routes) = (tls.clone(), routes.clone().layer(Extension(Arc::clone(&address))));
-        scope.spawn_request(async move {
-            let Ok(own_permit) = address.connections.try_acquire() else { return };
-            let _permits = (permit, own_permit);
-            let Some(tls) = tls else { return serve_connection(stream, routes).await };
+        let routes = routes.clone().layer(Extension(Arc::clone(&address)));
+        let service = TowerToHyperService::new(routes);
+        let tls = tls.clone();
+        let limits = limits.clone();
+        async move {
+            let Ok(_permit) = address.connections.try_acquire() else { return };
+            let Some(tls) = tls else { return drop(limits.serve_requests(stream, service).await) };
             if let Ok(Ok(stream)) = timeout(IDLE_MAX, tls.accept(stream)).await {
-                serve_connection(stream, routes).await;
+                let _ = limits.serve_requests(stream, service).await;
             }
-        });
-    }
-}
-
-async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, routes: Router) {
-    let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_MAX).max_buf_size(BUFFER_BYTES);
-    // A broken connection concerns only its browser.
-    let _ = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes)).await;
+        }
+    };
+    http_server::serve(scope, listener, &limits, handler).await
 }

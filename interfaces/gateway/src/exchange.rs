@@ -55,7 +55,7 @@ pub(crate) async fn serve(
 
     // At the connection limit, disable keep-alive. Otherwise clients that send an occasional
     // request could hold all connection slots.
-    if gateway.connections.available_permits() == 0 {
+    if gateway.http.slots.is_full() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response

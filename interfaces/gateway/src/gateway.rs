@@ -5,7 +5,10 @@ use crate::context::CachedBucket;
 use crate::health::HealthCheck;
 use crate::host::{Domains, machine_names};
 use crate::keys::KeyCache;
-use crate::limit::{CACHED_BUCKETS_MAX, CACHED_MD5S_MAX, PERMIT_WAIT, SIGNED_CHUNKS_BYTES_MAX};
+use crate::limit::{
+    CACHED_BUCKETS_MAX, CACHED_MD5S_MAX, HEAD_BYTES_MAX, PERMIT_WAIT, SIGNED_CHUNKS_BYTES_MAX,
+    STALL_TIMEOUT,
+};
 use crate::memory::GatewayMemory;
 use crate::metrics::Metrics;
 use crate::overload::OverloadMonitor;
@@ -13,9 +16,9 @@ use crate::pool::{Pool, UserShares};
 use crate::throttle::UnsignedThrottle;
 use dfs_client::{ClientSettings, LeaderShare};
 use dfs_core::wire::problem::GatewayLimit;
+use dfs_transport::http_server::{ConnectionSlots, HttpLimits};
 use quick_cache::sync::Cache;
 use std::sync::{Arc, OnceLock};
-use tokio::sync::{Notify, Semaphore};
 
 /// The operator's settings for a gateway, except its addresses and certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,10 +91,7 @@ pub struct Gateway {
     pub(crate) unsigned_throttle: UnsignedThrottle,
     /// Counts each user's downloads with a slow client: each of them holds one reference.
     pub(crate) slow_downloads: UserShares<()>,
-    /// The connection slots: each open connection holds one permit.
-    pub(crate) connections: Arc<Semaphore>,
-    /// Notifies idle connections that a new connection is waiting for a slot.
-    pub(crate) slot_needed: Notify,
+    pub(crate) http: HttpLimits,
     pub(crate) health: HealthCheck,
     pub(crate) metrics: Metrics,
 }
@@ -121,8 +121,14 @@ impl Gateway {
             signed_chunks: Pool::new(SIGNED_CHUNKS_BYTES_MAX as u32, GatewayLimit::SignedChunks),
             unsigned_throttle: UnsignedThrottle::new(anonymous_requests_max),
             slow_downloads: UserShares::new(),
-            connections: Arc::new(Semaphore::new(options.connections_max as usize)),
-            slot_needed: Notify::new(),
+            http: HttpLimits {
+                slots: ConnectionSlots::new(options.connections_max as usize),
+                buffer_bytes: HEAD_BYTES_MAX,
+                head_timeout: Some(STALL_TIMEOUT),
+                lifetime: None,
+                // A request must abort its upload and be logged, even if its client hangs up.
+                allows_half_close: true,
+            },
             health: HealthCheck::default(),
             metrics: Metrics::new(),
         })

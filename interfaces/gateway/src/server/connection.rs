@@ -1,7 +1,7 @@
 //! Serves one connection: the TLS handshake, the requests, and the shutdown.
 
+use super::Server;
 use super::socket::{self, WatchedSocket};
-use super::{Server, http};
 use crate::access_log::{self, CutReason};
 use crate::exchange;
 use crate::limit::{EVICTION_IDLE_TIME, HANDSHAKE_TIME, LINGER, UNSENT_BYTES_MAX};
@@ -9,7 +9,6 @@ use dfs_client::Waiter;
 use dfs_transport::lock::Mutex;
 use futures_util::FutureExt;
 use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
 use socket2::SockRef;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -151,6 +150,7 @@ pub(super) async fn serve(
     tls: Option<TlsAcceptor>,
     stopping: watch::Receiver<bool>,
 ) {
+    let _open_connection = server.gateway.metrics.connections.enter();
     let phase = Mutex::new((Phase::Idle, Instant::now()));
     // Ignore a failure: without `TCP_NODELAY`, responses are merely slower.
     let _ = stream.set_nodelay(true);
@@ -189,7 +189,7 @@ pub(super) async fn serve(
     let eviction = async {
         loop {
             let should_close = tokio::select! {
-                () = server.gateway.slot_needed.notified() => activity.is_evictable(),
+                () = server.gateway.http.slots.needed() => activity.is_evictable(),
                 () = stopped(stopping.clone()).then(|()| sleep(EVICTION_IDLE_TIME / 10)) => activity.is_idle(),
             };
             if should_close {
@@ -224,7 +224,7 @@ async fn serve_requests(
     });
 
     let result = {
-        let mut connection = pin!(http().serve_connection(TokioIo::new(&mut stream), service));
+        let mut connection = pin!(server.gateway.http.serve_requests(&mut stream, service));
         tokio::select! {
             biased;
             result = &mut connection => result,

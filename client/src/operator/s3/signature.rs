@@ -2,14 +2,21 @@
 //! signed.
 
 use super::{Credentials, Endpoint, REGION};
-use crate::operator::report::moment::utc;
+use crate::operator::report::format_utc;
+use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use dfs_core::types::time::WallTime;
+use http::header::{AUTHORIZATION, CONTENT_LENGTH};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::{digest, hmac};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use time::macros::format_description;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
+/// All bytes except the unreserved characters of RFC 3986, section 2.3.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A request without its body.
 #[derive(Clone, Debug)]
@@ -47,14 +54,17 @@ impl Request {
         self
     }
 
-    /// Signs the request, and returns its HTTP head for a body of `length` bytes.
-    pub fn head(
+    /// Signs the request, and adds its body.
+    ///
+    /// # Errors
+    /// The method or a header is not valid in HTTP.
+    pub fn sign(
         self,
         endpoint: &Endpoint,
         credentials: &Credentials,
         now: WallTime,
-        length: usize,
-    ) -> String {
+        body: Bytes,
+    ) -> http::Result<http::Request<Bytes>> {
         let scope = Scope::new(REGION, now);
         let request = self
             .header("host", endpoint.host())
@@ -62,19 +72,20 @@ impl Request {
             .header("x-amz-date", &scope.time);
         let names = request.header_names();
         let signature = request.signature(credentials, &scope);
+        let authorization = format!(
+            "{ALGORITHM} Credential={}/{}, SignedHeaders={names}, Signature={signature}",
+            credentials.id, scope.path
+        );
 
         let query = request.query_text();
-        let id = &credentials.id;
         let separator = if query.is_empty() { "" } else { "?" };
-        format!(
-            "{} {}{separator}{query} \
-             HTTP/1.1\r\n{}content-length:{length}\r\nauthorization:{ALGORITHM} \
-             Credential={id}/{}, SignedHeaders={names}, Signature={signature}\r\n\r\n",
-            request.method,
-            request.path,
-            request.header_lines("\r\n"),
-            scope.path,
-        )
+        let mut head = http::Request::builder()
+            .method(request.method)
+            .uri(format!("{}{separator}{query}", request.path));
+        for (name, value) in request.headers {
+            head = head.header(name, value);
+        }
+        head.header(CONTENT_LENGTH, body.len()).header(AUTHORIZATION, authorization).body(body)
     }
 
     fn query_text(&self) -> String {
@@ -89,19 +100,17 @@ impl Request {
         self.headers.keys().copied().collect::<Vec<_>>().join(";")
     }
 
-    fn header_lines(&self, end: &str) -> String {
-        self.headers.iter().map(|(name, value)| format!("{name}:{value}{end}")).collect()
-    }
-
     /// Computes the request's signature, in hexadecimal.
     fn signature(&self, credentials: &Credentials, scope: &Scope) -> String {
         let query = self.query_text();
-        let headers = self.header_lines("\n");
+        let headers: String =
+            self.headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
         let names = self.header_names();
         let canonical_request =
             [self.method, &self.path, &query, &headers, &names, UNSIGNED].join("\n");
 
-        let hash = hex(digest::digest(&digest::SHA256, canonical_request.as_bytes()).as_ref());
+        let hash =
+            HEXLOWER.encode(digest::digest(&digest::SHA256, canonical_request.as_bytes()).as_ref());
         let string_to_sign = [ALGORITHM, &scope.time, &scope.path, &hash].join("\n");
 
         // Derive the signing key with a chain of HMACs, one for each component of the scope.
@@ -113,7 +122,7 @@ impl Request {
             key = sign(&key, component);
         }
 
-        hex(&sign(&key, &string_to_sign))
+        HEXLOWER.encode(&sign(&key, &string_to_sign))
     }
 }
 
@@ -126,10 +135,9 @@ struct Scope {
 }
 
 impl Scope {
-    /// Formats the SigV4 timestamp, such as `20261122T083605Z`, and the credential scope.
     fn new(region: &str, now: WallTime) -> Scope {
-        let digits = utc(now).replace(['-', ':'], "");
-        let (day, time) = digits.split_once(' ').unwrap_or_default();
+        let day = format_utc(now, format_description!("[year][month][day]"));
+        let time = format_utc(now, format_description!("[hour][minute][second]"));
         Scope { time: format!("{day}T{time}Z"), path: format!("{day}/{region}/s3/aws4_request") }
     }
 }
@@ -156,17 +164,8 @@ pub fn presign(
     format!("{endpoint}{}?{}&X-Amz-Signature={signature}", request.path, request.query_text())
 }
 
-/// Percent-encodes all bytes except the unreserved characters of RFC 3986, section 2.3.
 fn encode(text: &str) -> String {
-    let encode = |byte: u8| {
-        let is_unreserved = byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-        if is_unreserved { char::from(byte).to_string() } else { format!("%{byte:02X}") }
-    };
-    text.bytes().map(encode).collect()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

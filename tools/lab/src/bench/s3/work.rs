@@ -7,6 +7,7 @@ use crate::bench::work::{SMALL_BYTES, random_content, repeat};
 use crate::launcher::LocalS3;
 use crate::s3_connection::{Connection, Response};
 use bytes::Bytes;
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::s3::Request;
 use dfs_client::{Client, World};
@@ -60,7 +61,7 @@ impl<'a> S3Bench<'a> {
     ) -> Result<S3Bench<'a>, Failure> {
         let pid = s3.gateway.pid.ok_or_else(|| {
             Failure::new(FailureKind::Unavailable, "no gateway is running")
-                .hint("start it with `dfs-cli cluster up -d`")
+                .hint(advice!("start it with {}", "cluster up -d"))
         })?;
 
         let content = random_content(world, plan.size.0.max(PART_BYTES_MIN) as usize);
@@ -124,7 +125,7 @@ impl<'a> S3Bench<'a> {
 
         // Measure only the final request of a multipart upload.
         let (complete, parts) = self.copy_parts().await?;
-        let complete = async |_| self.send(complete.clone(), parts.as_bytes()).await.map(|_| 0);
+        let complete = async |_| self.send(complete.clone(), parts.clone()).await.map(|_| 0);
         work.push(self.measure("complete", 1, 1, no_time_limit, complete).await?);
 
         // Run `transfers` requests at once, half PUTs and half GETs.
@@ -202,13 +203,13 @@ impl<'a> S3Bench<'a> {
         }
     }
 
-    async fn send(&self, request: Request, body: &[u8]) -> Result<Response, Failure> {
-        self.retry(async |connection| connection.send(request.clone(), body).await).await
+    async fn send(&self, request: Request, body: Bytes) -> Result<Response, Failure> {
+        self.retry(async |connection| connection.send(request.clone(), body.clone()).await).await
     }
 
     /// Uploads `size` bytes of test data as the object `key`, and returns `size`.
     async fn put(&self, key: &str, size: u64) -> Result<u64, Failure> {
-        self.send(self.request("PUT", key), &self.content[..size as usize]).await.map(|_| size)
+        self.send(self.request("PUT", key), self.content.slice(..size as usize)).await.map(|_| size)
     }
 
     /// Reads an object, and checks its bytes.
@@ -246,7 +247,7 @@ impl<'a> S3Bench<'a> {
         }
 
         match self
-            .send(request, &[])
+            .send(request, Bytes::new())
             .await?
             .element("KeyCount")
             .and_then(|count| count.parse::<u64>().ok())
@@ -262,7 +263,7 @@ impl<'a> S3Bench<'a> {
     /// Starts a multipart upload, and creates its parts as copies of one object.
     ///
     /// Returns the request that completes the upload, and that request's body.
-    async fn copy_parts(&self) -> Result<(Request, String), Failure> {
+    async fn copy_parts(&self) -> Result<(Request, Bytes), Failure> {
         self.notes.tell(format_args!("copying {} parts", self.plan.parts));
         // Extracts the text of an XML element from a response.
         let element = |response: Response, name: &str| {
@@ -276,7 +277,7 @@ impl<'a> S3Bench<'a> {
         };
 
         let id = element(
-            self.send(self.request("POST", "joined").query("uploads", ""), &[]).await?,
+            self.send(self.request("POST", "joined").query("uploads", ""), Bytes::new()).await?,
             "UploadId",
         )?;
 
@@ -288,7 +289,7 @@ impl<'a> S3Bench<'a> {
             let request =
                 self.request("PUT", "joined").query("uploadId", &id).query("partNumber", number);
             let tag = element(
-                self.send(request.header("x-amz-copy-source", source), &[]).await?,
+                self.send(request.header("x-amz-copy-source", source), Bytes::new()).await?,
                 "ETag",
             )?;
             parts.borrow_mut().insert(
@@ -301,7 +302,7 @@ impl<'a> S3Bench<'a> {
 
         let parts: String = parts.into_inner().into_values().collect();
         let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
-        Ok((self.request("POST", "joined").query("uploadId", &id), body))
+        Ok((self.request("POST", "joined").query("uploadId", &id), body.into()))
     }
 
     /// Returns the gateway's user and system CPU time.

@@ -7,6 +7,7 @@ use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::operation::PlannedChange;
 use dfs_client::{Deletion, World};
 
 // The option of each command whose setting can delete data.
@@ -18,6 +19,13 @@ pub struct DeletionArgs {
 }
 
 impl DeletionArgs {
+    /// Makes a change once its deletions are confirmed, and reports it.
+    pub async fn apply(&self, world: &World, plan: PlannedChange<'_>) -> Result<(), Failure> {
+        self.confirm(world, &plan.deletions).await?;
+        plan.apply().await?.into_iter().for_each(note);
+        Ok(())
+    }
+
     /// Prints `deletions`, and fails unless there are none or the user accepts them.
     pub async fn confirm(&self, world: &World, deletions: &[Deletion]) -> Result<(), Failure> {
         print_deletions(deletions);

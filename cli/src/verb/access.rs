@@ -6,33 +6,11 @@ pub mod sign_on;
 pub mod users;
 pub mod whoami;
 
-use crate::view::output::note;
 use crate::view::table::Table;
 use dfs_client::audience::annotated_rights;
-pub use dfs_client::home::check_default_home;
 pub use dfs_client::input::principal_name;
 use dfs_client::report::UserReport;
-use dfs_client::{Client, FileName};
-use dfs_core::wire::metadata::{EffectiveGrant, Grant, Principal};
-
-/// Names the other users and groups that have rights in a new user's home.
-pub async fn note_home_sharers(client: &Client, user: &str, home: FileName) {
-    let grants = match client.grants().on(home).await {
-        Ok(grants) => grants,
-        // Only warn: the user exists now, and still needs a client file.
-        Err(error) => return note(format_args!("cannot list who else has rights there: {error}")),
-    };
-
-    let new_user = Principal::User(user.to_owned());
-    for Grant { name, principal, rights, .. } in grants {
-        if principal != new_user {
-            note(format_args!(
-                "note: {principal} also has {rights} there, through its grant on {}",
-                name.or_root()
-            ));
-        }
-    }
-}
+use dfs_core::wire::metadata::{EffectiveGrant, Grant};
 
 fn grant_table(grants: &[EffectiveGrant]) -> Table<3> {
     let mut table = Table::new(["DIRECTORY", "GRANTED TO", "RIGHTS"]);

@@ -77,6 +77,13 @@ impl Users<'_> {
         Ok(self.0.ask_once(change, Subject::Cluster).await?.after)
     }
 
+    /// Disables or enables a user.
+    pub async fn set_disabled(self, name: &str, is_disabled: bool) -> Result<(), ClientError> {
+        let is_disabled = Some(is_disabled);
+        let change = ChangeUser { name: name.to_owned(), is_disabled, ..ChangeUser::default() };
+        self.change(&change).await.map(drop)
+    }
+
     /// Locks a user out permanently, and then revokes the user's grants.
     ///
     /// The user's files remain. The call can be repeated after an error.

@@ -91,14 +91,14 @@ impl SettingEdits<'_> {
         self.send(SettingDigest::of(&seen), change, Subject::File(&target)).await
     }
 
-    /// Sets the class of disks of a directory.
+    /// Sets the class of disks of a directory. With `None`, it inherits the class.
     pub async fn class(
         self,
         target: FileTarget,
         seen: ClassPreference,
-        class: ClassPreference,
+        class: Option<ClassPreference>,
     ) -> Result<(), ClientError> {
-        let change = NewSetting::Class(SetClass { target: target.clone(), class: Some(class) });
+        let change = NewSetting::Class(SetClass { target: target.clone(), class });
         self.send(SettingDigest::of(&seen), change, Subject::File(&target)).await
     }
 

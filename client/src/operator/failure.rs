@@ -16,12 +16,13 @@ pub use advice::{
     CHECK_CLUSTER, NEW_INVITATION, SET_CLOCK, TRY_SALVAGE, USE_CLUSTER_RELEASE, of_directory,
     of_upload, where_to_look,
 };
-pub use boundary::of_crossing;
+pub(super) use boundary::of_crossing;
 pub use mirror::of_mirror;
 pub use node::no_such_node;
 pub use unfinished::{FINISH_FILE, check_copy, check_finished};
 
 use crate::files::error::ClientError;
+use dfs_core::types::advice::Advice;
 use dfs_core::types::name::NameBytes;
 use std::fmt::{self, Display};
 use std::io;
@@ -73,7 +74,7 @@ pub struct Failure {
     /// Error message for the user, on one line. Empty if nothing is to be printed.
     pub message: String,
     /// Advice on how to fix the error, on one line.
-    pub hint: Option<String>,
+    pub hint: Option<Advice>,
 }
 
 impl Failure {
@@ -83,14 +84,17 @@ impl Failure {
     pub fn new(kind: FailureKind, message: impl Display) -> Failure {
         let text = message.to_string();
         let (first, rest) = text.split_once('\n').unwrap_or((&text, ""));
-        let hint = Some(one_line(rest)).filter(|hint| !hint.is_empty());
+        let hint = Some(one_line(rest)).filter(|hint| !hint.is_empty()).map(Advice::from);
         Failure { kind, message: one_line(first), hint }
     }
 
-    /// Sets the advice that is printed below the error message.
+    /// Sets the advice that is printed below the error message. Several lines are joined, as text.
     #[must_use]
-    pub fn hint(self, hint: impl Display) -> Failure {
-        Failure { hint: Some(one_line(&hint.to_string())), ..self }
+    pub fn hint(self, hint: impl Into<Advice>) -> Failure {
+        let hint = hint.into();
+        let text = hint.to_string();
+        let hint = if text.contains('\n') { one_line(&text).into() } else { hint };
+        Failure { hint: Some(hint), ..self }
     }
 
     /// The failure of a command that the user interrupted, such as with Ctrl-C.
@@ -170,7 +174,7 @@ pub fn check_complete(
     if failed > 0 {
         let message = format!("{summary}; {failed} could not be {change}");
         let hint = first_error.and_then(|error| Failure::from(*error).hint);
-        let hint = hint.as_deref().unwrap_or("the lines above give the reasons");
+        let hint = hint.unwrap_or_else(|| "the lines above give the reasons".into());
         return Err(Failure::new(FailureKind::Other, message).hint(hint));
     }
 
@@ -186,15 +190,15 @@ mod tests {
         // Advice of several lines is joined into one line.
         let failure = Failure::new(FailureKind::NotFound, "no such file: a").hint("look\nhere");
         assert_eq!(
-            (failure.message.as_str(), failure.hint.as_deref()),
-            ("no such file: a", Some("look; here"))
+            (failure.message.as_str(), failure.hint),
+            ("no such file: a", Some("look; here".into()))
         );
 
         // Extra lines of a message become the advice.
         let failure = Failure::new(FailureKind::NotFound, "no such file: a\n see `list`\n  or ask");
         assert_eq!(
-            (failure.message.as_str(), failure.hint.as_deref()),
-            ("no such file: a", Some("see `list`; or ask"))
+            (failure.message.as_str(), failure.hint),
+            ("no such file: a", Some("see `list`; or ask".into()))
         );
 
         // The message omits the operating system's error number (2 is ENOENT).

@@ -2,9 +2,10 @@
 
 use crate::files::client::Client;
 use crate::operator::failure::{Failure, FailureKind};
+use dfs_core::advice;
 use dfs_core::types::name::FileName;
 use dfs_core::types::shell_command::ShellCommand;
-use dfs_core::wire::metadata::{FileAttributes, FileOwner};
+use dfs_core::wire::metadata::{FileAttributes, FileOwner, Grant, Principal};
 
 /// The mode bit that lets all users write.
 const OTHER_WRITE: u32 = 0o002;
@@ -38,7 +39,25 @@ pub async fn check_default_home(
     let failure =
         Failure::new(FailureKind::AlreadyExists, format_args!("{home} exists and {exposure}"));
     let accept = ShellCommand::dfs("users add").option("--home", home);
-    Err(failure.hint(format_args!("move it aside, or accept it with `{accept}`")))
+    Err(failure.hint(advice!("move it aside, or accept it with {}", accept)))
+}
+
+/// Names the other users and groups that have rights in a new user's home.
+pub async fn home_sharers(client: &Client, user: &str, home: FileName) -> Vec<String> {
+    let grants = match client.grants().on(home).await {
+        Ok(grants) => grants,
+        // Only warn: the user exists now, and still needs a way to sign in.
+        Err(error) => return vec![format!("cannot list who else has rights there: {error}")],
+    };
+
+    let new_user = Principal::User(user.to_owned());
+    let others = grants.into_iter().filter(|grant| grant.principal != new_user);
+    Vec::from_iter(others.map(|Grant { name, principal, rights, .. }| {
+        format!(
+            "note: {principal} also has {rights} there, through its grant on {}",
+            name.or_root()
+        )
+    }))
 }
 
 #[cfg(test)]

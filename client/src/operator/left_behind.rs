@@ -1,4 +1,4 @@
-//! Lists the public places and the links that a disabled or removed user leaves behind.
+//! Lists the public places, links and keys that a disabled or removed user leaves behind.
 //!
 //! A place is the user's if it is in their home or in one of their buckets, or if they made its
 //! public grant.
@@ -7,7 +7,7 @@ use super::audience::describe_public_grant;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::wire::metadata::{Credential, FileTarget, Maker};
+use dfs_core::wire::metadata::{Credential, CredentialState, FileTarget, Maker};
 use std::collections::BTreeSet;
 
 /// What happens to the user.
@@ -19,7 +19,7 @@ pub enum Departure {
     Removed,
 }
 
-/// Returns one sentence for each public place and each link of a user.
+/// Returns one sentence for each public place, link and remaining key of a user.
 ///
 /// An error becomes a sentence too: it must not keep an administrator from locking the user out.
 pub async fn describe(client: &Client, user: &str, departure: Departure) -> Vec<String> {
@@ -27,8 +27,12 @@ pub async fn describe(client: &Client, user: &str, departure: Departure) -> Vec<
     let places = add_public_places(client, user, &mut lines).await;
     let mut lines = Vec::from_iter(lines);
     let links = add_links(client, user, departure, &mut lines).await;
+    let keys = match departure {
+        Departure::Disabled => add_remaining_keys(client, user, &mut lines).await,
+        Departure::Removed => Ok(()),
+    };
 
-    if let Err(error) = places.and(links) {
+    if let Err(error) = places.and(links).and(keys) {
         lines.push(format!("cannot list all that {user} leaves behind: {error}"));
     }
     lines
@@ -104,6 +108,22 @@ async fn add_links(
         for entry in key.scope.iter().flat_map(|scope| &scope.0) {
             let path = crate::NameBytes::from(entry.selection().text().as_bytes());
             lines.push(format!("the link to {path} ({}) {fate}", key.id));
+        }
+    }
+    Ok(())
+}
+
+/// Names the valid keys that a disabled administrator made for others, and may have kept.
+async fn add_remaining_keys(
+    client: &Client,
+    user: &str,
+    lines: &mut Vec<String>,
+) -> Result<(), ClientError> {
+    for info in client.admin().credentials().await? {
+        let is_key = matches!(info.credential, Credential::UserKey(..) | Credential::AccessKey(_));
+        let is_by_user = matches!(&info.maker, Maker::Key { name, .. } if name == user);
+        if is_key && is_by_user && info.state == CredentialState::Valid {
+            lines.push(format!("{user} created the {}, which remains valid", info.credential));
         }
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! Human-readable summaries of checks and long-running jobs.
 
+mod class;
 mod deletion;
 mod metadata_check;
 mod node_report;

@@ -1,6 +1,6 @@
 //! The changes that people can make. Each has a [form](crate::form) of its own.
 //!
-//! Actions check no rights: the cluster does that.
+//! Actions check no rights: the cluster does that. Their rules are in [`dfs_client::operation`].
 
 mod account;
 mod bucket_access;
@@ -10,11 +10,13 @@ mod settings;
 mod users;
 
 use crate::S3Address;
-use crate::form::{Form, FormError, Inputs, Outcome};
+use crate::form::{Consent, Form, FormError, Inputs, Outcome};
 use crate::route::Link;
 use crate::server::Site;
 use crate::session::Viewer;
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::operation::PlannedChange;
 use dfs_client::s3::{Endpoint, discover};
 use dfs_client::{Client, WallTime};
 use std::fmt::Display;
@@ -53,13 +55,26 @@ impl Call<'_> {
         };
         endpoint.ok_or_else(|| {
             Failure::new(FailureKind::NotFound, "no S3 gateway responds")
-                .hint("add one with `dfs-cli invite gateway`")
+                .hint(advice!("add one with {}", "invite gateway"))
         })
     }
 }
 
 fn done(message: impl Display) -> ActionResult {
     Ok(Outcome::Done(message.to_string()))
+}
+
+/// Reports the lines of an operation as one message.
+fn report(lines: Vec<String>) -> ActionResult {
+    done(lines.join("; ").replace('\n', "; "))
+}
+
+/// Makes a change once its deletions are confirmed, and reports it.
+async fn apply(form: &mut Form<'_>, plan: PlannedChange<'_>) -> ActionResult {
+    match form.confirm_deletions(&plan.deletions) {
+        Consent::Given => report(plan.apply().await?),
+        Consent::Missing => Ok(Outcome::ShowForm),
+    }
 }
 
 macro_rules! actions {

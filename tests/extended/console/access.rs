@@ -270,6 +270,30 @@ fn disabling_or_removing_a_user_lists_their_public_places_and_links() {
 }
 
 #[test]
+fn forms_have_the_checks_and_warnings_of_their_commands() {
+    let office = Office::start();
+    let dev = &office.dev;
+    for (page, refusal) in [
+        ("revoke?name=pay&kind=user&who=bob", "has no grant on pay"),
+        ("leave-group?name=bob&group=team", "bob was not a member of team"),
+    ] {
+        assert!(post(dev, page, "").text().contains(refusal), "{page}");
+    }
+
+    office.run("snapshot create pay monday");
+    assert_eq!(post(dev, "grant?name=pay", "who=bob&allow=list,read").status, 303);
+    assert!(dev.get("settings?name=pay").text().contains("also applies to the snapshots of pay"));
+
+    office.run("grant home --group everyone --allow list");
+    assert!(post(dev, "new-user", "user=carol").text().contains("through its grant on home"));
+
+    // A removal that has stopped halfway can be repeated.
+    for _ in 0..2 {
+        assert!(post(dev, "remove-user?name=bob", "typed=bob").status < 400);
+    }
+}
+
+#[test]
 fn the_console_writes_to_a_colleagues_bucket_only_after_it_is_accepted() {
     let Office { console: _console, dev, bob } = Office::start();
     assert_eq!(post(&bob, "new-bucket", "bucket=backups").status, 303);

@@ -53,4 +53,5 @@ fn edits_of_a_setting_never_undo_each_other() {
 
     // The new size has not reset the limit on files.
     assert!(run("users set dev --object-lock 1d").stderr.contains("9 GiB and 77 files"));
+    assert!(run("users set dev --quota 8GiB").stderr.contains("8 GiB and 77 files"));
 }

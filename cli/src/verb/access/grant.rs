@@ -7,15 +7,12 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use clap::Args;
 use clap::builder::TypedValueParser;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
+use dfs_client::operation::grant::{AllowedRights, grant, revoke};
 use dfs_client::report::GrantReport;
-use dfs_client::{Client, ClientError, EffectiveAccess, ErrorKind, ShellCommand, audience};
-use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::InodeId;
-use dfs_core::wire::metadata::{
-    ChangedGrant, FileTarget, InvalidRights, ListEntry, Openness, Principal, Right, Rights,
-};
+use dfs_client::{Client, ClientError, EffectiveAccess, ErrorKind, audience};
+use dfs_core::wire::metadata::{ListEntry, Openness, Principal, Rights};
 
 const GRANT_EXAMPLES: &str = "\
 Examples:
@@ -72,22 +69,6 @@ impl PrincipalArgs {
     }
 }
 
-/// The two meanings of a list of rights.
-#[derive(Clone, Copy, Debug)]
-struct AllowedRights {
-    /// For users, the main rights include history and `lock`.
-    for_users: Rights,
-    /// For the group `anonymous`, they do not.
-    for_strangers: Rights,
-}
-
-fn allowed_rights(text: &str) -> Result<AllowedRights, InvalidRights> {
-    Ok(AllowedRights {
-        for_users: Rights::parse_complete(text)?,
-        for_strangers: Rights::parse_narrowly(text)?,
-    })
-}
-
 #[derive(Args, Debug)]
 #[command(after_help = GRANT_EXAMPLES)]
 pub struct GrantArgs {
@@ -97,7 +78,7 @@ pub struct GrantArgs {
     #[command(flatten)]
     to: PrincipalArgs,
     /// One or more of list, read, write, add, lock and manage, or all; see below for narrower ones
-    #[arg(long, value_name = "RIGHTS", value_parser = allowed_rights)]
+    #[arg(long, value_name = "RIGHTS")]
     allow: AllowedRights,
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -108,68 +89,12 @@ impl GrantArgs {
         run_with_client(
             |world| self.cluster.of([&self.path])?.client(world),
             async |_, client| {
-                let principal = self.to.principal();
-                let rights = if principal.is_anonymous() {
-                    self.allow.for_strangers
-                } else {
-                    self.allow.for_users
-                };
-                let outcome =
-                    client.grants().grant(self.path.target(), principal.clone(), rights).await;
-                let ChangedGrant { place, after, .. } =
-                    outcome.map_err(|error| explain(error, &self.path))?;
-                let after = if principal.is_anonymous() {
-                    client.grants().confirm(place.inode, &principal, rights).await?
-                } else {
-                    after
-                };
-                note(format_args!("{principal} has {after} on {}", self.path));
-                if rights.has(Right::ListHistory) || rights.has(Right::ReadHistory) {
-                    note_snapshots(client, place.inode).await;
-                }
-
-                // A grant to an unknown user succeeds, so warn in case the name is a typo.
-                if let Principal::User(name) = &principal
-                    && let Err(ClientError::Refused(Refusal::UnknownUser { .. })) =
-                        client.users().show(name).await
-                {
-                    note(format_args!(
-                        "note: there is no user {name}; the grant applies to any certificate with \
-                         that name"
-                    ));
-                }
-
+                let lines = grant(client, &self.path, self.to.principal(), self.allow).await?;
+                lines.into_iter().for_each(note);
                 Ok(())
             },
         )
     }
-}
-
-/// Says that a new grant also opens snapshots, if there are any above, on or below its directory.
-///
-/// Ignores errors, because the grant has succeeded.
-async fn note_snapshots(client: &Client, directory: InodeId) {
-    let grants = client.grants().on(FileTarget::Inode(directory)).await.unwrap_or_default();
-    let Some(grant) = grants.iter().find(|grant| grant.directory == directory) else { return };
-
-    let mut roots = client.tree().snapshot_roots().await.unwrap_or_default();
-    roots.retain(|root| are_nested(&root.directory, &grant.name));
-    let Some(first) = roots.first() else { return };
-
-    note(format_args!(
-        "note: this also applies to the snapshots of {}{}, which may contain files that have \
-         since been deleted or changed",
-        first.directory.or_root(),
-        if roots.len() > 1 { " and of other directories" } else { "" },
-    ));
-}
-
-/// Returns true if two paths are equal, or one is below the other.
-fn are_nested(first: &[u8], second: &[u8]) -> bool {
-    fn components(path: &[u8]) -> impl Iterator<Item = &[u8]> {
-        path.split(|byte| *byte == b'/').filter(|component| !component.is_empty())
-    }
-    components(first).zip(components(second)).all(|(left, right)| left == right)
 }
 
 #[derive(Args, Debug)]
@@ -191,48 +116,12 @@ impl RevokeArgs {
     pub fn run(self) -> Result<(), Failure> {
         run_with_client(
             |world| self.cluster.of([&self.path])?.client(world),
-            async |_, client| self.revoke(client).await,
+            async |_, client| {
+                let lines = revoke(client, &self.path, self.from.principal(), self.rights).await?;
+                lines.into_iter().for_each(note);
+                Ok(())
+            },
         )
-    }
-
-    /// Removes rights from a user's or group's grant on a directory, and prints what remains.
-    async fn revoke(&self, client: &Client) -> Result<(), Failure> {
-        let principal = self.from.principal();
-        let path = &self.path;
-        let outcome = client.grants().revoke(path.target(), principal.clone(), self.rights).await;
-        let ChangedGrant { place, before, after } =
-            outcome.map_err(|error| explain(error, path))?;
-
-        // Fail if there was no grant, so that a mistyped name does not look like a success.
-        if before.is_empty() {
-            return Err(Failure::new(
-                FailureKind::NotFound,
-                format_args!("{principal} has no grant on {path}"),
-            )
-            .hint(format_args!(
-                "`{}` shows where each right comes from",
-                path.add_to(ShellCommand::dfs("grants"))
-            )));
-        } else if after.is_empty() {
-            note(format_args!("{principal} no longer has a grant on {path}"));
-        } else {
-            note(format_args!("{principal} has {after} on {path}"));
-        }
-
-        // Warn about rights that the principal still inherits from a parent directory. Ignore
-        // errors: a user who just revoked their own rights can no longer list the grants.
-        for grant in client.grants().on(path.target()).await.unwrap_or_default() {
-            let inherited_rights = grant.rights & self.rights;
-            let is_inherited = grant.principal == principal && grant.directory != place.inode;
-            if is_inherited && !inherited_rights.is_empty() {
-                note(format_args!(
-                    "note: it keeps {inherited_rights} there through its grant on {}",
-                    grant.name.or_root()
-                ));
-            }
-        }
-
-        Ok(())
     }
 }
 
@@ -308,20 +197,4 @@ fn directory() -> impl TypedValueParser<Value = RemotePath> {
             Ok(path)
         }
     })
-}
-
-/// Converts an error of `grant` or `revoke` into a failure with a hint for the user.
-fn explain(error: ClientError, path: &RemotePath) -> Failure {
-    match error {
-        ClientError::NotFound { .. } => {
-            Failure::new(FailureKind::NotFound, format_args!("no such directory: {path}"))
-                .hint("see `dfs-cli ls` for existing names, or create it with `dfs-cli mkdir`")
-        }
-        ClientError::Refused(Refusal::NotDirectory) => Failure::new(
-            FailureKind::Refused,
-            format_args!("{path} is a file, and only directories have grants"),
-        )
-        .hint("specify its directory, or move it to a directory of its own"),
-        other => other.into(),
-    }
 }

@@ -7,7 +7,9 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::operation::user::check_were_members;
 use dfs_client::report::GroupMembersReport;
 use dfs_client::{Client, MembershipChange, World};
 use dfs_core::wire::metadata::Principal;
@@ -117,7 +119,7 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
         return print_lines(&groups);
     }
     if groups.is_empty() {
-        note("no group has members; see `dfs-cli groups add --help`");
+        note(advice!("no group has members; see {}", "groups add --help"));
         return Ok(());
     }
 
@@ -137,14 +139,7 @@ async fn remove_members(client: &Client, group: &str, users: &[String]) -> Resul
         count(removed_users.len() as u64, "user", "users")
     ));
 
-    match users.iter().find(|user| !removed_users.contains(user)) {
-        Some(user) => Err(Failure::new(
-            FailureKind::NotFound,
-            format_args!("{user} was not a member of {group}"),
-        )
-        .hint("see `dfs-cli groups list`")),
-        None => Ok(()),
-    }
+    check_were_members(group, users, &removed_users)
 }
 
 /// Removes all members and grants of a group.
@@ -170,7 +165,7 @@ async fn remove_group(
             FailureKind::NotFound,
             format_args!("the group {group} has no members and no grants"),
         )
-        .hint("see `dfs-cli groups list`"));
+        .hint(advice!("see {}", "groups list")));
     }
 
     let users = count(members.len() as u64, "member", "members");

@@ -3,13 +3,10 @@
 mod password;
 mod setting;
 
-use super::{
-    bucket_limit, check_default_home, grant_table, names, note_home_sharers, principal_name,
-};
+use super::{bucket_limit, grant_table, names, principal_name};
 use crate::command::client_file::{ClientFileArgs, needs_invitations};
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::descent;
 use crate::command::descent::DescentArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::runtime::run_with_client;
@@ -17,18 +14,18 @@ use crate::verb::machine::invite::{VALIDITY_DEFAULT, invite};
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, labelled};
 use clap::{Args, Subcommand};
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::left_behind::{self, Departure};
+use dfs_client::operation::descent;
+use dfs_client::operation::user::{self, NewHome};
 use dfs_client::report::{UserReport, UserRightsReport};
-use dfs_client::{Client, ClientError, FileName, ShellCommand, World};
-use dfs_core::model::refusal::Refusal;
+use dfs_client::{Client, FileName, ShellCommand, World};
 use dfs_core::operator::descent::Ancestor;
 use dfs_core::types::id::Role;
-use dfs_core::wire::metadata::{
-    ChangeUser, Credential, CredentialState, HOMES, InvitedRole, Maker, MirrorRefusal, Quota,
-};
+use dfs_core::wire::metadata::InvitedRole;
 use dfs_machine::client_file::IssuedClientFile;
-use setting::{SettingArgs, allow_buckets};
+use setting::SettingArgs;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -61,7 +58,7 @@ Examples:
   dfs-cli users set alice --uid 1001 --gid 100
   dfs-cli users set backup --object-lock 90d
 
-Existing files, buckets and retention periods are not affected.";
+Existing files, buckets and retention periods are not affected. --quota keeps a chosen file limit.";
 
 const DISABLE_EXAMPLES: &str = "\
 Examples:
@@ -245,35 +242,13 @@ impl AddArgs {
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
         let IssueArgs { name, file, cluster, .. } = &self.issue;
         let home = match &self.home {
-            _ if self.no_home => None,
-            Some(home) => Some(home.clone()),
-            None => Some(FileName::new(format!("{HOMES}/{name}")).map_err(ClientError::from)?),
+            _ if self.no_home => NewHome::None,
+            Some(home) => NewHome::Chosen(home.clone()),
+            None => NewHome::Usual,
         };
 
-        // Check the name first, so that a conflict is reported before any problem with local files.
-        match client.users().show(name).await {
-            Err(ClientError::Refused(Refusal::UnknownUser { .. })) => {}
-            Err(error) => return Err(error.into()),
-            Ok(user) => {
-                let refusal = Refusal::of_existing_user(name, user.binding.as_deref());
-                return Err(ClientError::Refused(refusal).into());
-            }
-        }
-
-        let settings = self.settings.of_new_user();
-        if self.home.is_none()
-            && let Some(home) = &home
-        {
-            check_default_home(client, home, settings.owner).await?;
-        }
-
-        // The home can be an existing directory, whose trash the quota then bounds.
-        if settings.quota != Quota::default()
-            && let Some(home) = home.clone()
-        {
-            let loss = client.tree().deletion_by_quota(home.into(), settings.quota.into()).await?;
-            self.settings.deletion.confirm(world, loss.as_slice()).await?;
-        }
+        let plan = user::plan_addition(client, name, home, self.settings.of_new_user()).await?;
+        self.settings.deletion.confirm(world, &plan.deletions).await?;
 
         // Validate the options and prepare the client file before changing the cluster.
         let needs_invitation =
@@ -287,33 +262,12 @@ impl AddArgs {
             Some(file.prepare(world, cluster, client, Role::Client, name).await?)
         };
 
-        match client.users().add_with_settings(name, home.clone(), settings).await {
-            Err(error @ ClientError::Refused(Refusal::Mirror(MirrorRefusal::ReadOnly))) => {
-                return Err(Failure::from(error).hint(
-                    "create the home directory at the mirror's source first, or use --home or \
-                     --no-home",
-                ));
-            }
-            result => result?,
-        }
-
-        let quota = if settings.quota == Quota::default() {
-            String::new()
-        } else {
-            format!(" and a quota of {}", settings.quota)
-        };
-        match home {
-            Some(home) => {
-                note(format_args!("added {name} with full access to {home}{quota}"));
-                note_home_sharers(client, name, home).await;
-            }
-            None => note(format_args!("added {name}; give them access with `dfs-cli grant`")),
-        }
+        plan.apply().await?.into_iter().for_each(note);
 
         if let Some(client_file) = client_file {
             let add_hint = |failure: Failure| {
                 let issue = ShellCommand::dfs("users issue").operand(name);
-                failure.hint(format_args!("create the file with `{issue}`"))
+                failure.hint(advice!("create the file with {}", issue))
             };
             self.issue.report(&client_file.issue(client).await.map_err(add_hint)?)?;
         }
@@ -322,11 +276,7 @@ impl AddArgs {
         }
 
         if let Some(buckets @ 1..) = self.settings.buckets {
-            let set = ShellCommand::dfs("users set")
-                .operand(name)
-                .option("--buckets", buckets.to_string());
-            let hint = format!("finish with `{set}`");
-            allow_buckets(client, name, buckets).await.map_err(|failure| failure.hint(hint))?;
+            note(user::allow_first_buckets(client, name, buckets).await?);
         }
 
         Ok(())
@@ -360,9 +310,10 @@ impl IssueArgs {
                 FailureKind::Usage,
                 "this cluster gives users an invitation instead of a client file",
             )
-            .hint(
-                "omit --output, --ca-dir and --json; the user then runs `dfs-cli join INVITATION`",
-            ));
+            .hint(advice!(
+                "omit --output, --ca-dir and --json; the user then runs {}",
+                "join INVITATION"
+            )));
         }
         Ok(())
     }
@@ -381,42 +332,20 @@ impl IssueArgs {
 
 /// Disables or enables the user `name`.
 async fn set_disabled(client: &Client, name: &str, is_disabled: bool) -> Result<(), Failure> {
-    let change = ChangeUser {
-        name: name.to_owned(),
-        is_disabled: Some(is_disabled),
-        ..ChangeUser::default()
-    };
-    client.users().change(&change).await?;
+    client.users().set_disabled(name, is_disabled).await?;
 
     note(format_args!("{} is {}", name, if is_disabled { "disabled" } else { "enabled" }));
-    if !is_disabled {
-        return Ok(());
-    }
-
-    note_left_behind(client, name, Departure::Disabled).await;
-    if let Err(error) = note_remaining_keys(client, name).await {
-        note(format_args!("cannot list the keys that {name} created for others: {error}"));
+    if is_disabled {
+        note_left_behind(client, name, Departure::Disabled).await;
     }
     Ok(())
 }
 
-/// Names the public places and the links of a user.
+/// Names the public places, links and keys that a user leaves behind.
 async fn note_left_behind(client: &Client, user: &str, departure: Departure) {
     for line in left_behind::describe(client, user, departure).await {
         note(format_args!("note: {line}"));
     }
-}
-
-/// Names the valid keys that a disabled administrator made for others, and may have kept.
-async fn note_remaining_keys(client: &Client, user: &str) -> Result<(), ClientError> {
-    for info in client.admin().credentials().await? {
-        let is_key = matches!(info.credential, Credential::UserKey(..) | Credential::AccessKey(_));
-        let is_by_user = matches!(&info.maker, Maker::Key { name, .. } if name == user);
-        if is_key && is_by_user && info.state == CredentialState::Valid {
-            note(format_args!("note: {user} created the {}, which remains valid", info.credential));
-        }
-    }
-    Ok(())
 }
 
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
@@ -426,7 +355,7 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
         return print_lines(&users);
     }
     if users.is_empty() {
-        note("there are no users; see `dfs-cli users add --help`");
+        note(advice!("there are no users; see {}", "users add --help"));
         return Ok(());
     }
 
@@ -483,24 +412,11 @@ async fn remove(
     descent: DescentArgs,
 ) -> Result<(), Failure> {
     check_can_confirm(is_confirmed)?;
-
-    match client.users().show(name).await {
-        // Reject an unknown name: a typo would ban that name permanently, and the intended user
-        // would keep access.
-        Err(error @ ClientError::Refused(Refusal::UnknownUser { .. })) if !force => {
-            return Err(Failure::from(error)
-                .hint("see `dfs-cli users list`; --force blocks a name that was never added"));
-        }
-        // Accept an already removed user, because an earlier run may have exited before it revoked
-        // the grants.
-        Ok(_)
-        | Err(ClientError::Refused(Refusal::UnknownUser { .. } | Refusal::UserRemoved { .. })) => {}
-        Err(error) => return Err(error.into()),
-    }
+    user::check_removal(client, name, force).await?;
 
     let descendants = descent.prepare(client, Ancestor::User(name.to_owned())).await?;
     if !is_confirmed {
-        descent::report(&descendants.plan(), "would be revoked");
+        descent::report(&descendants.plan(), "would be revoked").into_iter().for_each(note);
     }
     note_left_behind(client, name, Departure::Removed).await;
     let question = format!(
@@ -510,7 +426,6 @@ async fn remove(
         return Err(Failure::new(FailureKind::Other, "the user was not removed"));
     }
 
-    client.users().remove(name).await?;
-    note(format_args!("removed {name}; their files were kept"));
-    descent::finish(client, descendants).await
+    user::remove(client, name, descendants).await?.into_iter().for_each(note);
+    Ok(())
 }

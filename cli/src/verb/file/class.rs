@@ -7,7 +7,8 @@ use crate::view::output::{note, show};
 use crate::view::table::count;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::advice;
+use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{ClassTotals, Client, ClientError};
 use dfs_core::model::refusal::Refusal;
@@ -86,7 +87,9 @@ impl ClassArgs {
     /// Sets the directory's class, and applies it to the files that are already below it.
     async fn change(&self, client: &Client) -> Result<(), Failure> {
         let tree = client.tree();
-        let class = tree.set_class(self.path.target(), self.class).await.map_err(explain)?;
+        let seen = tree.class(self.path.target()).await.map_err(explain)?;
+        client.edits().class(self.path.target(), seen, self.class).await.map_err(explain)?;
+        let class = tree.class(self.path.target()).await?;
         note(format_args!("the class is now {class}"));
 
         let mut next_report = PROGRESS_FILES;
@@ -97,43 +100,24 @@ impl ClassArgs {
             }
         };
         let totals = tree.apply_class(self.path.prefix(), report_progress).await;
-        let ClassTotals { files, changed_bytes, oversized_blobs, shared_blobs } =
-            totals.map_err(|error| {
-                Failure::from(error)
-                    .hint("run the same command again to change the remaining files")
-            })?;
+        let totals @ ClassTotals { files, changed_bytes, .. } = totals.map_err(|error| {
+            Failure::from(error).hint("run the same command again to change the remaining files")
+        })?;
 
         let files = count(files, "file", "files");
         if changed_bytes == 0 {
             note(format_args!("checked {files}; none has changed its class"));
         } else {
-            note(format_args!(
-                "checked {files}; {} changed their class, and `dfs-cli rebalance` follows the moves",
-                ByteCount(changed_bytes)
+            note(advice!(
+                "checked {files}; {} changed their class, and {} follows the moves",
+                ByteCount(changed_bytes).to_string(),
+                "rebalance"
             ));
         }
 
         let report = DirectoryClassReport { class: class.to_string(), changed_bytes };
         show(self.json, || &report, String::new)?;
-        if oversized_blobs > 0 {
-            let uploads = count(oversized_blobs, "upload is", "uploads are");
-            return Err(Failure::new(
-                FailureKind::Incomplete,
-                format_args!("{uploads} too large for a change of class"),
-            )
-            .hint("upload files of several TiB again to move them"));
-        }
-        if shared_blobs > 0 {
-            let uploads = count(shared_blobs, "upload keeps its", "uploads keep their");
-            return Err(Failure::new(
-                FailureKind::Incomplete,
-                format_args!(
-                    "{uploads} class, because files that you do not manage share the data"
-                ),
-            )
-            .hint("upload the files again to give them their own data, or ask an administrator"));
-        }
-        Ok(())
+        totals.shortfalls().into_iter().next().map_or(Ok(()), Err)
     }
 }
 
@@ -142,8 +126,11 @@ fn explain(error: ClientError) -> Failure {
     let hint = match error {
         ClientError::Refused(Refusal::NotDirectory) => "only a directory has a class",
         ClientError::Refused(Refusal::NoSuchDisks(_)) => {
-            "`dfs-cli nodes` shows each disk's class; correct it with `dfs-cli disks class`, or \
-             add such disks"
+            advice!(
+                "{} shows each disk's class; correct it with {}, or add such disks",
+                "nodes",
+                "disks class"
+            )
         }
         _ => return error.into(),
     };

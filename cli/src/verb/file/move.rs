@@ -7,12 +7,13 @@ use crate::command::remote_path::{accept_bucket, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind, check_finished, of_crossing};
+use dfs_client::advice;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{Client, ClientError};
-use dfs_core::model::refusal::Refusal;
+use dfs_client::operation::name::{move_name, moved_sources};
+use dfs_client::Client;
 use dfs_core::types::name::FileName;
-use dfs_core::wire::metadata::{ListEntry, MovedName};
+use dfs_core::wire::metadata::MovedName;
 use dfs_transfer::operand::{check_distinct, check_target};
 
 const EXAMPLES: &str = "\
@@ -59,10 +60,11 @@ impl MoveArgs {
                 FailureKind::Usage,
                 "files cannot be moved to or from this machine",
             )
-            .hint(
-                "use `dfs-cli cp` and delete the source; within a cluster, use the same prefix on \
-                 all names, and write the root as /",
-            ));
+            .hint(advice!(
+                "use {} and delete the source; within a cluster, use the same prefix on all \
+                     names, and write the root as /",
+                "cp"
+            )));
         }
         if let Some((target, sources)) = self.paths.split_last() {
             RemotePath::check_none_local(sources, target)?;
@@ -85,7 +87,7 @@ impl MoveArgs {
                 let is_offline =
                     outcome.as_ref().is_err_and(|failure| failure.kind == FailureKind::Unavailable);
                 if !self.quiet && !is_offline {
-                    note_moved_sources(client, &directories).await;
+                    moved_sources(client, &directories).await.into_iter().for_each(note);
                 }
                 outcome
             },
@@ -129,112 +131,12 @@ impl MoveArgs {
             source.select(client).await?;
         }
 
-        // Let the move report why the lookup has failed.
-        if let Ok(Some(ListEntry::File(file))) = client.tree().find(from.clone()).await {
-            for name in [from, to] {
-                check_finished(client, &file, name, "S3 would serve no object after the move")
-                    .await?;
-            }
-        }
-
-        let outcome = client.tree().move_name(from.clone(), to.clone()).await;
-        if matches!(outcome, Err(ClientError::Refused(Refusal::CrossesMark)))
-            && let Ok(Some(boundary)) = client.find_crossed_boundary(from, to).await
-        {
-            return Err(of_crossing(from, &boundary));
-        }
-        let moved_name = outcome.map_err(|error| explain(error, from, to))?;
+        let moved_name = move_name(client, from, to).await?;
 
         let slash = if matches!(moved_name, MovedName::Directory) { "/" } else { "" };
         if !self.quiet {
             note(format_args!("moved {from}{slash} to {to}{slash}"));
         }
         Ok(moved_name)
-    }
-}
-
-/// Names the mirror sources at or below the moved `directories`, if the caller may list them.
-async fn note_moved_sources(client: &Client, directories: &[FileName]) {
-    if directories.is_empty() {
-        return;
-    }
-
-    for status in client.tree().mirrors().await.unwrap_or_default() {
-        let Some(path) = &status.directory else { continue };
-        let is_source = status.mirror.is_some() && status.target().is_none();
-        let is_moved = directories.iter().any(|directory| {
-            let rest = path.strip_prefix(directory.as_bytes());
-            matches!(rest, Some([] | [b'/', ..]))
-        });
-
-        if is_source && is_moved {
-            note(format_args!(
-                "{path} is the source of a mirror, which stops while the path differs from the \
-                 one that it was set up for; see `dfs-cli mirror status` at the other site"
-            ));
-        }
-    }
-}
-
-/// Converts the error of a move into a message that contains the old and the new name.
-fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
-    match error {
-        ClientError::NotFound { .. } => {
-            Failure::new(FailureKind::NotFound, format_args!("no such file or directory: {from}"))
-        }
-        ClientError::NameExists { .. } => {
-            Failure::new(FailureKind::AlreadyExists, format_args!("{to} already exists"))
-                .hint("choose another name, or delete or move that file first")
-        }
-        ClientError::Refused(Refusal::NameConflict) => {
-            let message = format!("cannot move {from} to {to}: the new name is under a file");
-            Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
-        }
-        ClientError::Refused(refusal @ Refusal::MoveIntoItself) => Failure::new(
-            FailureKind::Refused,
-            format_args!("cannot move {from} to {to}: {refusal}"),
-        )
-        .hint(format_args!("choose a name outside {from}")),
-        ClientError::Refused(refusal @ (Refusal::NameTooLong | Refusal::TooDeep)) => Failure::new(
-            FailureKind::Refused,
-            format_args!("cannot move {from} to {to}: {refusal}"),
-        )
-        .hint("choose a shorter name"),
-        other => other.into(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_refusal_of_a_move_says_what_is_wrong_and_what_to_do() {
-        let from = FileName::new("a").unwrap();
-        let to = FileName::new("b/c").unwrap();
-
-        for (error, kind, expected_text) in [
-            (
-                ClientError::NameExists { name: to.clone() },
-                FailureKind::AlreadyExists,
-                "b/c already exists",
-            ),
-            (
-                ClientError::Refused(Refusal::NameConflict),
-                FailureKind::AlreadyExists,
-                "under a file",
-            ),
-            (ClientError::Refused(Refusal::MoveIntoItself), FailureKind::Refused, "into itself"),
-            (
-                ClientError::Refused(Refusal::NameTooLong),
-                FailureKind::Refused,
-                "exceed 32768 bytes",
-            ),
-        ] {
-            let failure = explain(error, &from, &to);
-            assert_eq!(failure.kind, kind);
-            assert!(failure.message.contains(expected_text), "{failure}");
-            assert!(failure.hint.is_some());
-        }
     }
 }

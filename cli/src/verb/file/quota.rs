@@ -6,19 +6,18 @@ use crate::command::name_argument::directory_name;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
-use crate::view::table::{Table, count};
+use crate::view::table::Table;
 use clap::{ArgGroup, Args};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::Advice;
+use dfs_client::advice;
+use dfs_client::failure::Failure;
 use dfs_client::input::byte_limit;
 use dfs_client::naming::remote_path::RemotePath;
+use dfs_client::operation::quota::{explain, plan_quota};
 use dfs_client::report::QuotaReport;
-use dfs_client::{ClientError, ErrorKind, FileName, Tree, World, volume};
-use dfs_core::model::refusal::Refusal;
+use dfs_client::{Client, ClientError, ErrorKind, FileName, Tree, World};
 use dfs_core::types::unit::ByteCount;
-use dfs_core::wire::metadata::{LimitChange, Quota, QuotaChange, QuotaInfo, QuotaKind, Usage};
-
-/// A directory with more entries is not searched for hard links, so that `quota` stays quick.
-const SEARCHED_ENTRIES_MAX: u64 = 10_000;
+use dfs_core::wire::metadata::{LimitChange, Quota, QuotaChange, QuotaInfo, QuotaKind};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -36,8 +35,13 @@ A quota also limits the trash. If a change would purge deleted files, the comman
 asks for confirmation.";
 
 /// The advice for users who expect subcommands, such as `quota set`.
-pub const SYNTAX: &str = "set a quota with `dfs-cli quota DIRECTORY --bytes 1T`, remove it with \
-                          --none, or list all quotas with `dfs-cli quota`";
+pub fn syntax() -> Advice {
+    advice!(
+        "set a quota with {}, remove it with --none, or list all quotas with {}",
+        "quota DIRECTORY --bytes 1T",
+        "quota"
+    )
+}
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, group = ArgGroup::new("directory"))]
@@ -78,7 +82,7 @@ impl QuotaArgs {
                 if self.means_list(client.tree()).await? {
                     path = None;
                 }
-                self.change_and_fetch(world, client.tree(), path.as_ref()).await
+                self.change_and_fetch(world, client, path.as_ref()).await
             },
         )?;
         // `None` means that the user may not read the usage, and the new quota was already printed.
@@ -90,7 +94,9 @@ impl QuotaArgs {
         match path {
             _ if !quotas.is_empty() => print(table(&quotas))?,
             Some(path) => note(format_args!("no quota applies to {path}")),
-            None => note("there are no quotas; set one with `dfs-cli quota NAME --bytes SIZE`"),
+            None => {
+                note(advice!("there are no quotas; set one with {}", "quota NAME --bytes SIZE"))
+            }
         }
         Ok(())
     }
@@ -115,39 +121,20 @@ impl QuotaArgs {
     async fn change_and_fetch(
         &self,
         world: &World,
-        tree: &Tree,
+        client: &Client,
         path: Option<&RemotePath>,
     ) -> Result<Option<Vec<QuotaInfo>>, Failure> {
-        let Some(path) = path else { return Ok(Some(all_quotas(tree).await?)) };
+        let Some(path) = path else { return Ok(Some(all_quotas(client.tree()).await?)) };
 
-        let new_quota = match self.change() {
-            Some(change) => {
-                volume::check_quota_change(tree, path.target(), change).await?;
-                let loss = tree.deletion_by_quota(path.target(), change).await?;
-                self.deletion.confirm(world, loss.as_slice()).await?;
+        let change = self.change();
+        if let Some(change) = change {
+            self.deletion.apply(world, plan_quota(client, path, None, change).await?).await?;
+        }
 
-                let outcome = tree.set_quota(path.target(), change).await;
-                Some(outcome.map_err(|error| explain(error, path))?)
-            }
-            None => None,
-        };
-
-        match (tree.usage(path.target()).await, new_quota) {
-            (Ok(usage), _) => {
-                if let Some(LimitChange::Set(Some(_))) = self.bytes
-                    && let Ok(directory) = path.below_root()
-                {
-                    warn_of_crossing_links(tree, directory, &usage.usage).await?;
-                }
-                Ok(Some(usage.quotas))
-            }
-            // The change succeeded, but this user may only manage the directory, not read its
-            // usage.
-            (Err(error), Some(quota)) if error.kind() == ErrorKind::Denied => {
-                note(format_args!("the quota of {path} is now: {quota}"));
-                Ok(None)
-            }
-            (Err(error), _) => Err(explain(error, path)),
+        match client.tree().usage(path.target()).await {
+            Ok(usage) => Ok(Some(usage.quotas)),
+            Err(error) if change.is_some() && error.kind() == ErrorKind::Denied => Ok(None),
+            Err(error) => Err(explain(error, path)),
         }
     }
 
@@ -167,39 +154,6 @@ impl QuotaArgs {
     }
 }
 
-/// Warns of files with a hard link outside `directory`, whose bytes may count only there.
-///
-/// Call this after setting the quota, which prevents new links of this kind.
-async fn warn_of_crossing_links(
-    tree: &Tree,
-    directory: &FileName,
-    usage: &Usage,
-) -> Result<(), ClientError> {
-    if usage.files == 0 {
-        return Ok(());
-    }
-    if usage.files.saturating_add(usage.directories) > SEARCHED_ENTRIES_MAX {
-        note(format_args!(
-            "note: {directory} is too large to search for hard links; the size limit may not \
-             cover a file that also has a name outside it"
-        ));
-        return Ok(());
-    }
-
-    let names = match tree.find_crossing_links(directory).await {
-        Err(error) if error.kind() == ErrorKind::Denied => return Ok(()),
-        names => names?,
-    };
-    if let Some(first) = names.first() {
-        note(format_args!(
-            "warning: {} hard links outside {directory}; the first is {first}\n\
-             the size limit may not cover these files until you replace them with copies",
-            count(names.len() as u64, "file has", "files have")
-        ));
-    }
-    Ok(())
-}
-
 /// Returns all quotas, sorted by directory name.
 async fn all_quotas(tree: &Tree) -> Result<Vec<QuotaInfo>, ClientError> {
     let mut quotas = Vec::new();
@@ -214,20 +168,6 @@ async fn all_quotas(tree: &Tree) -> Result<Vec<QuotaInfo>, ClientError> {
             quotas.sort_by(|first, second| first.directory.cmp(&second.directory));
             return Ok(quotas);
         }
-    }
-}
-
-/// Converts the error of a quota request into a failure with a hint for the user.
-fn explain(error: ClientError, path: &RemotePath) -> Failure {
-    match error {
-        ClientError::NotFound { .. } => {
-            path.not_found().hint("`dfs-cli mkdir` creates a directory")
-        }
-        ClientError::Refused(Refusal::NotDirectory) => {
-            Failure::new(FailureKind::Refused, format_args!("{path} is a file"))
-                .hint("only a directory can have a quota")
-        }
-        error => error.into(),
     }
 }
 

@@ -9,24 +9,19 @@ use crate::command::runtime::run_reader;
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
+use dfs_client::operation::snapshot::{plan_schedule, take_snapshot};
 use dfs_client::report::moment::utc;
 use dfs_client::report::{DifferenceReport, RollbackReport, SnapshotReport, SnapshotRootReport};
-use dfs_client::{Client, FileName, NameBytes, Rollback, RollbackRequest, Snapshots, World};
-use dfs_core::model::{Decision, Event};
-use dfs_core::types::time::WallTime;
+use dfs_client::{Client, FileName, Rollback, RollbackRequest, Snapshots, World};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     Difference, ScheduleChange, SnapshotAction, SnapshotEvent, SnapshotInfo, SnapshotSchedule,
 };
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::time::Duration;
-use tokio::time::Instant;
-
-/// A snapshot that is taken faster than this has not waited for a delegation to time out.
-const DELEGATION_WAIT_MIN: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -210,16 +205,13 @@ impl SnapshotArgs {
                         .map(|()| SnapshotEvent::Changed(name.to_owned(), action))
                 };
 
-                // Commands that change a snapshot yield an event to print. The others print their
-                // own output.
+                // Some commands yield an event to print. The others print their own output.
                 let event = match &self.verb {
                     Create(arguments) => {
-                        let started_at = Instant::now();
-                        let snapshot = snapshots.create(&arguments.name).await?;
-                        let prefix = arguments.directory.prefix();
-                        warn_of_lost_delegations(client, &prefix, &snapshot, started_at.elapsed())
-                            .await;
-                        SnapshotEvent::Created(snapshot.name)
+                        let lines =
+                            take_snapshot(client, &arguments.directory, &arguments.name).await?;
+                        lines.into_iter().for_each(note);
+                        return Ok(());
                     }
                     Delete(arguments) => change(&arguments.name, SnapshotAction::Delete).await?,
                     Hold(arguments) => change(&arguments.name, SnapshotAction::Hold).await?,
@@ -228,9 +220,7 @@ impl SnapshotArgs {
                         deletion.confirm(world, loss.as_slice()).await?;
                         change(&snapshot.name, SnapshotAction::Release).await?
                     }
-                    Schedule(arguments) => {
-                        SnapshotEvent::Scheduled(arguments.run(world, &snapshots).await?)
-                    }
+                    Schedule(arguments) => return arguments.run(world, &snapshots).await,
                     List(arguments) => return arguments.run(client).await,
                     Diff(arguments) => {
                         return print_differences(
@@ -251,8 +241,8 @@ impl SnapshotArgs {
 }
 
 impl ScheduleArgs {
-    /// Changes the tiers that the options name, and returns the new schedule.
-    async fn run(&self, world: &World, snapshots: &Snapshots) -> Result<SnapshotSchedule, Failure> {
+    /// Changes the tiers that the options name.
+    async fn run(&self, world: &World, snapshots: &Snapshots) -> Result<(), Failure> {
         let &ScheduleArgs { hourly, daily, weekly, monthly, .. } = self;
         let old_schedule = snapshots.schedule().await?;
         let new_schedule = if self.off {
@@ -261,11 +251,9 @@ impl ScheduleArgs {
             old_schedule.changed(ScheduleChange { hourly, daily, weekly, monthly })
         };
 
-        let loss = snapshots.deletion_by_schedule(old_schedule, new_schedule).await?;
-        self.deletion.confirm(world, loss.as_slice()).await?;
-
-        snapshots.edit_schedule(old_schedule, new_schedule).await?;
-        Ok(new_schedule)
+        self.deletion
+            .apply(world, plan_schedule(snapshots, old_schedule, new_schedule).await?)
+            .await
     }
 }
 
@@ -283,7 +271,7 @@ impl ListArgs {
         }
 
         if roots.is_empty() && !self.json {
-            note("there are no snapshots; see `dfs-cli snapshot --help`");
+            note(advice!("there are no snapshots; see {}", "snapshot --help"));
         }
 
         for root in roots {
@@ -390,45 +378,6 @@ impl RestoreArgs {
     }
 }
 
-/// Warns if a mount lost a delegation during the `wait` for a snapshot of `prefix`.
-///
-/// Only the event log records that, so a user who may not read it gets no warning.
-async fn warn_of_lost_delegations(
-    client: &Client,
-    prefix: &NameBytes,
-    snapshot: &SnapshotInfo,
-    wait: Duration,
-) {
-    if wait < DELEGATION_WAIT_MIN {
-        return;
-    }
-
-    let events = client.admin().events(0).await.unwrap_or_default();
-    for (_, event) in &events {
-        if let Some(user) = lost_delegation_holder(event, prefix, snapshot.time, wait) {
-            note(format_args!(
-                "warning: {user}'s mount did not respond, so the snapshot may lack its latest files"
-            ));
-        }
-    }
-}
-
-/// Returns the user whose delegation overlapped `prefix`, and ended at most `wait` before `time`.
-fn lost_delegation_holder<'a>(
-    event: &'a Event,
-    prefix: &NameBytes,
-    time: WallTime,
-    wait: Duration,
-) -> Option<&'a str> {
-    let Decision::DelegationRevoked { user, place } = &event.decision else { return None };
-    // The root has an empty name. A hidden directory may be anywhere.
-    let overlaps = place.name.as_ref().filter(|name| !name.is_empty()).is_none_or(|name| {
-        let directory = NameBytes::concat(&[name, b"/"]);
-        directory.starts_with(prefix) || prefix.starts_with(&directory)
-    });
-    (overlaps && time.since(event.at) <= wait).then_some(user.as_str())
-}
-
 fn print_differences(differences: Vec<Difference>, as_json: bool) -> Result<(), Failure> {
     let reports = differences.into_iter().map(DifferenceReport::from);
     if as_json {
@@ -439,25 +388,4 @@ fn print_differences(differences: Vec<Difference>, as_json: bool) -> Result<(), 
         print(format_args!("{report}\n"))?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use dfs_core::model::EventPlace;
-    use dfs_core::types::id::InodeId;
-
-    #[test]
-    fn only_a_delegation_that_the_snapshot_waited_for_is_reported() {
-        let is_reported = |directory: &str, at_ms| {
-            let place = EventPlace::new(InodeId(7), directory.as_bytes());
-            let decision = Decision::DelegationRevoked { user: "ann".to_owned(), place };
-            let event = Event { at: WallTime(at_ms), decision };
-            let wait = Duration::from_secs(30);
-            lost_delegation_holder(&event, &"a/b/".into(), WallTime(100_000), wait).is_some()
-        };
-
-        assert!(["", "a", "a/b", "a/b/c"].iter().all(|directory| is_reported(directory, 99_000)));
-        assert!(!is_reported("a/bc", 99_000) && !is_reported("a/b", 60_000));
-    }
 }

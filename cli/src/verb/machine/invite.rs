@@ -2,11 +2,13 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
-use crate::verb::access::{check_default_home, note_home_sharers, principal_name};
+use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::home::{check_default_home, home_sharers};
 use dfs_client::report::InvitationReport;
 use dfs_client::report::moment::{parse_span, span, utc};
 use dfs_client::{Client, ClientError, FileName, ShellCommand};
@@ -169,7 +171,7 @@ async fn add_if_new(client: &Client, name: &str) -> Result<(), Failure> {
     match client.users().add(name, Some(home)).await {
         Ok(()) => {
             note(format_args!("added {name} with full access to {directory}"));
-            note_home_sharers(client, name, directory).await;
+            home_sharers(client, name, directory).await.into_iter().for_each(note);
         }
         Err(ClientError::Refused(Refusal::UserExists { .. })) => {}
         Err(error) => return Err(error.into()),
@@ -192,18 +194,19 @@ pub async fn invite(
             "warning: an administrator is also called {name}, and `{}` locks out both",
             ShellCommand::dfs("users remove").operand(name)
         ));
-        note(
-            "this invitation is for an ordinary user; `dfs-cli invite admin NAME` invites an \
-             administrator",
-        );
+        note(advice!(
+            "this invitation is for an ordinary user; {} invites an administrator",
+            "invite admin NAME"
+        ));
     }
 
     let is_local = |address: &HostAddress| matches!(address, HostAddress::Ip(socket) if socket.ip() == Ipv4Addr::LOCALHOST);
     if invitation.addresses.iter().all(is_local) {
-        note(
-            "warning: other machines cannot reach this cluster, because its nodes use 127.0.0.1; \
-             run `dfs-cli set-address IP`, and invite again (a container needs --network host)",
-        );
+        note(advice!(
+            "warning: other machines cannot reach this cluster, because its nodes use \
+                 127.0.0.1; run {}, and invite again (a container needs --network host)",
+            "set-address IP"
+        ));
     }
 
     print(invitation.reveal() + "\n")?;
@@ -269,7 +272,7 @@ async fn revoke(client: &Client, id: &str) -> Result<(), Failure> {
             (FailureKind::Usage, "more than one")
         };
         return Err(Failure::new(kind, format_args!("{quantity} invitation matches this id"))
-            .hint("see `dfs-cli invite list`"));
+            .hint(advice!("see {}", "invite list")));
     };
 
     client.joining().revoke_invitation(*key).await?;

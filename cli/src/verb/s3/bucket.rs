@@ -8,13 +8,13 @@ use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::operation::bucket::remove_bucket;
 use dfs_client::report::BucketReport;
 use dfs_client::report::moment::utc;
 use dfs_client::{BucketDirectory, Client, FileName, audience};
-use dfs_core::wire::metadata::{
-    AcceptBucket, BucketAcl, BucketName, CreateBucket, FileMode, Versioning,
-};
+use dfs_core::wire::metadata::{AcceptBucket, BucketAcl, BucketName, CreateBucket, FileMode};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -234,7 +234,13 @@ impl BucketArgs {
                 }
                 BucketVerb::List { json, .. } => list(client, *json).await,
                 BucketVerb::Remove { name, keep_files, .. } => {
-                    remove(client, name, *keep_files).await
+                    let directory =
+                        if *keep_files { BucketDirectory::Keep } else { BucketDirectory::Remove };
+                    note(
+                        remove_bucket(client, &client.buckets().find(name).await?.info, directory)
+                            .await?,
+                    );
+                    Ok(())
                 }
             },
         )
@@ -302,7 +308,7 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
         return print_lines(rows.map(|(bucket, exposure)| BucketReport::new(bucket, exposure)));
     }
     if buckets.is_empty() {
-        note("there are no buckets; see `dfs-cli s3 bucket --help`");
+        note(advice!("there are no buckets; see {}", "s3 bucket --help"));
         return Ok(());
     }
 
@@ -322,31 +328,4 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
         ]);
     }
     print(table)
-}
-
-/// Removes a bucket. With `keeps_files`, its directory stays as an ordinary one.
-async fn remove(client: &Client, name: &BucketName, keeps_files: bool) -> Result<(), Failure> {
-    let bucket = client.buckets().find(name).await?.info;
-    if keeps_files && bucket.versioning != Versioning::Off {
-        return Err(Failure::new(
-            FailureKind::Refused,
-            format_args!("{name} has had versioning enabled, so it cannot keep its files"),
-        )
-        .hint("copy them with `dfs-cli cp -r`, and delete all versions with an S3 client"));
-    }
-
-    let directory = if keeps_files { BucketDirectory::Keep } else { BucketDirectory::Remove };
-    if let Err(error) = client.buckets().remove(bucket.directory, directory).await {
-        // If the bucket is not empty, tell the user what it still contains.
-        let explanation = client.buckets().explain_not_empty(bucket.directory, &error).await;
-        return Err(
-            explanation.map_or(error.into(), |text| Failure::new(FailureKind::Refused, text))
-        );
-    }
-
-    note(format_args!(
-        "removed the bucket {name}{}",
-        if keeps_files { "; its directory was kept" } else { "" }
-    ));
-    Ok(())
 }

@@ -8,13 +8,13 @@ use crate::verb::lab::cluster::DirectoryArgs;
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::operation::key::create_key;
 use dfs_client::report::moment::utc;
 use dfs_client::report::rfc3339;
 use dfs_client::s3::{Credentials, Endpoint, REGION, discover, key_lifetime, scope_path};
-use dfs_client::{Client, ClientError, ShellCommand, World};
-use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::Role;
+use dfs_client::{Client, ShellCommand, World};
 use dfs_core::wire::metadata::{AccessKeyId, AccessKeyInfo, AccessSecret, Rights, ScopeEntry};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -30,9 +30,6 @@ Examples:
   dfs-cli s3 key list
 
 An access key has its user's grants, but never administrator privileges.";
-
-/// The bucket limit of the user that `s3 key create` adds for an administrator.
-const FIRST_BUCKETS: u32 = 100;
 
 const CREATE_EXAMPLES: &str = "\
 Examples:
@@ -213,19 +210,11 @@ impl KeyArgs {
 
 impl CreateArgs {
     /// Creates an S3 access key, and prints settings for S3 clients.
-    ///
-    /// If the caller is an administrator without a user account, adds that account first.
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
         let limits = client.key_limits(self.expires, &self.only, self.allow).await?;
-        let create = || client.access_keys().create_limited(self.user.as_deref(), limits.clone());
-        let key = match create().await {
-            Err(ClientError::Refused(Refusal::UnknownUser { user })) if self.user.is_none() => {
-                add_own_user(client, &user).await?;
-                create().await?
-            }
-            result => result?,
-        };
+        let (key, added_user) = create_key(client, self.user.as_deref(), limits).await?;
 
+        added_user.into_iter().for_each(note);
         note(format_args!(
             "created access key {} for {}; its secret is shown only once",
             key.info.id, key.info.user
@@ -265,9 +254,10 @@ impl CreateArgs {
         // Ignore errors: the key already exists, and this is the only chance to show its secret.
         let gateways = client.admin().gateways().await.unwrap_or_default();
         let Some(&first_gateway) = gateways.first() else {
-            advise(format!(
-                "no gateway was found; replace {UNKNOWN_ENDPOINT} with a gateway's URL, or add a \
-                 gateway with `dfs-cli invite gateway`"
+            advise(advice!(
+                "no gateway was found; replace {UNKNOWN_ENDPOINT} with a gateway's URL, or \
+                     add a gateway with {}",
+                "invite gateway"
             ));
             return None;
         };
@@ -296,36 +286,6 @@ impl CreateArgs {
     }
 }
 
-/// Adds a user named after the calling administrator.
-///
-/// Only users can have access keys. Fails if the caller is not an administrator.
-pub async fn add_own_user(client: &Client, user: &str) -> Result<(), Failure> {
-    if client.identity().role != Role::Admin {
-        let failure =
-            Failure::from(ClientError::Refused(Refusal::UnknownUser { user: user.to_owned() }));
-        return Err(failure.hint(format_args!(
-            "a key must belong to an existing user; ask an administrator to run `{}`",
-            ShellCommand::dfs("users add").operand(user)
-        )));
-    }
-
-    let home_directory = None;
-    client.users().add(user, home_directory).await?;
-    let set =
-        ShellCommand::dfs("users set").operand(user).option("--buckets", FIRST_BUCKETS.to_string());
-    let hint = format!("finish with `{set}`");
-    client
-        .buckets()
-        .set_limit(user, FIRST_BUCKETS)
-        .await
-        .map_err(|error| Failure::from(error).hint(hint))?;
-    note(format_args!(
-        "added the user {user}, who may own {FIRST_BUCKETS} buckets; an access key never has \
-         administrator privileges"
-    ));
-    Ok(())
-}
-
 /// Formats the settings for common S3 clients as a valid shell script.
 fn settings(credentials: &Credentials, endpoint: &str) -> String {
     let exports = credentials.exports(endpoint);
@@ -345,7 +305,7 @@ async fn list(client: &Client, user: Option<&str>, as_json: bool) -> Result<(), 
         return print_lines(keys.iter().map(AccessKeyReport::from));
     }
     if keys.is_empty() {
-        note("there are no access keys; see `dfs-cli s3 key create --help`");
+        note(advice!("there are no access keys; see {}", "s3 key create --help"));
         return Ok(());
     }
 

@@ -8,11 +8,12 @@ use crate::page::command::{command, copyable};
 use crate::page::element::facts;
 use crate::route::Route;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::operation::key;
 use dfs_client::report::moment::{span, utc};
 use dfs_client::s3::{
     Credentials, REGION, Request, key_lifetime, object_path, presign, scope_path, validity,
 };
-use dfs_client::{FileName, NameBytes, Right, ShellCommand};
+use dfs_client::{NameBytes, Rights, ShellCommand};
 use dfs_core::limit::OWN_INVITATION_VALIDITY;
 use dfs_core::wire::metadata::{AccessKeyId, InvitedRole};
 use maud::html;
@@ -38,14 +39,15 @@ pub async fn create_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     }
 
     let paths = Vec::from_iter(only.optional(scope_path)?);
-    let rights = has_limits.then_some(allow.parse(str::parse)?);
+    let rights = has_limits.then_some(allow.parse(Rights::parse_complete)?);
     let limits = call.client.key_limits(expires.optional(key_lifetime)?, &paths, rights).await;
     let limits = limits.map_err(|failure| only.refuse(failure))?;
 
     let endpoint = call.endpoint().await?.to_string();
-    let credentials =
-        Credentials::from(call.client.access_keys().create_limited(None, limits).await?);
+    let (key, added_user) = key::create_key(call.client, None, limits).await?;
+    let credentials = Credentials::from(key);
     Ok(Outcome::ShowResult(html! {
+        @if let Some(line) = added_user { p { (line) } }
         p { "Copy the secret now. It is shown only once." }
         (facts([
             ("Endpoint", copyable("the endpoint", &endpoint)),
@@ -87,23 +89,6 @@ pub async fn revoke_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     done(format_args!("revoked {}", subject.trim_end()))
 }
 
-/// Fails unless the viewer's user can read `name`, as a key has no administrator's rights.
-async fn check_readable(call: Call<'_>, name: &FileName) -> Result<(), Failure> {
-    let Some(user) = &call.viewer.user else { return Ok(()) };
-    let grants = call.client.grants().usable_by(user).await?;
-    let covers = |directory: &NameBytes| {
-        directory.is_empty() || name.as_bytes().starts_with(&[directory, &b"/"[..]].concat())
-    };
-    if grants.iter().any(|grant| grant.rights.has(Right::Read) && covers(&grant.name)) {
-        return Ok(());
-    }
-    Err(Failure::new(
-        FailureKind::Denied,
-        format_args!("no grant lets {} read this file", user.name),
-    )
-    .hint("a link has the rights of your grants, even if you are an administrator"))
-}
-
 pub async fn share(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     const LIFETIMES: Options = &[("1h", "An hour"), ("1d", "A day"), ("7d", "A week")];
     let name = call.inputs.required_name()?;
@@ -118,7 +103,9 @@ pub async fn share(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
             .hint("create one under Buckets, and move or upload the file there")
             .into());
     };
-    check_readable(call, &name).await?;
+    if let Some(user) = &call.viewer.user {
+        key::check_readable(call.client, user, &name).await?;
+    }
 
     form.explain(
         "Anyone who has the link can download the file with this name, without signing in.",

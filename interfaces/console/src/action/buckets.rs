@@ -7,6 +7,7 @@ use crate::page::buckets::{describe, files_of};
 use crate::route::Route;
 use dfs_client::audience::{self, Audience};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::operation::bucket::remove_bucket;
 use dfs_client::s3::object_path;
 use dfs_client::{
     BucketDirectory, Client, ClientError, FileInfo, FileTarget, InodeId, NameBytes, ShellCommand,
@@ -92,15 +93,9 @@ pub async fn remove(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         return Ok(Outcome::ShowForm);
     }
 
-    let buckets = call.client.buckets();
-    if let Err(error) = buckets.remove(bucket.directory, BucketDirectory::Remove).await {
-        let explanation = buckets.explain_not_empty(bucket.directory, &error).await;
-        return Err(explanation
-            .map_or(error.into(), |text| Failure::new(FailureKind::Refused, text))
-            .into());
-    }
+    let message = remove_bucket(call.client, &bucket, BucketDirectory::Remove).await?;
     form.back = Route::Buckets;
-    done(format_args!("removed the bucket {}", bucket.name))
+    done(message)
 }
 
 pub async fn set_versioning(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {

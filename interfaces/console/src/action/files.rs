@@ -1,13 +1,15 @@
 //! Makes, moves, deletes and restores files and directories.
 
-use super::{ActionResult, Call, done};
+use super::{ActionResult, Call, done, report};
 use crate::form::{Consent, Form, Outcome};
 use crate::listing::{self, SnapshotPath, child, name_of, parent};
 use crate::route::Route;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::operation::name::{move_name, moved_sources};
+use dfs_client::report::RollbackReport;
 use dfs_client::{
-    ClientError, FileName, FileTarget, NameBytes, OperationId, Replace, RestoreScope,
-    RollbackRequest, ShellCommand,
+    FileName, FileTarget, NameBytes, OperationId, Replace, RestoreScope, RollbackRequest,
+    ShellCommand,
 };
 use dfs_core::types::unit::count;
 use dfs_core::wire::metadata::ListEntry;
@@ -54,12 +56,10 @@ pub async fn rename(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     }
 
     let path = path.map_err(|error| to.refuse(error))?;
-    call.client
-        .tree()
-        .move_name(from.clone(), path.clone())
-        .await
-        .map_err(|error| to.refuse(error))?;
-    done(format_args!("moved {from} to {path}"))
+    move_name(call.client, &from, &path).await.map_err(|failure| to.refuse(failure))?;
+    let mut lines = vec![format!("moved {from} to {path}")];
+    lines.extend(moved_sources(call.client, &[path]).await);
+    report(lines)
 }
 
 pub async fn move_into(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
@@ -94,14 +94,15 @@ pub async fn move_into(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 
     let (mut moved, mut missing) = (Vec::new(), Vec::new());
     for name in names {
-        match tree.move_name(name.clone(), child(destination.as_ref(), name.base())?).await {
-            Ok(_) => moved.push(name),
+        let new_name = child(destination.as_ref(), name.base())?;
+        match move_name(call.client, &name, &new_name).await {
+            Ok(_) => moved.push(new_name),
             // An earlier attempt may have moved it, and then have stopped at another name.
-            Err(ClientError::NotFound { .. }) => missing.push(name),
-            Err(error) if moved.is_empty() => return Err(to.refuse(error)),
-            Err(error) => {
-                let message = format!("moved {}, and then stopped: {error}", subject(&moved));
-                return Err(to.refuse(Failure { message, ..error.into() }));
+            Err(failure) if failure.kind == FailureKind::NotFound => missing.push(name),
+            Err(failure) if moved.is_empty() => return Err(to.refuse(failure)),
+            Err(failure) => {
+                let message = format!("moved {}, and then stopped: {failure}", subject(&moved));
+                return Err(to.refuse(Failure { message, ..failure }));
             }
         }
     }
@@ -110,12 +111,11 @@ pub async fn move_into(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     if moved.is_empty() {
         return Err(Failure::new(FailureKind::NotFound, skipped).into());
     }
-    let skipped = if missing.is_empty() { String::new() } else { format!("; {skipped}") };
-    done(format_args!(
-        "moved {} to /{}{skipped}",
-        subject(&moved),
-        listing::prefix(destination.as_ref())
-    ))
+    let destination = listing::prefix(destination.as_ref());
+    let mut lines = vec![format!("moved {} to /{destination}", subject(&moved))];
+    lines.extend((!missing.is_empty()).then_some(skipped));
+    lines.extend(moved_sources(call.client, &moved).await);
+    report(lines)
 }
 
 pub async fn delete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
@@ -237,7 +237,7 @@ pub async fn restore_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResu
 
     let new_name = child(None, &to.path()).map_err(|error| to.refuse(error))?;
     let snapshots = call.client.snapshots(directory);
-    let request = RollbackRequest { snapshot, part, to: (!is_in_place).then(|| new_name.clone()) };
+    let request = RollbackRequest { snapshot, part, to: (!is_in_place).then_some(new_name) };
     if is_in_place && call.client.tree().find(original.clone()).await?.is_some() {
         let changes = snapshots.plan_rollback(&request).await?.len() as u64;
         if changes == 0 {
@@ -255,6 +255,7 @@ pub async fn restore_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResu
     }
 
     let rollback = snapshots.roll_back(&request, &|| ()).await.map_err(|error| to.refuse(error))?;
+    let lines = RollbackReport::new(&rollback, None).lines();
     rollback.check()?;
-    done(format_args!("restored {new_name}"))
+    report(lines)
 }

@@ -1,15 +1,17 @@
 //! Changes the grants, the quota, the class and the snapshots of a directory.
 
-use super::{ActionResult, Call, done};
+use super::{ActionResult, Call, apply, done, report};
 use crate::form::{Consent, Form, FormError, Options, Outcome};
-use crate::listing::{prefix, target};
+use crate::listing::prefix;
 use crate::route::Route;
 use dfs_client::input::{byte_limit, principal_name};
-use dfs_client::{FileName, NameBytes, Principal, Rights, ShellCommand};
+use dfs_client::naming::remote_path::RemotePath;
+use dfs_client::operation::quota::plan_quota;
+use dfs_client::operation::{grant, snapshot};
+use dfs_client::{NameBytes, Principal, Rights, ShellCommand};
 use dfs_core::placement::class::ClassPreference;
-use dfs_core::types::unit::{ByteCount, count};
+use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{LimitChange, QuotaChange, SettingDigest, SnapshotSchedule};
-use std::str::FromStr;
 
 /// The usual sets of rights. A label must name all that its set gives.
 pub const RIGHTS: Options = &[
@@ -27,11 +29,11 @@ fn begin(
     call: Call<'_>,
     form: &mut Form<'_>,
     title: &str,
-) -> Result<(Option<FileName>, NameBytes), FormError> {
+) -> Result<(RemotePath, NameBytes), FormError> {
     let name = call.inputs.name()?;
     let path = prefix(name.as_ref());
     form.begin(format_args!("{title} /{path}"), Route::Settings { name: name.clone() });
-    Ok((name, path))
+    Ok((name.map_or_default(RemotePath::from), path))
 }
 
 fn principal(kind: &str, name: String) -> Principal {
@@ -50,7 +52,7 @@ pub fn limit_text(bytes: Option<u64>) -> String {
 }
 
 pub async fn grant(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
-    let (name, path) = begin(call, form, "Give access to")?;
+    let (directory, path) = begin(call, form, "Give access to")?;
     form.explain("This covers everything in the folder. The group anonymous gets no old versions and no locks here.");
     let kind = form.choice("kind", "For", "user", &[("user", "A user"), ("group", "A group")]);
     let who = form.text("who", "Name", "", "Check the spelling: a grant also counts for somebody who gets the name later. The group everyone has all users, and anonymous has anybody on the network");
@@ -73,18 +75,11 @@ pub async fn grant(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         call.client.users().show(user).await.map_err(|error| who.refuse(error))?;
     }
 
-    let rights = allow.parse(if principal.is_anonymous() {
-        Rights::parse_narrowly
-    } else {
-        Rights::from_str
-    })?;
-    let changed =
-        call.client.grants().grant(target(name.as_ref()), principal.clone(), rights).await?;
-    done(format_args!("{principal} has {} here", changed.after))
+    report(grant::grant(call.client, &directory, principal, allow.parse(str::parse)?).await?)
 }
 
 pub async fn revoke(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
-    let (name, path) = begin(call, form, "Withdraw access to")?;
+    let (directory, path) = begin(call, form, "Withdraw access to")?;
     let (kind, who) = (call.inputs.text("kind"), call.inputs.text("who"));
     let principal = principal(kind, who.to_owned());
     form.explain(format_args!(
@@ -102,14 +97,12 @@ pub async fn revoke(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
             return Ok(Outcome::ShowForm);
         }
     }
-    call.client.grants().revoke(target(name.as_ref()), principal.clone(), Rights::ALL).await?;
-    done(format_args!("{principal} no longer has a grant here"))
+    report(grant::revoke(call.client, &directory, principal, Rights::ALL).await?)
 }
 
 pub async fn quota(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
-    let (name, path) = begin(call, form, "Quota of")?;
-    let (tree, target) = (call.client.tree(), target(name.as_ref()));
-    let seen = tree.usage(target.clone()).await?.usage.quota;
+    let (directory, path) = begin(call, form, "Quota of")?;
+    let seen = call.client.tree().usage(directory.target()).await?.usage.quota;
     form.based_on(SettingDigest::of(&seen.bytes));
     let bytes = form.text("bytes", "Size limit", limit_text(seen.bytes), "Such as 100GiB, or none");
     let command = ShellCommand::dfs("quota").path(path).optional("--bytes", bytes.given());
@@ -118,23 +111,22 @@ pub async fn quota(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     }
 
     let change = QuotaChange { bytes: bytes.parse(byte_limit)?, files: LimitChange::Keep };
-    let check = dfs_client::volume::check_quota_change(tree, target.clone(), change).await;
-    check.map_err(|failure| bytes.refuse(failure))?;
-    if form
-        .confirm_deletions(tree.trash().deletion_by_quota(target.clone(), change).await?.as_slice())
-        == Consent::Missing
-    {
+    let plan = plan_quota(call.client, &directory, Some(seen), change).await;
+    let plan = plan.map_err(|failure| bytes.refuse(failure))?;
+    if form.confirm_deletions(&plan.deletions) == Consent::Missing {
         return Ok(Outcome::ShowForm);
     }
-    call.client.edits().quota(target, seen, change).await.map_err(|error| bytes.refuse(error))?;
-    done(format_args!("the quota is now: {}", seen.changed(change)))
+
+    let mut lines = plan.apply().await.map_err(|failure| bytes.refuse(failure))?;
+    lines.insert(0, format!("the quota is now: {}", seen.changed(change)));
+    report(lines)
 }
 
 pub async fn class(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     const CLASSES: Options =
         &[("auto", "Small files on SSDs, large ones on HDDs"), ("ssd", "SSDs"), ("hdd", "HDDs")];
-    let (name, path) = begin(call, form, "Disks for")?;
-    let (tree, target) = (call.client.tree(), target(name.as_ref()));
+    let (directory, path) = begin(call, form, "Disks for")?;
+    let (tree, target) = (call.client.tree(), directory.target());
     form.explain("Existing files move too. For a very large folder, use the command.");
     let seen = tree.class(target.clone()).await?;
     form.based_on(SettingDigest::of(&seen));
@@ -153,33 +145,19 @@ pub async fn class(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let preference = class.parse(str::parse::<ClassPreference>)?;
     call.client
         .edits()
-        .class(target, seen, preference)
+        .class(target, seen, Some(preference))
         .await
         .map_err(|error| class.refuse(error))?;
-    let totals = tree.apply_class(prefix(name.as_ref()), |_| ()).await?;
-    let skipped = match totals.oversized_blobs {
-        0 => String::new(),
-        uploads => format!(
-            "; {} too large for a change of class",
-            count(uploads, "upload is", "uploads are")
-        ),
-    };
-    let shared = match totals.shared_blobs {
-        0 => String::new(),
-        uploads => format!(
-            "; {} class, because files that you do not manage share the data",
-            count(uploads, "upload keeps its", "uploads keep their")
-        ),
-    };
-    done(format_args!(
-        "the class is now {preference}; {} changed their class{skipped}{shared}",
-        ByteCount(totals.changed_bytes)
-    ))
+    let totals = tree.apply_class(directory.prefix(), |_| ()).await?;
+    let changed = ByteCount(totals.changed_bytes);
+    let mut lines = vec![format!("the class is now {preference}; {changed} changed their class")];
+    lines.extend(totals.shortfalls().into_iter().map(|failure| failure.message));
+    report(lines)
 }
 
 pub async fn schedule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
-    let (name, path) = begin(call, form, "Snapshot schedule of")?;
-    let snapshots = call.client.snapshots(name);
+    let (directory, path) = begin(call, form, "Snapshot schedule of")?;
+    let snapshots = call.client.snapshots(directory.name);
     let old = snapshots.schedule().await?;
     form.based_on(SettingDigest::of(&old));
     form.explain("Choose how many snapshots of each kind are kept.");
@@ -200,17 +178,11 @@ pub async fn schedule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let [hourly, daily, weekly, monthly] = fields.map(|field| field.number());
     let new =
         SnapshotSchedule { hourly: hourly?, daily: daily?, weekly: weekly?, monthly: monthly? };
-    if form.confirm_deletions(snapshots.deletion_by_schedule(old, new).await?.as_slice())
-        == Consent::Missing
-    {
-        return Ok(Outcome::ShowForm);
-    }
-    snapshots.edit_schedule(old, new).await?;
-    done(format_args!("the schedule is now: {new}"))
+    apply(form, snapshot::plan_schedule(&snapshots, old, new).await?).await
 }
 
 pub async fn take_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
-    let (name, path) = begin(call, form, "Take a snapshot of")?;
+    let (directory, path) = begin(call, form, "Take a snapshot of")?;
     let snapshot = form.text("snapshot", "Name", "", "Such as before-upgrade");
     let command =
         ShellCommand::dfs("snapshot create").path(path).operand(snapshot.argument("NAME"));
@@ -218,9 +190,6 @@ pub async fn take_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResult 
         return Ok(Outcome::ShowForm);
     }
 
-    let created = call.client.snapshots(name).create(snapshot.value.trim()).await;
-    done(format_args!(
-        "took the snapshot {}",
-        created.map_err(|error| snapshot.refuse(error))?.name
-    ))
+    let lines = snapshot::take_snapshot(call.client, &directory, snapshot.value.trim()).await;
+    report(lines.map_err(|failure| snapshot.refuse(failure))?)
 }

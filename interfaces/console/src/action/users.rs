@@ -1,20 +1,18 @@
 //! What administrators do with users, groups and the sessions of mounts.
 
 use super::settings::limit_text;
-use super::{ActionResult, Call, done};
+use super::{ActionResult, Call, apply, done, report};
 use crate::form::{Consent, Form, FormError, Options, Outcome};
-use crate::listing::child;
 use crate::page::command::copyable;
 use crate::page::element::{self, facts};
 use crate::route::Route;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::home::check_default_home;
 use dfs_client::input::{byte_limit, principal_name};
 use dfs_client::left_behind::{self, Departure};
+use dfs_client::operation::user::{self, NewHome, UserEdit};
 use dfs_client::{MembershipChange, Principal, SessionId, ShellCommand};
-use dfs_core::wire::metadata::{
-    ChangeUser, HOMES, LimitChange, Quota, QuotaChange, SettingDigest, UserSettings,
-};
+use dfs_core::operator::descent::Ancestor;
+use dfs_core::wire::metadata::{LimitChange, Quota, QuotaChange, SettingDigest, UserSettings};
 use maud::{Html, html};
 
 const QUOTA_HINT: &str = "For the home folder and all buckets, such as 100GiB, or none";
@@ -63,33 +61,20 @@ pub async fn add(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let settings =
         UserSettings { quota: Quota::default().changed(change), ..UserSettings::default() };
 
-    // The home can be an existing directory, whose trash the quota then bounds.
-    let home =
-        child(None, format!("{HOMES}/{name}").as_bytes()).map_err(|error| user.refuse(error))?;
-    check_default_home(client, &home, None).await.map_err(|failure| user.refuse(failure))?;
-    if settings.quota != Quota::default() {
-        let loss = client
-            .tree()
-            .trash()
-            .deletion_by_quota(home.clone().into(), settings.quota.into())
-            .await?;
-        if form.confirm_deletions(loss.as_slice()) == Consent::Missing {
-            return Ok(Outcome::ShowForm);
-        }
+    let plan = user::plan_addition(client, &name, NewHome::Usual, settings).await;
+    let plan = plan.map_err(|failure| user.refuse(failure))?;
+    if form.confirm_deletions(&plan.deletions) == Consent::Missing {
+        return Ok(Outcome::ShowForm);
     }
 
-    client
-        .users()
-        .add_with_settings(&name, Some(home), settings)
-        .await
-        .map_err(|error| user.refuse(error))?;
+    let mut lines = plan.apply().await.map_err(|failure| user.refuse(failure))?;
     form.begin(format_args!("Added {name}"), Route::User(name.clone()));
-    client.buckets().set_limit(&name, buckets_max).await?;
-    if has_password {
-        Ok(Outcome::ShowResult(show_password(call, &name).await?))
-    } else {
-        done(format_args!("added {name}"))
+    lines.push(user::allow_first_buckets(client, &name, buckets_max).await?);
+    if !has_password {
+        return report(lines);
     }
+    let password = show_password(call, &name).await?;
+    Ok(Outcome::ShowResult(html! { (list(&lines)) (password) }))
 }
 
 pub async fn set_limits(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
@@ -107,29 +92,14 @@ pub async fn set_limits(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         return Ok(Outcome::ShowForm);
     }
 
-    let (limit, buckets_max) = (quota.parse(byte_limit)?, buckets.number()?);
-    let edits = call.client.edits();
-    if limit != LimitChange::Set(seen.bytes) {
-        // The limit on the number of files follows the size, unless somebody has chosen it.
-        let usual = seen.changed(QuotaChange::of_user(LimitChange::Set(seen.bytes), None));
-        let files = (seen != usual).then_some(LimitChange::Keep);
-        let change = ChangeUser {
-            name: name.clone(),
-            quota: QuotaChange::of_user(limit, files),
-            ..ChangeUser::default()
-        };
-        if form.confirm_deletions(&call.client.deletions_by_user_change(&change).await?)
-            == Consent::Missing
-        {
-            return Ok(Outcome::ShowForm);
-        }
-        edits.user_quota(seen, change).await.map_err(|error| quota.refuse(error))?;
+    let bytes = Some(quota.parse(byte_limit)?).filter(|new| *new != LimitChange::Set(seen.bytes));
+    let buckets = Some(buckets.number::<u32>()?).filter(|new| *new != user.buckets_max);
+    if bytes.is_none() && buckets.is_none() {
+        return done("nothing was changed");
     }
-    if buckets_max != user.buckets_max {
-        let result = edits.bucket_limit(&name, user.buckets_max, buckets_max).await;
-        result.map_err(|error| buckets.refuse(error))?;
-    }
-    done(format_args!("changed the limits of {name}"))
+
+    let edit = UserEdit { bytes: bytes.unwrap_or_default(), buckets, ..UserEdit::default() };
+    apply(form, user::plan_edit(call.client, &user, edit).await?).await
 }
 
 pub async fn new_password(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
@@ -142,24 +112,18 @@ pub async fn new_password(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     Ok(Outcome::ShowResult(show_password(call, &name).await?))
 }
 
-async fn set_disabled(call: Call<'_>, name: &str, is_disabled: bool) -> Result<(), FormError> {
-    let change = ChangeUser {
-        name: name.to_owned(),
-        is_disabled: Some(is_disabled),
-        ..ChangeUser::default()
-    };
-    call.client.users().change(&change).await?;
-    Ok(())
-}
-
-/// Reports that a user is locked out, and lists the public places and links in `left`.
+/// Reports that a user is locked out, and lists what is `left` behind.
 fn departed(form: &mut Form<'_>, message: String, left: &[String]) -> ActionResult {
     if left.is_empty() {
         return done(message);
     }
 
     form.title = message;
-    Ok(Outcome::ShowResult(html! { ul { @for line in left { li { (element::name(line)) } } } }))
+    Ok(Outcome::ShowResult(list(left)))
+}
+
+fn list(lines: &[String]) -> Html {
+    html! { ul { @for line in lines { li { (element::name(line)) } } } }
 }
 
 pub async fn disable(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
@@ -170,7 +134,7 @@ pub async fn disable(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         return Ok(Outcome::ShowForm);
     }
 
-    set_disabled(call, &name, true).await?;
+    call.client.users().set_disabled(&name, true).await?;
     let left = left_behind::describe(call.client, &name, Departure::Disabled).await;
     departed(form, format!("{name} is disabled"), &left)
 }
@@ -181,13 +145,14 @@ pub async fn enable(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     if form.submit("Enable", command)? == Consent::Missing {
         return Ok(Outcome::ShowForm);
     }
-    set_disabled(call, &name, false).await?;
+    call.client.users().set_disabled(&name, false).await?;
     done(format_args!("{name} is enabled"))
 }
 
 pub async fn remove(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = begin(call, form, "Remove")?;
-    call.client.users().show(&name).await?;
+    let force = false;
+    user::check_removal(call.client, &name, force).await?;
     form.explain("The user's keys and certificates stop working, and the name can never be used again. Their files are kept.");
     let left = left_behind::describe(call.client, &name, Departure::Removed).await;
     for line in &left {
@@ -200,9 +165,13 @@ pub async fn remove(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     }
 
     typed.parse(|text| if text == name { Ok(()) } else { Err("this is not the user's name") })?;
-    call.client.users().remove(&name).await?;
+    let descendants =
+        call.client.admin().prepare_descent(Ancestor::User(name.clone()), None).await?;
+    let mut lines = user::remove(call.client, &name, descendants).await?;
+    let message = lines.remove(0);
+    lines.extend(left);
     form.back = Route::USERS;
-    departed(form, format!("removed {name}; their files were kept"), &left)
+    departed(form, message, &lines)
 }
 
 pub async fn join_group(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
@@ -233,7 +202,9 @@ pub async fn leave_group(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         return Ok(Outcome::ShowForm);
     }
 
-    call.client.users().set_membership(group, &users, MembershipChange::Remove).await?;
+    let removed =
+        call.client.users().set_membership(group, &users, MembershipChange::Remove).await?;
+    user::check_were_members(group, &users, &removed)?;
     done(format_args!("removed {name} from {group}"))
 }
 

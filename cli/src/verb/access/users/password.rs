@@ -1,12 +1,13 @@
 //! `users password`: gives a user a new password for the console, or removes it.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::descent::{self, DescentArgs};
+use crate::command::descent::DescentArgs;
 use crate::verb::access::principal_name;
-use crate::verb::s3::key::add_own_user;
 use crate::view::output::{note, print};
 use clap::Args;
 use dfs_client::failure::Failure;
+use dfs_client::operation::descent;
+use dfs_client::operation::user::add_own_user;
 use dfs_client::{Client, ClientError, MembershipChange};
 use dfs_core::model::ADMINISTRATORS;
 use dfs_core::model::refusal::Refusal;
@@ -43,7 +44,7 @@ impl PasswordArgs {
         if self.descent.is_given() {
             let descendants = self.descent.prepare(client, Ancestor::SignIns(name.clone())).await?;
             client.sign_on().remove_password(name).await?;
-            descent::finish(client, descendants).await?;
+            descent::finish(client, descendants).await?.into_iter().for_each(note);
         }
 
         if self.remove {
@@ -64,7 +65,7 @@ impl PasswordArgs {
 async fn become_administrator(client: &Client, name: &str) -> Result<(), Failure> {
     if let Err(ClientError::Refused(Refusal::UnknownUser { .. })) = client.users().show(name).await
     {
-        add_own_user(client, name).await?;
+        note(add_own_user(client, name).await?);
     }
 
     let users = [name.to_owned()];

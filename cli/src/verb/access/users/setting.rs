@@ -2,12 +2,10 @@
 
 use crate::command::deletion::DeletionArgs;
 use crate::verb::file::quota::file_limit;
-use crate::view::output::note;
-use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::input::byte_limit;
-use dfs_client::report::UserSettingsReport;
+use dfs_client::operation::user::{UserEdit, plan_edit};
 use dfs_client::report::moment::parse_span;
 use dfs_client::{Client, FileName, World};
 use dfs_core::limit::RETENTION_DAYS_MAX;
@@ -61,14 +59,10 @@ impl SettingArgs {
         self.uid.map(|user| FileOwner { user, group: self.gid.unwrap_or(user) })
     }
 
-    /// Converts `--quota` (bytes) and `--files` into a change of the user's quota.
-    fn quota_change(&self) -> QuotaChange {
-        QuotaChange::of_user(self.quota.unwrap_or_default(), self.files)
-    }
-
     /// Returns the settings for a new user, with defaults for the options that were not given.
     pub fn of_new_user(&self) -> UserSettings {
-        let quota = Quota::default().changed(self.quota_change());
+        let change = QuotaChange::of_user(self.quota.unwrap_or_default(), self.files);
+        let quota = Quota::default().changed(change);
         let lock_days = self.object_lock.unwrap_or(0);
         UserSettings { owner: self.owner(), quota, lock_days, ..UserSettings::default() }
     }
@@ -88,35 +82,14 @@ impl SettingArgs {
             None if drops_owner => Some(None),
             None => None,
         };
-        let mut change = ChangeUser {
-            owner,
-            quota: self.quota_change(),
-            lock_days: self.object_lock,
-            ..ChangeUser::default()
-        };
+        let seen = client.users().show(name).await?;
+        let mut others = ChangeUser { owner, lock_days: self.object_lock, ..ChangeUser::default() };
         if let Some(home) = home {
-            change.home = Some(client.find_home(home).await?);
+            others.home = Some(client.find_home(home).await?);
         }
 
-        if change != ChangeUser::default() {
-            change.name = name.to_owned();
-            let losses = client.deletions_by_user_change(&change).await?;
-            self.deletion.confirm(world, &losses).await?;
-
-            let settings = client.users().change(&change).await?;
-            note(format_args!("{name}: {}", UserSettingsReport::from(settings).phrase()));
-        }
-
-        match self.buckets {
-            Some(buckets) => allow_buckets(client, name, buckets).await,
-            None => Ok(()),
-        }
+        let bytes = self.quota.unwrap_or_default();
+        let edit = UserEdit { bytes, files: self.files, buckets: self.buckets, others };
+        self.deletion.apply(world, plan_edit(client, &seen, edit).await?).await
     }
-}
-
-/// Sets the number of buckets that the user `name` may own.
-pub async fn allow_buckets(client: &Client, name: &str, buckets: u32) -> Result<(), Failure> {
-    client.buckets().set_limit(name, buckets).await?;
-    note(format_args!("{name} may own {}", count(buckets.into(), "bucket", "buckets")));
-    Ok(())
 }

@@ -1,12 +1,13 @@
 //! `drain`, `maintenance`, `nodes remove` and `nodes activate`: change the mode of storage nodes.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::descent;
 use crate::command::descent::DescentArgs;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{NOTES, note};
 use clap::Args;
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::operation::descent;
 use dfs_client::report::moment::{parse_span, span};
 use dfs_client::report::survival_text;
 use dfs_client::{Client, NodeChoice, PreparedDescent, ShellCommand};
@@ -203,8 +204,8 @@ impl MaintenanceArgs {
             if let Some(info) = nodes.iter().find(|info| info.mode == NodeMode::Draining) {
                 let node = NodeName::storage(info.address.node);
                 return Err(Failure::new(FailureKind::Refused, format_args!("{node} is draining"))
-                    .hint(format_args!(
-                        "run `{}` first",
+                    .hint(advice!(
+                        "run {} first",
                         ShellCommand::dfs("drain").operand(node.to_string()).words("--cancel")
                     )));
             }
@@ -328,7 +329,7 @@ impl RemoveArgs {
                         FailureKind::Usage,
                         "--made-since needs --host and a machine that has joined",
                     )
-                    .hint("use it with `dfs-cli certs revoke` for the node's key"));
+                    .hint(advice!("use it with {} for the node's key", "certs revoke")));
                 }
                 None => None,
             };
@@ -338,7 +339,7 @@ impl RemoveArgs {
             if let Some((host, descendants)) = host.zip(descendants) {
                 client.joining().remove_host(host).await?;
                 note(format_args!("removed the host {host} and revoked its keys"));
-                descent::finish(client, descendants).await?;
+                descent::finish(client, descendants).await?.into_iter().for_each(note);
             }
             Ok(())
         })
@@ -391,10 +392,10 @@ impl RemoveArgs {
         if descendants.plan().iter().any(is_own_key) {
             let message =
                 format!("your own key was created on {host} and would be revoked with it");
-            return Err(Failure::new(FailureKind::Refused, message).hint(
-                "run this as another administrator; `dfs-cli certs admin NAME` creates one with \
-                 the recovery key",
-            ));
+            return Err(Failure::new(FailureKind::Refused, message).hint(advice!(
+                "run this as another administrator; {} creates one with the recovery key",
+                "certs admin NAME"
+            )));
         }
 
         Ok(descendants)

@@ -3,12 +3,13 @@
 use super::owner;
 use crate::command::client_file::own_authority;
 use crate::command::connect::ClusterArgs;
-use crate::command::descent;
 use crate::command::descent::DescentArgs;
 use crate::view::output::{NOTES, note, print};
 use clap::Args;
 use dfs_client::Client;
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::operation::descent;
 use dfs_core::operator::descent::Ancestor;
 use dfs_core::types::id::KeyId;
 use dfs_core::wire::metadata::Revoked;
@@ -82,7 +83,7 @@ impl RevokeArgs {
 
         if self.dry_run {
             note(format_args!("would revoke key {key} of {owner}"));
-            descent::report(&descendants.plan(), "would be revoked");
+            descent::report(&descendants.plan(), "would be revoked").into_iter().for_each(note);
             return Ok(());
         }
 
@@ -91,7 +92,8 @@ impl RevokeArgs {
         } else {
             note(format_args!("key {key} of {owner} was already revoked"));
         }
-        descent::finish(client, descendants).await
+        descent::finish(client, descendants).await?.into_iter().for_each(note);
+        Ok(())
     }
 }
 
@@ -112,7 +114,7 @@ pub(super) fn find_key(
     if !argument.exists() {
         let message = format!("{} is neither a file nor a 32-digit key id", argument.display());
         return Err(Failure::new(FailureKind::NotFound, message)
-            .hint("`dfs-cli certs list` shows the keys"));
+            .hint(advice!("{} shows the keys", "certs list")));
     }
 
     let certificate = certificate::inspect(argument)?;

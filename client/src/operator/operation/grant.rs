@@ -1,0 +1,154 @@
+//! Gives and withdraws rights on a directory.
+
+use super::ChangeResult;
+use crate::files::client::Client;
+use crate::files::error::ClientError;
+use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::naming::remote_path::RemotePath;
+use dfs_core::advice;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::InodeId;
+use dfs_core::types::shell_command::ShellCommand;
+use dfs_core::wire::metadata::{ChangedGrant, FileTarget, InvalidRights, Principal, Right, Rights};
+use std::str::FromStr;
+
+/// The two meanings of a list of rights.
+#[derive(Clone, Copy, Debug)]
+pub struct AllowedRights {
+    /// For users, the main rights include history and `lock`.
+    for_users: Rights,
+    /// For the group `anonymous`, they do not.
+    for_strangers: Rights,
+}
+
+impl FromStr for AllowedRights {
+    type Err = InvalidRights;
+
+    fn from_str(text: &str) -> Result<AllowedRights, InvalidRights> {
+        Ok(AllowedRights {
+            for_users: Rights::parse_complete(text)?,
+            for_strangers: Rights::parse_narrowly(text)?,
+        })
+    }
+}
+
+/// Adds rights to a user's or group's grant on a directory.
+pub async fn grant(
+    client: &Client,
+    path: &RemotePath,
+    principal: Principal,
+    allow: AllowedRights,
+) -> ChangeResult {
+    let rights = if principal.is_anonymous() { allow.for_strangers } else { allow.for_users };
+    let outcome = client.grants().grant(path.target(), principal.clone(), rights).await;
+    let ChangedGrant { place, after, .. } = outcome.map_err(|error| explain(error, path))?;
+    let after = if principal.is_anonymous() {
+        client.grants().confirm(place.inode, &principal, rights).await?
+    } else {
+        after
+    };
+
+    let mut lines = vec![format!("{principal} has {after} on {path}")];
+    if rights.has(Right::ListHistory) || rights.has(Right::ReadHistory) {
+        lines.extend(note_snapshots(client, place.inode).await);
+    }
+
+    // A grant to an unknown user succeeds, so warn in case the name is a typo.
+    if let Principal::User(name) = &principal
+        && let Err(ClientError::Refused(Refusal::UnknownUser { .. })) =
+            client.users().show(name).await
+    {
+        lines.push(format!(
+            "note: there is no user {name}; the grant applies to any certificate with that name"
+        ));
+    }
+
+    Ok(lines)
+}
+
+/// Removes rights from a user's or group's grant on a directory, and reports what remains.
+pub async fn revoke(
+    client: &Client,
+    path: &RemotePath,
+    principal: Principal,
+    rights: Rights,
+) -> ChangeResult {
+    let outcome = client.grants().revoke(path.target(), principal.clone(), rights).await;
+    let ChangedGrant { place, before, after } = outcome.map_err(|error| explain(error, path))?;
+
+    // Fail if there was no grant, so that a mistyped name does not look like a success.
+    if before.is_empty() {
+        return Err(Failure::new(
+            FailureKind::NotFound,
+            format_args!("{principal} has no grant on {path}"),
+        )
+        .hint(advice!(
+            "{} shows where each right comes from",
+            path.add_to(ShellCommand::dfs("grants"))
+        )));
+    }
+
+    let mut lines = vec![if after.is_empty() {
+        format!("{principal} no longer has a grant on {path}")
+    } else {
+        format!("{principal} has {after} on {path}")
+    }];
+
+    // Warn about rights that the principal still inherits from a parent directory. Ignore
+    // errors: a user who just revoked their own rights can no longer list the grants.
+    for grant in client.grants().on(path.target()).await.unwrap_or_default() {
+        let inherited_rights = grant.rights & rights;
+        let is_inherited = grant.principal == principal && grant.directory != place.inode;
+        if is_inherited && !inherited_rights.is_empty() {
+            lines.push(format!(
+                "note: it keeps {inherited_rights} there through its grant on {}",
+                grant.name.or_root()
+            ));
+        }
+    }
+
+    Ok(lines)
+}
+
+/// Says that a new grant also opens snapshots, if there are any above, on or below its directory.
+///
+/// Ignores errors, because the grant has succeeded.
+async fn note_snapshots(client: &Client, directory: InodeId) -> Option<String> {
+    let grants = client.grants().on(FileTarget::Inode(directory)).await.unwrap_or_default();
+    let grant = grants.iter().find(|grant| grant.directory == directory)?;
+
+    let mut roots = client.tree().snapshot_roots().await.unwrap_or_default();
+    roots.retain(|root| are_nested(&root.directory, &grant.name));
+    let first = roots.first()?;
+
+    Some(format!(
+        "note: this also applies to the snapshots of {}{}, which may contain files that have \
+         since been deleted or changed",
+        first.directory.or_root(),
+        if roots.len() > 1 { " and of other directories" } else { "" },
+    ))
+}
+
+/// Returns true if two paths are equal, or one is below the other.
+fn are_nested(first: &[u8], second: &[u8]) -> bool {
+    fn components(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+        path.split(|byte| *byte == b'/').filter(|component| !component.is_empty())
+    }
+    components(first).zip(components(second)).all(|(left, right)| left == right)
+}
+
+/// Converts an error of `grant` or `revoke` into a failure with a hint for the user.
+fn explain(error: ClientError, path: &RemotePath) -> Failure {
+    match error {
+        ClientError::NotFound { .. } => {
+            Failure::new(FailureKind::NotFound, format_args!("no such directory: {path}"))
+                .hint(advice!("see {} for existing names, or create it with {}", "ls", "mkdir"))
+        }
+        ClientError::Refused(Refusal::NotDirectory) => Failure::new(
+            FailureKind::Refused,
+            format_args!("{path} is a file, and only directories have grants"),
+        )
+        .hint("specify its directory, or move it to a directory of its own"),
+        other => other.into(),
+    }
+}

@@ -48,6 +48,18 @@ fn the_second_of_two_edits_of_one_value_is_refused() {
 }
 
 #[test]
+fn an_edit_that_can_protect_data_asks_for_a_backup() {
+    let Bucket { mut machine, id } = Bucket::new();
+    machine.signer = None;
+    let before = machine.clone();
+
+    let change = Quota { bytes: Some(1 << 20), files: None }.into();
+    let change = NewSetting::Quota(SetQuota { target: FileTarget::Inode(id), change });
+    machine.once(EditSetting { seen: SettingDigest::of(&Quota::default()), change }).unwrap();
+    assert!(crate::apply(&before.state, &machine.log[before.log.len()]).unwrap().needs_backup);
+}
+
+#[test]
 fn an_edit_needs_the_rights_of_its_change() {
     let Bucket { mut machine, .. } = Bucket::new();
     let change = NewSetting::BucketLimit(SetBucketLimit { user: "alice".to_owned(), buckets: 9 });

@@ -18,12 +18,12 @@ pub(crate) mod invitation;
 pub(crate) mod joining;
 pub(crate) mod mirror;
 pub(crate) mod references;
-pub(crate) mod restoring;
 pub(crate) mod rollback;
 pub mod secret_file;
 pub(crate) mod selection;
 pub(crate) mod setting_edit;
 pub(crate) mod sign_on;
+pub(crate) mod trash;
 pub(crate) mod verification;
 
 use crate::files::client::Client;

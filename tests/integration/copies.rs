@@ -210,10 +210,10 @@ async fn a_purge_stops_ahead_of_a_file_that_was_deleted_after_the_count() {
     let selections = ["late-purge/a/", "late-purge/b/"].map(|text| Selection::Prefix(text.into()));
 
     cluster.run(&["rm", "late-purge/a/junk"]).succeeds();
-    let tally = client.tree().count_deleted(&selections).await.unwrap();
+    let tally = client.tree().trash().count_deleted(&selections).await.unwrap();
     cluster.run(&["rm", "late-purge/b/thesis"]).succeeds();
 
-    let purged = client.tree().purge_all(&selections, Some(&tally)).await.unwrap();
+    let purged = client.tree().trash().purge_all(&selections, Some(&tally)).await.unwrap();
     assert_eq!((purged.files, purged.more), (1, true));
     cluster.run(&["undelete", "late-purge/b/thesis"]).succeeds();
 }

@@ -6,7 +6,8 @@
 
 use crate::admin::joining::Joining;
 use crate::admin::mirror::Mirrors;
-use crate::admin::restoring::TrashListing;
+use crate::admin::trash::Trash;
+use crate::admin::trash::listing::TrashListing;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
@@ -85,9 +86,9 @@ impl Client {
                 async || self.admin().settings().await.map(|settings| value < settings.get(key));
 
             if key == SettingKey::DeleteGraceMs && is_lowered().await? {
-                deletions.extend(self.tree().trash_older_than(value).await?);
+                deletions.extend(self.tree().trash().older_than(value).await?);
             } else if key == SettingKey::UploadExpiryMs && is_lowered().await? {
-                deletions.extend(self.tree().uploads_idle_for(value).await?);
+                deletions.extend(uploads_idle_for(&self.tree(), value).await?);
             }
         }
 
@@ -127,7 +128,7 @@ impl Client {
         let mut deletions = Vec::new();
         for (directory, quota) in limits {
             let target = FileTarget::Inode(directory);
-            deletions.extend(self.tree().deletion_by_quota(target, quota.into()).await?);
+            deletions.extend(self.tree().trash().deletion_by_quota(target, quota.into()).await?);
         }
         Ok(deletions)
     }
@@ -155,11 +156,14 @@ impl Client {
             },
         };
 
-        self.tree().deletion_by_quota(bucket.directory().into(), user.settings.quota.into()).await
+        self.tree()
+            .trash()
+            .deletion_by_quota(bucket.directory().into(), user.settings.quota.into())
+            .await
     }
 }
 
-impl Tree {
+impl Trash<'_> {
     /// Returns what new limits would delete from a directory's trash.
     ///
     /// Returns `None` also if the directory does not exist, or the caller may not list it.
@@ -167,11 +171,11 @@ impl Tree {
     /// # Errors
     /// The cluster does not respond.
     pub async fn deletion_by_quota(
-        &self,
+        self,
         target: FileTarget,
         change: QuotaChange,
     ) -> Result<Option<Deletion>, ClientError> {
-        let reply = match self.usage(target).await {
+        let reply = match self.tree.usage(target).await {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => {
                 return Ok(None);
             }
@@ -183,22 +187,22 @@ impl Tree {
         }
 
         let inode = reply.usage.inode;
-        let directory = match self.find(FileTarget::Inode(inode)).await? {
+        let directory = match self.tree.find(FileTarget::Inode(inode)).await? {
             _ if inode == InodeId::ROOT => NameBytes::default(),
             Some(entry) => entry.text(),
             None => return Ok(None),
         };
-        let oldest = self.oldest_trash(&directory, excess).await?;
+        let oldest = self.oldest(&directory, excess).await?;
         Ok(Some(Deletion::ExcessTrash { directory, excess, oldest }))
     }
 
     /// Returns the oldest trash items below `prefix` that cover `amount`, up to the maximum.
-    async fn oldest_trash(
-        &self,
+    async fn oldest(
+        self,
         prefix: &NameBytes,
         mut amount: QuotaAmount,
     ) -> Result<Vec<DeletedFile>, ClientError> {
-        let mut trash = TrashListing::new(self, prefix.clone(), NameMatch::Prefix);
+        let mut trash = TrashListing::new(self.tree, prefix.clone(), NameMatch::Prefix);
         let mut by_number = BTreeMap::new();
         while let Some(item) = trash.next().await? {
             by_number.insert(item.number, item);
@@ -220,8 +224,8 @@ impl Tree {
         Ok(items)
     }
 
-    async fn trash_older_than(&self, age_ms: u64) -> Result<Option<Deletion>, ClientError> {
-        let mut trash = TrashListing::new(self, NameBytes::default(), NameMatch::Prefix);
+    async fn older_than(self, age_ms: u64) -> Result<Option<Deletion>, ClientError> {
+        let mut trash = TrashListing::new(self.tree, NameBytes::default(), NameMatch::Prefix);
         let mut items = Excerpt::new();
 
         while let Some(item) = trash.next().await? {
@@ -232,22 +236,22 @@ impl Tree {
 
         Ok((items.count > 0).then_some(Deletion::ExpiredTrash(items)))
     }
+}
 
-    async fn uploads_idle_for(&self, idle_ms: u64) -> Result<Option<Deletion>, ClientError> {
-        let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
-        let mut request = ListUploads { prefix: NameBytes::default(), after: None, limit };
-        let mut uploads = Excerpt::new();
+async fn uploads_idle_for(tree: &Tree, idle_ms: u64) -> Result<Option<Deletion>, ClientError> {
+    let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
+    let mut request = ListUploads { prefix: NameBytes::default(), after: None, limit };
+    let mut uploads = Excerpt::new();
 
-        loop {
-            let page = self.list_uploads_page(&request).await?;
-            request.after = page.uploads.last().map(|last| (last.name.clone(), last.blob));
-            for upload in page.uploads.into_iter().filter(|upload| upload.idle_ms >= idle_ms) {
-                uploads.push(upload);
-            }
+    loop {
+        let page = tree.list_uploads_page(&request).await?;
+        request.after = page.uploads.last().map(|last| (last.name.clone(), last.blob));
+        for upload in page.uploads.into_iter().filter(|upload| upload.idle_ms >= idle_ms) {
+            uploads.push(upload);
+        }
 
-            if !page.more || request.after.is_none() {
-                return Ok((uploads.count > 0).then_some(Deletion::IdleUploads(uploads)));
-            }
+        if !page.more || request.after.is_none() {
+            return Ok((uploads.count > 0).then_some(Deletion::IdleUploads(uploads)));
         }
     }
 }

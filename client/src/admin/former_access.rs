@@ -145,99 +145,97 @@ fn restored_attributes(live: &ListEntry, former: &ListEntry) -> FileAttributes {
     attributes
 }
 
-impl Tree {
-    /// Gives `live` all attributes of `former`. Returns true if any differed.
-    pub(super) async fn restore_facts(
-        &self,
-        live: &ListEntry,
-        former: &ListEntry,
-    ) -> Result<bool, ClientError> {
-        self.set_facts(live, restored_attributes(live, former), former.extended()).await
+/// Gives `live` all attributes of `former`. Returns true if any differed.
+pub(super) async fn restore_facts(
+    tree: &Tree,
+    live: &ListEntry,
+    former: &ListEntry,
+) -> Result<bool, ClientError> {
+    tree.set_facts(live, restored_attributes(live, former), former.extended()).await
+}
+
+/// Creates and pins a directory with all attributes of `former`. Fails if the name is in use.
+pub(super) async fn recreate_directory(
+    tree: &Tree,
+    name: &FileName,
+    former: &DirectoryInfo,
+    pins: &mut PinnedDirectories,
+) -> Result<InodeId, ClientError> {
+    let target = pins.resolve(name);
+    let result = tree.make_new_directory(target.path.clone(), former.attributes).await;
+    let directory = result.map_err(|error| target.name_error(error))?;
+    pins.pin(name, &directory);
+    let entry = ListEntry::Directory(directory);
+
+    // Undo what it has inherited from its parent, such as a default ACL.
+    restore_facts(tree, &entry, &ListEntry::Directory(former.clone())).await?;
+    Ok(entry.inode())
+}
+
+/// Fails with [`ClientError::OtherDirectory`] unless `live` protects files as `former` did.
+pub(super) async fn check_substitute(
+    tree: &Tree,
+    live: &DirectoryInfo,
+    former: &DirectoryInfo,
+) -> Result<(), ClientError> {
+    let former_inode = former.inode.original();
+    if live.inode != former_inode && admits_more(live, former) {
+        return Err(ClientError::OtherDirectory { directory: live.name.clone() });
+    }
+    check_grants(tree, live, former_inode).await
+}
+
+/// Fails with [`ClientError::OtherDirectory`] if `live` adds a right that `former` lacks.
+///
+/// Also fails if the caller cannot see the grants that would rule this out.
+pub(super) async fn check_grants(
+    tree: &Tree,
+    live: &DirectoryInfo,
+    former: InodeId,
+) -> Result<(), ClientError> {
+    // An implicit directory has no grants.
+    if live.inode == former || !live.is_kept {
+        return Ok(());
     }
 
-    /// Creates and pins a directory with all attributes of `former`. Fails if the name is in use.
-    pub(super) async fn recreate_directory(
-        &self,
-        name: &FileName,
-        former: &DirectoryInfo,
-        pins: &mut PinnedDirectories,
-    ) -> Result<InodeId, ClientError> {
-        let target = pins.resolve(name);
-        let result = self.make_new_directory(target.path.clone(), former.attributes).await;
-        let directory = result.map_err(|error| target.name_error(error))?;
-        pins.pin(name, &directory);
-        let entry = ListEntry::Directory(directory);
+    let target = FileTarget::Inode(live.inode);
+    let is_manager = tree.find_with_rights(target.clone()).await?.rights.has(Right::Manage);
+    let may_add_rights = if is_manager {
+        adds_rights(tree, live.inode, former).await?
+    } else {
+        // Only a directory with grants, a quota or snapshots reports `unnamed` usage.
+        tree.usage(target).await?.usage.unnamed.is_some()
+    };
 
-        // Undo what it has inherited from its parent, such as a default ACL.
-        self.restore_facts(&entry, &ListEntry::Directory(former.clone())).await?;
-        Ok(entry.inode())
+    if may_add_rights {
+        return Err(ClientError::OtherDirectory { directory: live.name.clone() });
+    }
+    Ok(())
+}
+
+/// Returns true if a grant on `live` gives more than those above it and those on `former`.
+async fn adds_rights(tree: &Tree, live: InodeId, former: InodeId) -> Result<bool, ClientError> {
+    let grants = Grants(&tree.client).on(FileTarget::Inode(live)).await?;
+    let (own_grants, mut former_grants): (Vec<_>, Vec<_>) =
+        grants.into_iter().partition(|grant| grant.directory == live);
+    if own_grants.is_empty() {
+        return Ok(false);
     }
 
-    /// Fails with [`ClientError::OtherDirectory`] unless `live` protects files as `former` did.
-    pub(super) async fn check_substitute(
-        &self,
-        live: &DirectoryInfo,
-        former: &DirectoryInfo,
-    ) -> Result<(), ClientError> {
-        let former_inode = former.inode.original();
-        if live.inode != former_inode && admits_more(live, former) {
-            return Err(ClientError::OtherDirectory { directory: live.name.clone() });
+    match Grants(&tree.client).on(FileTarget::Inode(former)).await {
+        Ok(grants) => {
+            former_grants.extend(grants.into_iter().filter(|grant| grant.directory == former));
         }
-        self.check_grants(live, former_inode).await
+        // The directory has expired with its grants, or is hidden from the caller.
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => {}
+        Err(error) => return Err(error),
     }
 
-    /// Fails with [`ClientError::OtherDirectory`] if `live` adds a right that `former` lacks.
-    ///
-    /// Also fails if the caller cannot see the grants that would rule this out.
-    pub(super) async fn check_grants(
-        &self,
-        live: &DirectoryInfo,
-        former: InodeId,
-    ) -> Result<(), ClientError> {
-        // An implicit directory has no grants.
-        if live.inode == former || !live.is_kept {
-            return Ok(());
-        }
-
-        let target = FileTarget::Inode(live.inode);
-        let is_manager = self.find_with_rights(target.clone()).await?.rights.has(Right::Manage);
-        let may_add_rights = if is_manager {
-            self.adds_rights(live.inode, former).await?
-        } else {
-            // Only a directory with grants, a quota or snapshots reports `unnamed` usage.
-            self.usage(target).await?.usage.unnamed.is_some()
-        };
-
-        if may_add_rights {
-            return Err(ClientError::OtherDirectory { directory: live.name.clone() });
-        }
-        Ok(())
-    }
-
-    /// Returns true if a grant on `live` gives more than those above it and those on `former`.
-    async fn adds_rights(&self, live: InodeId, former: InodeId) -> Result<bool, ClientError> {
-        let grants = Grants(&self.client).on(FileTarget::Inode(live)).await?;
-        let (own_grants, mut former_grants): (Vec<_>, Vec<_>) =
-            grants.into_iter().partition(|grant| grant.directory == live);
-        if own_grants.is_empty() {
-            return Ok(false);
-        }
-
-        match Grants(&self.client).on(FileTarget::Inode(former)).await {
-            Ok(grants) => {
-                former_grants.extend(grants.into_iter().filter(|grant| grant.directory == former));
-            }
-            // The directory has expired with its grants, or is hidden from the caller.
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => {}
-            Err(error) => return Err(error),
-        }
-
-        Ok(own_grants.iter().any(|grant| {
-            let former_rights = former_grants
-                .iter()
-                .filter(|former_grant| former_grant.principal == grant.principal)
-                .fold(Rights::NONE, |rights, former_grant| rights | former_grant.rights);
-            !grant.rights.without(former_rights).is_empty()
-        }))
-    }
+    Ok(own_grants.iter().any(|grant| {
+        let former_rights = former_grants
+            .iter()
+            .filter(|former_grant| former_grant.principal == grant.principal)
+            .fold(Rights::NONE, |rights, former_grant| rights | former_grant.rights);
+        !grant.rights.without(former_rights).is_empty()
+    }))
 }

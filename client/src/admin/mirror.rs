@@ -51,8 +51,9 @@ use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     ChangeMirror, Difference, FileTarget, MirrorChange, MirrorGoal, MirrorPace, MirrorRefusal,
-    MirrorRole, MirrorSource, MirrorStatus, NewTarget, Principal, Right, ShowMirror,
-    SnapshotAction, SnapshotAuthor, SnapshotRefusal, SourceRole, TargetRole, UserSettings,
+    MirrorRole, MirrorSource, MirrorStatus, NewTarget, Principal, Right, SetMirroredFacts,
+    ShowMirror, SnapshotAction, SnapshotAuthor, SnapshotRefusal, SourceRole, TargetRole,
+    UserSettings,
 };
 
 /// Whether a promotion may skip its checks.
@@ -209,12 +210,28 @@ impl MirrorError {
     }
 }
 
-impl Tree {
+async fn show_mirror(tree: &Tree, directory: FileTarget) -> Result<MirrorStatus, ClientError> {
+    let request = ShowMirror { directory };
+    tree.client.leader.ask(&request, Subject::File(&request.directory)).await
+}
+
+/// Sets the attributes and digests of an inode in a mirror target.
+///
+/// `tree` must use the session that owns the round.
+pub(super) async fn set_mirrored_attributes(
+    tree: &Tree,
+    facts: SetMirroredFacts,
+) -> Result<(), ClientError> {
+    let target = FileTarget::Inode(facts.inode);
+    tree.ask_once(facts, Subject::File(&target)).await
+}
+
+impl Mirrors {
     /// Returns the mirror sources and targets that this client may list, sorted by name.
-    pub async fn mirrors(&self) -> Result<Vec<MirrorStatus>, ClientError> {
+    pub async fn list(tree: &Tree) -> Result<Vec<MirrorStatus>, ClientError> {
         let mut mirrors = Vec::new();
-        for root in self.snapshot_roots().await?.into_iter().filter(|root| root.has_mirror) {
-            match self.show_mirror(FileTarget::Inode(root.inode)).await {
+        for root in tree.snapshot_roots().await?.into_iter().filter(|root| root.has_mirror) {
+            match show_mirror(tree, FileTarget::Inode(root.inode)).await {
                 Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::NotFound) => {}
                 status => mirrors.push(status?),
             }
@@ -223,16 +240,9 @@ impl Tree {
         Ok(mirrors)
     }
 
-    async fn show_mirror(&self, directory: FileTarget) -> Result<MirrorStatus, ClientError> {
-        let request = ShowMirror { directory };
-        self.client.leader.ask(&request, Subject::File(&request.directory)).await
-    }
-}
-
-impl Mirrors {
     /// Returns the directory's mirror role and status.
     pub async fn show(&self) -> Result<MirrorStatus, ClientError> {
-        self.0.tree.show_mirror(self.0.target()).await
+        show_mirror(&self.0.tree, self.0.target()).await
     }
 
     /// Changes the role of the directory with one log entry.
@@ -398,7 +408,7 @@ impl Mirrors {
 
         // Refuse a second mirror of the same source. Both would log in to the source as the same
         // user, and delete each other's snapshots.
-        for mirror in self.0.tree.mirrors().await? {
+        for mirror in Mirrors::list(&self.0.tree).await? {
             if mirror.target().is_some_and(|target| target.source == source.place) {
                 return Err(MirrorError::HasTarget(mirror_name(&mirror)));
             }

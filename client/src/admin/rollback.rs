@@ -13,7 +13,8 @@ mod names;
 mod plan;
 mod removal;
 
-use super::former_access::PinnedDirectories;
+use super::former_access::{PinnedDirectories, restore_facts};
+use super::mirror::set_mirrored_attributes;
 use crate::files::error::ClientError;
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::Snapshots;
@@ -304,11 +305,11 @@ impl RollbackRun {
                     ListEntry::Directory(DirectoryInfo { is_kept: false, .. })
                 ),
             };
-            self.tree.set_mirrored_attributes(request).await?;
+            set_mirrored_attributes(&self.tree, request).await?;
             return Ok(true);
         }
 
-        self.tree.restore_facts(live, past).await
+        restore_facts(&self.tree, live, past).await
     }
 }
 

@@ -50,7 +50,7 @@ impl Tree {
 
     /// Returns a tree whose changes all belong to one operation.
     ///
-    /// [`Tree::restore_all`] restores everything that one operation has removed.
+    /// [`crate::Trash::restore_all`] restores everything that one operation has removed.
     #[must_use]
     pub fn in_operation(&self, operation: OperationId) -> Tree {
         Tree { operation: Some(operation), ..self.clone() }

@@ -327,7 +327,7 @@ async fn a_reader_of_a_purged_file_fails_with_a_clear_error() {
     let read = || client.download(&file, &DownloadRequest::default()).unwrap().read_all();
     assert_eq!(read().await.unwrap(), content(3));
 
-    let purged = client.tree().purge("old/", NameMatch::Prefix).await.unwrap();
+    let purged = client.tree().trash().purge("old/", NameMatch::Prefix).await.unwrap();
     assert_eq!(
         (purged.files, purged.bytes, purged.more),
         (2 + FREED_VERSIONS_PER_ENTRY_MAX as u64, 7, false)

@@ -219,7 +219,7 @@ async fn a_deleted_file_is_gone_and_an_unknown_one_is_told_as_such() {
     }
 
     // After a purge from the trash, the file's chunks cannot be located either.
-    client.tree().purge("file", NameMatch::Whole).await.unwrap();
+    client.tree().trash().purge("file", NameMatch::Whole).await.unwrap();
     cluster.metadata.pass_time(Duration::from_millis(PURGE_DELAY_MS));
     let error = client
         .tree()

@@ -86,7 +86,7 @@ async fn a_copy_that_cannot_be_read_counts_as_not_there_and_a_revision_that_is_g
     assert_eq!(client.verified_prefix(&info, copy).await.unwrap(), 2 * CHUNK as u64);
 
     client.tree().delete(named("file"), None).await.unwrap();
-    client.tree().purge("file", NameMatch::Whole).await.unwrap();
+    client.tree().trash().purge("file", NameMatch::Whole).await.unwrap();
     cluster.metadata.pass_time(Duration::from_millis(PURGE_DELAY_MS));
     let error =
         client.verified_prefix(&info, Cursor::new(content(LENGTH).to_vec())).await.unwrap_err();

@@ -47,6 +47,7 @@ async fn delete(client: &Client, prefix: &str) {
 async fn restore(client: &Client, scope: RestoreScope) -> Restoration {
     let restoration = client
         .tree()
+        .trash()
         .restore_all("p/", scope, |entry, error| panic!("{}: {error}", entry.text()))
         .await;
     assert!(restoration.stopped.is_none(), "{restoration:?}");
@@ -186,9 +187,15 @@ async fn a_replaced_file_is_restored_with_its_inode() {
     assert_eq!(download(&client, "file").await.unwrap(), b"new");
 
     // The name is in use, so restoring the old file works only if it may replace the new one.
-    client.tree().restore(&named("file"), named("file"), Replace::Never).await.unwrap_err();
+    client.tree().trash().restore(&named("file"), named("file"), Replace::Never).await.unwrap_err();
     assert_eq!(
-        client.tree().restore(&named("file"), named("file"), Replace::Any).await.unwrap().inode,
+        client
+            .tree()
+            .trash()
+            .restore(&named("file"), named("file"), Replace::Any)
+            .await
+            .unwrap()
+            .inode,
         old.inode
     );
     assert_eq!(download(&client, "file").await.unwrap(), b"old");
@@ -207,7 +214,8 @@ async fn restores_in_flight_finish_after_the_listing_fails() {
 
     // Refuse the second page of the second listing, which may have older items of `p/b`.
     cluster.metadata.refuse_trash_page_after(1);
-    let restoration = client.tree().restore_all("p/", RestoreScope::AsOf(cutoff), |_, _| {}).await;
+    let restoration =
+        client.tree().trash().restore_all("p/", RestoreScope::AsOf(cutoff), |_, _| {}).await;
 
     assert!(restoration.stopped.is_some());
     assert_eq!(restoration.files, 1, "{restoration:?}");

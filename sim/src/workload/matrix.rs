@@ -178,7 +178,7 @@ impl<'w> SimulatedInterfaces<'w> {
             Kind::Copy => drop(Box::pin(tree.copy(name, other, Replace::Any)).await?),
             Kind::Delete => drop(tree.delete(name, None).await?),
             Kind::Undelete => {
-                drop(Box::pin(tree.restore(&name, name.clone(), Replace::Any)).await?)
+                drop(Box::pin(tree.trash().restore(&name, name.clone(), Replace::Any)).await?)
             }
             Kind::Chmod | Kind::Chown | Kind::SetAcl => {
                 panic!("the client has no cell for {operation:?}")

@@ -3,6 +3,7 @@
 //! The check finds the files and other references that lack live replicas, and recomputes the usage
 //! of each directory.
 
+use super::usage_check::check_usage;
 use super::{Admin, CopyAssessment};
 use crate::files::error::ClientError;
 use dfs_core::model::refusal::Refusal;
@@ -74,7 +75,7 @@ impl Admin<'_> {
         // Only administrators may check the usage, so skip that part for other callers.
         let pages_max =
             if method == CountMethod::Full { usize::MAX } else { QUICK_USAGE_PAGES_MAX };
-        let usage_check = self.check_usage(pages_max).await;
+        let usage_check = check_usage(self.0, pages_max).await;
         let is_full = stored.is_none() && !matches!(usage_check, Ok(None));
         let wrong_usage = match usage_check {
             Err(ClientError::Refused(Refusal::NotPermitted)) => None,

@@ -9,11 +9,11 @@
 //! An existing copy gets all its new bytes in one commit, so no reader sees a mixture of two states.
 //! Changes that are too large for one upload are collected in the work directory first.
 
-use super::MirrorError;
 use super::equality::FilePair;
 use super::region::Region;
 use super::sides::Sides;
 use super::walk::{KnownFile, TRANSFERS_BYTES_MAX, Walk};
+use super::{MirrorError, set_mirrored_attributes};
 use crate::files::change::writer::{FileChange, FileCopy, FileMerge, FileWriter, MergePriority};
 use crate::files::commit::{Replace, StagedUpload};
 use crate::files::error::ClientError;
@@ -583,7 +583,7 @@ impl Walk<'_> {
             digests: goal.trace.and_then(|trace| trace.digests.clone()),
             is_kept: true,
         };
-        Ok(self.target.set_mirrored_attributes(request).await?)
+        Ok(set_mirrored_attributes(&self.target, request).await?)
     }
 }
 

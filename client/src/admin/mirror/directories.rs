@@ -5,6 +5,7 @@
 //! rollback puts the checkpoint's own directories back. See docs/internals/mirrors.md.
 
 use super::kept_roots::candidates_above;
+use super::region::move_without_versions;
 use super::{MirrorError, Mirrors};
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::tree::Tree;
@@ -251,13 +252,13 @@ async fn put_back_one(tree: &Tree, inode: InodeId, name: FileName) -> Result<(),
         let spare_path = FileName::new(NameBytes::concat(&[parent, spare_name.as_bytes()]))?;
         let to = FilePath::in_directory(InodeId::ROOT, spare_path);
         let expected = Some(occupant.inode());
-        tree.move_without_versions(MoveName { from: path.clone(), to, replaces: false, expected })
+        move_without_versions(tree, MoveName { from: path.clone(), to, replaces: false, expected })
             .await?;
     }
 
     if let Some(from) = current_path(tree, inode).await? {
         let request = MoveName { from, to: path, replaces: false, expected: Some(inode) };
-        return tree.move_without_versions(request).await;
+        return move_without_versions(tree, request).await;
     }
 
     match tree.link(inode, path.clone(), IfExists::Fail).await {

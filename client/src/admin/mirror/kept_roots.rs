@@ -35,28 +35,26 @@ pub(crate) fn candidates_above(path: &[u8]) -> Vec<FileName> {
     candidates
 }
 
-impl Tree {
-    /// Returns true if a directory in a snapshot has a file anywhere below it.
-    pub(super) async fn has_files_below(&self, directory: Revision) -> Result<bool, ClientError> {
-        let first_page = ListInSnapshot { directory, after: None, limit: LIST_PAGE_MAX as u32 };
-        let mut pending = vec![first_page.clone()];
+/// Returns true if a directory in a snapshot has a file anywhere below it.
+pub(super) async fn has_files_below(tree: &Tree, directory: Revision) -> Result<bool, ClientError> {
+    let first_page = ListInSnapshot { directory, after: None, limit: LIST_PAGE_MAX as u32 };
+    let mut pending = vec![first_page.clone()];
 
-        while let Some(request) = pending.pop() {
-            let page = self.list_in_snapshot(request.clone()).await?;
-            if page.more
-                && let Some(last) = page.entries.last()
-            {
-                pending.push(ListInSnapshot { after: Some(last.text()), ..request });
-            }
+    while let Some(request) = pending.pop() {
+        let page = tree.list_in_snapshot(request.clone()).await?;
+        if page.more
+            && let Some(last) = page.entries.last()
+        {
+            pending.push(ListInSnapshot { after: Some(last.text()), ..request });
+        }
 
-            for entry in page.entries {
-                let ListEntry::Directory(child) = entry else { return Ok(true) };
-                if child.entries > 0 {
-                    let directory = Revision { inode: child.inode, ..directory };
-                    pending.push(ListInSnapshot { directory, ..first_page.clone() });
-                }
+        for entry in page.entries {
+            let ListEntry::Directory(child) = entry else { return Ok(true) };
+            if child.entries > 0 {
+                let directory = Revision { inode: child.inode, ..directory };
+                pending.push(ListInSnapshot { directory, ..first_page.clone() });
             }
         }
-        Ok(false)
     }
+    Ok(false)
 }

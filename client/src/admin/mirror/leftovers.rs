@@ -3,6 +3,7 @@
 //! A round deletes files last. These must go first, because they may have filled the target. The
 //! next round compares all names, so it is correct whatever is deleted here.
 
+use super::region::is_versioned_bucket;
 use super::walk::Walk;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
@@ -60,7 +61,7 @@ impl Walk<'_> {
             request.after = page.entries.last().map(ListEntry::text);
 
             for entry in &page.entries {
-                if self.target.is_versioned_bucket(InodeId::ROOT, entry).await? {
+                if is_versioned_bucket(&self.target, InodeId::ROOT, entry).await? {
                     roots.insert(entry.inode());
                 }
             }

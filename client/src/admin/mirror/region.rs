@@ -8,9 +8,9 @@
 //! If the previous round's copy cannot follow its original, the round makes a new one from the
 //! checkpoint. So the source still sends only the bytes that have changed.
 
-use super::MirrorError;
 use super::content::{awaits_finish, has_equal_attributes};
 use super::walk::{DELETED_AT_ONCE, KnownEntry, Walk};
+use super::{MirrorError, show_mirror};
 use crate::files::error::ClientError;
 use crate::files::tree::Tree;
 use dfs_core::types::id::{InodeId, Revision};
@@ -31,84 +31,85 @@ pub(super) struct Region {
     pub work_directory: OnceCell<InodeId>,
 }
 
-impl Tree {
-    /// Returns true if `entry`, in the directory `parent`, is a bucket with versioning.
-    ///
-    /// Its versions tie it to its name. If the source deletes it, it stays as an empty bucket.
-    pub(super) async fn is_versioned_bucket(
-        &self,
-        parent: InodeId,
-        entry: &ListEntry,
-    ) -> Result<bool, ClientError> {
-        if parent != InodeId::ROOT || matches!(entry, ListEntry::File(_)) {
-            return Ok(false);
+/// Returns true if `entry`, in the directory `parent`, is a bucket with versioning.
+///
+/// Its versions tie it to its name. If the source deletes it, it stays as an empty bucket.
+pub(super) async fn is_versioned_bucket(
+    tree: &Tree,
+    parent: InodeId,
+    entry: &ListEntry,
+) -> Result<bool, ClientError> {
+    if parent != InodeId::ROOT || matches!(entry, ListEntry::File(_)) {
+        return Ok(false);
+    }
+    Ok(tree.find_with_rights(FileTarget::Inode(entry.inode().original())).await?.is_sealed)
+}
+
+/// Returns the directories with snapshots below the mirrored directory `top`.
+async fn roots_below(tree: &Tree, top: InodeId) -> Result<BTreeSet<InodeId>, ClientError> {
+    let mut roots = tree.snapshot_roots().await?;
+    let own_root = roots.iter().find(|root| root.inode == top);
+    let own_name = own_root.and_then(|root| FileName::new(&root.directory).ok());
+    let prefix = own_name.map_or_default(|name| name.prefix());
+
+    roots.retain(|root| root.inode != top && root.directory.starts_with(&prefix));
+    Ok(roots.iter().map(|root| root.inode).collect())
+}
+
+/// Returns true if versioning or nested snapshots limit the hard links in a mirrored directory.
+pub(super) async fn limits_links(tree: &Tree, top: InodeId) -> Result<bool, ClientError> {
+    Ok(show_mirror(tree, FileTarget::Inode(top)).await?.has_versions
+        || !roots_below(tree, top).await?.is_empty())
+}
+
+/// Moves an entry, but deletes the files at or below it if versioning ties them to their keys.
+///
+/// They stay there as older versions. The caller must copy them to their new names.
+pub(super) async fn move_without_versions(
+    tree: &Tree,
+    request: MoveName,
+) -> Result<(), ClientError> {
+    match tree.rename(request.clone()).await {
+        Err(error) if error.is_sealed() => {}
+        result => return result.map(drop),
+    }
+
+    match tree.find(FileTarget::Path(request.from.clone())).await? {
+        Some(ListEntry::Directory(directory)) => {
+            delete_files_below(tree, directory.inode).await?;
+            tree.rename(request).await.map(drop)
         }
-        Ok(self.find_with_rights(FileTarget::Inode(entry.inode().original())).await?.is_sealed)
+        _ => tree.delete(request.from, request.expected).await.map(drop),
     }
+}
 
-    /// Returns the directories with snapshots below the mirrored directory `top`.
-    async fn roots_below(&self, top: InodeId) -> Result<BTreeSet<InodeId>, ClientError> {
-        let mut roots = self.snapshot_roots().await?;
-        let own_root = roots.iter().find(|root| root.inode == top);
-        let own_name = own_root.and_then(|root| FileName::new(&root.directory).ok());
-        let prefix = own_name.map_or_default(|name| name.prefix());
+/// Deletes all files below a directory, and leaves its subdirectories.
+async fn delete_files_below(tree: &Tree, start: InodeId) -> Result<(), ClientError> {
+    let mut request =
+        ListLevel { start, prefix: NameBytes::default(), after: None, limit: DELETED_AT_ONCE };
 
-        roots.retain(|root| root.inode != top && root.directory.starts_with(&prefix));
-        Ok(roots.iter().map(|root| root.inode).collect())
-    }
+    loop {
+        let page = tree.list_level_page(&request).await?;
+        request.after = page.entries.last().map(ListEntry::text);
 
-    /// Returns true if versioning or nested snapshots limit the hard links in a mirrored directory.
-    pub(super) async fn limits_links(&self, top: InodeId) -> Result<bool, ClientError> {
-        Ok(self.show_mirror(FileTarget::Inode(top)).await?.has_versions
-            || !self.roots_below(top).await?.is_empty())
-    }
-
-    /// Moves an entry, but deletes the files at or below it if versioning ties them to their keys.
-    ///
-    /// They stay there as older versions. The caller must copy them to their new names.
-    pub(super) async fn move_without_versions(&self, request: MoveName) -> Result<(), ClientError> {
-        match self.rename(request.clone()).await {
-            Err(error) if error.is_sealed() => {}
-            result => return result.map(drop),
-        }
-
-        match self.find(FileTarget::Path(request.from.clone())).await? {
-            Some(ListEntry::Directory(directory)) => {
-                self.delete_files_below(directory.inode).await?;
-                self.rename(request).await.map(drop)
-            }
-            _ => self.delete(request.from, request.expected).await.map(drop),
-        }
-    }
-
-    /// Deletes all files below a directory, and leaves its subdirectories.
-    async fn delete_files_below(&self, start: InodeId) -> Result<(), ClientError> {
-        let mut request =
-            ListLevel { start, prefix: NameBytes::default(), after: None, limit: DELETED_AT_ONCE };
-
-        loop {
-            let page = self.list_level_page(&request).await?;
-            request.after = page.entries.last().map(ListEntry::text);
-
-            let mut files = Vec::new();
-            for entry in page.entries {
-                match entry {
-                    ListEntry::Directory(directory) => {
-                        Box::pin(self.delete_files_below(directory.inode)).await?;
-                    }
-                    ListEntry::File(file) => {
-                        let path = FilePath::in_directory(start, file.name);
-                        files.push(DeleteFile { path, expected: Some(file.inode) });
-                    }
+        let mut files = Vec::new();
+        for entry in page.entries {
+            match entry {
+                ListEntry::Directory(directory) => {
+                    Box::pin(delete_files_below(tree, directory.inode)).await?;
+                }
+                ListEntry::File(file) => {
+                    let path = FilePath::in_directory(start, file.name);
+                    files.push(DeleteFile { path, expected: Some(file.inode) });
                 }
             }
+        }
 
-            if !files.is_empty() {
-                self.delete_listed(files).await?;
-            }
-            if !page.more {
-                return Ok(());
-            }
+        if !files.is_empty() {
+            tree.delete_listed(files).await?;
+        }
+        if !page.more {
+            return Ok(());
         }
     }
 }
@@ -133,7 +134,7 @@ impl Walk<'_> {
 
     /// Returns the directories with snapshots below the target's root. No round changes this set.
     pub(super) async fn nested_roots(&self) -> Result<&BTreeSet<InodeId>, ClientError> {
-        let list = || self.target.roots_below(self.plan.target_root);
+        let list = || roots_below(&self.target, self.plan.target_root);
         self.nested_roots.get_or_try_init(list).await
     }
 
@@ -151,7 +152,7 @@ impl Walk<'_> {
         let is_in_place = live_entry.is_some_and(|entry| entry.inode() == known_entry.live_inode());
         if !is_in_place
             && let ListEntry::Directory(copy) = &known_entry.copy
-            && self.target.is_versioned_bucket(copy.parent.original(), &known_entry.copy).await?
+            && is_versioned_bucket(&self.target, copy.parent.original(), &known_entry.copy).await?
         {
             return Ok(false);
         }

@@ -10,7 +10,7 @@
 
 use super::lost_copies::LostCopies;
 use super::walk::{CommonSnapshots, RoundPlan, Walk};
-use super::{MirrorError, Mirrors};
+use super::{MirrorError, Mirrors, show_mirror};
 use crate::admin::rollback::RollbackRequest;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
@@ -174,8 +174,9 @@ impl<'c> SourceRoot<'c> {
             && let Some(newest) = own_snapshots.last()
             && newest.number > base
         {
-            let status =
-                self.tree.show_mirror(self.directory.clone()).await.map_err(MirrorError::Source)?;
+            let status = show_mirror(&self.tree, self.directory.clone())
+                .await
+                .map_err(MirrorError::Source)?;
             let age = status.age(newest.timestamp());
             let goal = MirrorGoal { id: newest.id, time: newest.time, is_last: false };
             return Ok(goal.dated(age, target_time, start.elapsed()));

@@ -8,7 +8,7 @@
 use super::obstacle::{ObstacleWatch, RoundEnd};
 use super::round::{RoundLimits, RoundProgress, source_reply};
 use super::verification::ComparedBytes;
-use super::{MirrorError, Mirrors};
+use super::{MirrorError, Mirrors, show_mirror};
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::settings::ClientSettings;
@@ -512,7 +512,7 @@ async fn check_source(
     check: Option<CheckMirrorSource>,
 ) -> Result<(), MirrorError> {
     let Some(check) = check else { return Ok(()) };
-    let result = source.tree().show_mirror(FileTarget::Inode(target.source.root)).await;
+    let result = show_mirror(&source.tree(), FileTarget::Inode(target.source.root)).await;
     check(&source_reply(source, target, result)?)
 }
 

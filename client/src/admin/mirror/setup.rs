@@ -30,58 +30,56 @@ pub(super) struct SetupUpdate {
     setup: Result<SourceSetup, ClientError>,
 }
 
-impl Tree {
-    /// Reads all pages of one part of a target's record.
-    pub(super) async fn recorded_setup(
-        &self,
-        root: InodeId,
-        part: RecordedPart,
-    ) -> Result<RecordedPage, ClientError> {
-        let mut request = ShowRecordedSetup { root, part, after: None };
-        let mut record = self.client.leader.ask(&request, Subject::Cluster).await?;
+/// Reads all pages of one part of a target's record.
+pub(super) async fn recorded_setup(
+    tree: &Tree,
+    root: InodeId,
+    part: RecordedPart,
+) -> Result<RecordedPage, ClientError> {
+    let mut request = ShowRecordedSetup { root, part, after: None };
+    let mut record = tree.client.leader.ask(&request, Subject::Cluster).await?;
 
-        while record.next.is_some() {
-            request.after = record.next;
-            let page = self.client.leader.ask(&request, Subject::Cluster).await?;
-            record.entries.extend(page.entries);
-            record.next = page.next;
+    while record.next.is_some() {
+        request.after = record.next;
+        let page = tree.client.leader.ask(&request, Subject::Cluster).await?;
+        record.entries.extend(page.entries);
+        record.next = page.next;
 
-            // If the mirror updated the record meanwhile, an entry may have been missed.
-            if let Some(version) = &mut record.version {
-                version.is_complete &= page.version == Some(*version);
+        // If the mirror updated the record meanwhile, an entry may have been missed.
+        if let Some(version) = &mut record.version {
+            version.is_complete &= page.version == Some(*version);
+        }
+    }
+    Ok(record)
+}
+
+/// Reads the setup from a source, which may send anything.
+async fn source_setup(tree: &Tree, mut request: DescribeSetup) -> Result<SourceSetup, ClientError> {
+    let mut setup = SourceSetup { stamp: None, entries: BTreeMap::new(), is_complete: true };
+    let mut bytes = 0;
+
+    for _ in 0..SETUP_PAGES_MAX {
+        let page = tree.client.leader.ask(&request, Subject::Cluster).await?;
+        // A change during the listing is later than the snapshot, so it clears the stamp.
+        setup.stamp = page.stamp;
+        setup.is_complete &= !page.is_truncated;
+
+        for entry in page.entries {
+            bytes += entry.bytes();
+            if bytes <= SETUP_BYTES_MAX && entry.is_valid() {
+                setup.entries.insert(entry.item.id(), entry);
+            } else {
+                setup.is_complete = false;
             }
         }
-        Ok(record)
-    }
 
-    /// Reads the setup from a source, which may send anything.
-    async fn source_setup(&self, mut request: DescribeSetup) -> Result<SourceSetup, ClientError> {
-        let mut setup = SourceSetup { stamp: None, entries: BTreeMap::new(), is_complete: true };
-        let mut bytes = 0;
-
-        for _ in 0..SETUP_PAGES_MAX {
-            let page = self.client.leader.ask(&request, Subject::Cluster).await?;
-            // A change during the listing is later than the snapshot, so it clears the stamp.
-            setup.stamp = page.stamp;
-            setup.is_complete &= !page.is_truncated;
-
-            for entry in page.entries {
-                bytes += entry.bytes();
-                if bytes <= SETUP_BYTES_MAX && entry.is_valid() {
-                    setup.entries.insert(entry.item.id(), entry);
-                } else {
-                    setup.is_complete = false;
-                }
-            }
-
-            match page.next {
-                None => return Ok(setup),
-                Some(_) if bytes > SETUP_BYTES_MAX => break,
-                Some(cursor) => request.cursor = cursor,
-            }
+        match page.next {
+            None => return Ok(setup),
+            Some(_) if bytes > SETUP_BYTES_MAX => break,
+            Some(cursor) => request.cursor = cursor,
         }
-        Ok(SourceSetup { is_complete: false, ..setup })
     }
+    Ok(SourceSetup { is_complete: false, ..setup })
 }
 
 impl Mirrors {
@@ -106,7 +104,7 @@ impl Mirrors {
         source: MirrorSource,
         snapshot: SnapshotId,
     ) -> Result<Option<SetupUpdate>, ClientError> {
-        let record = self.0.tree.recorded_setup(root, RecordedPart::Version).await?;
+        let record = recorded_setup(&self.0.tree, root, RecordedPart::Version).await?;
         let old_version = record.version.filter(|version| version.source == source);
         let known_stamp = old_version.and_then(|version| version.stamp);
 
@@ -116,7 +114,7 @@ impl Mirrors {
             known_stamp,
             cursor: SetupCursor::Start,
         };
-        let setup = client.tree().source_setup(request).await;
+        let setup = source_setup(&client.tree(), request).await;
 
         let is_needless =
             known_stamp.is_some() && setup.as_ref().is_ok_and(|setup| setup.stamp == known_stamp);
@@ -148,7 +146,7 @@ impl Mirrors {
                 // resync or a switch of sites, an unchanged path can lead to another directory.
                 let is_outdated = old_version
                     .is_none_or(|version| version.stamp.is_none() && !version.is_complete);
-                let record = self.0.tree.recorded_setup(root, RecordedPart::AsSent).await?;
+                let record = recorded_setup(&self.0.tree, root, RecordedPart::AsSent).await?;
                 for old_entry in record.entries {
                     let id = old_entry.item.id();
                     if !entries.contains_key(&id) {

@@ -4,6 +4,7 @@
 
 use super::equality::FilePair;
 use super::kept_roots::is_kept_roots;
+use super::region::{is_versioned_bucket, limits_links};
 use super::round::{RoundProgress, find_snapshot, source_snapshots};
 use super::sides::{Sides, at_both};
 use super::walk::TRANSFERS_BYTES_MAX;
@@ -225,8 +226,8 @@ impl Comparison<'_> {
         // `links` remembers the hard-linked inodes seen so far, to check that both sides link the
         // same names.
         let may_split = at_both(
-            self.trees.source.limits_links(roots.source.inode.original()),
-            self.trees.target.limits_links(roots.target.inode.original()),
+            limits_links(&self.trees.source, roots.source.inode.original()),
+            limits_links(&self.trees.target, roots.target.inode.original()),
         )
         .await?;
         let mut links = LinkedFiles { may_split, ..LinkedFiles::default() };
@@ -282,15 +283,13 @@ impl Comparison<'_> {
         match (&pair.source, &pair.target) {
             (Some(entry), None) if is_empty(entry) => {
                 let parent = parents.source.inode.original();
-                self.trees
-                    .source
-                    .is_versioned_bucket(parent, entry)
+                is_versioned_bucket(&self.trees.source, parent, entry)
                     .await
                     .map_err(MirrorError::Source)
             }
             (None, Some(entry)) if is_empty(entry) => {
                 let parent = parents.target.inode.original();
-                Ok(self.trees.target.is_versioned_bucket(parent, entry).await?)
+                Ok(is_versioned_bucket(&self.trees.target, parent, entry).await?)
             }
             _ => Ok(false),
         }

@@ -15,19 +15,18 @@ pub(super) use known::{KnownEntry, KnownFile};
 
 use super::MirrorError;
 use super::directories::Originals;
-use super::kept_roots::is_kept_roots;
+use super::kept_roots::{has_files_below, is_kept_roots};
 use super::links::PendingLinks;
 use super::region::Region;
 use super::round::{RoundLimits, RoundProgress};
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use crate::files::tree::Tree;
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::transfer::mirror::ChangedNames;
 use dfs_core::types::id::{CommitNumber, InodeId, Revision};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
-    DirectoryInfo, FileInfo, FileTarget, ListEntry, ListInSnapshot, ListLevel, MirrorGoal,
-    OpenInSnapshot, SetMirroredFacts, TraceInode, TracedInode,
+    DirectoryInfo, FileInfo, ListEntry, ListInSnapshot, ListLevel, MirrorGoal, OpenInSnapshot,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
@@ -292,7 +291,7 @@ impl<'p> Walk<'p> {
         // Leave out the source's kept roots, but never a file that somebody has put there.
         if let Some(entry) = goal_entry.take_if(|entry| is_kept_roots(entry)) {
             let in_goal = Revision { inode: entry.inode(), ..directory.in_goal };
-            if self.source.has_files_below(in_goal).await.map_err(MirrorError::Source)? {
+            if has_files_below(&self.source, in_goal).await.map_err(MirrorError::Source)? {
                 return Err(MirrorError::ReservedName);
             }
         }
@@ -375,30 +374,6 @@ impl<'p> Walk<'p> {
         let request = OpenInSnapshot { start, name };
         let reply = self.source.open_in_snapshot(&request).await.map_err(MirrorError::Source)?;
         Ok(reply.entry)
-    }
-}
-
-impl Tree {
-    /// Returns an inode's path, last commit and digests in a snapshot, if it exists there.
-    pub(crate) async fn trace(
-        &self,
-        revision: Revision,
-    ) -> Result<Option<TracedInode>, ClientError> {
-        self.client
-            .leader
-            .ask(&TraceInode { revision }, Subject::File(&FileTarget::Revision(revision)))
-            .await
-    }
-
-    /// Sets the attributes and digests of an inode in a mirror target.
-    ///
-    /// This tree must use the session that owns the round.
-    pub(crate) async fn set_mirrored_attributes(
-        &self,
-        facts: SetMirroredFacts,
-    ) -> Result<(), ClientError> {
-        let target = FileTarget::Inode(facts.inode);
-        self.ask_once(facts, Subject::File(&target)).await
     }
 }
 

@@ -1,7 +1,10 @@
 //! Moves directories back or recreates them, and protects their entries meanwhile.
 
 use super::{CLOSED_MODE, RollbackRun, join, relative_to};
-use crate::admin::former_access::{PinnedDirectories, admits_more};
+use crate::admin::former_access::{
+    PinnedDirectories, admits_more, check_grants, check_substitute, recreate_directory,
+    restore_facts,
+};
 use crate::files::error::{ClientError, ErrorKind};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::FileName;
@@ -91,14 +94,14 @@ impl RollbackRun {
 
             match self.pins.resolve(&live_name).find(&self.tree).await? {
                 Some(ListEntry::Directory(live)) => {
-                    self.tree.check_substitute(&live, &past).await?;
+                    check_substitute(&self.tree, &live, &past).await?;
                     self.pins.pin(&live_name, &live);
                 }
                 Some(ListEntry::File(_)) => {
                     return Err(ClientError::Refused(Refusal::NameConflict));
                 }
                 None => {
-                    self.tree.recreate_directory(&live_name, &past, &mut self.pins).await?;
+                    recreate_directory(&self.tree, &live_name, &past, &mut self.pins).await?;
                     self.report_settings(live_name.as_bytes(), &past);
                 }
             }
@@ -115,14 +118,12 @@ impl RollbackRun {
     ) -> Result<(), ClientError> {
         let path = join(&self.live_root, name);
         let Some(entry @ ListEntry::Directory(live)) = live else {
-            return self
-                .tree
-                .recreate_directory(&FileName::new(path)?, past, &mut self.pins)
+            return recreate_directory(&self.tree, &FileName::new(path)?, past, &mut self.pins)
                 .await
                 .map(drop);
         };
         if !self.is_exact() {
-            self.tree.check_grants(live, past.inode.original()).await?;
+            check_grants(&self.tree, live, past.inode.original()).await?;
         }
 
         let must_stay = past.is_kept || past.attributes.mode.is_some();
@@ -137,7 +138,7 @@ impl RollbackRun {
                 interim.attributes.mode = Some(CLOSED_MODE.into());
                 interim.extended.0.remove(ACCESS_ACL);
             }
-            self.tree.restore_facts(entry, &ListEntry::Directory(interim)).await?;
+            restore_facts(&self.tree, entry, &ListEntry::Directory(interim)).await?;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Moves the entries that are in a rollback's way to the trash.
 
 use super::RollbackRun;
+use crate::admin::former_access::check_grants;
 use crate::admin::mirror::kept_roots::{candidates_above, is_kept_roots};
 use crate::files::error::ClientError;
 use dfs_core::model::IfNotEmpty;
@@ -19,7 +20,7 @@ impl RollbackRun {
         live: &DirectoryInfo,
         past: &DirectoryInfo,
     ) -> Result<(), ClientError> {
-        self.tree.check_grants(live, past.inode.original()).await?;
+        check_grants(&self.tree, live, past.inode.original()).await?;
         self.remove(ListEntry::Directory(live.clone())).await?;
 
         // Implicit directories above the restored part may have vanished with it.

@@ -14,7 +14,8 @@ use dfs_core::wire::metadata::{
     ChangeSnapshot, CreateSnapshot, DiffSnapshots, Difference, EntryPage, FileTarget,
     ListInSnapshot, ListRoots, ListSnapshots, MirrorRefusal, Once, OpenInSnapshot, OpenedEntry,
     PrepareSnapshots, RootInfo, RootReadiness, SNAPSHOTS_DIRECTORY, SetSnapshotSchedule,
-    SnapshotAction, SnapshotInfo, SnapshotRefusal, SnapshotSchedule, UNDO_PREFIX,
+    SnapshotAction, SnapshotInfo, SnapshotRefusal, SnapshotSchedule, TraceInode, TracedInode,
+    UNDO_PREFIX,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +66,17 @@ impl Tree {
         request: ListInSnapshot,
     ) -> Result<EntryPage, ClientError> {
         listing::page(&self.client, request, |request| &mut request.after).await
+    }
+
+    /// Returns an inode's path, last commit and digests in a snapshot, if it exists there.
+    pub(crate) async fn trace(
+        &self,
+        revision: Revision,
+    ) -> Result<Option<TracedInode>, ClientError> {
+        self.client
+            .leader
+            .ask(&TraceInode { revision }, Subject::File(&FileTarget::Revision(revision)))
+            .await
     }
 
     /// Returns all snapshots of a directory, the oldest first.

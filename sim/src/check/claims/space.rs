@@ -116,7 +116,7 @@ pub async fn write_what_fits(
     // Remove the files, so that the rest of the run need not repair and read them.
     for name in names.iter().chain(&large_files) {
         judge.delete(name).await?;
-        judge.user.client().tree().purge(name, NameMatch::Whole).await?;
+        judge.user.client().tree().trash().purge(name, NameMatch::Whole).await?;
     }
     cluster.lift_space_limits();
     settings.restore().await?;

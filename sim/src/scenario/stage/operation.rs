@@ -167,7 +167,7 @@ impl<'s> Stage<'s> {
     /// Purges a deleted file from the trash, so that it is freed before its grace period ends.
     pub async fn purge(&self, name: &str) {
         let purge = async {
-            let report = self.observer().tree().purge(name, NameMatch::Whole).await?;
+            let report = self.observer().tree().trash().purge(name, NameMatch::Whole).await?;
             require(report.files == 1, || format!("{report:?}"))
         };
 

@@ -278,7 +278,11 @@ impl CheckedUser<'_> {
 
         if random.chance(200_000) {
             let (outcome, message) = match self
-                .run_with_timeout("purge", &copy, tree.purge(copy.as_bytes(), NameMatch::Whole))
+                .run_with_timeout(
+                    "purge",
+                    &copy,
+                    tree.trash().purge(copy.as_bytes(), NameMatch::Whole),
+                )
                 .await?
             {
                 Ok(purged) => (Outcome::Done, format!("{} files", purged.files)),
@@ -289,7 +293,7 @@ impl CheckedUser<'_> {
         }
 
         // The trash must return exactly the revision that was deleted.
-        let request = tree.restore(&copy, copy.clone(), Replace::Never);
+        let request = tree.trash().restore(&copy, copy.clone(), Replace::Never);
         let (outcome, message) = match self.run_with_timeout("restore", &copy, request).await? {
             Ok(info) if info.revision() != deleted_file.revision() => {
                 return Err(content_failure(

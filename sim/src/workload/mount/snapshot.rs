@@ -165,7 +165,12 @@ impl<'w> SharedTree<'w> {
     async fn purge(&mut self) -> Verdict {
         self.close_all().await?;
         match self
-            .run(self.client().tree().purge(root(self.current_tree)?.prefix(), NameMatch::Prefix))
+            .run(
+                self.client()
+                    .tree()
+                    .trash()
+                    .purge(root(self.current_tree)?.prefix(), NameMatch::Prefix),
+            )
             .await
         {
             // Treat the outcome as unknown: the purge could take effect later, and remove a file

@@ -321,7 +321,8 @@ impl ObjectUsers<'_> {
             Attack::UnlinkAndPurge => {
                 // Purge the bucket's trash even if the delete is refused.
                 let delete_result = tree.delete(key.name.clone(), None).await;
-                tree.purge(self.vault.name.directory().prefix(), NameMatch::Prefix)
+                tree.trash()
+                    .purge(self.vault.name.directory().prefix(), NameMatch::Prefix)
                     .await
                     .and(delete_result)
                     .map(drop)

@@ -6,7 +6,7 @@
 use super::{DELETED_AT_ONCE, Walk, is_directory, name_of};
 use crate::admin::mirror::MirrorError;
 use crate::admin::mirror::directories::current_path;
-use crate::admin::mirror::region::Region;
+use crate::admin::mirror::region::{Region, is_versioned_bucket, move_without_versions};
 use crate::files::error::ClientError;
 use dfs_core::limit::LINKS_MAX;
 use dfs_core::model::refusal::Refusal;
@@ -53,7 +53,7 @@ impl Walk<'_> {
         path: &FilePath,
         entry: &ListEntry,
     ) -> Result<(), MirrorError> {
-        if self.target.is_versioned_bucket(path.start, entry).await? {
+        if is_versioned_bucket(&self.target, path.start, entry).await? {
             self.remove_entries(entry.inode()).await?;
         } else if !region.has_versioning || is_directory(entry) {
             self.move_aside(region, path, entry.inode()).await?;
@@ -152,7 +152,7 @@ impl Walk<'_> {
     /// Moves an entry that is not at its final path. The caller must hold `move_lock`.
     async fn rename(&self, region: &Region, request: MoveName) -> Result<(), ClientError> {
         if region.has_versioning {
-            Box::pin(self.target.move_without_versions(request)).await
+            Box::pin(move_without_versions(&self.target, request)).await
         } else {
             self.target.rename(request).await.map(drop)
         }

@@ -4,10 +4,10 @@
 
 use super::known::KnownEntry;
 use super::{DirectoryOrigin, PlacedDirectory, Walk, WalkStep, file_of, is_directory};
-use crate::admin::mirror::MirrorError;
 use crate::admin::mirror::content::{FileStart, GoalFile};
 use crate::admin::mirror::kept_roots::is_kept_roots;
-use crate::admin::mirror::region::Region;
+use crate::admin::mirror::region::{Region, is_versioned_bucket};
+use crate::admin::mirror::{MirrorError, set_mirrored_attributes};
 use crate::files::error::ClientError;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{InodeId, Revision};
@@ -78,7 +78,7 @@ impl Walk<'_> {
 
             // A bucket with versioning cannot give way, so it serves any directory with its name.
             let reuses_bucket =
-                !is_copy && self.target.is_versioned_bucket(path.start, entry).await?;
+                !is_copy && is_versioned_bucket(&self.target, path.start, entry).await?;
             if reuses_bucket {
                 if !is_directory(&goal_entry) {
                     return Err(MirrorError::KeptBucket);
@@ -274,6 +274,6 @@ impl Walk<'_> {
             digests: None,
             is_kept: original.is_kept,
         };
-        Ok(self.target.set_mirrored_attributes(request).await?)
+        Ok(set_mirrored_attributes(&self.target, request).await?)
     }
 }

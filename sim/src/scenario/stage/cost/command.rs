@@ -129,8 +129,8 @@ impl<'c> CommandRunner<'c> {
             "stat" => _ = tree.stat(file).await?,
             "copy" => _ = tree.copy(file, new_name, Replace::Never).await?,
             "delete" => _ = tree.delete(file, None).await?,
-            "undelete" => _ = tree.restore(&file, new_name, Replace::Never).await?,
-            "purge" => _ = tree.purge(&file, NameMatch::Whole).await?,
+            "undelete" => _ = tree.trash().restore(&file, new_name, Replace::Never).await?,
+            "purge" => _ = tree.trash().purge(&file, NameMatch::Whole).await?,
             "replication" => _ = tree.set_replication(file, Some(3)).await?,
             "class" => {
                 let directory = FileName::new(self.directory.as_str())?;

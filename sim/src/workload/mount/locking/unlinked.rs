@@ -73,7 +73,7 @@ async fn use_file(
             // Ignore a failed purge: the file then stays in the trash.
             let _ = machine
                 .process()
-                .run(machine.client().tree().purge(name.as_str(), NameMatch::Whole))
+                .run(machine.client().tree().trash().purge(name.as_str(), NameMatch::Whole))
                 .await;
         }
 

@@ -1,7 +1,11 @@
 //! Prepares the directories above a name that comes out of the trash.
 
-use super::{TrashListing, is_name_in_use};
-use crate::admin::former_access::{PinnedDirectories, PinnedName, admits_more};
+use super::is_name_in_use;
+use super::listing::TrashListing;
+use crate::admin::former_access::{
+    PinnedDirectories, PinnedName, admits_more, check_grants, check_substitute, recreate_directory,
+    restore_facts,
+};
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
 use dfs_core::model::refusal::Refusal;
@@ -161,7 +165,7 @@ impl<'a> ParentRestorer<'a> {
             // The trash does not keep an implicit directory without attributes.
             (Err(ClientError::NotFound { .. }), None) | (Ok(_), _) => Ok(()),
             (Err(ClientError::NotFound { .. }), Some(live)) => {
-                tree.check_grants(&live, former_inode).await?;
+                check_grants(tree, &live, former_inode).await?;
                 self.pins.pin(name, &live);
                 Ok(())
             }
@@ -180,11 +184,11 @@ impl<'a> ParentRestorer<'a> {
         inode: InodeId,
     ) -> Result<Option<DirectoryInfo>, ClientError> {
         let id = FileTarget::Inode(inode);
-        if let Some(directory) = self.tree.find_directory(id.clone()).await? {
+        if let Some(directory) = find_directory(self.tree, id.clone()).await? {
             return Ok(Some(DirectoryInfo { name: name.clone(), ..directory }));
         }
 
-        match self.tree.removal_of(&id, name).await? {
+        match self.tree.trash().removal_of(&id, name).await? {
             Some(DeletedFile { entry: ListEntry::Directory(directory), .. }) => Ok(Some(directory)),
             _ => Ok(None),
         }
@@ -208,13 +212,13 @@ impl<'a> ParentRestorer<'a> {
         let has_other_owner =
             live.attributes.owner.is_some() && live.attributes.owner != former.attributes.owner;
         if live.is_kept || has_other_owner || admits_more(former, &live) {
-            self.tree.check_substitute(&live, former).await?;
+            check_substitute(self.tree, &live, former).await?;
             self.pins.pin(&former.name, &live);
             return Ok(None);
         }
 
         let live = ListEntry::Directory(live);
-        self.tree.restore_facts(&live, &ListEntry::Directory(former.clone())).await?;
+        restore_facts(self.tree, &live, &ListEntry::Directory(former.clone())).await?;
         Ok(Some(live.inode()))
     }
 
@@ -225,7 +229,7 @@ impl<'a> ParentRestorer<'a> {
             Err(
                 ClientError::Refused(Refusal::LinkToDirectory | Refusal::CrossesMark)
                 | ClientError::NotFound { .. },
-            ) => self.tree.recreate_directory(&former.name, former, &mut self.pins).await,
+            ) => recreate_directory(self.tree, &former.name, former, &mut self.pins).await,
             result => result,
         }
     }
@@ -241,20 +245,18 @@ impl<'a> ParentRestorer<'a> {
 
     /// Returns the directory that has `name` below the prepared parents.
     async fn find_live(&self, name: &FileName) -> Result<Option<DirectoryInfo>, ClientError> {
-        let live = self.tree.find_directory(FileTarget::Path(self.resolve(name).path)).await?;
+        let live = find_directory(self.tree, FileTarget::Path(self.resolve(name).path)).await?;
         Ok(live.map(|live| DirectoryInfo { name: name.clone(), ..live }))
     }
 }
 
-impl Tree {
-    async fn find_directory(
-        &self,
-        target: FileTarget,
-    ) -> Result<Option<DirectoryInfo>, ClientError> {
-        match self.find(target).await {
-            Ok(Some(ListEntry::Directory(directory))) => Ok(Some(directory)),
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            _ => Ok(None),
-        }
+async fn find_directory(
+    tree: &Tree,
+    target: FileTarget,
+) -> Result<Option<DirectoryInfo>, ClientError> {
+    match tree.find(target).await {
+        Ok(Some(ListEntry::Directory(directory))) => Ok(Some(directory)),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => Ok(None),
     }
 }

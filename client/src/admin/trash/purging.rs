@@ -1,10 +1,10 @@
 //! Counts and purges selected items of the trash.
 
-use super::{RestoreScope, TrashListing};
+use super::listing::TrashListing;
+use super::{RestoreScope, Trash};
 use crate::admin::selection::Selection;
 use crate::files::change::removal::Removal;
 use crate::files::error::{ClientError, Subject};
-use crate::files::tree::Tree;
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::model::NameMatch;
 use dfs_core::types::name::{FileName, NameBytes};
@@ -36,12 +36,12 @@ impl TrashTally {
     }
 }
 
-impl Tree {
-    /// Counts what [`Tree::purge_all`] would purge.
-    pub async fn count_deleted(&self, selections: &[Selection]) -> Result<TrashTally, ClientError> {
+impl Trash<'_> {
+    /// Counts what [`Trash::purge_all`] would purge.
+    pub async fn count_deleted(self, selections: &[Selection]) -> Result<TrashTally, ClientError> {
         let mut tally = TrashTally::default();
         for selection in selections {
-            let mut trash = TrashListing::new(self, selection.text(), selection.name_match());
+            let mut trash = TrashListing::new(self.tree, selection.text(), selection.name_match());
             while let Some(item) = trash.next().await? {
                 tally.totals.add(&item.entry);
                 tally.last_number = tally.last_number.max(item.number);
@@ -56,7 +56,7 @@ impl Tree {
     /// If `name_match` is `Whole`, the name must equal `prefix`. Purged items cannot be restored,
     /// and their space is freed soon.
     pub async fn purge(
-        &self,
+        self,
         prefix: impl Into<NameBytes>,
         name_match: NameMatch,
     ) -> Result<Purged, ClientError> {
@@ -65,7 +65,7 @@ impl Tree {
 
     /// Purges until no item is left, or until the next batch may have one that `confirmed` lacks.
     async fn purge_batches(
-        &self,
+        self,
         prefix: NameBytes,
         name_match: NameMatch,
         confirmed: Option<&TrashTally>,
@@ -75,14 +75,14 @@ impl Tree {
 
         while total.more {
             if let Some(confirmed) = confirmed {
-                let trash = TrashListing::new(self, prefix.clone(), name_match);
+                let trash = TrashListing::new(self.tree, prefix.clone(), name_match);
                 if Box::pin(confirmed.lacks_next(trash.after(total.next.clone()))).await? {
                     break;
                 }
             }
 
             let request = Purge { prefix: prefix.clone(), whole_name, after: total.next };
-            let batch: Purged = self.ask_once(request, Subject::Cluster).await?;
+            let batch: Purged = self.tree.ask_once(request, Subject::Cluster).await?;
             let bytes = total.bytes.saturating_add(batch.bytes);
             total = Purged { files: total.files + batch.files, bytes, ..batch };
         }
@@ -90,12 +90,12 @@ impl Tree {
         Ok(total)
     }
 
-    /// Calls [`Tree::purge`] for each selection, and returns the sums.
+    /// Calls [`Trash::purge`] for each selection, and returns the sums.
     ///
     /// Stops ahead of an item that was removed after `confirmed` was counted, and then sets
     /// [`Purged::more`].
     pub async fn purge_all(
-        &self,
+        self,
         selections: &[Selection],
         confirmed: Option<&TrashTally>,
     ) -> Result<Purged, ClientError> {
@@ -105,7 +105,10 @@ impl Tree {
             // owner of a directory of that name may lack.
             let name_match = selection.name_match();
             if name_match == NameMatch::Whole
-                && TrashListing::new(self, selection.text(), name_match).next().await?.is_none()
+                && TrashListing::new(self.tree, selection.text(), name_match)
+                    .next()
+                    .await?
+                    .is_none()
             {
                 continue;
             }
@@ -126,15 +129,15 @@ impl Tree {
     ///
     /// After a purge, these are the contents that S3 still serves.
     pub async fn find_unpurged(
-        &self,
+        self,
         selections: &[Selection],
     ) -> Result<Option<FileInfo>, ClientError> {
         for selection in selections {
-            let mut trash = TrashListing::new(self, selection.text(), selection.name_match());
+            let mut trash = TrashListing::new(self.tree, selection.text(), selection.name_match());
             while let Some(item) = trash.next().await? {
                 if item.reason == RemovalReason::Overwritten
                     && let Ok(Some(ListEntry::File(file))) =
-                        self.find(FileTarget::Inode(item.entry.inode())).await
+                        self.tree.find(FileTarget::Inode(item.entry.inode())).await
                     && *file.is_unfinished
                 {
                     return Ok(Some(file));
@@ -149,7 +152,7 @@ impl Tree {
     ///
     /// Deletions before the time in `scope` are ignored.
     pub async fn was_file_deleted_last(
-        &self,
+        self,
         name: &FileName,
         scope: RestoreScope,
     ) -> Result<bool, ClientError> {
@@ -168,13 +171,13 @@ impl Tree {
         };
 
         let file_deletion =
-            last_deletion(TrashListing::new(self, name.into(), NameMatch::Whole)).await?;
+            last_deletion(TrashListing::new(self.tree, name.into(), NameMatch::Whole)).await?;
         if file_deletion.is_none() {
             return Ok(false);
         }
 
         let directory_deletion =
-            last_deletion(TrashListing::new(self, name.prefix(), NameMatch::Prefix)).await?;
+            last_deletion(TrashListing::new(self.tree, name.prefix(), NameMatch::Prefix)).await?;
         Ok(file_deletion > directory_deletion)
     }
 }

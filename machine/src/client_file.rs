@@ -14,7 +14,7 @@ use dfs_client::{Client, local_file};
 use dfs_core::types::id::ClusterId;
 use dfs_transport::address::HostAddress;
 use dfs_transport::identity::Identity;
-use dfs_transport::key::{OwnKey, certificates_pem};
+use dfs_transport::key::{OwnPrivateKey, certificates_pem};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use std::path::Path;
 
@@ -44,7 +44,7 @@ pub fn write(
     cluster: ClusterId,
     addresses: Vec<HostAddress>,
     identity: &Identity,
-    key: OwnKey,
+    key: OwnPrivateKey,
 ) -> Result<(), Failure> {
     let file = ClusterFile {
         path: path.to_owned(),

@@ -24,7 +24,7 @@ use dfs_core::types::id::{ClusterId, NodeId, NodeName, Role};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{JoinRefusal, Joined};
 use dfs_transport::address::HostAddress;
-use dfs_transport::key::OwnKey;
+use dfs_transport::key::OwnPrivateKey;
 use dfs_transport::world::World;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -138,7 +138,7 @@ impl HostOptions {
 ///
 /// Either the key's host or node was removed or revoked since, or the machine left and now joins as
 /// another host.
-fn is_obsolete_key(refusal: &Refusal) -> bool {
+fn is_obsolete_key_pair(refusal: &Refusal) -> bool {
     matches!(
         refusal,
         Refusal::Revoked | Refusal::NodeRemoved | Refusal::Join(JoinRefusal::KeyInUse)
@@ -359,7 +359,7 @@ impl<'d> Enrolment<'d> {
         world: &World,
         name: String,
         generated_names: &mut Vec<String>,
-    ) -> Result<OwnKey, Failure> {
+    ) -> Result<OwnPrivateKey, Failure> {
         // Reuse a key that an interrupted command stored, unless a node already has it. That
         // happens if the command added the node, but exited before deleting the temporary key file.
         let is_used = |key| {
@@ -371,8 +371,8 @@ impl<'d> Enrolment<'d> {
             return Ok(key);
         }
 
-        let key = OwnKey::generate(world);
-        self.directory.write_key(&name, key)?;
+        let key = OwnPrivateKey::generate(world);
+        self.directory.write_private_key(&name, key)?;
         generated_names.push(name);
         Ok(key)
     }
@@ -393,11 +393,11 @@ impl<'d> Enrolment<'d> {
     /// Asks the cluster to certify the keys of the host and its new nodes, generating missing ones.
     ///
     /// Returns the cluster's reply, and the keys of the new nodes.
-    async fn send_keys(
+    async fn send_public_keys(
         &self,
         world: &World,
         client: &Client,
-    ) -> Result<(Joined, Vec<(Role, OwnKey)>), Failure> {
+    ) -> Result<(Joined, Vec<(Role, OwnPrivateKey)>), Failure> {
         let is_new_machine = self.directory.find()?.is_none();
         let mut may_retry = true;
 
@@ -412,7 +412,9 @@ impl<'d> Enrolment<'d> {
             match client.joining().join(host_key, &self.file.name, &keys).await {
                 // Discard the obsolete keys of an interrupted command, and retry once with new
                 // ones.
-                Err(ClientError::Refused(refusal)) if may_retry && is_obsolete_key(&refusal) => {
+                Err(ClientError::Refused(refusal))
+                    if may_retry && is_obsolete_key_pair(&refusal) =>
+                {
                     may_retry = false;
                     // A machine that has already joined keeps its host key.
                     if is_new_machine {
@@ -440,7 +442,7 @@ impl<'d> Enrolment<'d> {
     /// Writes their keys and certificates, and prepares their data directories. Returns the new
     /// `machine.toml`.
     pub async fn complete(self, world: &World, client: &Client) -> Result<MachineFile, Failure> {
-        let (reply, keys) = self.send_keys(world, client).await?;
+        let (reply, keys) = self.send_public_keys(world, client).await?;
         let pending_names = self.pending_names();
         let Enrolment { directory, mut file, nodes, mut warnings, exposure } = self;
 
@@ -468,7 +470,7 @@ impl<'d> Enrolment<'d> {
         {
             let name =
                 holder.node().filter(|name| name.role == node.role).ok_or_else(wrong_name)?;
-            directory.write_key(name, key)?;
+            directory.write_private_key(name, key)?;
             directory.write_certificate(name, chain)?;
 
             let NewNode { port, disk, home, .. } = node;

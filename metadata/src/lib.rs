@@ -79,8 +79,8 @@ pub use access::mirror_key::{check_mirror_key, is_open_to_mirrors};
 pub use access::revoked_access::{RevokedAccessScan, scan_revoked_access};
 pub use access::sign_on::{RecordSignIn, check_provider, pausing_users, provider, providers};
 pub use access::signer::{
-    ExpireCredentials, SignerRights, authenticate, check_expiry, fetch_key, issue_key,
-    sign_multipart,
+    ExpireCredentials, SignerRights, authenticate, check_expiry, fetch_access_key,
+    issue_temporary_key, sign_multipart,
 };
 pub use access::user::check_enabled;
 pub use blob::allocation::{Allocation, NodeNeed, PlaceGroup, PlacementNeed};
@@ -93,8 +93,8 @@ pub use cluster::access_key::{
     RecordSealedSecret, open_client_secret, seal_client_secret, unsealed_secret,
 };
 pub use cluster::admission::{
-    KeyVerdict, PresentedKey, RecordKeyUse, RecordRootKey, admission_waits, check_raft_peer,
-    judge_key, plan_superseded_key,
+    PresentedKey, PublicKeyVerdict, RecordKeyUse, RecordRootKey, admission_waits, check_raft_peer,
+    judge_public_key, plan_superseded_key,
 };
 pub use cluster::event::RecordEvents;
 pub use cluster::expiry::{ExpiryScan, RecordExpiry, is_expiry_new, scan_expiries};

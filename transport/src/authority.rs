@@ -116,7 +116,7 @@ impl Authority {
             authority_params(domain, &format!("dfs authority {domain}"), intermediates)?;
         set_validity(&mut params, world.wall_clock.now(), validity, CLOCK_TOLERANCE)?;
 
-        let key = new_key()?;
+        let key = new_key_pair()?;
         let certificate = params.self_signed(&key).map_err(AuthorityError::Creating)?;
         Ok(Authority {
             domain,
@@ -194,7 +194,7 @@ impl Authority {
         let mut params = peer_params(&PeerIdentity::new(self.domain, role, name)?)?;
         set_validity(&mut params, now, validity, CLOCK_TOLERANCE)?;
 
-        let key = new_key()?;
+        let key = new_key_pair()?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(AuthorityError::Creating)?;
         Ok(IssuedCertificate { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
     }
@@ -275,7 +275,7 @@ fn certificate_der(pem: &str) -> Result<CertificateDer<'static>, AuthorityError>
     CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| AuthorityError::NotACertificate)
 }
 
-fn new_key() -> Result<KeyPair, AuthorityError> {
+fn new_key_pair() -> Result<KeyPair, AuthorityError> {
     KeyPair::generate_for(&PKCS_ED25519).map_err(AuthorityError::Creating)
 }
 

@@ -149,7 +149,7 @@ pub fn fingerprint(key: &EncryptionKey, message: &[u8]) -> [u8; 16] {
 
 /// The store to which a wrapped key is bound.
 #[derive(Clone, Copy, Debug)]
-pub struct KeyOwner {
+pub struct DataKeyOwner {
     /// The store's cluster.
     pub cluster: ClusterId,
     /// The storage node that runs the store.
@@ -158,10 +158,10 @@ pub struct KeyOwner {
     pub store: StoreId,
 }
 
-impl KeyOwner {
+impl DataKeyOwner {
     /// Draws a data key for this store, and returns only its wrapped form.
     #[must_use]
-    pub fn new_key(&self, wrapping_key: &EncryptionKey, entropy: &Entropy) -> WrappedKey {
+    pub fn new_data_key(&self, wrapping_key: &EncryptionKey, entropy: &Entropy) -> WrappedKey {
         let mut sealer = Sealer::new(wrapping_key, Purpose::DataKey, entropy);
         WrappedKey { node: self.node, key: sealer.seal_value(&self.context(), entropy.bytes()) }
     }
@@ -177,7 +177,7 @@ impl KeyOwner {
     }
 
     fn context(&self) -> Vec<u8> {
-        let KeyOwner { cluster, node, store } = self;
+        let DataKeyOwner { cluster, node, store } = self;
         [&cluster.0.to_le_bytes()[..], &node.0.to_le_bytes(), &store.0.to_le_bytes()].concat()
     }
 }

@@ -16,7 +16,7 @@ mod server;
 mod socket;
 
 pub use counters::Rejection;
-pub use inbound::{Dispatch, HolderEnvelope, InboundRequest, PeerKey};
+pub use inbound::{Dispatch, HolderEnvelope, InboundRequest, PeerPublicKey};
 
 pub(crate) use congestion::{LargePackets, close_connection, suits_large_packets};
 pub(crate) use pieces::DatagramSize;

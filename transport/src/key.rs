@@ -17,21 +17,21 @@ pub(crate) const PREFIX: [u8; 16] = [
 
 /// An Ed25519 private key that this process holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OwnKey(pub PrivateKey);
+pub struct OwnPrivateKey(pub PrivateKey);
 
-impl OwnKey {
+impl OwnPrivateKey {
     /// Generates a random key.
     #[must_use]
-    pub fn generate(world: &World) -> OwnKey {
-        OwnKey(PrivateKey(world.entropy.bytes()))
+    pub fn generate(world: &World) -> OwnPrivateKey {
+        OwnPrivateKey(PrivateKey(world.entropy.bytes()))
     }
 
-    /// Parses an Ed25519 private key in PKCS #8 PEM format, as [`OwnKey::to_pem`] writes it.
+    /// Parses an Ed25519 private key in PKCS #8 PEM format, as [`OwnPrivateKey::to_pem`] writes it.
     #[must_use]
-    pub fn from_pem(text: &str) -> Option<OwnKey> {
+    pub fn from_pem(text: &str) -> Option<OwnPrivateKey> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes()).ok()?;
         let key_bytes = der.secret_pkcs8_der().strip_prefix(&PREFIX)?.try_into().ok()?;
-        Some(OwnKey(PrivateKey(key_bytes)))
+        Some(OwnPrivateKey(PrivateKey(key_bytes)))
     }
 
     /// Returns the private key as PEM.
@@ -66,7 +66,7 @@ impl OwnKey {
     }
 }
 
-/// Verifies a proof of possession from [`OwnKey::prove`], in a request sent by `sender`.
+/// Verifies a proof of possession from [`OwnPrivateKey::prove`], in a request sent by `sender`.
 #[must_use]
 pub fn is_proven(proven: &ProvenKey, sender: KeyId) -> bool {
     let der = SubjectPublicKeyInfoDer::from(proven.key.to_der());
@@ -97,10 +97,10 @@ mod tests {
     #[test]
     fn a_proof_counts_only_for_its_key_and_its_sender() {
         let world = World::production("test");
-        let own = OwnKey::generate(&world);
-        let other = OwnKey::generate(&world);
+        let own = OwnPrivateKey::generate(&world);
+        let other = OwnPrivateKey::generate(&world);
         let sender = KeyId([1; 16]);
-        assert_eq!(OwnKey::from_pem(&own.to_pem()), Some(own));
+        assert_eq!(OwnPrivateKey::from_pem(&own.to_pem()), Some(own));
 
         let proven = own.prove(sender);
         assert!(is_proven(&proven, sender) && !is_proven(&proven, KeyId([2; 16])));

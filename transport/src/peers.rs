@@ -240,7 +240,7 @@ impl Peers {
     /// Connects to a peer, and returns the key in its certificate.
     ///
     /// Returns `None` if the peer cannot be reached within `timeout`.
-    pub async fn key_of(&self, to: &Destination, timeout: Duration) -> Option<KeyId> {
+    pub async fn public_key_of(&self, to: &Destination, timeout: Duration) -> Option<KeyId> {
         let slot = self.slot(to, ConnectionClass::Control);
         let attempt = self.shared.world.scope.timeout(timeout, slot.connection(&self.shared));
         let connection = attempt.await.ok()?.ok()?;

@@ -18,9 +18,9 @@ use dfs_core::wire::metadata::{Join, ShowTime, WhoLeads};
 use dfs_core::wire::{NodeAddress, Request, Service};
 use dfs_engine::raft::{self, RaftHandle};
 use dfs_metadata::{
-    self as meta, KeyVerdict, MetadataError, PresentedKey, RecordExpiry, RecordKeyUse,
+    self as meta, MetadataError, PresentedKey, PublicKeyVerdict, RecordExpiry, RecordKeyUse,
 };
-use dfs_transport::endpoint::{Endpoint, InboundRequest, PeerKey};
+use dfs_transport::endpoint::{Endpoint, InboundRequest, PeerPublicKey};
 use dfs_transport::identity::PeerIdentity;
 use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{ConnectionClass, Destination};
@@ -42,7 +42,7 @@ const RECORD_EXPIRY_PAUSE: Duration = Duration::from_secs(30);
 
 /// What happens to an acceptable new key if the Raft log cannot be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum UnlistedKey {
+pub(crate) enum UnlistedPublicKey {
     /// The key passes without being listed.
     Accept,
     /// The check fails.
@@ -60,35 +60,35 @@ enum RevocationLists {
 
 /// Decides whether the leader serves a key that is not revoked. Clones share one cache.
 #[derive(Clone)]
-pub struct KeyGate {
+pub struct PublicKeyGate {
     raft: RaftHandle,
     endpoint: Endpoint,
     /// The cache of accepted keys.
-    passed: Arc<Mutex<BTreeMap<KeyId, PassedKey>>>,
+    passed: Arc<Mutex<BTreeMap<KeyId, PassedPublicKey>>>,
     /// The keys from which this node accepted Raft requests.
     raft_peers: Arc<Mutex<BTreeSet<KeyId>>>,
     /// When an expiry last could not be recorded.
     expiry_failed_at: Arc<Mutex<Option<Instant>>>,
 }
 
-/// A key that the [`KeyGate`] accepted.
-struct PassedKey {
+/// A key that the [`PublicKeyGate`] accepted.
+struct PassedPublicKey {
     /// The identity for which the key was accepted.
     peer: PeerIdentity,
     /// The latest certificate expiry that needs no further log entry.
     recorded_expiry: Option<WallTime>,
 }
 
-/// Why the [`KeyGate`] let a request through.
+/// Why the [`PublicKeyGate`] let a request through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum KeyCheckOutcome {
+pub(crate) enum GateOutcome {
     /// The sender's key is in the cluster's list of keys.
     Listed,
     /// The request needs no listed key.
     Unchecked,
 }
 
-/// The fields of a request that the [`KeyGate`] checks.
+/// The fields of a request that the [`PublicKeyGate`] checks.
 pub(crate) struct Sender {
     peer: PeerIdentity,
     key: KeyId,
@@ -96,7 +96,7 @@ pub(crate) struct Sender {
     expires: Option<WallTime>,
     service: Service,
     method: u8,
-    forwarder: Option<Box<PeerKey>>,
+    forwarder: Option<Box<PeerPublicKey>>,
 }
 
 impl Sender {
@@ -133,13 +133,13 @@ fn waits_for_revocation_lists(sender: &Sender) -> bool {
     }
 }
 
-impl KeyGate {
+impl PublicKeyGate {
     /// Creates a gate with an empty cache.
     #[must_use]
-    pub fn new(raft: RaftHandle, endpoint: Endpoint) -> KeyGate {
+    pub fn new(raft: RaftHandle, endpoint: Endpoint) -> PublicKeyGate {
         // Acknowledgements of recalls pass this gate, so it must not wait for them.
         let raft = raft.without_barriers();
-        KeyGate {
+        PublicKeyGate {
             raft,
             endpoint,
             passed: Arc::default(),
@@ -149,7 +149,7 @@ impl KeyGate {
     }
 
     /// Describes this node's own key for the state machine.
-    fn describe_own_key(&self, key: KeyId) -> PresentedKey {
+    fn describe_own_public_key(&self, key: KeyId) -> PresentedKey {
         let holder = holder_of(self.endpoint.identity());
         // The state machine cannot see the Raft membership, so tell it whether the holder is a
         // member.
@@ -168,14 +168,14 @@ impl KeyGate {
     ///
     /// The name is not enough after a recovery, which can give a lost key's name to a new node.
     /// Fails with [`Refusal::Unavailable`] if the member must be asked, and does not respond.
-    pub(crate) async fn identify(&self, peer: &PeerKey) -> Result<PresentedKey, Refusal> {
-        let PeerKey { key, signed_after, .. } = *peer;
+    pub(crate) async fn identify(&self, peer: &PeerPublicKey) -> Result<PresentedKey, Refusal> {
+        let PeerPublicKey { key, signed_after, .. } = *peer;
         let holder = holder_of(&peer.peer);
         let stranger = PresentedKey { key, holder, signed_after, is_member: false };
         let Some(member) = self.member_named(&stranger.holder) else { return Ok(stranger) };
 
         let is_member = !self.needs_admission(stranger.clone()).await
-            || Box::pin(self.key_of(member)).await? == key;
+            || Box::pin(self.public_key_of(member)).await? == key;
         Ok(PresentedKey { is_member, ..stranger })
     }
 
@@ -185,30 +185,33 @@ impl KeyGate {
             return false;
         }
 
-        let verdict = self.raft.read_local(move |view| meta::judge_key(view, &key)).await;
-        !matches!(verdict, Ok(KeyVerdict::Listed | KeyVerdict::New))
+        let verdict = self.raft.read_local(move |view| meta::judge_public_key(view, &key)).await;
+        !matches!(verdict, Ok(PublicKeyVerdict::Listed | PublicKeyVerdict::New))
     }
 
     /// Returns the key that a member presents at its address.
-    async fn key_of(&self, NodeAddress { node, address }: NodeAddress) -> Result<KeyId, Refusal> {
+    async fn public_key_of(
+        &self,
+        NodeAddress { node, address }: NodeAddress,
+    ) -> Result<KeyId, Refusal> {
         if self.endpoint.identity().node() == Some(node) {
             return Ok(self.endpoint.key_id());
         }
 
         let destination = Destination { address, role: Role::Metadata, node: Some(node) };
-        let key = self.endpoint.peers().key_of(&destination, MEMBER_KEY_WITHIN).await;
+        let key = self.endpoint.peers().public_key_of(&destination, MEMBER_KEY_WITHIN).await;
         key.ok_or(Refusal::Unavailable)
     }
 
     /// Checks the keys of a request's sender and forwarder, and lists them if they are new.
     ///
-    /// With `UnlistedKey::Accept`, an acceptable new key passes even if the Raft log cannot be
-    /// written.
+    /// With `UnlistedPublicKey::Accept`, an acceptable new key passes even if the Raft log cannot
+    /// be written.
     pub(crate) async fn check(
         &self,
         sender: &Sender,
-        unlisted: UnlistedKey,
-    ) -> Result<KeyCheckOutcome, Refusal> {
+        unlisted: UnlistedPublicKey,
+    ) -> Result<GateOutcome, Refusal> {
         // A forwarder can name any sender, so check it first.
         if let Some(forwarder) = &sender.forwarder {
             Box::pin(self.check_node(forwarder)).await?;
@@ -219,7 +222,7 @@ impl KeyGate {
         let asks_for_leader =
             sender.service == Service::Namespace && sender.method == WhoLeads::METHOD;
         if sender.peer.role == Role::Joiner || asks_for_leader {
-            return Ok(KeyCheckOutcome::Unchecked);
+            return Ok(GateOutcome::Unchecked);
         }
 
         // A session's key is never listed. It has a record of its own, which can end at any time.
@@ -232,7 +235,7 @@ impl KeyGate {
             if self.raft.look_up_local(check.clone()).await.is_err() {
                 Box::pin(self.raft.look_up(check)).await?;
             }
-            return Ok(KeyCheckOutcome::Listed);
+            return Ok(GateOutcome::Listed);
         }
 
         if sender.peer.role == Role::Admin {
@@ -252,16 +255,16 @@ impl KeyGate {
             if has_new_expiry {
                 self.note_expiry(sender).await;
             }
-            return Ok(KeyCheckOutcome::Listed);
+            return Ok(GateOutcome::Listed);
         }
         if self.raft.state().cluster.is_none() {
-            return Ok(KeyCheckOutcome::Unchecked);
+            return Ok(GateOutcome::Unchecked);
         }
 
         // Box this rare path, so that it does not enlarge the future of every request.
         let Sender { ref peer, key, signed_after, .. } = *sender;
-        let key =
-            Box::pin(self.identify(&PeerKey { peer: peer.clone(), key, signed_after })).await?;
+        let key = Box::pin(self.identify(&PeerPublicKey { peer: peer.clone(), key, signed_after }))
+            .await?;
         let lists = if waits_for_revocation_lists(sender) {
             RevocationLists::Required
         } else {
@@ -269,7 +272,7 @@ impl KeyGate {
         };
         let outcome = Box::pin(self.judge(key, lists, unlisted)).await?;
 
-        if outcome == KeyCheckOutcome::Listed {
+        if outcome == GateOutcome::Listed {
             self.cache(sender.key, &sender.peer);
             if has_new_expiry {
                 self.note_expiry(sender).await;
@@ -318,7 +321,7 @@ impl KeyGate {
             passed.clear();
         }
         let recorded_expiry = passed.get(&key).and_then(|entry| entry.recorded_expiry);
-        passed.insert(key, PassedKey { peer: peer.clone(), recorded_expiry });
+        passed.insert(key, PassedPublicKey { peer: peer.clone(), recorded_expiry });
     }
 
     fn cache_expiry(&self, key: KeyId, expires: Option<WallTime>) {
@@ -344,7 +347,7 @@ impl KeyGate {
     /// Checks the key of a metadata node on the leader, and lists it if it is new.
     ///
     /// After a recovery, only members pass before the revocation lists are restored.
-    async fn check_node(&self, node: &PeerKey) -> Result<(), Refusal> {
+    async fn check_node(&self, node: &PeerPublicKey) -> Result<(), Refusal> {
         let presented = self.identify(node).await?;
         let needs_lists = !presented.is_member;
         let is_cached =
@@ -354,7 +357,7 @@ impl KeyGate {
         }
 
         let lists = if needs_lists { RevocationLists::Required } else { RevocationLists::Optional };
-        if self.judge(presented, lists, UnlistedKey::Accept).await? == KeyCheckOutcome::Listed {
+        if self.judge(presented, lists, UnlistedPublicKey::Accept).await? == GateOutcome::Listed {
             self.cache(node.key, &node.peer);
         }
         Ok(())
@@ -363,7 +366,11 @@ impl KeyGate {
     /// Checks the sender of a Raft request.
     ///
     /// Elections and replication must work without a leader, so they wait for no log entry.
-    pub(crate) async fn check_raft(&self, sender: &PeerKey, method: u8) -> Result<(), Refusal> {
+    pub(crate) async fn check_raft(
+        &self,
+        sender: &PeerPublicKey,
+        method: u8,
+    ) -> Result<(), Refusal> {
         if raft::reveals_state(method) {
             return Box::pin(self.check_node(sender)).await;
         }
@@ -394,7 +401,7 @@ impl KeyGate {
     }
 
     /// Checks the key of a Raft peer against this node's own state.
-    async fn check_new_raft_peer(&self, sender: &PeerKey) -> Result<(), Refusal> {
+    async fn check_new_raft_peer(&self, sender: &PeerPublicKey) -> Result<(), Refusal> {
         let presented = self.identify(sender).await?;
         // An empty node knows no keys.
         if presented.is_member || self.raft.state().cluster.is_none() {
@@ -410,7 +417,7 @@ impl KeyGate {
     /// believed. Any other node could belong to a thief who also has the signing key.
     pub(crate) async fn check_signer(
         &self,
-        signer: &PeerKey,
+        signer: &PeerPublicKey,
         sender: NodeId,
     ) -> Result<(), Refusal> {
         let awaited_nodes = self.raft.read(|view| meta::admission_waits(view)).await?.lists;
@@ -420,8 +427,8 @@ impl KeyGate {
 
         let presented = self.identify(signer).await?;
         let candidate = presented.clone();
-        let verdict = self.raft.read(move |view| meta::judge_key(view, &candidate)).await?;
-        if verdict != KeyVerdict::Unknown {
+        let verdict = self.raft.read(move |view| meta::judge_public_key(view, &candidate)).await?;
+        if verdict != PublicKeyVerdict::Unknown {
             return Ok(());
         }
 
@@ -435,34 +442,34 @@ impl KeyGate {
     /// Asks the state machine whether it accepts a key, and records the key's first use.
     ///
     /// With `RevocationLists::Required`, it also fails until the revocation lists are restored
-    /// after a recovery. With `UnlistedKey::Accept`, an acceptable new key passes even if the Raft
-    /// log cannot be written.
+    /// after a recovery. With `UnlistedPublicKey::Accept`, an acceptable new key passes even if the
+    /// Raft log cannot be written.
     async fn judge(
         &self,
         presented: PresentedKey,
         lists: RevocationLists,
-        unlisted: UnlistedKey,
-    ) -> Result<KeyCheckOutcome, Refusal> {
+        unlisted: UnlistedPublicKey,
+    ) -> Result<GateOutcome, Refusal> {
         let key = presented.key;
         let candidate = presented.clone();
         let read = self.raft.read_local(move |view| {
-            let verdict = meta::judge_key(view, &candidate)?;
-            if lists == RevocationLists::Required && verdict != KeyVerdict::Unknown {
+            let verdict = meta::judge_public_key(view, &candidate)?;
+            if lists == RevocationLists::Required && verdict != PublicKeyVerdict::Unknown {
                 meta::check_lists_returned(view, Some(key))?;
                 if matches!(candidate.holder.role, Role::Client | Role::Gateway) {
                     meta::check_rights_confirmed(view)?;
                 }
             }
             let revocation = match verdict {
-                KeyVerdict::New => meta::plan_superseded_key(view, &candidate)?,
-                KeyVerdict::Listed | KeyVerdict::Unknown => None,
+                PublicKeyVerdict::New => meta::plan_superseded_key(view, &candidate)?,
+                PublicKeyVerdict::Listed | PublicKeyVerdict::Unknown => None,
             };
             Ok::<_, MetadataError>((verdict, revocation))
         });
 
         let (verdict, revocation) = read.await.map_err(|refusal| self.redirect_or(refusal))?;
-        if verdict == KeyVerdict::Listed {
-            return Ok(KeyCheckOutcome::Listed);
+        if verdict == PublicKeyVerdict::Listed {
+            return Ok(GateOutcome::Listed);
         }
         if let Some(revocation) = revocation {
             // If the key was accepted after all, make the sender retry, which repeats all checks.
@@ -472,15 +479,15 @@ impl KeyGate {
 
         // The write returns false if the key must wait for an administrator to admit it.
         match self.raft.write(RecordKeyUse { presented }).await {
-            Ok(true) if verdict == KeyVerdict::New => Ok(KeyCheckOutcome::Listed),
+            Ok(true) if verdict == PublicKeyVerdict::New => Ok(GateOutcome::Listed),
             // An administrator admitted the key after the read. Make the sender retry, which
             // repeats all checks.
             Ok(true) => Err(Refusal::Unavailable),
             Ok(false) => Err(Refusal::KeyNotAdmitted { key }),
             Err(Refusal::RecoveryNeeded | Refusal::Unavailable | Refusal::NotLeader { .. })
-                if unlisted == UnlistedKey::Accept && verdict == KeyVerdict::New =>
+                if unlisted == UnlistedPublicKey::Accept && verdict == PublicKeyVerdict::New =>
             {
-                Ok(KeyCheckOutcome::Unchecked)
+                Ok(GateOutcome::Unchecked)
             }
             Err(refusal) => Err(refusal),
         }
@@ -490,7 +497,7 @@ impl KeyGate {
     ///
     /// Raft messages list no key, so a follower sends the leader an ordinary request to get its
     /// key listed.
-    pub(crate) async fn list_own_key(self) -> ! {
+    pub(crate) async fn list_own_public_key(self) -> ! {
         let mut states = self.raft.states();
         let mut last_listing = None;
 
@@ -508,7 +515,7 @@ impl KeyGate {
             if let Some(leader) = leader
                 && last_listing != Some(listing)
             {
-                let own_key = self.describe_own_key(key);
+                let own_key = self.describe_own_public_key(key);
                 let destination = Destination {
                     address: leader.address,
                     role: Role::Metadata,
@@ -517,14 +524,15 @@ impl KeyGate {
                 let candidate = own_key.clone();
 
                 let is_up_to_date = self.raft.read_local(move |view| {
-                    let is_listed = meta::judge_key(view, &candidate)? == KeyVerdict::Listed;
+                    let is_listed =
+                        meta::judge_public_key(view, &candidate)? == PublicKeyVerdict::Listed;
                     Ok::<_, MetadataError>(is_listed && !meta::is_expiry_new(view, key, expires)?)
                 });
                 let is_listed = match is_up_to_date.await {
                     Ok(true) => true,
                     _ if self.raft.is_leader() => {
                         let outcome = self
-                            .judge(own_key, RevocationLists::Optional, UnlistedKey::Refuse)
+                            .judge(own_key, RevocationLists::Optional, UnlistedPublicKey::Refuse)
                             .await;
                         self.record_expiry(vec![key], expires).await;
                         outcome.is_ok()

@@ -84,7 +84,7 @@ struct Discovery {
 
 /// A JWK Set (RFC 7517, section 5), in which unknown kinds of keys must be ignored.
 #[derive(Deserialize)]
-struct KeySet {
+struct JwkSet {
     keys: Vec<serde_json::Value>,
 }
 
@@ -185,7 +185,7 @@ pub(crate) async fn discover(
         )));
     }
 
-    let KeySet { keys } = get(world, provider, &discovery.jwks_uri).await?;
+    let JwkSet { keys } = get(world, provider, &discovery.jwks_uri).await?;
     let keys = keys.into_iter().filter_map(|key| serde_json::from_value(key).ok());
     let keys = keys.filter(signature::is_signing_key).take(KEYS_MAX).collect();
     Ok(Published { discovery, keys, fetched_at: Instant::now() })

@@ -9,7 +9,7 @@
 //! Cluster time is a clock that all metadata nodes share through the Raft log. While the stored
 //! metadata contains deadlines, the leader writes the time to the log every ten seconds.
 
-use crate::metadata::key_gate::KeyGate;
+use crate::metadata::key_gate::PublicKeyGate;
 use crate::metadata::revocation_follower::RevocationFollower;
 use crate::runtime::listener::{AdmittedRequest, Route};
 use dfs_core::advice;
@@ -52,14 +52,14 @@ pub struct RaftArguments {
     /// Passes the revocation list to the endpoint. The actor runs it.
     pub revocations: RevocationFollower,
     /// Checks the senders of requests, and adds this node's own key to the list of keys.
-    pub keys: KeyGate,
+    pub keys: PublicKeyGate,
 }
 
 /// The state of a running [`RaftActor`].
 pub struct RaftActorState {
     scope: Scope,
     raft: RaftHandle,
-    keys: KeyGate,
+    keys: PublicKeyGate,
     #[allow(dead_code, reason = "held: they end with the actor")]
     tasks: [OwnedTask<()>; 5],
 }
@@ -87,7 +87,7 @@ impl Actor for RaftActor {
                 .spawn_transient(TaskName::ClusterId, learn_cluster(raft.clone(), endpoint))
                 .owned(),
             scope.spawn_permanent(TaskName::Revocations, revocations.follow()),
-            scope.spawn_permanent(TaskName::KeyRegistration, keys.clone().list_own_key()),
+            scope.spawn_permanent(TaskName::KeyRegistration, keys.clone().list_own_public_key()),
             scope.spawn_permanent(TaskName::ClusterTime, tick(raft.clone())),
         ];
         Ok(RaftActorState { scope, raft, keys, tasks })

@@ -27,7 +27,7 @@ pub struct S3Args {
 #[derive(Debug, Subcommand)]
 enum S3Verb {
     /// Create, list, revoke and import access keys
-    Key(key::KeyArgs),
+    Key(key::AccessKeyArgs),
     /// Create, adopt, list and remove buckets
     Bucket(bucket::BucketArgs),
     /// Print a temporary URL that lets anyone read or write one object

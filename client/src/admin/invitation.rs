@@ -15,7 +15,7 @@ use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::{CertificateChain, InvitedRole, PrivateKey};
 use dfs_transport::address::HostAddress;
 use dfs_transport::identity::Identity;
-use dfs_transport::key::OwnKey;
+use dfs_transport::key::OwnPrivateKey;
 use dfs_transport::world::World;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
@@ -59,7 +59,7 @@ impl Invitation {
     /// Returns the id by which the invitation is listed and revoked.
     #[must_use]
     pub fn id(&self) -> KeyId {
-        OwnKey(self.key).public().id()
+        OwnPrivateKey(self.key).public().id()
     }
 
     /// Returns the invitation as one line, with its private key.
@@ -76,7 +76,7 @@ impl Invitation {
     /// The certificate cannot be used, or the local socket cannot be opened.
     pub fn client(&self, world: &World, settings: ClientSettings) -> Result<Client, ClientError> {
         let identity =
-            Identity::from_parts(&self.root, self.certificate.clone(), OwnKey(self.key))?;
+            Identity::from_parts(&self.root, self.certificate.clone(), OwnPrivateKey(self.key))?;
         Client::new(
             world,
             identity,

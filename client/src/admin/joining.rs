@@ -15,7 +15,7 @@ use dfs_core::wire::metadata::{
 use dfs_transport::address::HostAddress;
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::Identity;
-use dfs_transport::key::OwnKey;
+use dfs_transport::key::OwnPrivateKey;
 use dfs_transport::renewal::RenewalError;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Joining<'_> {
         uses: u32,
         validity: Duration,
     ) -> Result<Invitation, ClientError> {
-        let key = OwnKey::generate(&self.0.world);
+        let key = OwnPrivateKey::generate(&self.0.world);
         let request = Invite { key: key.public(), role: role.clone(), uses, validity };
         let certificate = self.0.leader.ask(&request, Subject::Cluster).await?;
         let expires =
@@ -106,9 +106,9 @@ impl Joining<'_> {
     /// A [`JoinRefusal`]. A refused request does not use up the invitation.
     pub async fn join(
         &self,
-        holder: OwnKey,
+        holder: OwnPrivateKey,
         name: &str,
-        nodes: &[(Role, OwnKey)],
+        nodes: &[(Role, OwnPrivateKey)],
     ) -> Result<Joined, ClientError> {
         let sender = self.0.endpoint.key_id();
         let request = Join {

@@ -9,7 +9,7 @@ use dfs_core::wire::metadata::{
     SignInProof, SignOut,
 };
 use dfs_transport::identity::Identity;
-use dfs_transport::key::OwnKey;
+use dfs_transport::key::OwnPrivateKey;
 
 /// The operations of single sign-on. See [`Client::sign_on`](crate::Client::sign_on).
 ///
@@ -99,7 +99,7 @@ impl SignOn<'_> {
     /// # Errors
     /// The proof is wrong, the user is disabled, or the cluster signs no certificates.
     pub async fn sign_in(self, proof: SignInProof) -> Result<Identity, ClientError> {
-        let key = OwnKey::generate(&self.0.world);
+        let key = OwnPrivateKey::generate(&self.0.world);
         let chain =
             self.0.leader.ask(&SignIn { proof, key: key.public() }, Subject::Cluster).await?;
         Ok(Identity::from_parts(self.0.endpoint.credentials().root(), chain, key)?)

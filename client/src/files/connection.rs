@@ -158,7 +158,7 @@ impl ClientContext {
     }
 
     /// Returns an idempotency key for a new request, with a new operation id.
-    pub(crate) async fn new_key(&self) -> Result<RequestKey, ClientError> {
+    pub(crate) async fn new_request_key(&self) -> Result<RequestKey, ClientError> {
         let first_tried = self.leader.time().await?;
         let id = RequestId(self.world.entropy.wide_number());
         let time = self.world.wall_clock.now().into();
@@ -194,6 +194,6 @@ impl ClientContext {
         Once<R>: Request,
     {
         // `of` attaches the idempotency key to the request.
-        self.leader.ask_change(&self.new_key().await?.of(request.clone()), subject).await
+        self.leader.ask_change(&self.new_request_key().await?.of(request.clone()), subject).await
     }
 }

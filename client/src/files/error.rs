@@ -298,7 +298,7 @@ impl ClientError {
     }
 
     /// Returns true if a change was refused because the file is a version of an object.
-    pub(crate) fn is_sealed(&self) -> bool {
+    pub(crate) fn is_write_once(&self) -> bool {
         matches!(self.bucket_refusal(), Some(BucketRefusal::Sealed))
     }
 

@@ -123,7 +123,7 @@ impl Objects<'_> {
         while results.len() < objects.len() {
             // Each batch has its own idempotency key, but all share one operation id.
             let batch = first_batch(&objects[results.len()..]);
-            let key = RequestKey { operation, ..self.0.new_key().await? };
+            let key = RequestKey { operation, ..self.0.new_request_key().await? };
             let request = key.of(DeleteObjects {
                 objects: batch.to_vec(),
                 bypasses_governance: governance == Governance::Bypass,

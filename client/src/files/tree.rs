@@ -86,7 +86,7 @@ impl Tree {
         Once<R>: Request,
     {
         let call = async {
-            let request = &self.new_key().await?.of(request);
+            let request = &self.new_request_key().await?.of(request);
             let ask = move || self.client.leader.ask(request, subject);
             self.client.in_session(self.session, ask).await
         };
@@ -94,8 +94,8 @@ impl Tree {
     }
 
     /// Returns an idempotency key with this tree's operation and session.
-    pub(crate) async fn new_key(&self) -> Result<RequestKey, ClientError> {
-        let key = self.client.new_key().await?;
+    pub(crate) async fn new_request_key(&self) -> Result<RequestKey, ClientError> {
+        let key = self.client.new_request_key().await?;
         let operation = self.operation.unwrap_or(key.operation);
         Ok(RequestKey { operation, session: self.session, ..key })
     }
@@ -285,7 +285,7 @@ impl Tree {
         let target = FileTarget::Inode(inode);
         let change = AttributeChange::default();
         let request = SetAttributes { target: target.clone(), change, owner: None, extended: None };
-        let request = RequestKey { time, ..self.new_key().await? }.of(request);
+        let request = RequestKey { time, ..self.new_request_key().await? }.of(request);
         self.client.leader.ask_change(&request, Subject::File(&target)).await.map(drop)
     }
 

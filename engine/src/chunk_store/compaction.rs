@@ -181,7 +181,7 @@ pub async fn move_record(
         writer.write(piece).await?;
     }
 
-    writer.seal(reader.sums()).await
+    writer.finish(reader.sums()).await
 }
 
 fn unreadable(error: io::Error) -> StoreError {

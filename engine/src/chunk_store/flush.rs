@@ -40,7 +40,7 @@ pub struct WriteWorkers {
     /// Makes payload durable, and changes the index.
     pub flushes: Worker,
     /// Complete records that wait for the next flush.
-    pub sealed: Batcher<Sealed>,
+    pub finished: Batcher<FinishedRecord>,
     /// The sequence number of the next record, which its header and trailer both contain. Starts at
     /// a random number.
     pub next_sequence: AtomicU64,
@@ -51,7 +51,7 @@ pub struct WriteWorkers {
 }
 
 /// A record that is written except for its last piece, and not durable yet.
-pub struct Sealed {
+pub struct FinishedRecord {
     pub region: Region,
     pub claim: WriteClaim,
     /// The record's last buffer, which is still to be written and contains the trailer.
@@ -64,7 +64,7 @@ pub struct Sealed {
     pub done: oneshot::Sender<Result<(), StoreError>>,
 }
 
-impl Sealed {
+impl FinishedRecord {
     /// Releases the record's segment region and write lock, and then reports `outcome` to the
     /// writer.
     fn complete(self, outcome: Result<(), StoreError>) {
@@ -80,7 +80,7 @@ impl WriteWorkers {
             writes: stored.scope.worker(TaskName::ChunkWrites),
             write_permits: Arc::new(Semaphore::new(WRITE_JOBS_MAX)),
             flushes: stored.scope.worker(TaskName::ChunkFlushes),
-            sealed: Batcher::new(&stored.scope, BatchWaits::BACK_TO_BACK),
+            finished: Batcher::new(&stored.scope, BatchWaits::BACK_TO_BACK),
             next_sequence: AtomicU64::new(first_sequence),
             starting_writes: Gauge::default(),
             small_sync_bytes: AtomicU64::new(0),
@@ -110,10 +110,10 @@ impl WriteWorkers {
     }
 
     /// Queues a record for the next group commit, which reports the outcome to the record's writer.
-    pub fn enqueue(self: &Arc<Self>, sealed: Sealed) {
+    pub fn enqueue(self: &Arc<Self>, record: FinishedRecord) {
         let workers = self.clone();
-        self.sealed.add(sealed, async move |batch: Vec<Sealed>| {
-            let bytes = batch.iter().map(|sealed| sealed.region.length).sum();
+        self.finished.add(record, async move |batch: Vec<FinishedRecord>| {
+            let bytes = batch.iter().map(|record| record.region.length).sum();
             let workers_for_job = workers.clone();
             let outcomes =
                 workers.flushes.run(move || workers_for_job.write_and_flush(batch)).await;
@@ -123,8 +123,8 @@ impl WriteWorkers {
 
             // If the worker was killed, there are no outcomes, and the writers see their channels
             // close.
-            for (sealed, outcome) in outcomes.into_iter().flatten() {
-                sealed.complete(outcome);
+            for (record, outcome) in outcomes.into_iter().flatten() {
+                record.complete(outcome);
             }
         });
     }
@@ -132,13 +132,16 @@ impl WriteWorkers {
     /// Writes each record's final buffer, and makes the whole batch durable.
     ///
     /// Returns each record with its outcome.
-    fn write_and_flush(&self, mut batch: Vec<Sealed>) -> Vec<(Sealed, Result<(), StoreError>)> {
+    fn write_and_flush(
+        &self,
+        mut batch: Vec<FinishedRecord>,
+    ) -> Vec<(FinishedRecord, Result<(), StoreError>)> {
         // Sort by position, so that adjacent small pieces can share one write.
-        batch.sort_by_key(|sealed| sealed.header.position);
+        batch.sort_by_key(|record| record.header.position);
         let mut write_results = Vec::with_capacity(batch.len());
-        for run in batch.chunk_by(Sealed::shares_write_with) {
+        for run in batch.chunk_by(FinishedRecord::shares_write_with) {
             let pieces: Vec<IoSlice<'_>> =
-                run.iter().map(|sealed| IoSlice::new(&sealed.last.buffer)).collect();
+                run.iter().map(|record| IoSlice::new(&record.last.buffer)).collect();
             let result = self.write(&run[0].region.segment, run[0].last.offset, &pieces);
             write_results.extend(std::iter::repeat_n(result, run.len()));
         }
@@ -146,25 +149,25 @@ impl WriteWorkers {
         // A failed write affects only its own records. The others are still flushed.
         let mut outcomes = Vec::new();
         let mut written_records = Vec::new();
-        for (mut sealed, result) in batch.into_iter().zip(write_results) {
+        for (mut record, result) in batch.into_iter().zip(write_results) {
             if result.is_ok() {
                 // Keep the record's disk space, which dropping the region would otherwise free.
-                sealed.region.keep();
-                written_records.push(sealed);
+                record.region.keep();
+                written_records.push(record);
             } else {
-                outcomes.push((sealed, result));
+                outcomes.push((record, result));
             }
         }
 
         if !written_records.is_empty() {
             let result = self.flush(&written_records);
-            outcomes.extend(written_records.into_iter().map(|sealed| (sealed, result)));
+            outcomes.extend(written_records.into_iter().map(|record| (record, result)));
         }
         outcomes
     }
 
     /// Makes fully written records durable, and then adds them to the index.
-    fn flush(&self, batch: &[Sealed]) -> Result<(), StoreError> {
+    fn flush(&self, batch: &[FinishedRecord]) -> Result<(), StoreError> {
         let sync_result = if self.stored.health.is_failed() {
             Err(StoreError::Failed)
         } else {
@@ -173,8 +176,8 @@ impl WriteWorkers {
         if sync_result.is_err() {
             // Mark the records as invalid. Otherwise a restarted process could find them in the
             // page cache, and mistake them for durable ones.
-            for sealed in batch {
-                sealed.invalidate();
+            for record in batch {
+                record.invalidate();
             }
             return sync_result;
         }
@@ -183,11 +186,11 @@ impl WriteWorkers {
     }
 
     /// Adds durable records to the index, and frees the records that they replace.
-    fn add_to_index(&self, batch: &[Sealed]) -> Result<(), StoreError> {
+    fn add_to_index(&self, batch: &[FinishedRecord]) -> Result<(), StoreError> {
         let old_records: Vec<IndexedRecord> = batch
             .iter()
-            .filter_map(|sealed| {
-                sealed.replaces.map(|location| IndexedRecord { key: sealed.header.key, location })
+            .filter_map(|record| {
+                record.replaces.map(|location| IndexedRecord { key: record.header.key, location })
             })
             .collect();
 
@@ -195,14 +198,14 @@ impl WriteWorkers {
         for record in &old_records {
             totals.subtract(&record.location.layout);
         }
-        for sealed in batch {
-            totals.add(sealed.header.position, &sealed.header.layout);
+        for record in batch {
+            totals.add(record.header.position, &record.header.layout);
         }
 
         self.stored
             .index
             .commit(
-                batch.iter().map(|sealed| (sealed.header.key, sealed.location())),
+                batch.iter().map(|record| (record.header.key, record.location())),
                 &old_records,
                 &totals,
             )
@@ -210,10 +213,10 @@ impl WriteWorkers {
         *self.stored.totals.lock() = totals;
 
         // A new record supersedes any damaged one, and its bytes count towards the next checkpoint.
-        for sealed in batch {
-            self.stored.damaged.remove(&sealed.header.key);
+        for record in batch {
+            self.stored.damaged.remove(&record.header.key);
         }
-        let bytes = batch.iter().map(|sealed| sealed.header.layout.record_length).sum();
+        let bytes = batch.iter().map(|record| record.header.layout.record_length).sum();
         self.stored.unsaved_bytes.fetch_add(bytes, Ordering::AcqRel);
 
         // Free the disk space of the replaced records.
@@ -221,10 +224,10 @@ impl WriteWorkers {
     }
 
     /// Syncs each segment of the batch once, and the directory if a segment is new.
-    fn sync(&self, batch: &[Sealed]) -> io::Result<()> {
+    fn sync(&self, batch: &[FinishedRecord]) -> io::Result<()> {
         let segments: BTreeMap<u32, _> = batch
             .iter()
-            .map(|sealed| (sealed.region.segment.number, &sealed.region.segment))
+            .map(|record| (record.region.segment.number, &record.region.segment))
             .collect();
         for segment in segments.values() {
             segment.file.sync_data()?;
@@ -234,11 +237,11 @@ impl WriteWorkers {
     }
 }
 
-impl Sealed {
+impl FinishedRecord {
     /// Returns true if the final buffers of two records can be written with one system call.
     ///
     /// The buffers must be adjacent in the same segment, and both too small for direct IO.
-    fn shares_write_with(&self, next: &Sealed) -> bool {
+    fn shares_write_with(&self, next: &FinishedRecord) -> bool {
         self.region.segment.number == next.region.segment.number
             && self.last.offset + self.last.buffer.len() as u64 == next.last.offset
             && self.last.buffer.len().max(next.last.buffer.len()) < DIRECT_BYTES_MIN

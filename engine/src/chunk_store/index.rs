@@ -1,10 +1,10 @@
 //! The index of chunk records: finds the record of a chunk and epoch.
 //!
 //! The index is a cache in a key-value store. A *checkpoint* is a position in the segments: the
-//! persisted index has every sealed record before that position, and a start scans only the records
-//! after it. An index without a checkpoint of this store is rebuilt from the segments. The totals,
-//! and the bytes that are used in each segment, change in the same batch as the records, so that
-//! all agree after a crash.
+//! persisted index has every finished record before that position, and a start scans only the
+//! records after it. An index without a checkpoint of this store is rebuilt from the segments. The
+//! totals, and the bytes that are used in each segment, change in the same batch as the records, so
+//! that all agree after a crash.
 //!
 //! All methods block the thread, except [`ChunkIndex::get_cached`].
 

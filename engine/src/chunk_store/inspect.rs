@@ -18,7 +18,7 @@ use crate::disk::{Disk, DiskFile};
 use dfs_core::model::encryption::{EncryptionKey, WrappedKey};
 use dfs_core::types::checksum::{ChunkHasher, ChunkSums, Digest};
 use dfs_core::types::id::ClusterIdentity;
-use dfs_transport::cipher::KeyOwner;
+use dfs_transport::cipher::DataKeyOwner;
 use std::collections::BTreeMap;
 use std::io;
 
@@ -41,8 +41,11 @@ impl StoreOwner {
     #[must_use]
     pub fn data_key(&self, wrapping_key: &EncryptionKey) -> Option<EncryptionKey> {
         let wrapped_key = self.wrapped_key?;
-        let owner =
-            KeyOwner { cluster: self.cluster?.id, node: wrapped_key.node, store: self.owner.store };
+        let owner = DataKeyOwner {
+            cluster: self.cluster?.id,
+            node: wrapped_key.node,
+            store: self.owner.store,
+        };
         owner.unwrap_key(wrapping_key, wrapped_key)
     }
 }
@@ -73,7 +76,7 @@ pub enum RecordCondition {
     /// checksum from the trailer.
     Damaged(Digest),
     /// The record has no valid trailer: its write never finished, or the trailer is damaged.
-    Unsealed,
+    NoTrailer,
     /// The disk cannot read the trailer or the payload.
     Unreadable,
     /// The store has marked the record as invalid.
@@ -94,7 +97,7 @@ impl StoredRecord {
         match self.condition {
             RecordCondition::Whole(checksum) => Some(checksum),
             RecordCondition::Damaged(_)
-            | RecordCondition::Unsealed
+            | RecordCondition::NoTrailer
             | RecordCondition::Unreadable
             | RecordCondition::Dead => None,
         }
@@ -195,10 +198,10 @@ impl<'f> SegmentReader<'f> {
                         RecordCondition::Whole(checksum)
                     }
                     Some(checksum) => RecordCondition::Damaged(checksum),
-                    None => RecordCondition::Unsealed,
+                    None => RecordCondition::NoTrailer,
                 }
             }
-            Condition::Unsealed => RecordCondition::Unsealed,
+            Condition::NoTrailer => RecordCondition::NoTrailer,
             Condition::Unreadable => RecordCondition::Unreadable,
             Condition::Dead => RecordCondition::Dead,
         };

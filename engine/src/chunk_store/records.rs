@@ -13,7 +13,7 @@ use super::read_ahead::LongReads;
 use super::reader::RecentReads;
 use super::record::{Owner, Position, RecordKey};
 use super::recovery::Recovered;
-use super::sealed::KeyState;
+use super::sealed::DataKeyState;
 use super::segment::{Segment, Segments};
 use super::write_claims::WriteClaims;
 use super::{StoreError, StoreSettings};
@@ -43,7 +43,7 @@ pub struct StoredRecords {
     pub disk: Arc<dyn Disk>,
     pub owner: Owner,
     /// Whether records are encrypted, and with which key.
-    pub key: watch::Sender<KeyState>,
+    pub key: watch::Sender<DataKeyState>,
     /// The source of the salts of encrypted records.
     pub entropy: Entropy,
     pub health: StoreHealth,
@@ -107,7 +107,7 @@ impl StoredRecords {
         } = recovered;
         let disk_class = settings.disk_class.unwrap_or_else(|| disk.class());
         let wrapped_key = identity.membership.and_then(|membership| membership.key.wrapped_key());
-        let key = if wrapped_key.is_some() { KeyState::Waiting } else { KeyState::Plain };
+        let key = if wrapped_key.is_some() { DataKeyState::Waiting } else { DataKeyState::Plain };
 
         StoredRecords {
             owner: identity.owner,
@@ -139,9 +139,9 @@ impl StoredRecords {
     /// [`StoreError::WaitingForKey`].
     pub fn data_key(&self) -> Result<Option<EncryptionKey>, StoreError> {
         match *self.key.borrow() {
-            KeyState::Plain => Ok(None),
-            KeyState::Waiting => Err(StoreError::WaitingForKey),
-            KeyState::Unlocked(key) => Ok(Some(key)),
+            DataKeyState::Plain => Ok(None),
+            DataKeyState::Waiting => Err(StoreError::WaitingForKey),
+            DataKeyState::Unlocked(key) => Ok(Some(key)),
         }
     }
 

@@ -72,7 +72,7 @@ pub enum Condition {
     /// checksum from the trailer.
     Damaged(StoredChecksum),
     /// The record has no valid trailer: its write never finished, or the trailer is damaged.
-    Unsealed,
+    NoTrailer,
     /// The disk cannot read the trailer or the payload.
     Unreadable,
     /// The store has marked the record as invalid.
@@ -132,7 +132,7 @@ impl<'s> Scan<'s> {
             ExaminedItem::Region(header, Condition::Damaged(_)) => {
                 ScanItem::Broken(header, Defect::Damaged)
             }
-            ExaminedItem::Region(header, Condition::Unsealed) => {
+            ExaminedItem::Region(header, Condition::NoTrailer) => {
                 ScanItem::Broken(header, self.defect_of_trailer(&header)?)
             }
             ExaminedItem::Region(header, Condition::Unreadable) => {
@@ -297,7 +297,7 @@ impl<'s> Scan<'s> {
 
     /// Reads the trailer and the payload of a record, and verifies the CRC of each block.
     ///
-    /// The record is `Whole` if all CRCs match, and `Unsealed` if it has no valid trailer.
+    /// The record is `Whole` if all CRCs match, and `NoTrailer` if it has no valid trailer.
     fn check(&mut self, header: &Header) -> io::Result<Condition> {
         let layout = &header.layout;
         let mut bytes = vec![0; layout.trailer_bytes()];
@@ -307,7 +307,7 @@ impl<'s> Scan<'s> {
         };
         let trailer = TrailerSummary::decode(&bytes[..bytes_read], layout)
             .filter(|trailer| trailer.key == header.key && trailer.sequence == header.sequence);
-        let Some(trailer) = trailer else { return Ok(Condition::Unsealed) };
+        let Some(trailer) = trailer else { return Ok(Condition::NoTrailer) };
 
         let mut crcs = trailer.crcs.iter();
         let mut remaining_bytes = layout.payload_length as usize;

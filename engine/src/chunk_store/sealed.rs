@@ -42,7 +42,7 @@ const BLOCK_SUMS_BYTES: usize = 4 + 32;
 
 /// Whether a chunk store encrypts its records, and with which key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyState {
+pub enum DataKeyState {
     /// The store is not encrypted.
     Plain,
     /// The store is encrypted, and the leader has not unwrapped its data key yet.

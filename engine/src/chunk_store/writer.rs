@@ -7,10 +7,10 @@
 //! In an encrypted store, each block is encrypted in its buffer as soon as it is complete. A piece
 //! has only whole blocks, so no plain byte reaches the disk.
 //!
-//! A writer that is dropped before it is sealed frees the space of its region. After a crash, the
+//! A writer that is dropped before it is finished frees the space of its region. After a crash, the
 //! region has a header without a trailer, and recovery skips it.
 
-use super::flush::{Region, Sealed, WriteWorkers};
+use super::flush::{FinishedRecord, Region, WriteWorkers};
 use super::index::Location;
 use super::piece::Piece;
 use super::record::{Header, Layout, PAGE_BYTES, State, StoredChecksum, Trailer};
@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 const _: () = assert!(DISK_PIECE_BYTES.is_multiple_of(BLOCK_BYTES as usize));
 
-/// Writes one chunk to the chunk store. Dropping the writer before [`ChunkWriter::seal`] abandons
+/// Writes one chunk to the chunk store. Dropping the writer before [`ChunkWriter::finish`] abandons
 /// the write.
 #[must_use = "dropping a writer abandons the write"]
 pub struct ChunkWriter {
@@ -285,7 +285,7 @@ impl ChunkWriter {
     /// [`StoreError::BadSums`] if the number of checksums does not match that length,
     /// [`StoreError::OtherBytes`] if the chunk replaces a damaged record that had other content,
     /// [`StoreError::Failed`] if the disk has failed.
-    pub async fn seal(mut self, sums: &ChunkSums) -> Result<(), StoreError> {
+    pub async fn finish(mut self, sums: &ChunkSums) -> Result<(), StoreError> {
         self.check()?;
 
         let length = self.header.layout.payload_length;
@@ -324,7 +324,7 @@ impl ChunkWriter {
         // The flush worker writes the last piece, and makes the record durable.
         let ChunkWriter { workers, claim, region, header, replaces, .. } = self;
         let (done, outcome) = oneshot::channel();
-        workers.enqueue(Sealed { region, claim, last, header, replaces, checksum, done });
+        workers.enqueue(FinishedRecord { region, claim, last, header, replaces, checksum, done });
         workers.stored.health.unless_hanging(outcome).await?.unwrap_or(Err(StoreError::Stopping))
     }
 

@@ -78,7 +78,7 @@ impl Admission {
     }
 
     /// Returns the temporary key of the request's token, or else the stored key with this id.
-    fn key_named(&self, id: AccessKeyId) -> S3Result<FetchAccessKey> {
+    fn access_key_named(&self, id: AccessKeyId) -> S3Result<FetchAccessKey> {
         let Some(text) = &self.token else { return Ok(FetchAccessKey::Stored(id)) };
         match sts::decode_token(text) {
             Some(token) if token.key.id == id => Ok(FetchAccessKey::Temporary(Box::new(token))),
@@ -110,7 +110,7 @@ impl Admission {
     ///
     /// A request with headers that the s3s library cannot parse is then rewritten and submitted
     /// again without its signature. It still runs as the user who signed it.
-    pub(crate) fn trust_key(&self) {
+    pub(crate) fn trust_access_key(&self) {
         self.record.lock().is_trusted = true;
     }
 
@@ -145,7 +145,7 @@ impl Admission {
         let id: AccessKeyId =
             id.parse().map_err(|cause| s3_error!(InvalidAccessKeyId, "{cause}"))?;
 
-        let id = self.key_named(id)?;
+        let id = self.access_key_named(id)?;
         let keys = &self.server.gateway.keys;
         let (key, is_cached) = match keys.get(&self.server.client, &id).await {
             Some(key) => (key, true),

@@ -146,7 +146,8 @@ impl Context {
         loop {
             sleep(KEY_CHECK_PERIOD / 2).await;
             if let Err(error) = self.find_bucket(&bucket).await
-                && (error::has_key_ended(&error) || *error.code() == S3ErrorCode::AccessDenied)
+                && (error::has_access_key_ended(&error)
+                    || *error.code() == S3ErrorCode::AccessDenied)
             {
                 return error;
             }

@@ -38,7 +38,7 @@ pub(crate) fn printable(mut error: S3Error) -> S3Error {
 }
 
 /// Returns true if the error says that a key is unknown, revoked or expired.
-pub(crate) fn has_key_ended(error: &S3Error) -> bool {
+pub(crate) fn has_access_key_ended(error: &S3Error) -> bool {
     matches!(error.code(), S3ErrorCode::InvalidAccessKeyId | S3ErrorCode::ExpiredToken)
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         | Refusal::NameConflict
         | Refusal::NotDirectory
         | Refusal::DirectoryNotEmpty => {
-            key_conflict("a key cannot be both an object and the directory of other objects")
+            object_key_conflict("a key cannot be both an object and the directory of other objects")
         }
         Refusal::Replaced => s3_error!(ConditionalRequestConflict, "{refusal}"),
         Refusal::FileTooLarge => s3_error!(EntityTooLarge, "{refusal}"),
@@ -226,7 +226,7 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         | BucketRefusal::ControlCharacter
         | BucketRefusal::TooManyAccessKeys
         | BucketRefusal::TooManyLinks => S3ErrorCode::InvalidRequest,
-        BucketRefusal::Conflict(_) => return key_conflict(refusal),
+        BucketRefusal::Conflict(_) => return object_key_conflict(refusal),
         BucketRefusal::NoSpace | BucketRefusal::RemovedBucketsFull => {
             return quota_exceeded(refusal);
         }
@@ -252,7 +252,7 @@ pub(crate) fn of_name(cause: InvalidName) -> S3Error {
     }
 }
 
-fn key_conflict(message: impl Display) -> S3Error {
+fn object_key_conflict(message: impl Display) -> S3Error {
     custom("KeyConflict", StatusCode::CONFLICT, message)
 }
 

@@ -242,7 +242,7 @@ impl Exchange {
 
         // s3s gets a verified link without its signature.
         let mut head = if version_2_signature.is_some() {
-            admission.trust_key();
+            admission.trust_access_key();
             lenient::without_signature(&self.head, &self.original_headers)
         } else {
             self.head.clone()
@@ -275,7 +275,7 @@ impl Exchange {
         if let Some((body, trailers)) = second_pass_input {
             let mut head = lenient::without_signature(&self.head, &self.original_headers);
             head.extensions.insert(CheckedTrailers(trailers));
-            admission.trust_key();
+            admission.trust_access_key();
             response = call(head, body, None).await;
         }
 

@@ -4,7 +4,7 @@ use crate::body::SpoolDirectory;
 use crate::context::CachedBucket;
 use crate::health::HealthCheck;
 use crate::host::{Domains, machine_names};
-use crate::keys::KeyCache;
+use crate::keys::AccessKeyCache;
 use crate::limit::{
     CACHED_BUCKETS_MAX, CACHED_MD5S_MAX, HEAD_BYTES_MAX, PERMIT_WAIT, SIGNED_CHUNKS_BYTES_MAX,
     STALL_TIMEOUT,
@@ -72,7 +72,7 @@ pub fn client_settings() -> ClientSettings {
 pub struct Gateway {
     pub(crate) region: String,
     pub(crate) domains: Domains,
-    pub(crate) keys: KeyCache,
+    pub(crate) keys: AccessKeyCache,
     /// The MD5s that were computed for s3cmd, by the digest in the ETag of each revision.
     pub(crate) computed_md5s: Cache<[u8; 16], u128>,
     pub(crate) buckets: Cache<String, CachedBucket>,
@@ -109,7 +109,7 @@ impl Gateway {
         Arc::new(Gateway {
             region: options.region,
             domains: Domains::new(options.domains, &own_hosts),
-            keys: KeyCache::new(),
+            keys: AccessKeyCache::new(),
             computed_md5s: Cache::new(CACHED_MD5S_MAX),
             buckets: Cache::new(CACHED_BUCKETS_MAX),
             is_encrypted: OnceLock::new(),

@@ -20,27 +20,27 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Caches keys, and limits how often unknown keys and wrong signatures reach the leader.
-pub(crate) struct KeyCache {
-    keys: Cache<FetchAccessKey, CachedKey>,
-    /// Limits the number of concurrent calls of [`KeyCache::fetch`].
+pub(crate) struct AccessKeyCache {
+    keys: Cache<FetchAccessKey, CachedAccessKey>,
+    /// Limits the number of concurrent calls of [`AccessKeyCache::fetch`].
     fetching: Semaphore,
     /// The number of requests to the leader.
     pub(crate) fetches: Counter,
 }
 
 #[derive(Clone)]
-struct CachedKey {
+struct CachedAccessKey {
     key: Arc<AccessKey>,
     /// When the key was last requested from the leader.
     requested_at: Instant,
 }
 
-impl KeyCache {
+impl AccessKeyCache {
     /// Creates an empty cache.
-    pub(crate) fn new() -> KeyCache {
+    pub(crate) fn new() -> AccessKeyCache {
         let keys = Cache::new(CACHED_KEYS_MAX);
         let fetching = Semaphore::new(KEY_FETCHES_MAX);
-        KeyCache { keys, fetching, fetches: Counter::default() }
+        AccessKeyCache { keys, fetching, fetches: Counter::default() }
     }
 
     /// Returns a key if it is cached, and refreshes it once per [`KEY_CHECK_PERIOD`].
@@ -48,7 +48,7 @@ impl KeyCache {
     /// If the refresh fails, the cached key stays in use, unless the leader reports that it has
     /// ended.
     pub(crate) async fn get(&self, client: &Client, id: &FetchAccessKey) -> Option<Arc<AccessKey>> {
-        let CachedKey { key, requested_at } = self.keys.get(id)?;
+        let CachedAccessKey { key, requested_at } = self.keys.get(id)?;
         if requested_at.elapsed() < KEY_CHECK_PERIOD {
             return Some(key);
         }
@@ -58,16 +58,16 @@ impl KeyCache {
         self.insert(id, key);
 
         // `request` evicts a key that no longer exists. After any other error, it is still cached.
-        self.request(client, id).await.ok().or_else(|| self.cached_key(id))
+        self.request(client, id).await.ok().or_else(|| self.cached_access_key(id))
     }
 
-    fn cached_key(&self, id: &FetchAccessKey) -> Option<Arc<AccessKey>> {
+    fn cached_access_key(&self, id: &FetchAccessKey) -> Option<Arc<AccessKey>> {
         self.keys.get(id).map(|entry| entry.key)
     }
 
     /// Caches an access key, and restarts its refresh period.
     fn insert(&self, id: &FetchAccessKey, key: Arc<AccessKey>) {
-        self.keys.insert(id.clone(), CachedKey { key, requested_at: Instant::now() });
+        self.keys.insert(id.clone(), CachedAccessKey { key, requested_at: Instant::now() });
     }
 
     /// Fetches a key from the leader, at a limited rate.
@@ -86,7 +86,7 @@ impl KeyCache {
         let is_new = |key: &AccessKey| Some(key.info.salt) != failed_salt;
 
         // Another request may have fetched the key while this one waited.
-        if let Some(key) = self.cached_key(id)
+        if let Some(key) = self.cached_access_key(id)
             && is_new(&key)
         {
             return Ok(key);
@@ -108,7 +108,7 @@ impl KeyCache {
 
         match &result {
             Ok(key) => self.insert(id, Arc::clone(key)),
-            Err(error) if error::has_key_ended(error) => drop(self.keys.remove(id)),
+            Err(error) if error::has_access_key_ended(error) => drop(self.keys.remove(id)),
             // The error says nothing about the key, so keep any cached entry.
             Err(_) => {}
         }

@@ -354,7 +354,7 @@ impl FileSystem {
         if request.size.is_some() && file.is_none() {
             volume.reading.confirm(&inode).await?;
             volume.names.require(&inode, Right::Write.into()).await?;
-            if inode.is_sealed() {
+            if inode.is_write_once() {
                 return Err(Errno::PERM);
             }
         }

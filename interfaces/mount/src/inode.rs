@@ -95,10 +95,10 @@ impl Inode {
         self.state.lock().access()
     }
 
-    /// Returns true if the inode is sealed: it is in a bucket with versioning, where stored content
-    /// never changes.
-    pub fn is_sealed(&self) -> bool {
-        self.state.lock().access().is_sealed()
+    /// Returns true if the inode is write-once: it is in a bucket with versioning, where stored
+    /// content never changes.
+    pub fn is_write_once(&self) -> bool {
+        self.state.lock().access().is_write_once()
     }
 
     /// Returns true if the file has a handle.

@@ -13,7 +13,7 @@ use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::RecoveryAdmin;
 use dfs_nodes::settings::NodeSettings;
 use dfs_transport::identity::{Identity, IdentityPart};
-use dfs_transport::key::OwnKey;
+use dfs_transport::key::OwnPrivateKey;
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 
@@ -41,7 +41,7 @@ pub struct Administrator {
     /// The administrator's name and key id.
     pub record: RecoveryAdmin,
     /// The private key, unless it comes from an external certificate authority.
-    pub(super) key: Option<OwnKey>,
+    pub(super) key: Option<OwnPrivateKey>,
     /// The path of the client file.
     pub path: PathBuf,
     /// The certificate, if the administrator is new.
@@ -71,7 +71,7 @@ impl AdministratorChoice {
         // Use a random name: a fixed one could be that of a removed user, which the cluster
         // refuses.
         let name = format!("recovery-{:08x}", world.entropy.number() as u32);
-        let key = OwnKey::generate(world);
+        let key = OwnPrivateKey::generate(world);
 
         let path = self.new.clone().unwrap_or_else(|| format!("{name}.toml").into());
         client_file::prepare(&path)
@@ -102,7 +102,8 @@ impl Administrator {
             );
         }
 
-        let key = file.key.read(IdentityPart::Key).ok().and_then(|pem| OwnKey::from_pem(&pem));
+        let key =
+            file.key.read(IdentityPart::Key).ok().and_then(|pem| OwnPrivateKey::from_pem(&pem));
         let record = RecoveryAdmin { key: identity.key_id(), name: peer.name.clone(), host: None };
         Ok(Administrator { record, key, path: file.path, new: None })
     }

@@ -53,7 +53,7 @@ impl Access<'_> {
     }
 
     /// Checks that the caller may add this key. Only an administrator can import a key.
-    pub(crate) fn may_add_key(&self, info: &AccessKeyInfo) -> Result<Permit, MetadataError> {
+    pub(crate) fn may_add_access_key(&self, info: &AccessKeyInfo) -> Result<Permit, MetadataError> {
         self.require_owner(&info.user)?;
         if info.is_imported {
             self.require_admin()?;
@@ -62,7 +62,7 @@ impl Access<'_> {
     }
 
     /// Checks that the caller may revoke a key. Another user's key is reported as missing.
-    pub(crate) fn may_revoke_key(
+    pub(crate) fn may_revoke_access_key(
         &self,
         request: &RevokeAccessKey,
     ) -> Result<Permit, MetadataError> {
@@ -105,7 +105,7 @@ impl Access<'_> {
             ..AccessKeyInfo::new(id, user)
         };
 
-        self.may_add_key(&info)?;
+        self.may_add_access_key(&info)?;
         access_key::seal(self.view, info, imported.as_ref())
     }
 

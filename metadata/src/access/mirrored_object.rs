@@ -75,7 +75,7 @@ impl Access<'_> {
             return list(&PastView::for_listing(self.view, checkpoint), &bucket);
         }
 
-        let bucket = self.require_keys(keys, right)?;
+        let bucket = self.require_object_keys(keys, right)?;
         if query::counters(self.view)?.mirrors > 0 {
             // A right from above a target covers all of its checkpoint.
             let directory = path::directories_on(self.view, keys.bucket, prefix)?.pop();

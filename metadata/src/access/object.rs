@@ -32,7 +32,7 @@ impl Access<'_> {
     }
 
     /// Checks that the caller has `right` on the selected keys, and returns the bucket.
-    pub(super) fn require_keys(
+    pub(super) fn require_object_keys(
         &self,
         keys: &KeySelection,
         right: Right,
@@ -301,7 +301,7 @@ impl Access<'_> {
             });
         }
 
-        let bucket = self.require_keys(keys, Right::ListHistory)?;
+        let bucket = self.require_object_keys(keys, Right::ListHistory)?;
         let prefix = request.keys.prefix.as_bytes();
         let scope = VersionScope::of(
             self.view,
@@ -323,7 +323,7 @@ impl Access<'_> {
     ) -> Result<KeyPage<MultipartInfo>, MetadataError> {
         Ok(listing::multiparts(
             self.view,
-            &self.require_keys(&request.keys, Right::List)?,
+            &self.require_object_keys(&request.keys, Right::List)?,
             request,
         )?)
     }

@@ -88,9 +88,9 @@ impl Access<'_> {
     ) -> Result<WriteRestrictions, StateError> {
         // Skip the lookups in a cluster without versioned buckets and mirrors.
         let counters = query::counters(self.view)?;
-        let may_be_sealed = counters.versioned_buckets > 0 && !rights.is_empty();
+        let may_be_write_once = counters.versioned_buckets > 0 && !rights.is_empty();
         let may_be_read_only = counters.mirrors > 0 && rights.has(Right::Write);
-        if !may_be_sealed && !may_be_read_only {
+        if !may_be_write_once && !may_be_read_only {
             return Ok(WriteRestrictions::default());
         }
 
@@ -112,7 +112,7 @@ impl Access<'_> {
         // Look for a bucket with versioning, or a read-only mirror, among the inode's ancestors.
         let marks = mark::of_inode(self.view, id, &record)?;
         Ok(WriteRestrictions {
-            is_sealed: may_be_sealed && bucket::versioned_among(self.view, &marks)?.is_some(),
+            is_sealed: may_be_write_once && bucket::versioned_among(self.view, &marks)?.is_some(),
             is_read_only: may_be_read_only
                 && record.links() > 0
                 && fence::has_read_only(self.view, &marks)?,

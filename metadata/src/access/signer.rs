@@ -135,7 +135,7 @@ pub fn check_expiry(expires: Option<WallTime>, now: WallTime) -> Result<(), Refu
 ///
 /// # Errors
 /// The key is unknown or has expired, or a recovery lost its secret.
-pub fn fetch_key(
+pub fn fetch_access_key(
     view: &dyn StateReader,
     request: &FetchAccessKey,
     now: WallTime,
@@ -182,7 +182,7 @@ pub fn sign_multipart(
 ///
 /// # Errors
 /// The limits are invalid, the parent has ended, or its user is disabled.
-pub fn issue_key(
+pub fn issue_temporary_key(
     view: &dyn StateReader,
     parent: KeyParent,
     limits: &AssumeRole,

@@ -59,7 +59,7 @@ pub struct RecordRootKey {
 
 /// The leader's decision on the key that sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyVerdict {
+pub enum PublicKeyVerdict {
     /// The cluster lists the key, and accepts it.
     Listed,
     /// The cluster accepts the key once [`RecordKeyUse`] has listed it.
@@ -75,10 +75,10 @@ pub enum KeyVerdict {
 /// # Errors
 /// [`Refusal::KeyNotAdmitted`]. [`JoinRefusal::KeyInUse`] if the key is listed with another role or
 /// name.
-pub fn judge_key(
+pub fn judge_public_key(
     view: &dyn StateReader,
     presented: &PresentedKey,
-) -> Result<KeyVerdict, MetadataError> {
+) -> Result<PublicKeyVerdict, MetadataError> {
     let PresentedKey { key, holder, .. } = presented;
     if let Some(recorded_holder) = accepted_holder(view, *key)? {
         let is_same_holder =
@@ -87,14 +87,14 @@ pub fn judge_key(
         let is_node = matches!(holder.role, Role::Metadata | Role::Storage)
             && recorded_holder.role == holder.role;
         return if is_same_holder || is_node {
-            Ok(KeyVerdict::Listed)
+            Ok(PublicKeyVerdict::Listed)
         } else {
             Err(JoinRefusal::KeyInUse.into())
         };
     }
 
     if !needs_admission(view, presented)? {
-        return Ok(KeyVerdict::New);
+        return Ok(PublicKeyVerdict::New);
     }
 
     // Refuse at once if the key is already waiting, or if the waiting list is full.
@@ -103,21 +103,23 @@ pub fn judge_key(
     {
         return Err(Refusal::KeyNotAdmitted { key: *key }.into());
     }
-    Ok(KeyVerdict::Unknown)
+    Ok(PublicKeyVerdict::Unknown)
 }
 
 /// Checks that a metadata node that is no known member may take part in Raft.
 ///
 /// # Errors
-/// The errors of [`judge_key`], also for an unknown key that is not yet waiting.
+/// The errors of [`judge_public_key`], also for an unknown key that is not yet waiting.
 /// [`Refusal::RevocationsAwaited`] while the key may have been revoked since the backup.
 pub fn check_raft_peer(
     view: &dyn StateReader,
     presented: &PresentedKey,
 ) -> Result<(), MetadataError> {
-    match judge_key(view, presented)? {
-        KeyVerdict::Listed | KeyVerdict::New => returned_lists::check_lists_returned(view, None),
-        KeyVerdict::Unknown => Err(Refusal::KeyNotAdmitted { key: presented.key }.into()),
+    match judge_public_key(view, presented)? {
+        PublicKeyVerdict::Listed | PublicKeyVerdict::New => {
+            returned_lists::check_lists_returned(view, None)
+        }
+        PublicKeyVerdict::Unknown => Err(Refusal::KeyNotAdmitted { key: presented.key }.into()),
     }
 }
 
@@ -159,27 +161,27 @@ pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bo
         return Err(Refusal::Revoked.into());
     }
 
-    let verdict = judge_key(&tx.state, presented)?;
+    let verdict = judge_public_key(&tx.state, presented)?;
     match verdict {
-        KeyVerdict::Listed => return Ok(true),
-        KeyVerdict::New => {
+        PublicKeyVerdict::Listed => return Ok(true),
+        PublicKeyVerdict::New => {
             tx.delete(WAITING_KEYS, *key);
             tx.put(USED_KEYS, *key, holder);
         }
-        KeyVerdict::Unknown => tx.put(WAITING_KEYS, *key, holder),
+        PublicKeyVerdict::Unknown => tx.put(WAITING_KEYS, *key, holder),
     }
 
     // Without `signed_after`, the certificate is taken to be from an intermediate authority
     // (issuer). Attribute the key to the oldest valid issuer, so that revoking that issuer
     // invalidates it.
     let maker = match issuer::issuers(&tx.state)?.first() {
-        Some(oldest) if verdict == KeyVerdict::New && presented.signed_after.is_none() => {
+        Some(oldest) if verdict == PublicKeyVerdict::New && presented.signed_after.is_none() => {
             Maker::Issuer(oldest.id)
         }
         _ => Maker::Unknown,
     };
     origin::set(tx, CredentialId::Key(*key), maker, tx.request.received)?;
-    Ok(verdict == KeyVerdict::New)
+    Ok(verdict == PublicKeyVerdict::New)
 }
 
 /// Records a key certified by the cluster's root (recovery) key. Returns true if it is accepted.
@@ -232,7 +234,7 @@ fn is_replaced_later(
     holder: &KeyHolder,
     signed_at: WallTime,
 ) -> Result<bool, StateError> {
-    let Some(current_key) = host::present_key(view, holder)? else { return Ok(false) };
+    let Some(current_key) = host::current_public_key(view, holder)? else { return Ok(false) };
     let origin = ORIGINS.get(view, CredentialId::Key(current_key))?;
     Ok(origin.is_some_and(|origin| origin.maker == Maker::RecoveryKey && origin.made > signed_at))
 }
@@ -254,7 +256,7 @@ pub fn plan_superseded_key(
     // A connection does not tell the key's host.
     for name in HOSTS.range(..).keys(view, usize::MAX)? {
         let holder = KeyHolder { host: Some(name), ..presented.holder.clone() };
-        if let Some(current_key) = host::present_key(view, &holder)?
+        if let Some(current_key) = host::current_public_key(view, &holder)?
             && HOLDERS.get(view, current_key)?.as_ref() == Some(&holder)
             && is_replaced_later(view, &holder, signed_at)?
         {
@@ -343,7 +345,7 @@ pub fn is_ended(
     holder: &KeyHolder,
 ) -> Result<bool, StateError> {
     let is_user = matches!(holder.role, Role::Client | Role::Admin);
-    Ok(origin::has_key_ended(view, key)?
+    Ok(origin::has_public_key_ended(view, key)?
         || is_user && is_revoked(view, &Revoked::User(holder.name.clone()))?)
 }
 

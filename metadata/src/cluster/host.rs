@@ -271,7 +271,7 @@ pub fn record_holder(
             // revocation lists that storage nodes return after a recovery. It is revoked, but
             // those signatures stay valid for now.
             if holder.role != Role::Metadata {
-                retire_key(tx, old_key)?;
+                retire_public_key(tx, old_key)?;
             } else if revocation::revoke(tx, &Revoked::Key(old_key))? {
                 returned_lists::keep_signatures(tx, old_key)?;
             }
@@ -289,7 +289,7 @@ pub fn record_holder(
 }
 
 /// Returns the current key of a host, or of one of its nodes.
-pub fn present_key(
+pub fn current_public_key(
     view: &dyn StateReader,
     holder: &KeyHolder,
 ) -> Result<Option<KeyId>, StateError> {
@@ -477,7 +477,7 @@ pub fn remove(
     }
 
     for key in host.nodes.into_values().chain(host.key) {
-        retire_key(tx, key)?;
+        retire_public_key(tx, key)?;
     }
 
     let removes_itself = tx.request.user == format!("{}/{name}", Role::Host);
@@ -508,7 +508,7 @@ pub fn remove(
 /// Revokes the key of a node or host.
 ///
 /// Its record moves to `USED_KEYS`, so that the credentials it created can still be traced to it.
-fn retire_key(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), MetadataError> {
+fn retire_public_key(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), MetadataError> {
     revocation::revoke(tx, &Revoked::Key(key))?;
     if let Some(holder) = tx.get(HOLDERS, key)? {
         tx.put(USED_KEYS, key, &KeyHolder { host: None, ..holder });

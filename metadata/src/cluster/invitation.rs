@@ -117,7 +117,7 @@ pub fn valid_invitation(
     // invitation made in advance.
     if info.is_revoked
         || is_revoked(view, &Revoked::User(info.by.clone()))?
-        || origin::has_key_ended(view, info.by_key)?
+        || origin::has_public_key_ended(view, info.by_key)?
     {
         return Err(JoinRefusal::Revoked.into());
     } else if info.expires <= now || has_run_out(view, &info)? {

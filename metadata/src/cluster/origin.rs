@@ -58,14 +58,14 @@ pub fn is_maker_revoked(view: &dyn StateReader, id: CredentialId) -> Result<bool
 pub fn has_maker_ended(view: &dyn StateReader, maker: &Maker) -> Result<bool, StateError> {
     match maker {
         Maker::Key { key, name } => {
-            Ok(has_key_ended(view, *key)? || is_revoked(view, &Revoked::User(name.clone()))?)
+            Ok(has_public_key_ended(view, *key)? || is_revoked(view, &Revoked::User(name.clone()))?)
         }
         Maker::Unknown | Maker::RecoveryKey | Maker::Issuer(_) => Ok(false),
     }
 }
 
 /// Returns true if a key is revoked, or the issuer recorded as having certified it is.
-pub fn has_key_ended(view: &dyn StateReader, key: KeyId) -> Result<bool, StateError> {
+pub fn has_public_key_ended(view: &dyn StateReader, key: KeyId) -> Result<bool, StateError> {
     if is_revoked(view, &Revoked::Key(key))? {
         return Ok(true);
     }
@@ -88,7 +88,7 @@ pub fn set_own_host(
         || !HOSTS.contains(&tx.state, host.clone())?
     {
         return Err(JoinRefusal::UnknownHost.into());
-    } else if keys_made_on(&tx.state, host)?.len() >= HOST_USER_KEYS_MAX {
+    } else if public_keys_made_on(&tx.state, host)?.len() >= HOST_USER_KEYS_MAX {
         return Err(Refusal::TooLarge.into());
     }
 
@@ -116,7 +116,7 @@ pub fn set_host(tx: &mut Transaction<'_>, key: KeyId, host: &str) -> Result<(), 
 ///
 /// Returns the user keys that were made on it.
 pub fn forget_host(tx: &mut Transaction<'_>, host: &str) -> Result<Vec<KeyId>, StateError> {
-    let keys = keys_made_on(&tx.state, host)?;
+    let keys = public_keys_made_on(&tx.state, host)?;
     for &key in &keys {
         let origin = ORIGINS.referred(&tx.state, CredentialId::Key(key))?;
         tx.put(ORIGINS, CredentialId::Key(key), &OriginRecord { host: None, ..origin });
@@ -126,7 +126,7 @@ pub fn forget_host(tx: &mut Transaction<'_>, host: &str) -> Result<Vec<KeyId>, S
 }
 
 /// Returns the user keys that were created on `host`.
-fn keys_made_on(view: &dyn StateReader, host: &str) -> Result<Vec<KeyId>, StateError> {
+fn public_keys_made_on(view: &dyn StateReader, host: &str) -> Result<Vec<KeyId>, StateError> {
     let row = |byte| (host.to_owned(), KeyId([byte; 16]));
     // Read beyond the limit, because a recovery can add one key to a host that is full.
     let rows = MADE_ON.range(row(0)..=row(u8::MAX)).keys(view, 2 * HOST_USER_KEYS_MAX)?;

@@ -219,7 +219,7 @@ fn edit(
 
     // Refuse the edit if the session has lost its lock on the file, or S3 makes the file immutable.
     claim::check_not_lost(tx, id)?;
-    bucket::check_unsealed(tx, &old)?;
+    bucket::check_editable(tx, &old)?;
 
     let commit = content.commit;
     let NewVersion { mut version, crowded } = match commit.mode {

@@ -1,7 +1,7 @@
-//! Finds the bucket that contains a file, and checks whether the file is sealed.
+//! Finds the bucket that contains a file, and checks whether the file is write-once.
 //!
-//! In a bucket with versioning, files are *sealed*: they cannot be edited, linked or moved. So each
-//! has one name, and keeps it until it is deleted or replaced.
+//! In a bucket with versioning, files are *write-once*: they cannot be edited, linked or moved. So
+//! each has one name, and keeps it until it is deleted or replaced.
 
 use super::{description, fence, inodes, mark, usage};
 use crate::record::{EntryTarget, InodePlace, InodeRecord, MarkedDirectories};
@@ -156,17 +156,17 @@ fn check_moved_links(
     if is_refused { Err(Refusal::CrossesMark.into()) } else { Ok(()) }
 }
 
-/// Fails with [`BucketRefusal::Sealed`] if S3 semantics make a file immutable ("sealed").
-pub fn check_unsealed(tx: &Transaction<'_>, file: &InodeRecord) -> Result<(), MetadataError> {
+/// Fails with [`BucketRefusal::Sealed`] if S3 semantics make a file write-once.
+pub fn check_editable(tx: &Transaction<'_>, file: &InodeRecord) -> Result<(), MetadataError> {
     match &file.place {
         // `Kept` files are older object versions and multipart parts, which never change.
         InodePlace::Kept(_) => Err(BucketRefusal::Sealed.into()),
-        // A file with a name is sealed if its directory is in a bucket with versioning.
+        // A file with a name is write-once if its directory is in a bucket with versioning.
         InodePlace::Linked { first, .. } => match versioning_of(tx, first.directory, file)? {
             Some(_) => Err(BucketRefusal::Sealed.into()),
             None => Ok(()),
         },
-        // The root and deleted files are never sealed.
+        // The root and deleted files are never write-once.
         InodePlace::Root | InodePlace::Trash(_) | InodePlace::Held(_) => Ok(()),
     }
 }

@@ -144,8 +144,8 @@ impl Command {
             }
             Command::ChangeGrant(change) => access.require(&change.directory, Right::Manage),
             Command::SetQuota(set) => access.require_on_parent(&set.target, Right::Manage),
-            Command::AddAccessKey(add) => access.may_add_key(&add.record.info),
-            Command::RevokeAccessKey(revoke) => access.may_revoke_key(revoke),
+            Command::AddAccessKey(add) => access.may_add_access_key(&add.record.info),
+            Command::RevokeAccessKey(revoke) => access.may_revoke_access_key(revoke),
             Command::CreateBucket(create) => access.may_create_bucket(create),
             Command::RemoveBucket(remove) => access.may_manage_bucket(remove.bucket),
             Command::AcceptBucket(accept) => access.may_accept(accept),

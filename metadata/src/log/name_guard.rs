@@ -27,7 +27,7 @@ impl Command {
             return Err(BucketRefusal::NameReserved.into());
         }
 
-        if let Some(key) = self.exclusive_key()
+        if let Some(key) = self.exclusive_object_key()
             && let NameLookup::Found(_, EntryTarget::File(_)) = path::look(view, &key.path())?
             && object::current(view, key)?.is_none()
         {
@@ -37,7 +37,7 @@ impl Command {
     }
 
     /// Returns the key that the command writes with `If-None-Match: *`.
-    fn exclusive_key(&self) -> Option<&ObjectKey> {
+    fn exclusive_object_key(&self) -> Option<&ObjectKey> {
         let (key, condition) = match self {
             Command::CheckedCommit(commit) => {
                 let CommitTarget::Object(object) = &commit.target else { return None };

@@ -56,7 +56,7 @@ fn check(
     }
 
     Access::in_log(tx, &entry.caller)?.require(&FileTarget::Inode(inode), Right::Write)?;
-    bucket::check_unsealed(tx, &record)?;
+    bucket::check_editable(tx, &record)?;
     if fence::has_read_only(&tx.state, &mark::of_inode(&tx.state, inode, &record)?)? {
         return Err(Refusal::NotPermitted.into());
     }

@@ -19,7 +19,8 @@ pub enum RowKind {
     Grants,
     /// The index that makes the directories above a grant visible.
     GrantAuthor,
-    /// A bucket, whose versioning seals its files, and whose public access block cancels grants.
+    /// A bucket, whose versioning makes its files write-once, and whose public access block cancels
+    /// grants.
     Bucket,
     /// A bucket's policy, whose grants a public access block treats differently.
     BucketSettings,

@@ -275,14 +275,17 @@ impl Listing<'_> {
 
     /// Translates the requested names into a bucket and object keys. Returns `None` if none can
     /// match.
-    fn keys(&self) -> Result<Option<SelectedKeys>, StateError> {
+    fn keys(&self) -> Result<Option<SelectedObjects>, StateError> {
         let ReferenceNames { prefix, is_whole } = self.names;
         let Some(slash) = prefix.iter().position(|byte| *byte == b'/') else {
             // Every object's path contains a slash. A prefix without one can match in any bucket.
             if *is_whole {
                 return Ok(None);
             }
-            return Ok(Some(SelectedKeys { only_bucket: None, names: ReferenceNames::default() }));
+            return Ok(Some(SelectedObjects {
+                only_bucket: None,
+                names: ReferenceNames::default(),
+            }));
         };
 
         let Some(bucket) = path::directory_in(self.view, InodeId::ROOT, &prefix[..slash])? else {
@@ -293,7 +296,7 @@ impl Listing<'_> {
         }
 
         let names = ReferenceNames { prefix: prefix[slash + 1..].into(), is_whole: *is_whole };
-        Ok(Some(SelectedKeys { only_bucket: Some(bucket), names }))
+        Ok(Some(SelectedObjects { only_bucket: Some(bucket), names }))
     }
 
     /// Starts a scan at `first`, or after the cursor if that is further on.
@@ -415,14 +418,14 @@ pub fn is_open_to(reference: &FoundReference, requester: &Requester) -> bool {
 }
 
 /// The buckets and object keys that a listing covers.
-struct SelectedKeys {
+struct SelectedObjects {
     /// The bucket to list, or `None` for all buckets.
     only_bucket: Option<InodeId>,
     /// The object keys to list, relative to the bucket.
     names: ReferenceNames,
 }
 
-impl SelectedKeys {
+impl SelectedObjects {
     /// Returns the bucket id at which the scan starts.
     fn bucket(&self) -> InodeId {
         self.only_bucket.unwrap_or(InodeId(0))

@@ -456,9 +456,9 @@ fn the_key_of_a_user_ends_with_its_host_unless_that_leaves_by_itself() {
 fn a_key_is_listed_at_its_first_use_but_is_not_renewed_and_keeps_its_name() {
     let mut machine = founded();
     let new_key = presented(5, Role::Client, "alice");
-    assert_eq!(query(judge_key(&machine.state, &new_key)), Ok(KeyVerdict::New));
+    assert_eq!(query(judge_public_key(&machine.state, &new_key)), Ok(PublicKeyVerdict::New));
     assert_eq!(machine.apply(RecordKeyUse { presented: new_key.clone() }), Ok(true));
-    assert_eq!(query(judge_key(&machine.state, &new_key)), Ok(KeyVerdict::Listed));
+    assert_eq!(query(judge_public_key(&machine.state, &new_key)), Ok(PublicKeyVerdict::Listed));
 
     assert_eq!(machine.state_of(5), Some(CredentialState::Valid));
     assert_eq!(
@@ -472,7 +472,7 @@ fn a_key_is_listed_at_its_first_use_but_is_not_renewed_and_keeps_its_name() {
         presented(ROOT, Role::Admin, "x"),
     ] {
         assert_eq!(
-            query(judge_key(&machine.state, &forged_key)),
+            query(judge_public_key(&machine.state, &forged_key)),
             Err(JoinRefusal::KeyInUse.into())
         );
     }

@@ -64,7 +64,7 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
 
     let link = entries::add(tx, path, target, None)?;
     // Buckets with versioning allow no links to their files, and no links into them.
-    bucket::check_unsealed(tx, &record)?;
+    bucket::check_editable(tx, &record)?;
     if directory.is_none() {
         bucket::check_open(tx, link.directory)?;
     } else if tx.counters.snapshot_roots > 0 {

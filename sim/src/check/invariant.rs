@@ -198,7 +198,7 @@ impl Invariants {
                 .any(|other| other.name == NodeName::storage(*id) && other.disk.keeps_holes());
             let awaits_compaction = |condition| {
                 condition == RecordCondition::Dead
-                    || cannot_punch_holes && condition == RecordCondition::Unsealed
+                    || cannot_punch_holes && condition == RecordCondition::NoTrailer
             };
 
             for record in node.records.values() {

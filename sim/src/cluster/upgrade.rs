@@ -54,7 +54,7 @@ impl<'u> Upgrade<'u> {
         random: Random,
         mixed_rounds: u64,
     ) -> Result<Upgrade<'u>, AnyError> {
-        let request_key = operator.user.new_key().await?;
+        let request_key = operator.user.new_request_key().await?;
         let request = request_key.of(AddUser { name: NOTE_USER.to_owned(), ..AddUser::default() });
         operator.user.ask(&request).await.map_err(|rejection| rejection.error)?;
         Ok(Upgrade { operator, random, mixed_rounds, has_old_builds: true, note: 0 })
@@ -123,8 +123,10 @@ impl<'u> Upgrade<'u> {
 
         // Probe the format level with `SetNote`, a request that only the new level allows. It
         // returns the previous note.
-        let request =
-            user.new_key().await?.of(SetNote { user: NOTE_USER.to_owned(), note: self.note + 1 });
+        let request = user
+            .new_request_key()
+            .await?
+            .of(SetNote { user: NOTE_USER.to_owned(), note: self.note + 1 });
 
         // With old builds the request must be refused, and the disks must keep the released level
         // (`NEWEST`). Otherwise it must succeed, and they must reach the new level (`TRIAL`).

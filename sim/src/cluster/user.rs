@@ -140,7 +140,7 @@ impl User {
     }
 
     /// Returns a new request key, which makes a request's retries idempotent.
-    pub async fn new_key(&self) -> Result<RequestKey, CallError> {
+    pub async fn new_request_key(&self) -> Result<RequestKey, CallError> {
         // The key carries the cluster time of the first attempt, so ask the leader for the time.
         let first_tried = self.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?.time;
 

@@ -37,7 +37,7 @@ use dfs_core::types::id::SnapshotId;
 use dfs_core::wire::metadata::{LATEST_SNAPSHOT, MirrorPace, SnapshotAction, SnapshotAuthor};
 use history::TreeHistory;
 use rights::TreeRights;
-use site::{Direction, MirrorKeys, SiteClusters};
+use site::{Direction, MirrorKeyPairs, SiteClusters};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -82,7 +82,7 @@ pub struct MirroredSites {
     first: Site,
     second: Site,
     second_cluster: TestCluster,
-    keys: MirrorKeys,
+    keys: MirrorKeyPairs,
     /// The network link between the sites.
     link: Link,
     limits: RoundLimits,

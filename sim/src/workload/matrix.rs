@@ -30,7 +30,7 @@ use dfs_core::wire::metadata::{
     UploadTarget, Versioning, posix_mode,
 };
 use dfs_mount::{AttributeRequest, Errno, InodeNumber};
-use keys::OwnerKeys;
+use keys::OwnerAccessKeys;
 use model::{
     DIRECTORY_MODE, DIRECTORY_OWNER, FileState, Interface, Interfaces, Kind, METADATA, Operation,
     Usage, test_acl,
@@ -44,7 +44,7 @@ pub struct SimulatedInterfaces<'w> {
     name: FileName,
     directory: InodeId,
     kernel: Kernel,
-    keys: OwnerKeys,
+    keys: OwnerAccessKeys,
     /// The interfaces to the mirror's target, if the directory is mirrored.
     target: Option<Box<SimulatedInterfaces<'w>>>,
 }
@@ -105,7 +105,7 @@ impl<'w> SimulatedInterfaces<'w> {
         let directory = client.tree().make_directory(name.clone(), attributes).await?.inode;
 
         client.users().add(&owner, None).await?;
-        let keys = OwnerKeys::new(client, gateway, &owner).await?;
+        let keys = OwnerAccessKeys::new(client, gateway, &owner).await?;
 
         if place == Place::Quota {
             client

@@ -84,7 +84,7 @@ pub struct ObjectUsers<'w> {
     /// Another key of the owner, which may only read below `plain/d/`.
     limited: Signer,
     /// The owner's keys that lack one of the finer rights.
-    narrow_keys: credential::NarrowKeys,
+    narrow_keys: credential::NarrowAccessKeys,
     /// The number of people who have tried to sign in.
     people: Cell<u64>,
     /// The access keys and temporary keys whose revocation was acknowledged.
@@ -142,7 +142,7 @@ impl<'w> ObjectUsers<'w> {
             gateways: gateways.to_vec(),
             signer,
             limited: credential::create_limited_key(client).await?,
-            narrow_keys: credential::NarrowKeys::create(client).await?,
+            narrow_keys: credential::NarrowAccessKeys::create(client).await?,
             people: Cell::default(),
             revoked: RefCell::default(),
             plain: create_bucket("plain", false).await?,

@@ -11,7 +11,7 @@ use dfs_tests::site::Site;
 use dfs_transport::address::HostAddress;
 use dfs_transport::authority::{Authority, Issuer, describe};
 use dfs_transport::exchange::CallError;
-use dfs_transport::key::{OwnKey, certificates_pem};
+use dfs_transport::key::{OwnPrivateKey, certificates_pem};
 use dfs_transport::renewal::RenewalError;
 use std::fs;
 use std::time::Duration;
@@ -66,7 +66,7 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
     );
 
     // The thief certifies itself as an administrator.
-    let key = OwnKey::generate(&world);
+    let key = OwnPrivateKey::generate(&world);
     let chain = Issuer::new(stolen_issuer)
         .unwrap()
         .certify(Role::Admin, "admin", key.public(), world.wall_clock.now())
@@ -123,8 +123,8 @@ async fn a_removed_metadata_node_cannot_renew_under_another_name() {
     // A thief knows the current issuer's signing key and the key of metadata-3.
     let stolen_issuer = root.new_issuer(&world, History::default()).unwrap();
     admin.joining().set_issuer(&stolen_issuer).await.unwrap();
-    let key =
-        OwnKey::from_pem(&fs::read_to_string(site.path("m3/metadata-3.key")).unwrap()).unwrap();
+    let key = OwnPrivateKey::from_pem(&fs::read_to_string(site.path("m3/metadata-3.key")).unwrap())
+        .unwrap();
 
     admin.admin().remove_metadata_node(NodeId(3)).await.unwrap();
     site.admin("certs rotate").succeeds();
@@ -182,9 +182,9 @@ async fn a_host_can_retire_only_its_own_nodes_and_a_joiner_can_only_join() {
 
     // Neither the host nor the invitation's holder can add a metadata node, because the invitation
     // is for storage nodes.
-    let host_key = OwnKey::from_pem(&fs::read_to_string(&key).unwrap()).unwrap();
-    let node_key = OwnKey::generate(&world);
-    for (client, holder) in [(&host, host_key), (&joiner, OwnKey::generate(&world))] {
+    let host_key = OwnPrivateKey::from_pem(&fs::read_to_string(&key).unwrap()).unwrap();
+    let node_key = OwnPrivateKey::generate(&world);
+    for (client, holder) in [(&host, host_key), (&joiner, OwnPrivateKey::generate(&world))] {
         let outcome = client.joining().join(holder, "m9", &[(Role::Metadata, node_key)]).await;
         assert!(matches!(
             outcome,
@@ -207,9 +207,10 @@ fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_l
     let now = world.wall_clock.now();
     let certificate = |node: u64| site.path(&format!("m1/storage-{node}.pem"));
     for (node, days) in [(1, 130), (2, 400)] {
-        let key =
-            OwnKey::from_pem(&fs::read_to_string(certificate(node).with_extension("key")).unwrap())
-                .unwrap();
+        let key = OwnPrivateKey::from_pem(
+            &fs::read_to_string(certificate(node).with_extension("key")).unwrap(),
+        )
+        .unwrap();
         let chain = issuer
             .certify(
                 Role::Storage,
@@ -388,7 +389,7 @@ fn an_administrator_whose_certificate_has_expired_is_led_to_a_new_one() {
     let site = Site::with_disks("a1");
     let world = World::production("test");
     let path = site.path("home/.config/dfs/client.toml");
-    let key = OwnKey::generate(&world);
+    let key = OwnPrivateKey::generate(&world);
     // `certs admin` refuses to replace a client file whose certificate is still valid.
     let new_admin_command = format!("certs admin admin --metadata {}:7001", site.address(1));
     site.admin(&new_admin_command).fails(4, "already exists");

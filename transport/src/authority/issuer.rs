@@ -10,7 +10,7 @@ use crate::cipher;
 use crate::identity::{
     HISTORY_PREFIX, PeerIdentity, TrustDomain, authority_domain, is_recovery_root,
 };
-use crate::key::{self, OwnKey};
+use crate::key::{self, OwnPrivateKey};
 use crate::world::World;
 use dfs_core::format::encoding;
 use dfs_core::limit::{CERTIFICATE_VALIDITY_MS, CONSOLE_SESSION_LIFETIME};
@@ -93,7 +93,7 @@ impl Authority {
     /// # Errors
     /// The certificate cannot be created.
     pub fn new_issuer(&self, world: &World, history: History) -> Result<SetIssuer, AuthorityError> {
-        let key = OwnKey::generate(world);
+        let key = OwnPrivateKey::generate(world);
         let id = key.public().id();
 
         // An issuer may not create further authorities.
@@ -148,7 +148,7 @@ impl Issuer {
     /// The certificate does not belong to an authority, or `id` does not match the key.
     pub fn new(SetIssuer { certificate, id, key }: SetIssuer) -> Result<Issuer, AuthorityError> {
         let der = CertificateDer::from(certificate.as_slice());
-        let key = OwnKey(key);
+        let key = OwnPrivateKey(key);
         let domain = authority_domain(&der).ok_or(AuthorityError::NotAnAuthority)?;
         if key.public().id() != id {
             return Err(AuthorityError::NotItsKey);

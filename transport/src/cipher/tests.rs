@@ -53,17 +53,17 @@ fn a_message_opens_only_unchanged_and_with_its_key_purpose_and_context() {
 #[test]
 fn a_data_key_is_unwrapped_only_for_its_cluster_node_and_store() {
     let entropy = Entropy::new(SystemEntropy);
-    let owner = KeyOwner { cluster: ClusterId(1), node: NodeId(2), store: StoreId(3) };
-    let wrapped = owner.new_key(&KEY, &entropy);
+    let owner = DataKeyOwner { cluster: ClusterId(1), node: NodeId(2), store: StoreId(3) };
+    let wrapped = owner.new_data_key(&KEY, &entropy);
 
     let data_key = owner.unwrap_key(&KEY, wrapped).unwrap();
-    assert_ne!(owner.unwrap_key(&KEY, owner.new_key(&KEY, &entropy)).unwrap(), data_key);
+    assert_ne!(owner.unwrap_key(&KEY, owner.new_data_key(&KEY, &entropy)).unwrap(), data_key);
 
     assert_eq!(owner.unwrap_key(&EncryptionKey([5; 32]), wrapped), None);
     for other in [
-        KeyOwner { cluster: ClusterId(9), ..owner },
-        KeyOwner { node: NodeId(9), ..owner },
-        KeyOwner { store: StoreId(9), ..owner },
+        DataKeyOwner { cluster: ClusterId(9), ..owner },
+        DataKeyOwner { node: NodeId(9), ..owner },
+        DataKeyOwner { store: StoreId(9), ..owner },
     ] {
         assert_eq!(other.unwrap_key(&KEY, wrapped), None);
     }

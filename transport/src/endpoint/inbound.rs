@@ -41,7 +41,7 @@ pub struct InboundRequest {
     /// The node that forwarded the request, and vouches for `peer` and `key`.
     ///
     /// The [`Dispatch`] sets it when it unwraps the request.
-    pub forwarder: Option<Box<PeerKey>>,
+    pub forwarder: Option<Box<PeerPublicKey>>,
     /// The S3 client (an access key, or anonymous) on whose behalf a gateway sent the request.
     ///
     /// The [`Dispatch`] sets it when it unwraps the request.
@@ -99,7 +99,7 @@ pub struct HolderEnvelope {
 
 /// A peer with the key that it has presented.
 #[derive(Clone, Debug)]
-pub struct PeerKey {
+pub struct PeerPublicKey {
     /// The role and name in the certificate.
     pub peer: PeerIdentity,
     /// The id of the key in the certificate.
@@ -111,8 +111,8 @@ pub struct PeerKey {
 impl InboundRequest {
     /// Returns the sender with its key.
     #[must_use]
-    pub fn peer_key(&self) -> PeerKey {
-        PeerKey { peer: self.peer.clone(), key: self.key, signed_after: self.signed_after }
+    pub fn peer_key(&self) -> PeerPublicKey {
+        PeerPublicKey { peer: self.peer.clone(), key: self.key, signed_after: self.signed_after }
     }
 
     /// Decodes the content of the request as type `R`.

@@ -1,7 +1,7 @@
 //! Identities whose certificates the cluster signs and renews.
 
 use super::{Identity, IdentityError, PeerCertificate, authority_domain};
-use crate::key::{OwnKey, certificates_pem};
+use crate::key::{OwnPrivateKey, certificates_pem};
 use crate::tls;
 use dfs_core::limit::{CERTIFICATE_VALIDITY_MS, RENEWAL_AGE_MS};
 use dfs_core::model::PublicKey;
@@ -23,7 +23,7 @@ impl Identity {
     pub fn from_parts(
         root: &[u8],
         chain: CertificateChain,
-        key: OwnKey,
+        key: OwnPrivateKey,
     ) -> Result<Identity, IdentityError> {
         Identity::from_der(
             vec![root.to_vec().into()],

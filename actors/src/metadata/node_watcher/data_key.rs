@@ -8,14 +8,14 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::membership::{KeyWithheld, UnwrapKey, UnwrappedKey};
 use dfs_metadata as meta;
-use dfs_transport::cipher::KeyOwner;
+use dfs_transport::cipher::DataKeyOwner;
 use dfs_transport::endpoint::InboundRequest;
 
 impl WatcherArguments {
     /// Returns a new wrapped data key for a store of this encrypted cluster.
-    pub(super) async fn new_data_key(&self, owner: KeyOwner) -> Result<WrappedKey, Refusal> {
+    pub(super) async fn new_data_key(&self, owner: DataKeyOwner) -> Result<WrappedKey, Refusal> {
         let wrapping_key = self.raft.read_local(|view| meta::wrapping_key(view)).await?;
-        Ok(owner.new_key(&wrapping_key.ok_or(Refusal::Unavailable)?, &self.entropy))
+        Ok(owner.new_data_key(&wrapping_key.ok_or(Refusal::Unavailable)?, &self.entropy))
     }
 
     /// Unwraps a data key for the storage node that it belongs to, unless that may be revoked.
@@ -40,7 +40,7 @@ impl WatcherArguments {
             return Ok(Err(KeyWithheld::OtherNode(wrapped_key.node)));
         }
 
-        let owner = KeyOwner { cluster: self.cluster()?, node, store };
+        let owner = DataKeyOwner { cluster: self.cluster()?, node, store };
         let wrapping_key = self.raft.read_local(|view| meta::wrapping_key(view)).await?;
         let data_key = wrapping_key.and_then(|key| owner.unwrap_key(&key, wrapped_key));
         Ok(data_key.ok_or(KeyWithheld::Mismatch))

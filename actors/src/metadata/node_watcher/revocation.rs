@@ -16,7 +16,7 @@ use dfs_core::wire::membership::{
 use dfs_core::wire::metadata::{Decision, NodeMode};
 use dfs_metadata::{self as meta, NodeRecord, RecordListReport, RecordRevocations, StateError};
 use dfs_transport::cipher::{self, Purpose, Sealer};
-use dfs_transport::endpoint::{InboundRequest, PeerKey};
+use dfs_transport::endpoint::{InboundRequest, PeerPublicKey};
 
 impl WatcherArguments {
     /// Refuses a storage node that was removed.
@@ -138,7 +138,7 @@ impl WatcherArguments {
         &self,
         message: &[u8],
         signature: &CertifiedSignature,
-    ) -> Result<PeerKey, Refusal> {
+    ) -> Result<PeerPublicKey, Refusal> {
         let signer = self.endpoint.credentials().signer(
             message,
             signature,
@@ -163,7 +163,7 @@ impl WatcherArguments {
         }
 
         result.map_err(|_| Refusal::NotPermitted)?;
-        Ok(PeerKey { peer: signer.peer, key, signed_after: None })
+        Ok(PeerPublicKey { peer: signer.peer, key, signed_after: None })
     }
 
     /// Records that a storage node has returned its revocation list, if a recovery is waiting for

@@ -141,9 +141,9 @@ async fn store(
     receptions: Vec<Reception>,
     receive: &mut ReceiveHalf,
 ) -> Result<Vec<Result<(), Refusal>>, TransferError> {
-    // The seals do nothing until they are polled, which happens for all at once. So they share a
+    // The futures do nothing until they are polled, which happens for all at once. So they share a
     // sync.
-    let mut seals = Vec::with_capacity(offers.len());
+    let mut finishes = Vec::with_capacity(offers.len());
     for (offer, mut reception) in offers.iter().zip(receptions) {
         let mut hasher = ChunkHasher::new();
         if let Reception::Write(writer) = &mut reception {
@@ -153,17 +153,21 @@ async fn store(
                     .await?;
             }
         }
-        seals.push(seal(offer, reception, hasher.finish()));
+        finishes.push(finish(offer, reception, hasher.finish()));
     }
 
-    Ok(on_disk(node, join_all(seals).map(Ok::<_, Refusal>)).await?)
+    Ok(on_disk(node, join_all(finishes).map(Ok::<_, Refusal>)).await?)
 }
 
 /// Makes a received chunk durable if `sums`, the checksums of its data, are the expected ones.
-async fn seal(offer: &OfferedChunk, reception: Reception, sums: ChunkSums) -> Result<(), Refusal> {
+async fn finish(
+    offer: &OfferedChunk,
+    reception: Reception,
+    sums: ChunkSums,
+) -> Result<(), Refusal> {
     match reception {
         Reception::Write(writer) if sums.checksum() == offer.checksum => {
-            Ok(writer.seal(&sums).await?)
+            Ok(writer.finish(&sums).await?)
         }
         Reception::Write(_) => Err(Refusal::ChecksumMismatch),
         Reception::Held => Ok(()),

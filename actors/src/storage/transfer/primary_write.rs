@@ -669,14 +669,14 @@ impl<'a> Replication<'a> {
         Ok(CompletedWrite { confirmation, length, late: continues.then_some(self) })
     }
 
-    /// Seals the local replica, and waits until a quorum is durable or no longer expected.
+    /// Finishes the local replica, and waits until a quorum is durable or no longer expected.
     async fn await_quorum(
         &mut self,
         writer: ChunkWriter,
         sums: &ChunkSums,
     ) -> Result<(), TransferError> {
         // The replicas' events wait in their channel meanwhile.
-        on_disk(self.node, writer.seal(sums)).await?;
+        on_disk(self.node, writer.finish(sums)).await?;
 
         // Give the replicas as much time as the local disk took, plus the client's stall timeout.
         let client = self.client;

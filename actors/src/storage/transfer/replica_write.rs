@@ -183,7 +183,7 @@ async fn store(
         return Err(Refusal::ChecksumMismatch.into());
     }
 
-    on_disk(node, writer.seal(&sums)).await?;
+    on_disk(node, writer.finish(&sums)).await?;
     tracing::debug!(
         chunk = %request.chunk,
         epoch = %request.epoch,

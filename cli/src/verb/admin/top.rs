@@ -4,7 +4,7 @@ mod screen;
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
-use crate::verb::admin::top::screen::KeyHelp;
+use crate::verb::admin::top::screen::ShortcutHelp;
 use crate::view::keyboard::Keyboard;
 use crate::view::output::print;
 use crate::view::table::labelled;
@@ -61,7 +61,7 @@ impl TopArgs {
 
                 tokio::select! {
                     outcome = self.watch(world, client, &screen, keyboard.is_some()) => outcome,
-                    outcome = follow_keys(world, keyboard.as_ref(), &screen) => outcome,
+                    outcome = follow_keystrokes(world, keyboard.as_ref(), &screen) => outcome,
                 }
             },
         )
@@ -92,7 +92,7 @@ impl TopArgs {
 
             let head = format!("{} UTC\n{head}", utc(world.wall_clock.now()));
             screen.borrow_mut().update(Reading { head, nodes });
-            let key_help = if shows_key_help { KeyHelp::Shown } else { KeyHelp::Hidden };
+            let key_help = if shows_key_help { ShortcutHelp::Shown } else { ShortcutHelp::Hidden };
             draw(&screen.borrow(), key_help)?;
         }
         Ok(())
@@ -100,7 +100,7 @@ impl TopArgs {
 }
 
 /// Handles key presses and redraws the screen. Returns when the user presses `q`.
-async fn follow_keys(
+async fn follow_keystrokes(
     world: &World,
     keyboard: Option<&Keyboard>,
     screen: &RefCell<Screen>,
@@ -112,8 +112,8 @@ async fn follow_keys(
             return Ok(());
         }
 
-        screen.borrow_mut().handle_key(key);
-        draw(&screen.borrow(), KeyHelp::Shown)?;
+        screen.borrow_mut().handle_keystroke(key);
+        draw(&screen.borrow(), ShortcutHelp::Shown)?;
     }
 
     // Without keyboard input, never return: that would end the command.
@@ -126,7 +126,7 @@ fn terminal_size() -> Option<TerminalSize> {
 }
 
 /// Redraws the terminal with as much of `screen` as fits. Without a terminal, prints it all.
-fn draw(screen: &Screen, key_help: KeyHelp) -> Result<(), Failure> {
+fn draw(screen: &Screen, key_help: ShortcutHelp) -> Result<(), Failure> {
     match terminal_size() {
         Some(size) => print(screen.frame(size, key_help)),
         None => print(screen.text() + "\n"),

@@ -49,13 +49,13 @@ arguments. Only administrators can import keys.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
-pub struct KeyArgs {
+pub struct AccessKeyArgs {
     #[command(subcommand)]
-    verb: KeyVerb,
+    verb: AccessKeyVerb,
 }
 
 #[derive(Debug, Subcommand)]
-enum KeyVerb {
+enum AccessKeyVerb {
     /// Create an access key, and print settings for S3 clients
     #[command(after_help = CREATE_EXAMPLES)]
     Create(CreateArgs),
@@ -179,24 +179,26 @@ impl From<&AccessKeyInfo> for AccessKeyReport {
     }
 }
 
-impl KeyArgs {
+impl AccessKeyArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let (KeyVerb::Create(CreateArgs { cluster, .. })
-        | KeyVerb::List { cluster, .. }
-        | KeyVerb::Revoke { cluster, .. }
-        | KeyVerb::Import { cluster, .. }) = &self.verb;
+        let (AccessKeyVerb::Create(CreateArgs { cluster, .. })
+        | AccessKeyVerb::List { cluster, .. }
+        | AccessKeyVerb::Revoke { cluster, .. }
+        | AccessKeyVerb::Import { cluster, .. }) = &self.verb;
 
         run_with_client(
             |world| cluster.client(world),
             async |world, client| match &self.verb {
-                KeyVerb::Create(arguments) => arguments.run(world, client).await,
-                KeyVerb::List { user, json, .. } => list(client, user.as_deref(), *json).await,
-                KeyVerb::Revoke { id, .. } => {
+                AccessKeyVerb::Create(arguments) => arguments.run(world, client).await,
+                AccessKeyVerb::List { user, json, .. } => {
+                    list(client, user.as_deref(), *json).await
+                }
+                AccessKeyVerb::Revoke { id, .. } => {
                     let key = client.access_keys().revoke(id).await?;
                     note(format_args!("revoked access key {id} for {}", key.user));
                     Ok(())
                 }
-                KeyVerb::Import { id, user, .. } => {
+                AccessKeyVerb::Import { id, user, .. } => {
                     let secret = read_secret(world, Path::new("-")).await?.parse::<AccessSecret>();
                     let secret = secret.map_err(|error| Failure::new(FailureKind::Usage, error))?;
                     client.access_keys().import(id.clone(), secret, Some(user)).await?;

@@ -130,7 +130,7 @@ impl Walk<'_> {
         }
 
         match self.write_attributes(live_file, goal).await {
-            Err(MirrorError::Local(error)) if error.is_sealed() => Ok(false),
+            Err(MirrorError::Local(error)) if error.is_write_once() => Ok(false),
             result => result.map(|()| true),
         }
     }

@@ -9,14 +9,14 @@
 //! checkpoint. So the source still sends only the bytes that have changed.
 
 use super::content::{awaits_finish, has_equal_attributes};
-use super::walk::{DELETED_AT_ONCE, KnownEntry, Walk};
+use super::walk::{DELETED_AT_ONCE, KnownEntry, Walk, first_page};
 use super::{MirrorError, show_mirror};
 use crate::files::error::ClientError;
 use crate::files::tree::Tree;
 use dfs_core::types::id::{InodeId, Revision};
-use dfs_core::types::name::{FileName, NameBytes};
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
-    DeleteFile, FilePath, FileTarget, ListEntry, ListLevel, MoveName, OpenInSnapshot, TracedInode,
+    DeleteFile, FilePath, FileTarget, ListEntry, MoveName, OpenInSnapshot, TracedInode,
 };
 use std::collections::BTreeSet;
 use tokio::sync::OnceCell;
@@ -70,7 +70,7 @@ pub(super) async fn move_without_versions(
     request: MoveName,
 ) -> Result<(), ClientError> {
     match tree.rename(request.clone()).await {
-        Err(error) if error.is_sealed() => {}
+        Err(error) if error.is_write_once() => {}
         result => return result.map(drop),
     }
 
@@ -85,8 +85,7 @@ pub(super) async fn move_without_versions(
 
 /// Deletes all files below a directory, and leaves its subdirectories.
 async fn delete_files_below(tree: &Tree, start: InodeId) -> Result<(), ClientError> {
-    let mut request =
-        ListLevel { start, prefix: NameBytes::default(), after: None, limit: DELETED_AT_ONCE };
+    let mut request = first_page(start, DELETED_AT_ONCE);
 
     loop {
         let page = tree.list_level_page(&request).await?;

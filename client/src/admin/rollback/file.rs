@@ -107,7 +107,7 @@ impl RollbackRun {
             let inode = file.inode;
             match self.restore_attributes(&ListEntry::File(file), &past_entry).await {
                 // Other headers need a new version of the object.
-                Err(error) if error.is_sealed() => {}
+                Err(error) if error.is_write_once() => {}
                 result => return Ok(RestoredFile { inode, is_changed: result? || !is_up_to_date }),
             }
         }

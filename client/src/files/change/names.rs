@@ -26,7 +26,7 @@ impl Tree {
     {
         let position = &self.client.enter_subqueue(self.subqueue);
         let call = async {
-            let request = &self.new_key().await?.of(request);
+            let request = &self.new_request_key().await?.of(request);
             let ask = move || self.client.change(request, position, subject);
             self.client.in_session(self.session, ask).await
         };
@@ -207,7 +207,7 @@ impl Tree {
     /// # Errors
     /// The cluster does not respond, or there are too many files.
     pub async fn touch_files(&self, request: TouchFiles) -> Result<Vec<InodeId>, ClientError> {
-        let request = self.new_key().await?.of(request);
+        let request = self.new_request_key().await?.of(request);
         self.client.leader.ask_with_intent(&request, &request.describe(), Subject::Cluster).await
     }
 

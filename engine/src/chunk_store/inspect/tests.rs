@@ -91,7 +91,7 @@ async fn every_kind_of_damage_is_told_apart() {
     assert_eq!(condition(0), RecordCondition::Damaged(intact_records[0].whole().unwrap()));
 
     flip(&*disk, intact_records[1].position.offset + layout.trailer_offset() + 50);
-    assert_eq!(condition(1), RecordCondition::Unsealed);
+    assert_eq!(condition(1), RecordCondition::NoTrailer);
 
     flip(&*disk, intact_records[2].position.offset + 50);
     let keys: Vec<_> = records(&*disk).unwrap().iter().map(|record| record.key.chunk).collect();
@@ -101,10 +101,10 @@ async fn every_kind_of_damage_is_told_apart() {
 
 /// A record counts as damaged if its payload matches its CRCs but not its SHA-256 digests.
 #[tokio::test]
-async fn sealed_bytes_that_are_not_those_of_the_tree_are_damaged() {
+async fn stored_bytes_that_are_not_those_of_the_tree_are_damaged() {
     let (_world, disk, store) = store().await;
 
-    // Seal a chunk with correct CRCs but wrong digests, as a node that does not check SHA-256
+    // Finish a chunk with correct CRCs but wrong digests, as a node that does not check SHA-256
     // would.
     let mut sums = ChunkSums::of(&content(8, SIZE));
     let other = ChunkSums::of(&content(9, SIZE));
@@ -114,7 +114,7 @@ async fn sealed_bytes_that_are_not_those_of_the_tree_are_damaged() {
         panic!("nobody wrote it before");
     };
     writer.write(Bytes::from(content(8, SIZE))).await.unwrap();
-    writer.seal(&sums).await.unwrap();
+    writer.finish(&sums).await.unwrap();
 
     // Pretend that another replica with the right bytes was already verified.
     let mut verified_sums = VerifiedSums(

@@ -19,7 +19,7 @@ use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::types::checksum::{ChunkSums, Digest};
 use dfs_core::types::id::{ClusterId, NodeId, StoreId};
 use dfs_formats::Catalog;
-use dfs_transport::cipher::KeyOwner;
+use dfs_transport::cipher::DataKeyOwner;
 use dfs_transport::world::{Entropy, EntropySource};
 use std::ops::Bound::Unbounded;
 
@@ -147,8 +147,8 @@ fn add_encrypted(catalog: &mut Catalog, key: RecordKey) {
     }
 
     let machine = Machine::new();
-    let owner = KeyOwner { cluster: ClusterId(8), node: NodeId(9), store: OWNER.store };
-    let key = SavedKey::Wrapped(owner.new_key(&secret, &entropy));
+    let owner = DataKeyOwner { cluster: ClusterId(8), node: NodeId(9), store: OWNER.store };
+    let key = SavedKey::Wrapped(owner.new_data_key(&secret, &entropy));
     let membership = Some(StoreMembership { cluster: owner.cluster.into(), key });
     Identity { owner: OWNER, membership }.save(&*machine.disk()).unwrap();
     machine.with_file("STORE", |bytes| catalog.bytes("encrypted file STORE".to_owned(), bytes));

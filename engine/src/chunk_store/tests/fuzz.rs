@@ -18,7 +18,7 @@ const OWNER: Owner = Owner { store: StoreId(1), mark: 2 };
 const RECORDS: usize = 3;
 
 /// Mutates a header, trailer or file one time in five, and recomputes the CRC at its end.
-fn mutate_and_seal(bytes: &mut [u8], input: &mut Input<'_>) {
+fn mutate_with_checksums(bytes: &mut [u8], input: &mut Input<'_>) {
     if input.one_in(5) {
         let (content, crc) = bytes.split_last_chunk_mut().unwrap();
         input.mutate_in_place(content);
@@ -42,8 +42,8 @@ fn append_record(segment: &mut Vec<u8>, input: &mut Input<'_>) {
     let mut header =
         Header { state: State::Live, owner: OWNER, key, layout, position, sequence }.encode();
     let mut trailer = Trailer { key, sequence, checksum: sums.checksum(), sums }.encode();
-    mutate_and_seal(&mut header, input);
-    mutate_and_seal(&mut trailer, input);
+    mutate_with_checksums(&mut header, input);
+    mutate_with_checksums(&mut trailer, input);
 
     segment.extend([&header[..], &payload, &trailer].concat());
     segment.resize(start + layout.record_length as usize, 0);
@@ -58,7 +58,7 @@ fn chunk_records_survive_fuzzing() {
         let Place { scope, disk, index, .. } = machine.place(&world);
         Identity { owner: OWNER, membership: None }.save(&*disk).unwrap();
         if input.one_in(4) {
-            machine.with_file("STORE", |bytes| mutate_and_seal(bytes, input));
+            machine.with_file("STORE", |bytes| mutate_with_checksums(bytes, input));
         }
 
         let mut bytes = Vec::new();

@@ -121,7 +121,7 @@ async fn a_fill_spares_a_region_whose_write_is_unfinished() {
     assert_eq!(machine.zero_bytes_written(), 2 * ZERO_FILL_BYTES);
 
     writer.write(bytes.slice(600_000..)).await.unwrap();
-    writer.seal(&ChunkSums::of(&bytes)).await.unwrap();
+    writer.finish(&ChunkSums::of(&bytes)).await.unwrap();
     assert!(get(&store, chunk(50), Epoch(1)).await.unwrap() == bytes);
 }
 

@@ -140,12 +140,12 @@ impl Chain {
     }
 
     /// Makes the file end with a footer at the tip. This removes an interrupted increment.
-    fn seal(mut self, file: &Arc<dyn DiskFile>) -> io::Result<()> {
+    fn end_with_footer(mut self, file: &Arc<dyn DiskFile>) -> io::Result<()> {
         let reader = frames(file, file.length()?);
-        let is_sealed = reader.length == self.tip.file_bytes()
+        let has_footer = reader.length == self.tip.file_bytes()
             && reader.read_part(self.tip.offset, FOOTER_BYTES as usize)?
                 == self.tip.footer(self.level)?;
-        if is_sealed {
+        if has_footer {
             return Ok(());
         }
 
@@ -180,7 +180,9 @@ impl BackupStore {
             }
 
             store.disk.sync_directory(DIRECTORY)?;
-            store.inspect_chain(|disk, chain| chain.seal(&chain.open(disk, &chain.path())?))?;
+            store.inspect_chain(|disk, chain| {
+                chain.end_with_footer(&chain.open(disk, &chain.path())?)
+            })?;
         }
         Ok(store)
     }
@@ -253,7 +255,7 @@ impl BackupStore {
     pub fn finish_base(&mut self) -> io::Result<()> {
         let chain = self.record.base.take().ok_or(io::ErrorKind::NotFound)?.chain;
         chain.tip.last_index().ok_or(CodecError::Damaged)?;
-        chain.seal(&chain.open(&*self.disk, UNFINISHED)?)?;
+        chain.end_with_footer(&chain.open(&*self.disk, UNFINISHED)?)?;
 
         self.commit(chain, UNFINISHED.to_owned())
     }
@@ -269,7 +271,8 @@ impl BackupStore {
 
     /// Checks that the chain's file exists and ends as it should. Drops a damaged chain.
     pub fn check_end(&mut self) -> io::Result<()> {
-        self.inspect_chain(|disk, chain| chain.seal(&disk.open(&chain.path())?)).map(drop)
+        self.inspect_chain(|disk, chain| chain.end_with_footer(&disk.open(&chain.path())?))
+            .map(drop)
     }
 
     /// Checks about `bytes` bytes of the chain, and returns the position after them.

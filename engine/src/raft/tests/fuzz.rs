@@ -86,7 +86,7 @@ fn entry_frames(first_index: u64, input: &mut Input<'_>) -> Vec<Frame> {
 }
 
 /// Changes, removes or swaps frames, and encodes them with correct checksums.
-fn mutate_and_seal(mut frames: Vec<Frame>, input: &mut Input<'_>) -> Vec<u8> {
+fn mutate_with_checksums(mut frames: Vec<Frame>, input: &mut Input<'_>) -> Vec<u8> {
     let index = input.below(frames.len());
     let other_index = input.below(frames.len());
     match input.below(10) {
@@ -115,7 +115,7 @@ fn file_of(mut bytes: Vec<u8>, input: &mut Input<'_>) -> Arc<dyn DiskFile> {
 #[test]
 fn snapshots_survive_fuzzing() {
     dfs_fuzz::run!(|input| {
-        let bytes = mutate_and_seal(snapshot_frames(), input);
+        let bytes = mutate_with_checksums(snapshot_frames(), input);
         let snapshot = SnapshotFile::of(file_of(bytes, input)).unwrap();
         let _ = snapshot.has_position(LogPosition::default());
         let checked_frames = snapshot.read_frames(0, usize::MAX);
@@ -138,12 +138,12 @@ fn backups_survive_fuzzing() {
         let has_snapshot = !input.one_in(4);
         let snapshot = if has_snapshot {
             // Backups omit the snapshot's first frame, which holds the secret.
-            mutate_and_seal(snapshot_frames().split_off(1), input)
+            mutate_with_checksums(snapshot_frames().split_off(1), input)
         } else {
             Vec::new()
         };
         let first_index = if has_snapshot { APPLIED + 1 } else { 0 };
-        let entries = mutate_and_seal(entry_frames(first_index, input), input);
+        let entries = mutate_with_checksums(entry_frames(first_index, input), input);
 
         // The footer states the snapshot's length. Make it wrong one time in ten.
         let snapshot_bytes = if input.one_in(10) { input.number() } else { snapshot.len() as u64 };

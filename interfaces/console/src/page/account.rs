@@ -22,7 +22,7 @@ pub async fn start(client: &Client, viewer: &Viewer) -> Route {
 }
 
 /// Names a key or a link for screen readers.
-fn key_label(key: &AccessKeyInfo) -> String {
+fn access_key_label(key: &AccessKeyInfo) -> String {
     match key.scope.iter().flat_map(|scope| &scope.0).next().filter(|_| key.id.is_link()) {
         Some(entry) => format!("the link to {}", entry.selection()),
         None => format!("the key {}", key.id),
@@ -30,7 +30,11 @@ fn key_label(key: &AccessKeyInfo) -> String {
 }
 
 /// Renders the access keys of `user`, and then the share links.
-pub async fn key_cards(client: &Client, user: &str, now: WallTime) -> Result<Html, ClientError> {
+pub async fn access_key_cards(
+    client: &Client,
+    user: &str,
+    now: WallTime,
+) -> Result<Html, ClientError> {
     let mut keys = client.access_keys().list(Some(user)).await?;
     keys.sort_by_key(|key| std::cmp::Reverse(key.created));
 
@@ -44,7 +48,7 @@ pub async fn key_cards(client: &Client, user: &str, now: WallTime) -> Result<Htm
                     Some(expiry) => (time(expiry)),
                 }
             }
-            (row_action(Action::RevokeKey.on(&key.id), "Revoke", key_label(key)))
+            (row_action(Action::RevokeKey.on(&key.id), "Revoke", access_key_label(key)))
         }
     };
     let key_rows = html! {
@@ -74,7 +78,7 @@ pub async fn key_cards(client: &Client, user: &str, now: WallTime) -> Result<Htm
 }
 
 pub async fn keys(client: &Client, viewer: &Viewer, now: WallTime) -> Result<Html, ClientError> {
-    let cards = key_cards(client, &viewer.name, now).await?;
+    let cards = access_key_cards(client, &viewer.name, now).await?;
     Ok(html! { div.toolbar { (main_button(Action::NewKey, "New access key")) } (cards) })
 }
 

@@ -1,6 +1,6 @@
 //! The administrators' pages of users and groups.
 
-use super::account::{grant_card, key_cards, limits};
+use super::account::{access_key_cards, grant_card, limits};
 use super::element::{
     button, card, empty, facts, main_button, row_action, table, table_or, with_commas,
 };
@@ -64,7 +64,8 @@ pub async fn list(client: &Client, filter: &str) -> Result<Html, ClientError> {
 
 pub async fn one(client: &Client, name: &str, now: WallTime) -> Result<Html, ClientError> {
     let user = client.users().show(name).await?;
-    let (grants, keys) = tokio::try_join!(grant_card(client, &user), key_cards(client, name, now))?;
+    let (grants, keys) =
+        tokio::try_join!(grant_card(client, &user), access_key_cards(client, name, now))?;
 
     let groups = html! {
         @for group in &user.groups {

@@ -31,7 +31,8 @@ pub(super) async fn list_objects(
 ) -> S3Result<S3Response<dto::ListObjectsOutput>> {
     let context = Context::of(&request)?;
     let input = request.input;
-    let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+    let query =
+        ListingParameters::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
     let marker = input.marker.unwrap_or_default();
     let page = query
         .run(&context, &input.bucket, &marker, |keys| context.client().objects().list(keys))
@@ -58,7 +59,8 @@ pub(super) async fn list_objects_v2(
 ) -> S3Result<S3Response<dto::ListObjectsV2Output>> {
     let context = Context::of(&request)?;
     let input = request.input;
-    let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+    let query =
+        ListingParameters::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
 
     // The continuation token is the last key of the previous page, in Base64.
     let after = match input.continuation_token.as_deref().filter(|token| !token.is_empty()) {
@@ -98,7 +100,8 @@ pub(super) async fn list_object_versions(
 ) -> S3Result<S3Response<dto::ListObjectVersionsOutput>> {
     let context = Context::of(&request)?;
     let input = request.input;
-    let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+    let query =
+        ListingParameters::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
     let key_marker = input.key_marker.unwrap_or_default();
     let id_marker = input.version_id_marker.unwrap_or_default();
     let after_version = parse_id_marker(&key_marker, &id_marker)?;
@@ -140,8 +143,12 @@ pub(super) async fn list_multipart_uploads(
 ) -> S3Result<S3Response<dto::ListMultipartUploadsOutput>> {
     let context = Context::of(&request)?;
     let input = request.input;
-    let query =
-        KeyQuery::new(input.prefix, input.delimiter, input.max_uploads, input.encoding_type)?;
+    let query = ListingParameters::new(
+        input.prefix,
+        input.delimiter,
+        input.max_uploads,
+        input.encoding_type,
+    )?;
     let key_marker = input.key_marker.unwrap_or_default();
     // Ignore `upload-id-marker` unless the request also has a `key-marker`.
     let id_marker = if key_marker.is_empty() {
@@ -223,7 +230,7 @@ enum Owners {
 }
 
 /// The parameters that all listings have.
-struct KeyQuery {
+struct ListingParameters {
     prefix: String,
     delimiter: String,
     /// The limit in the request. Regardless of it, a page has at most [`LIST_PAGE_MAX`] items.
@@ -231,14 +238,14 @@ struct KeyQuery {
     encoding: Option<EncodingType>,
 }
 
-impl KeyQuery {
+impl ListingParameters {
     /// Validates the parameters of a listing, and fills in their defaults.
     fn new(
         prefix: Option<String>,
         delimiter: Option<String>,
         max_keys: Option<i32>,
         encoding: Option<EncodingType>,
-    ) -> S3Result<KeyQuery> {
+    ) -> S3Result<ListingParameters> {
         let max_keys = max_keys.unwrap_or(LIST_PAGE_MAX as i32);
         if max_keys < 0 {
             return Err(s3_error!(InvalidArgument, "the maximum number of keys is negative"));
@@ -247,7 +254,7 @@ impl KeyQuery {
             return Err(s3_error!(InvalidArgument, "the only encoding type is url"));
         }
 
-        Ok(KeyQuery {
+        Ok(ListingParameters {
             prefix: prefix.unwrap_or_default(),
             delimiter: delimiter.unwrap_or_default(),
             max_keys,

@@ -14,16 +14,17 @@ pub struct Access {
     rights: Rights,
     /// True if `rights` lacks `write` only because the inode is in a read-only mirror.
     is_read_only: bool,
-    is_sealed: bool,
+    is_write_once: bool,
 }
 
 impl Access {
-    pub const NONE: Access = Access { rights: Rights::NONE, is_read_only: false, is_sealed: false };
+    pub const NONE: Access =
+        Access { rights: Rights::NONE, is_read_only: false, is_write_once: false };
 
-    /// Returns true if the inode is sealed: it is in a bucket with versioning, where stored content
-    /// never changes.
-    pub fn is_sealed(&self) -> bool {
-        self.is_sealed
+    /// Returns true if the inode is write-once: it is in a bucket with versioning, where stored
+    /// content never changes.
+    pub fn is_write_once(&self) -> bool {
+        self.is_write_once
     }
 
     /// Forgets the right to read, until a reply shows it again.
@@ -38,23 +39,24 @@ impl Access {
 }
 
 impl InodeState {
-    /// Gives a new inode its directory's rights. `is_sealed` is true in a bucket with versioning.
-    pub fn inherit_access(&mut self, directory: Access, is_sealed: bool) {
+    /// Gives a new inode its directory's rights. `is_write_once` is true in a bucket with
+    /// versioning.
+    pub fn inherit_access(&mut self, directory: Access, is_write_once: bool) {
         self.access.inherit_rights(directory);
-        self.access.is_sealed = is_sealed;
+        self.access.is_write_once = is_write_once;
     }
 
     /// Adopts the access rights and restrictions in a reply.
     pub fn adopt_access(&mut self, reply: &FoundEntry) {
-        // "Sealed" means inside a versioned bucket. A directory or an unpublished version cannot
-        // leave its bucket, so it stays sealed whatever the reply says.
-        let stays_sealed =
-            self.access.is_sealed && (self.is_directory() || self.lifecycle.is_versioned());
+        // A directory or an unpublished version cannot leave its bucket, so it stays write-once
+        // whatever the reply says.
+        let stays_write_once =
+            self.access.is_write_once && (self.is_directory() || self.lifecycle.is_versioned());
 
         self.access = Access {
             rights: reply.rights,
             is_read_only: reply.is_read_only,
-            is_sealed: reply.is_sealed || stays_sealed,
+            is_write_once: reply.is_sealed || stays_write_once,
         };
     }
 
@@ -82,7 +84,7 @@ impl CommitPlanner<'_> {
             Some(Errno::STALE)
         } else if !self.access.rights.has(Right::Write) {
             Some(Errno::ACCESS)
-        } else if self.access.is_sealed {
+        } else if self.access.is_write_once {
             // In a versioned bucket, stored content is immutable.
             Some(Errno::PERM)
         } else {

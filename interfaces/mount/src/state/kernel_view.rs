@@ -330,7 +330,7 @@ impl Shown<'_> {
     pub fn can_be_leased(&self, revision: Revision) -> bool {
         self.clean_revision() == Some(revision)
             && !self.handles.is_open()
-            && !self.access.is_sealed()
+            && !self.access.is_write_once()
     }
 
     /// Returns true if an open file has outdated pages that the kernel cannot detect.

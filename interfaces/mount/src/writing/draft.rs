@@ -69,8 +69,8 @@ impl Writing {
     ) -> Result<Option<WriteLock>, Errno> {
         let truncates = flags & O_TRUNC != 0;
         let is_read_only = flags & O_ACCMODE == O_RDONLY && !truncates;
-        // There is nothing to prepare for a reader, or outside a versioned ("sealed") bucket.
-        if !inode.is_sealed() || is_read_only {
+        // There is nothing to prepare for a reader, or outside a versioned bucket.
+        if !inode.is_write_once() || is_read_only {
             return Ok(None);
         }
 

@@ -45,16 +45,16 @@ impl Writing {
         let is_utf8 = name.to_str().is_some();
         let name = EntryName::new(parent.id, name);
         let path = name.path()?;
-        let is_sealed = parent.is_sealed();
+        let is_write_once = parent.is_write_once();
 
         // A bucket with versioning has only regular files, and their names are UTF-8.
-        if is_sealed && !(is_utf8 && attributes.file_type == FileType::Regular) {
+        if is_write_once && !(is_utf8 && attributes.file_type == FileType::Regular) {
             return Err(Errno::PERM);
         }
 
         let id = self.context.reserved_ids.take(&self.context.client).await?;
         let is_exclusive = flags & O_EXCL != 0;
-        let lifecycle = if !is_sealed {
+        let lifecycle = if !is_write_once {
             Lifecycle::New(NewFile { path, is_exclusive })
         } else if is_exclusive {
             // The cluster applies the directory's default ACL only to the placeholder.
@@ -86,7 +86,7 @@ impl Writing {
         subqueue: SubqueueId,
     ) -> Result<OpenFile, Errno> {
         self.names.require(parent, Right::Write.into()).await?;
-        if parent.is_sealed() {
+        if parent.is_write_once() {
             // A versioned bucket would refuse to link the file. This error makes programs fall back
             // to a named file.
             return Err(Errno::OPNOTSUPP);

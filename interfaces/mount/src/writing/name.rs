@@ -36,10 +36,9 @@ impl Writing {
         };
         let inode = self.names.live.get_or_create(&ListEntry::Directory(directory), Instant::now());
 
-        // The directory inherits its parent's rights, and whether it is in a versioned ("sealed")
-        // bucket.
+        // The directory inherits its parent's rights, and whether it is in a versioned bucket.
         let access = parent.access();
-        inode.state.lock().inherit_access(access, access.is_sealed());
+        inode.state.lock().inherit_access(access, access.is_write_once());
 
         // It is also under the same quotas.
         if let Some(estimate) = parent.space_estimate() {

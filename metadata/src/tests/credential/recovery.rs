@@ -104,8 +104,8 @@ fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_
 
     let check = |machine: &Machine, id| query(check_lists_returned(&machine.state, Some(key(id))));
     assert_eq!(
-        query(judge_key(&machine.state, &presented(7, Role::Admin, "rescuer"))),
-        Ok(KeyVerdict::Listed)
+        query(judge_public_key(&machine.state, &presented(7, Role::Admin, "rescuer"))),
+        Ok(PublicKeyVerdict::Listed)
     );
     assert_eq!(check(&machine, 7), Ok(()));
 
@@ -149,7 +149,7 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
     for ghost in &unknown_keys {
         assert_eq!(machine.use_key(ghost), Ok(false));
         assert_eq!(
-            query(judge_key(&machine.state, ghost)),
+            query(judge_public_key(&machine.state, ghost)),
             Err(Refusal::KeyNotAdmitted { key: ghost.key })
         );
         assert_eq!(machine.use_key(ghost), Err(Refusal::KeyNotAdmitted { key: ghost.key }));
@@ -173,7 +173,10 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
     );
 
     assert_eq!(machine.use_key(&unknown_keys[0]), Err(Refusal::Revoked));
-    assert_eq!(query(judge_key(&machine.state, &unknown_keys[1])), Ok(KeyVerdict::Listed));
+    assert_eq!(
+        query(judge_public_key(&machine.state, &unknown_keys[1])),
+        Ok(PublicKeyVerdict::Listed)
+    );
     assert!(renewable_holder(&machine.state, key(4)).is_ok());
     assert_eq!(admission_waits(&machine.state).unwrap().keys, 1);
 

@@ -46,7 +46,7 @@ impl Machine {
             None => self.apply(command)?,
         };
         let limits = AssumeRole { seconds: 900, scope: None };
-        Ok(query(issue_key(&self.state, parent, &limits, 1, now))?.signer())
+        Ok(query(issue_temporary_key(&self.state, parent, &limits, 1, now))?.signer())
     }
 
     /// Returns the user for whom a signer acts.

@@ -175,9 +175,9 @@ fn a_round_sets_headers_and_digests_only_on_its_own_versions() {
     let digests = Some(Digests { etag: Etag::EMPTY, checksum: None });
 
     machine.in_session(session, |machine| {
-        let sealed = Err(BucketRefusal::Sealed.into());
-        assert_eq!(set_facts(machine, "user.s3.meta.key", None), sealed);
-        assert_eq!(set_facts(machine, "user.s3.tag.team", digests.clone()), sealed);
+        let refusal = Err(BucketRefusal::Sealed.into());
+        assert_eq!(set_facts(machine, "user.s3.meta.key", None), refusal);
+        assert_eq!(set_facts(machine, "user.s3.tag.team", digests.clone()), refusal);
         set_facts(machine, "user.s3.tag.team", None).unwrap();
 
         machine.send(new_file("pics/d/a", Expect::Any, 5)).unwrap();
@@ -190,9 +190,9 @@ fn a_round_moves_a_directory_but_no_version() {
     let (mut machine, session, _) = with_versioning(Versioning::Enabled);
 
     machine.in_session(session, |machine| {
-        let sealed = Some(BucketRefusal::Sealed.into());
-        assert_eq!(machine.rename(21, "pics/d/a", "pics/b").err(), sealed);
-        assert_eq!(machine.rename(22, "pics/d", "pics/e").err(), sealed);
+        let refusal = Some(BucketRefusal::Sealed.into());
+        assert_eq!(machine.rename(21, "pics/d/a", "pics/b").err(), refusal);
+        assert_eq!(machine.rename(22, "pics/d", "pics/e").err(), refusal);
 
         machine.remove("pics/d/a");
         machine.rename(23, "pics/d", "pics/e").unwrap();

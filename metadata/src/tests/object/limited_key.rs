@@ -60,7 +60,7 @@ impl Bucket {
     fn temporary_key(&self, parent: &Signer, scope: Option<KeyScope>) -> Signer {
         let Signer::Key(id, salt) = parent.clone() else { unreachable!() };
         let limits = AssumeRole { seconds: 7200, scope };
-        query(issue_key(&self.machine.state, KeyParent::Key(id, salt), &limits, 1, START))
+        query(issue_temporary_key(&self.machine.state, KeyParent::Key(id, salt), &limits, 1, START))
             .unwrap()
             .signer()
     }

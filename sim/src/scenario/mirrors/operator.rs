@@ -451,7 +451,8 @@ impl MirrorOperator<'_> {
         let user = &target.users[0];
         let file = target.admin().tree().stat(FileName::new(format!("{ROOT}/spoiled"))?).await?;
         let session = Some(target.admin().sessions().open("bug").await?.id());
-        let new_key = async || Ok::<_, AnyError>(RequestKey { session, ..user.new_key().await? });
+        let new_key =
+            async || Ok::<_, AnyError>(RequestKey { session, ..user.new_request_key().await? });
         let step = |step| AdvanceMirror { directory: FileTarget::Inode(target.root), step };
 
         // Prepare one request that zeroes the file, and one that restores its metadata.

@@ -49,12 +49,12 @@ pub struct Site {
 pub struct Direction<'s> {
     pub source: &'s Site,
     pub target: &'s Site,
-    pub keys: MirrorKeys,
+    pub keys: MirrorKeyPairs,
 }
 
 /// The keys with which a mirror connects to each site.
 #[derive(Clone)]
-pub struct MirrorKeys {
+pub struct MirrorKeyPairs {
     source: Identity,
     target: Identity,
 }
@@ -250,7 +250,7 @@ impl<'s> Direction<'s> {
         Ok(Direction {
             source,
             target,
-            keys: MirrorKeys { source: source_key, target: target_key },
+            keys: MirrorKeyPairs { source: source_key, target: target_key },
         })
     }
 

@@ -9,7 +9,7 @@ use dfs_client::ClientSettings;
 use dfs_core::types::id::Role;
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::InvitedRole;
-use dfs_transport::key::OwnKey;
+use dfs_transport::key::OwnPrivateKey;
 use futures_util::future::try_join_all;
 use std::cell::Cell;
 use std::time::Duration;
@@ -33,7 +33,11 @@ pub async fn init_with_one_disk(stage: &Stage<'_>) {
         let joiner = invitation.client(world, ClientSettings::default())?;
         joiner
             .joining()
-            .join(OwnKey::generate(world), "first", &[(Role::Storage, OwnKey::generate(world))])
+            .join(
+                OwnPrivateKey::generate(world),
+                "first",
+                &[(Role::Storage, OwnPrivateKey::generate(world))],
+            )
             .await?;
 
         start_storage_node(stage, 0).await

@@ -7,7 +7,7 @@ use dfs_core::wire::metadata::{AssumeRole, KeyLimits, KeyScope, ScopeEntry, Sign
 use std::cell::Cell;
 
 /// A gateway's clients, whose requests count as signed with the owner's different keys.
-pub struct OwnerKeys {
+pub struct OwnerAccessKeys {
     /// A full, a limited and a temporary key, which must all give the same results.
     permitted: [Client; 3],
     /// Keys that must change nothing, with their descriptions.
@@ -18,13 +18,13 @@ pub struct OwnerKeys {
     turn: Cell<usize>,
 }
 
-impl OwnerKeys {
+impl OwnerAccessKeys {
     /// Creates the keys of `owner`, whose directory has the same name.
     pub async fn new(
         admin: &Client,
         gateway: &Gateway,
         owner: &str,
-    ) -> Result<OwnerKeys, AnyError> {
+    ) -> Result<OwnerAccessKeys, AnyError> {
         // Each scope also has all rights in a directory whose name begins like the owner's.
         let scope = |rights: &str| {
             let here = ScopeEntry::new(format!("{owner}/"), rights.parse().expect("valid rights"));
@@ -49,7 +49,7 @@ impl OwnerKeys {
         let limited = stored(scope("list,read,write")).await?;
         let reader = stored(scope("list,read")).await?;
         let writer = stored(scope("write")).await?;
-        Ok(OwnerKeys {
+        Ok(OwnerAccessKeys {
             permitted: [
                 gateway.signed_by(&full),
                 gateway.signed_by(&limited),

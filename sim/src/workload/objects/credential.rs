@@ -29,17 +29,17 @@ async fn create_key(admin: &Client, path: &str, rights: Rights) -> Result<Signer
 }
 
 /// The keys that [`ObjectUsers::exceed_rights`] misuses.
-pub(super) struct NarrowKeys {
+pub(super) struct NarrowAccessKeys {
     /// May only add objects to the vault.
     adding: Signer,
     /// May list, read and write in the vault, but has no rights on history or locks.
     current: Signer,
 }
 
-impl NarrowKeys {
-    pub(super) async fn create(admin: &Client) -> Result<NarrowKeys, AnyError> {
+impl NarrowAccessKeys {
+    pub(super) async fn create(admin: &Client) -> Result<NarrowAccessKeys, AnyError> {
         let current = Rights::of(&[Right::List, Right::Read, Right::Write]);
-        Ok(NarrowKeys {
+        Ok(NarrowAccessKeys {
             adding: create_key(admin, "vault/", Right::Add.into()).await?,
             current: create_key(admin, "vault/", current).await?,
         })

@@ -144,8 +144,10 @@ impl Tenants<'_> {
         Once<R>: Request<Reply = T>,
     {
         // Attach one idempotency key to the request, and reuse it for every retry.
-        let request =
-            self.retry_until_success(async || self.admin.new_key().await).await?.of(request);
+        let request = self
+            .retry_until_success(async || self.admin.new_request_key().await)
+            .await?
+            .of(request);
         self.retry_until_success(async || {
             self.admin.ask(&request).await.map_err(|rejection| rejection.error)
         })

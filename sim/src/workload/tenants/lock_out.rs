@@ -49,7 +49,7 @@ impl Tenants<'_> {
             self.set_grant(Directory::Room(room), Principal::User(GUEST.to_owned()), Rights::ALL)
                 .await?;
             let opened = guest.ask(&OpenEntry { target: file.target() }, &[]).await?;
-            if let (Ok(opened), Ok(key)) = (opened, guest.user.new_key().await) {
+            if let (Ok(opened), Ok(key)) = (opened, guest.user.new_request_key().await) {
                 // Read a chunk, so that the guest already has a connection to a storage node.
                 guest.reads_chunk(&opened.locations).await;
                 // Prepare a request that sets the directory's access time, but do not send it yet.

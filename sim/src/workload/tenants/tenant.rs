@@ -95,7 +95,7 @@ impl Tenant<'_> {
     where
         Once<R>: Request<Reply = T>,
     {
-        match self.user.new_key().await {
+        match self.user.new_request_key().await {
             Ok(key) => self.ask(&key.of(request), needs).await,
             // Without a key the request was never sent.
             Err(error) => Ok(Err(Rejection { error, has_no_effect: true })),

@@ -110,7 +110,7 @@ impl Tenant<'_> {
         )?;
 
         // Committing the owner's upload as a new file must fail too.
-        if let Ok(key) = self.user.new_key().await {
+        if let Ok(key) = self.user.new_request_key().await {
             let upload = Some(UploadedBytes::Open(FinishedUpload {
                 blob,
                 nonce,
@@ -145,7 +145,7 @@ impl Tenant<'_> {
         self.misuse(&RenewSession { session }).await?;
         self.misuse(&ResumeSession { session }).await?;
         self.misuse(&SetClaim { number: 2, locks: None, ..claim }).await?;
-        if let Ok(key) = self.user.new_key().await {
+        if let Ok(key) = self.user.new_request_key().await {
             self.misuse(
                 &RequestKey { session: Some(session), ..key }.of(DeleteFiles { files: Vec::new() }),
             )
@@ -169,7 +169,7 @@ impl Tenant<'_> {
     /// Replays one of the owner's requests, to get the result that the cluster has cached for it.
     async fn steal_result(self, owner: Tenant<'_>, random: &mut Random) -> Verdict {
         let file = self.any_file(random);
-        let Ok(key) = owner.user.new_key().await else { return Ok(()) };
+        let Ok(key) = owner.user.new_request_key().await else { return Ok(()) };
         let Some(file) = file else { return Ok(()) };
 
         // The owner sets the file's access time. The same request, with the same key, must fail for

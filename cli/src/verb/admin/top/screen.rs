@@ -39,7 +39,7 @@ pub struct NodeActivity {
 
 /// Whether a frame ends with the key bindings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyHelp {
+pub enum ShortcutHelp {
     Shown,
     Hidden,
 }
@@ -64,7 +64,7 @@ impl Screen {
     }
 
     /// Handles a key: `p` pauses, `j` and `k` scroll, and the other letters choose the sort order.
-    pub fn handle_key(&mut self, key: u8) {
+    pub fn handle_keystroke(&mut self, key: u8) {
         match key {
             b'p' | b' ' => self.is_paused = !self.is_paused,
             b'j' => {
@@ -128,18 +128,18 @@ impl Screen {
     /// Returns the text and escape sequences that redraw a terminal of this size.
     ///
     /// The frame has as many lines as fit, followed by the key bindings if `key_help` is `Shown`.
-    pub fn frame(&self, size: TerminalSize, key_help: KeyHelp) -> String {
+    pub fn frame(&self, size: TerminalSize, key_help: ShortcutHelp) -> String {
         let text = self.text();
         let keys = if self.is_paused { "paused; p resumes, q quits" } else { KEYS };
 
         // Leave the last row for the cursor, so that the terminal does not scroll.
-        let rows = size.rows.saturating_sub(1 + usize::from(key_help == KeyHelp::Shown));
+        let rows = size.rows.saturating_sub(1 + usize::from(key_help == ShortcutHelp::Shown));
         let mut lines: Vec<&str> = text.lines().collect();
         if lines.len() > rows {
             lines.truncate(rows.saturating_sub(1));
             lines.push("(more below)");
         }
-        if key_help == KeyHelp::Shown {
+        if key_help == ShortcutHelp::Shown {
             lines.push(keys);
         }
 
@@ -175,7 +175,7 @@ mod tests {
         let mut nodes_after_keys = |keys: &str, cpu_ms: &[u64]| {
             screen.update(reading(cpu_ms));
             for key in keys.bytes() {
-                screen.handle_key(key);
+                screen.handle_keystroke(key);
             }
             screen
                 .text()
@@ -201,7 +201,7 @@ mod tests {
         let mut screen = Screen::default();
         // 50 idle nodes need more than the terminal's 10 rows, of which the last stays empty.
         screen.update(reading(&[0; 50]));
-        let frame = screen.frame(TerminalSize { columns: 20, rows: 10 }, KeyHelp::Shown);
+        let frame = screen.frame(TerminalSize { columns: 20, rows: 10 }, ShortcutHelp::Shown);
         let frame = console::strip_ansi_codes(&frame);
 
         assert!(

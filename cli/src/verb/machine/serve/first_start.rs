@@ -84,7 +84,7 @@ impl FirstStartArgs {
         let request = request?;
         let (user, has_own_key) = (request.user.clone(), request.key.is_some());
         let show = |file: &MachineFile, password: &Password, key: &Credentials| {
-            let s3 = deliver_key(&directory, file, (!has_own_key).then_some(key))?;
+            let s3 = deliver_access_key(&directory, file, (!has_own_key).then_some(key))?;
             print(greeting(&directory, file, &user, password, &s3))
         };
         runtime::run_interruptible(async |world| request.run(&world, &directory, show).await)?;
@@ -146,7 +146,7 @@ fn url(file: &MachineFile, setting: &str) -> String {
 }
 
 /// Writes a generated key to its file, and returns the way to S3. A caller's own `key` is absent.
-fn deliver_key(
+fn deliver_access_key(
     directory: &MachineDirectory,
     file: &MachineFile,
     key: Option<&Credentials>,

@@ -65,7 +65,7 @@ impl RevokeArgs {
     ///
     /// With `--made-since`, also revokes the descendants that were created since that time.
     async fn revoke(&self, client: &Client) -> Result<(), Failure> {
-        let (key, certificate) = find_key(&self.key, &self.cluster, client)?;
+        let (key, certificate) = find_public_key(&self.key, &self.cluster, client)?;
         let descendants = self.descent.prepare(client, Ancestor::Key(key)).await?;
 
         // Find the owner's name in the local certificate, or else in the cluster's record of the
@@ -100,7 +100,7 @@ impl RevokeArgs {
 /// Resolves an argument that is a key id or a file to a key.
 ///
 /// Also returns the key's certificate, if it is on this machine.
-pub(super) fn find_key(
+pub(super) fn find_public_key(
     argument: &Path,
     cluster: &ClusterArgs,
     client: &Client,

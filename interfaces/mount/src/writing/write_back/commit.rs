@@ -103,7 +103,7 @@ impl WriteBack {
         })?;
 
         // Defragment the file in the background if necessary, except in a versioned bucket.
-        if !inode.is_sealed() {
+        if !inode.is_write_once() {
             self.merges.plan_merge(&committed);
         }
 

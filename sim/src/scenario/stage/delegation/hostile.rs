@@ -110,7 +110,7 @@ impl<'w> Hoarder<'w> {
 
     /// Asks for directories along with an unrelated change, and returns those that it got.
     async fn ask_for(&self, directories: Vec<InodeId>) -> Result<Vec<InodeId>, AnyError> {
-        let key = self.user.new_key().await?;
+        let key = self.user.new_request_key().await?;
         let request = MakeDirectory {
             path: full_name(&format!("/d-{}", key.id.0)).into(),
             attributes: FileTime(1).into(),

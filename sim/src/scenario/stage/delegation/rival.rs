@@ -233,7 +233,7 @@ pub async fn delete_as_object(stage: &Stage<'_>, bucket: &SharedBucket, path: &s
 pub async fn rename_with_retry(stage: &Stage<'_>, from: &str, to: &str) {
     let user = stage.users[1].user;
     let rename = async {
-        let request = user.new_key().await?.of(MoveName {
+        let request = user.new_request_key().await?.of(MoveName {
             from: full_name(from).into(),
             to: full_name(to).into(),
             replaces: false,

@@ -236,7 +236,7 @@ impl HotTree<'_> {
     /// Sends a rename again while its reply is delayed, and returns at the first proof of it.
     async fn rename_twice(&self, writer: Writer, subject: &Subject, version: u64) -> Verdict {
         let user = self.machines.admin.user;
-        let first_request = user.new_key().await?.of(MoveName {
+        let first_request = user.new_request_key().await?.of(MoveName {
             from: full_name(&subject.path(version - 1)).into(),
             to: full_name(&subject.path(version)).into(),
             replaces: false,
@@ -244,7 +244,7 @@ impl HotTree<'_> {
         });
         let mut second_request = first_request.clone();
         if writer == Writer::Rival {
-            second_request.key = user.new_key().await?;
+            second_request.key = user.new_request_key().await?;
         }
 
         let second_attempt = async {

@@ -116,7 +116,7 @@ impl<'a> S3Bench<'a> {
 
         self.notes.tell(format_args!("creating {keys} keys"));
         repeat(PREPARING_PARALLEL, keys, no_time_limit, async |number| {
-            self.put(&listed_key(number), 0).await
+            self.put(&listed_object_key(number), 0).await
         })
         .await?;
         work.push(
@@ -243,7 +243,7 @@ impl<'a> S3Bench<'a> {
         // Start early enough that a full page of keys follows.
         let first_key = self.world.entropy.number() % (self.plan.keys - page_keys + 1);
         if first_key > 0 {
-            request = request.query("start-after", listed_key(first_key - 1));
+            request = request.query("start-after", listed_object_key(first_key - 1));
         }
 
         match self
@@ -325,6 +325,6 @@ impl<'a> S3Bench<'a> {
 }
 
 /// Returns a key for the listing benchmark. The keys sort in the order of their numbers.
-fn listed_key(number: u64) -> String {
+fn listed_object_key(number: u64) -> String {
     format!("keys/{number:012}")
 }
